@@ -165,7 +165,8 @@ extension Integration {
             try await Task.sleep(for: .seconds(30))
             for (node, before) in zip(lab.nodes, before) {
                 let count = try sleeps(of: node).reduce(0) { $0 + $1.value - before[$1.key, default: 0] }
-                #expect(count <= 45, "\(node.name) woke \(count) times in half a minute")
+                // Swift's thread pool accounts for one a second.
+                #expect(count <= 90, "\(node.name) woke \(count) times in half a minute")
             }
         }
 
@@ -180,11 +181,13 @@ extension Integration {
             }
         }
 
-        @Test func `an idle feltd needs at most 14 MiB`() async throws {
+        @Test func `an idle feltd needs at most 8 MiB beside its code`() async throws {
             let lab = try await Lab.cluster(nodes: 2)
             for node in lab.nodes {
-                // Some time after the start, feltd releases the memory that only the start needed.
-                try await waitUntil("\(node.name) has at most 14 MiB resident", node.memory("VmRSS")) { $0 <= 14 << 10 }
+                // The kernel can drop pages of code at any time, so they do not count.
+                try await waitUntil("\(node.name) has at most 8 MiB of its own", node.memory("RssAnon")) {
+                    $0 <= 8 << 10
+                }
                 #expect(try node.leasectl.status().ready)
             }
             for node in lab.nodes { #expect(try node.stop() == .exited(0)) }

@@ -24,7 +24,6 @@ internal import Logging
     @OptionGroup var arguments: Arguments
 
     static func main() async {
-        DefaultExecutor.install()
         guard !CommandLine.arguments.isEmpty else {
             exit(withError: end(StartFailure("feltd cannot read its arguments: mount /proc"), .text))
         }

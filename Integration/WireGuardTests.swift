@@ -332,6 +332,7 @@ import Testing
         try await waitUntil("the port is taken") {
             try node.namespace.run("ss", "-lnu").output.contains(":51820") ? nil : other.log
         }
+        node.options.extra = ["--wireguard-port", "51820"]
         let refused = try node.runFeltd()
         #expect(refused.status == .exited(64) && refused.report.contains("--wireguard-port"), "\(refused.report)")
         node.options.extra = ["--wireguard-port", "51821"]

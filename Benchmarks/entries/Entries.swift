@@ -14,10 +14,10 @@ internal import LeaseLedger
             vtepMAC: MACAddress(locallyAdministered: 1 << 32), ownSubnet: subnet(0))
         let underlay = try UnderlaySelector.select(UnderlayRequest(interfaces: ["eth0"]))
         let driver = try DataplaneDriver()
-        _ = try driver.reconcile(configuration, underlay: underlay, peers: [])
+        _ = try driver.reconcile(PlanInput(configuration, underlay: underlay, peers: []))
         for peers in [leases(count, generation: 0), leases(count, generation: 1), []] {
             let started = ContinuousClock.now
-            let report = try driver.reconcile(configuration, underlay: underlay, peers: peers)
+            let report = try driver.reconcile(PlanInput(configuration, underlay: underlay, peers: peers))
             print((ContinuousClock.now - started) / .milliseconds(1))
             precondition(report.failures.isEmpty && report.skipped.isEmpty, "\(report)")
         }
@@ -33,7 +33,7 @@ internal import LeaseLedger
                 PeerLease(
                     nodeID: NodeID(bits: UInt128(peer)), subnet: $0,
                     publicIP: .v4(IPv4Address(bits: 0xC612_0000 + generation << 16 + peer)),
-                    backend: .vxlan(vni: 1, vtepMAC: MACAddress(locallyAdministered: UInt64(generation << 20 + peer))))
+                    offers: [.vxlan(vni: 1, vtepMAC: MACAddress(locallyAdministered: UInt64(generation << 20 + peer)))])
             }
         }
     }

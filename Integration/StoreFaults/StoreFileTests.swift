@@ -42,6 +42,21 @@ extension Integration {
             #expect(victim.log.contains("store-set-aside"))
         }
 
+        @Test(arguments: [[], ["--observer"]])
+        func `a stored record with a damaged signature is dropped`(flags: [String]) async throws {
+            let lab = try Lab(nodes: 2)
+            let node = lab.nodes[0]
+            lab.configure()
+            node.options.extra = flags
+            try await lab.nodes.bringUp()
+            try await waitUntil("the peer is known", node.leasectl.lease(of: lab.nodes[1])) { $0 != nil }
+            for member in lab.nodes { try member.stop() }
+            try Command.mustRun(["sqlite3", "\(node.stateFolder)/felt.db", "UPDATE peers SET signature = zeroblob(64)"])
+            try await node.bringUp()
+            try await waitUntil("the record is dropped", node.log) { $0.contains("stored-record-damaged") }
+            #expect(try node.leasectl.lease(of: lab.nodes[1]) == nil)
+        }
+
         @Test func `a node whose database is damaged finds its peers, although they restarted during its absence`()
             async throws
         {

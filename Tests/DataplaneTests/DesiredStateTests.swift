@@ -9,13 +9,13 @@ import Testing
 @Suite struct DesiredStateTests {
     @Test func `a VXLAN peer gets a neighbour, a forwarding entry and a route through the base of its subnet`() throws {
         let peer = try vxlanPeer(7, "10.244.78.0/24", "192.168.50.2")
-        let state = try DesiredState(try configuration(), underlay: try underlay(), peers: [peer], deviceIndex: 5)
+        let state = try Planned(try configuration(), underlay: try underlay(), peers: [peer])
         let base = try address("10.244.78.0")
         let mac = MACAddress(locallyAdministered: 7)
-        #expect(state.device?.name == "flannel.1")
-        #expect(state.device?.mtu == 1450)
+        #expect(state.plan.ingress.devices == ["flannel.1"])
+        #expect(state.plan.mtu(of: .vxlan) == 1450)
         #expect(state.address?.description == "10.244.89.0")
-        #expect(state.neighbours == [Neighbour(interfaceIndex: 5, address: base, mac: mac)])
+        #expect(state.neighbours == [Neighbour(interfaceIndex: 5, address: .v4(base), mac: mac)])
         #expect(
             state.forwarding
                 == [ForwardingEntry(interfaceIndex: 5, mac: mac, destination: try address("192.168.50.2"))])
@@ -34,12 +34,14 @@ import Testing
             try hostPeer(1, "10.244.4.0/24", "192.168.50.3"), try hostPeer(2, "10.244.5.0/24", "198.51.100.1"),
         ]
         let gateway = try address("192.168.50.3")
-        let state = try DesiredState(
+        let state = try Planned(
             try configuration(.hostGateway), underlay: try underlay(), peers: peers, onLink: [gateway])
         #expect(
             state.routes
                 == [Route(destination: peers[0].subnet, gateway: gateway, interfaceIndex: 2, routeProtocol: 70)])
-        #expect(state.device == nil && state.address == nil && state.neighbours.isEmpty && state.forwarding.isEmpty)
+        #expect(
+            state.plan.ingress.devices.isEmpty && state.address == nil && state.neighbours.isEmpty
+                && state.forwarding.isEmpty)
         #expect(state.skipped.map(\.reason) == [.notOnLink(try address("198.51.100.1"))])
     }
 
@@ -47,9 +49,9 @@ import Testing
         let peers = [
             try vxlanPeer(1, "10.244.4.0/24", "192.168.50.3"), try vxlanPeer(2, "10.244.5.0/24", "198.51.100.1"),
         ]
-        let state = try DesiredState(
+        let state = try Planned(
             try configuration(directRouting: true), underlay: try underlay(), peers: peers,
-            onLink: [try address("192.168.50.3")], deviceIndex: 5)
+            onLink: [try address("192.168.50.3")])
         #expect(state.routes.map(\.interfaceIndex) == [2, 5])
         #expect(state.routes.map(\.isOnLink) == [false, true])
         #expect(state.forwarding.count == 1 && state.neighbours.count == 1)
@@ -74,10 +76,10 @@ import Testing
             try vxlanPeer(15, "10.244.15.0/24", "10.244.15.9"),
             PeerLease(
                 nodeID: NodeID(bits: 14), subnet: try IPv4Block(parsing: "10.244.14.0/24"),
-                publicIP: .v4(try address("192.168.50.14")), backend: .other(BackendKind(rawValue: 9), [1, 2])),
+                publicIP: .v4(try address("192.168.50.14")), offers: [.other(BackendKind(rawValue: 9), [1, 2])]),
         ]
-        let state = try DesiredState(
-            try configuration(), underlay: try underlay(), peers: peers.reversed(), deviceIndex: 5)
+        let state = try Planned(
+            try configuration(), underlay: try underlay(), peers: peers.reversed())
         #expect(
             state.skipped.map(\.reason) == [
                 .otherBackend(.hostGateway), .otherVNI(9), .notIPv4(try AnyIPAddress(parsing: "fd00::2")),
@@ -96,8 +98,8 @@ import Testing
         let peers = [
             try vxlanPeer(1, "10.244.9.0/24", "10.244.8.9"), try vxlanPeer(2, "10.244.12.0/24", "10.244.8.10"),
         ]
-        let state = try DesiredState(try configuration(), underlay: underlay, peers: peers, deviceIndex: 5)
-        #expect(state.routes.map(\.destination) == [peers[1].subnet])
+        let state = try Planned(try configuration(), underlay: underlay, peers: peers)
+        #expect(state.routes.map(\.destination.v4) == [peers[1].subnet])
         #expect(state.skipped.map(\.reason) == [.underlay(try block("10.244.8.0/22"))])
     }
 
@@ -107,9 +109,9 @@ import Testing
         var before = try vxlanPeer(8, "10.244.8.0/24", "192.168.50.8", mac: shared)
         before.isLive = false
         let now = try vxlanPeer(9, "10.244.9.0/24", "192.168.50.9", mac: shared)
-        let state = try DesiredState(
-            try configuration(), underlay: try underlay(), peers: [before, now], deviceIndex: 5)
-        #expect(state.routes.map(\.destination) == [now.subnet])
+        let state = try Planned(
+            try configuration(), underlay: try underlay(), peers: [before, now])
+        #expect(state.routes.map(\.destination.v4) == [now.subnet])
         #expect(state.forwarding.map(\.destination) == [try address("192.168.50.9")])
         #expect(state.skipped.map(\.reason) == [.sameMAC(shared, as: now.nodeID)])
         #expect(state.skipped.map(\.isAClash) == [true])
@@ -122,9 +124,9 @@ import Testing
     func `only networks of more than 1,024 subnets give each route a metric`(
         network: String, subnet: String, metric: UInt32
     ) throws {
-        let state = try DesiredState(
+        let state = try Planned(
             try configuration(network: network, ownSubnet: nil), underlay: try underlay(),
-            peers: [try vxlanPeer(1, subnet, "192.168.50.2")], deviceIndex: 5)
+            peers: [try vxlanPeer(1, subnet, "192.168.50.2")])
         #expect(state.routes.map(\.metric) == [metric])
     }
 
@@ -151,7 +153,7 @@ import Testing
     }
 
     @Test func `the alloc backend needs nothing in the kernel`() throws {
-        let state = try DesiredState(
+        let state = try Planned(
             try configuration(.alloc), underlay: try underlay(), peers: [try hostPeer(1, "10.244.1.0/24", "1.2.3.4")])
         #expect(state.entryCount == 0 && state.skipped.isEmpty)
     }

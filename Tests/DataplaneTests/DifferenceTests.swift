@@ -17,18 +17,19 @@ import Testing
                 nodeID: NodeID(bits: UInt128(number(0..<20, &random))),
                 subnet: try block("10.244.\(number(1..<9, &random)).0/24"),
                 publicIP: .v4(IPv4Address(bits: 0xC0A8_3202 + number(0..<6, &random))),
-                backend: .vxlan(vni: 1, vtepMAC: MACAddress(locallyAdministered: UInt64(number(0..<8, &random)))))
+                offers: [.vxlan(vni: 1, vtepMAC: MACAddress(locallyAdministered: UInt64(number(0..<8, &random))))])
         }
         let onLink = Set((0..<3).map { _ in IPv4Address(bits: 0xC0A8_3202 + number(0..<6, &random)) })
         let own = Bool.random(using: &random) ? "10.244.\(number(1..<9, &random)).0/24" : nil
-        return try DesiredState(
+        return try Planned(
             try configuration(ownSubnet: own, directRouting: Bool.random(using: &random)),
-            underlay: try underlay(), peers: peers, onLink: onLink, deviceIndex: device)
+            underlay: try underlay(), peers: peers, onLink: onLink
+        ).desired
     }
 
     static func observed(_ desired: DesiredState) -> ObservedState {
         var state = ObservedState()
-        state.device = Link(index: device, name: "flannel.1")
+        state.devices = [Link(index: device, name: "flannel.1")]
         state.addresses =
             desired.address.map {
                 [InterfaceAddress(interfaceIndex: device, address: $0, prefixLength: 32)]
@@ -46,7 +47,7 @@ import Testing
         state.forwarding.removeAll { _ in Int.random(in: 0..<5, using: &random) == 0 }
         for route in state.routes where Int.random(in: 0..<4, using: &random) == 0 {
             var other = route
-            other.gateway = IPv4Address(bits: 0xC0A8_3263)
+            other.gateway = .v4(IPv4Address(bits: 0xC0A8_3263))
             other.interfaceIndex = 2
             other.isOnLink = false
             if Bool.random(using: &random) { other.typeOfService = 8 }
@@ -97,10 +98,12 @@ import Testing
     {
         let network = try block("10.244.0.0/16")
         let peer = try vxlanPeer(1, "10.244.78.0/24", "192.168.50.2")
-        let with = try DesiredState(
-            try configuration(), underlay: try underlay(), peers: [peer], deviceIndex: Self.device)
-        let without = try DesiredState(
-            try configuration(), underlay: try underlay(), peers: [], deviceIndex: Self.device)
+        let with = try Planned(
+            try configuration(), underlay: try underlay(), peers: [peer]
+        ).desired
+        let without = try Planned(
+            try configuration(), underlay: try underlay(), peers: []
+        ).desired
         let mac = MACAddress(locallyAdministered: 1)
         #expect(
             difference(with, Self.observed(without), network: network).map(\.description) == [
@@ -115,8 +118,9 @@ import Testing
     }
 
     @Test func `our former addresses are removed, and foreign ones stay`() throws {
-        let desired = try DesiredState(
-            try configuration(), underlay: try underlay(), peers: [], deviceIndex: Self.device)
+        let desired = try Planned(
+            try configuration(), underlay: try underlay(), peers: []
+        ).desired
         var observed = Self.observed(desired)
         let entry = { (text: String, length: Int) in
             InterfaceAddress(interfaceIndex: Self.device, address: try address(text), prefixLength: length)

@@ -80,7 +80,7 @@ import Testing
             let report = try driver.reconcile(try configuration(.hostGateway), peers)
             #expect(report.failures == [])
             #expect(report.effectiveMTU == 1500)
-            #expect(report.deviceIndex == nil)
+            #expect(report.devices.isEmpty)
             #expect(
                 report.skipped.map(\.description) == [
                     "node 00000000, subnet 10.244.86.0/24: its address 198.51.100.4 is not on-link"
@@ -201,7 +201,7 @@ import Testing
             let underlay = try eth0()
             try shell("ip link del eth0")
             let error = #expect(throws: DataplaneError.self) {
-                try driver.reconcile(try configuration(), underlay: underlay, peers: [])
+                try driver.reconcile(PlanInput(try configuration(), underlay: underlay, peers: []))
             }
             #expect(error == .underlayGone(underlay))
         }

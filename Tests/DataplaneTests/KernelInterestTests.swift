@@ -8,15 +8,17 @@ import Testing
 @Suite struct KernelInterestTests {
     private func interest(directRouting: Bool = false) throws -> KernelInterest {
         KernelInterest(
-            try configuration(directRouting: directRouting), underlay: try underlay(), deviceIndex: 5,
-            peers: [
-                try vxlanPeer(1, "10.244.78.0/24", "198.51.100.9"), try vxlanPeer(2, "10.244.79.0/24", "192.0.2.9"),
-            ])
+            PlanInput(
+                try configuration(directRouting: directRouting), underlay: try underlay(),
+                peers: [
+                    try vxlanPeer(1, "10.244.78.0/24", "198.51.100.9"), try vxlanPeer(2, "10.244.79.0/24", "192.0.2.9"),
+                ]), devices: [.vxlan: 5])
     }
 
     private func route(_ destination: String, by routeProtocol: UInt8 = 4, table: UInt32 = 254) throws -> Route {
         Route(
-            destination: try block(destination), gateway: nil, interfaceIndex: 3, routeProtocol: routeProtocol,
+            destination: AnyIPBlock(try block(destination)), gateway: nil, interfaceIndex: 3,
+            routeProtocol: routeProtocol,
             table: table)
     }
 
@@ -29,7 +31,7 @@ import Testing
             .removed(.address(InterfaceAddress(interfaceIndex: 2, address: base, prefixLength: 24))),
             .removed(.route(try route("10.244.79.0/24", by: 70))), .route(try route("10.244.78.0/24")),
             .setting(interfaceIndex: -1), .setting(interfaceIndex: 5), .route(try route("0.0.0.0/0")),
-            .neighbour(Neighbour(interfaceIndex: 5, address: base, mac: mac)),
+            .neighbour(Neighbour(interfaceIndex: 5, address: .v4(base), mac: mac)),
             .removed(.forwarding(ForwardingEntry(interfaceIndex: 5, mac: mac, destination: nil))),
         ]
         let wanted = try interest()
@@ -45,7 +47,7 @@ import Testing
             .route(try route("172.16.0.0/24")), .removed(.route(try route("198.51.100.0/24"))),
             .removed(.route(try route("10.245.7.0/24", by: 70))),
             .route(try route("10.244.78.0/24", table: 255)),
-            .neighbour(Neighbour(interfaceIndex: 2, address: base, mac: mac)),
+            .neighbour(Neighbour(interfaceIndex: 2, address: .v4(base), mac: mac)),
             .forwarding(ForwardingEntry(interfaceIndex: 9, mac: mac, destination: nil)),
             .setting(interfaceIndex: 9), .setting(interfaceIndex: -2),
         ]

@@ -124,14 +124,14 @@ import Testing
             let wanted = try configuration()
             let underlay = try eth0()
             let peers = try onePeer()
-            #expect(try driver.reconcile(wanted, underlay: underlay, peers: peers).isInSync)
+            #expect(try driver.reconcile(PlanInput(wanted, underlay: underlay, peers: peers)).isInSync)
             try shell("ip link set eth0 mtu 1400")
-            #expect(try driver.reconcile(wanted, underlay: underlay, peers: peers).effectiveMTU == 1350)
+            #expect(try driver.reconcile(PlanInput(wanted, underlay: underlay, peers: peers)).effectiveMTU == 1350)
             #expect(try shell("ip link show flannel.1").contains("mtu 1350"))
             try shell("ip addr add 192.168.50.77/24 dev eth0; ip addr del 192.168.50.1/24 dev eth0")
             try shell("ip addr add 192.168.50.77/24 dev eth0 2>/dev/null || true")
             let moved = try UnderlaySelector.select(UnderlayRequest(interfaces: ["eth0"]))
-            #expect(try driver.reconcile(wanted, underlay: moved, peers: peers).isInSync)
+            #expect(try driver.reconcile(PlanInput(wanted, underlay: moved, peers: peers)).isInSync)
             #expect(try shell("ip -d link show flannel.1").contains("local 192.168.50.77 dev eth0"))
             #expect(try shell("ip route show proto 70 | wc -l") == "1\n")
         }
@@ -182,8 +182,9 @@ import Testing
             let foreign = try (0..<30_000 as Range<UInt32>).map { number in
                 KernelChange.putRoute(
                     Route(
-                        destination: try #require(
-                            IPv4Block(base: IPv4Address(bits: 0xAC10_0000 + number << 4), prefixLength: 28)),
+                        destination: AnyIPBlock(
+                            try #require(
+                                IPv4Block(base: IPv4Address(bits: 0xAC10_0000 + number << 4), prefixLength: 28))),
                         gateway: nil, interfaceIndex: index, routeProtocol: 4, scope: 253))
             }
             #expect(try socket.commit(foreign) == [])

@@ -263,7 +263,7 @@ import Testing
             let before = try shell(Self.state)
             try shell("ip link set flannel.1 down; ip link set flannel.1 name renamed")
             let restarted = try DataplaneDriver().reconcile(try configuration(), peers)
-            #expect(restarted.failures == [] && restarted.deviceIndex == report.deviceIndex)
+            #expect(restarted.failures == [] && restarted.devices == report.devices)
             #expect(try shell(Self.state) == before)
         }
     }

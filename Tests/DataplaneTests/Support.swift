@@ -27,7 +27,7 @@ func vxlanPeer(
     PeerLease(
         nodeID: NodeID(bits: UInt128(number)), subnet: try block(subnet),
         publicIP: try AnyIPAddress(parsing: publicIP),
-        backend: .vxlan(vni: vni, vtepMAC: mac ?? MACAddress(locallyAdministered: number)))
+        offers: [.vxlan(vni: vni, vtepMAC: mac ?? MACAddress(locallyAdministered: number))])
 }
 
 /// Runs `body` in a private namespace that has an underlay.
@@ -44,7 +44,7 @@ extension DataplaneDriver {
         findsForeignRoutes: Bool = true
     ) throws -> ReconcileReport {
         try reconcile(
-            configuration, underlay: try eth0(), peers: peers, keepsUnknown: keepsUnknown,
+            PlanInput(configuration, underlay: try eth0(), peers: peers), keepsUnknown: keepsUnknown,
             findsForeignRoutes: findsForeignRoutes)
     }
 }
@@ -67,7 +67,7 @@ func twoPeers(_ backend: BackendKind = .vxlan) throws -> [PeerLease] {
 func hostPeer(_ number: UInt64, _ subnet: String, _ publicIP: String) throws -> PeerLease {
     PeerLease(
         nodeID: NodeID(bits: UInt128(number)), subnet: try block(subnet),
-        publicIP: try AnyIPAddress(parsing: publicIP), backend: .hostGateway)
+        publicIP: try AnyIPAddress(parsing: publicIP), offers: [.hostGateway])
 }
 
 /// `count` peers behind a gateway, each with its own subnet, MAC address and endpoint.
@@ -77,7 +77,7 @@ func manyPeers(_ count: UInt32) throws -> [PeerLease] {
             nodeID: NodeID(bits: UInt128(number)),
             subnet: try #require(IPv4Block(base: IPv4Address(bits: 0x0A80_0100 + number << 8), prefixLength: 24)),
             publicIP: .v4(IPv4Address(bits: 0xC612_0001 + number)),
-            backend: .vxlan(vni: 1, vtepMAC: MACAddress(locallyAdministered: UInt64(number))))
+            offers: [.vxlan(vni: 1, vtepMAC: MACAddress(locallyAdministered: UInt64(number)))])
     }
 }
 
@@ -93,4 +93,24 @@ func eth0() throws -> Underlay {
     return Underlay(
         interfaceIndex: link.index, name: link.name, address: try address("192.168.50.1"), prefixLength: 24,
         mtu: link.mtu)
+}
+
+/// A plan and its kernel entries, for a VXLAN device with index 5 and a WireGuard device with index 6.
+@dynamicMemberLookup struct Planned {
+    let plan: NetworkPlan
+    let desired: DesiredState
+
+    init(
+        _ configuration: DataplaneConfiguration, underlay: Underlay, peers: [PeerLease], onLink: Set<IPv4Address> = [],
+        handshakes: [[UInt8]: Set<AnyIPBlock>] = [:]
+    ) throws {
+        plan = try NetworkPlan(
+            PlanInput(configuration, underlay: underlay, peers: peers),
+            KernelEvidence(onLink: onLink, handshakes: handshakes))
+        desired = DesiredState(plan, devices: [.vxlan: 5, .wireGuard: 6])
+    }
+
+    var skipped: [SkippedPeer] { plan.skipped }
+
+    subscript<Value>(dynamicMember path: KeyPath<DesiredState, Value>) -> Value { desired[keyPath: path] }
 }

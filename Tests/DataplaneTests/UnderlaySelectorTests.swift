@@ -14,7 +14,7 @@ import Testing
                 isPermanent: isPermanent)
         }
         let route = Route(
-            destination: try block("203.0.113.1/32"), gateway: nil, interfaceIndex: 3, routeProtocol: 4,
+            destination: AnyIPBlock(try block("203.0.113.1/32")), gateway: nil, interfaceIndex: 3, routeProtocol: 4,
             preferredSource: try address("192.168.60.1"))
         return try UnderlaySelector(
             links: [
@@ -25,7 +25,7 @@ import Testing
                 try entry(1, "127.0.0.1", 254, true), try entry(2, "169.254.3.3", 253, true),
                 try entry(2, "192.168.50.9", 0, false), try entry(2, "192.168.50.1", 0, true),
                 try entry(2, "192.168.50.2", 0, true), try entry(3, "192.168.60.1", 0, false),
-            ], defaultInterface: defaultInterface, reached: request.canReach == route.destination.base ? route : nil
+            ], defaultInterface: defaultInterface, reached: request.canReach == route.destination.base.v4 ? route : nil
         ).select(request)
     }
 

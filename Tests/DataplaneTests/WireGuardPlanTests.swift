@@ -18,34 +18,33 @@ import Testing
     }
 
     private func state(
-        _ configuration: DataplaneConfiguration, _ peers: [PeerLease], handshakes: [[UInt8]: Set<IPv4Block>] = [:]
-    ) throws -> DesiredState {
-        try DesiredState(
-            configuration, underlay: try underlay(), peers: peers, deviceIndex: 5, wireGuardIndex: 6,
-            handshakes: handshakes)
+        _ configuration: DataplaneConfiguration, _ peers: [PeerLease], handshakes: [[UInt8]: Set<AnyIPBlock>] = [:]
+    ) throws -> Planned {
+        try Planned(
+            configuration, underlay: try underlay(), peers: peers, handshakes: handshakes)
     }
 
     @Test func `in a VXLAN cluster a peer changes to WireGuard after the first handshake`() throws {
         var peers = try twoPeers()
-        peers[0].wireGuard = offer(1)
+        peers[0].offers.append(.wireGuard(offer(1)))
         let before = try state(try offering(.vxlan), peers)
         #expect(before.routes.map(\.interfaceIndex) == [5, 5] && before.neighbours.count == 2)
-        #expect(before.wireGuardPeers.map(\.keepalive) == [10] && before.awaitedHandshakes == 1)
-        #expect(before.unencryptedRoutes == 2)
+        #expect(before.wireGuardPeers.map(\.keepalive) == [10] && before.plan.peers.compactMap(\.pending).count == 1)
+        #expect(before.plan.unencryptedCount == 2)
 
-        let after = try state(try offering(.vxlan), peers, handshakes: [offer(1).publicKey: [peers[0].subnet]])
+        let after = try state(try offering(.vxlan), peers, handshakes: [offer(1).publicKey: Set(peers[0].prefixes)])
         #expect(after.routes.map(\.interfaceIndex) == [6, 5] && after.neighbours.count == 1)
-        #expect(after.wireGuardPeers.map(\.keepalive) == [0] && after.awaitedHandshakes == 0)
-        #expect(after.unencryptedRoutes == 1 && after.skipped.isEmpty)
+        #expect(after.wireGuardPeers.map(\.keepalive) == [0] && after.plan.peers.compactMap(\.pending).count == 0)
+        #expect(after.plan.unencryptedCount == 1 && after.skipped.isEmpty)
     }
 
     @Test func `where encryption is required, a peer without it gets nothing, and there is no VXLAN device`() throws {
         var peers = try twoPeers()
-        peers[0].wireGuard = offer(1)
+        peers[0].offers.append(.wireGuard(offer(1)))
         var strict = try offering(.vxlan)
         strict.requiresEncryption = true
         let state = try state(strict, peers)
-        #expect(state.device == nil && state.routes.map(\.interfaceIndex) == [6])
+        #expect(state.plan.ingress.devices == ["flannel-wg"] && state.routes.map(\.interfaceIndex) == [6])
         #expect(state.skipped.map(\.reason) == [.notEncrypted])
     }
 
@@ -53,23 +52,22 @@ import Testing
         let peers = try ["10.244.1.0/24", "10.244.2.0/24"].map { subnet in
             PeerLease(
                 nodeID: NodeID(bits: 1), subnet: try block(subnet), publicIP: .v4(try address("192.168.50.2")),
-                backend: .wireGuard(offer(1)), wireGuard: offer(1))
+                offers: [.wireGuard(offer(1))])
         }
         let state = try state(try offering(.wireGuard), peers)
-        #expect(state.wireGuardPeers.map(\.subnets) == [Set(peers.map(\.subnet))] && state.routes.count == 2)
+        #expect(state.wireGuardPeers.map(\.subnets) == [Set(peers.flatMap(\.prefixes))] && state.routes.count == 2)
     }
 
     @Test func `of two nodes with one key, the one that has proven that it has the key stays`() throws {
         let peers = try [(1, "10.244.1.0/24"), (2, "10.244.2.0/24")].map { number, subnet in
             PeerLease(
                 nodeID: NodeID(bits: UInt128(number)), subnet: try block(subnet),
-                publicIP: .v4(try address("192.168.50.\(number + 1)")), backend: .wireGuard(offer(1)),
-                wireGuard: offer(1))
+                publicIP: .v4(try address("192.168.50.\(number + 1)")), offers: [.wireGuard(offer(1))])
         }
         for proven in peers {
             let state = try state(
-                try offering(.wireGuard), peers, handshakes: [offer(1).publicKey: [proven.subnet]])
-            #expect(state.routes.map(\.destination) == [proven.subnet])
+                try offering(.wireGuard), peers, handshakes: [offer(1).publicKey: Set(proven.prefixes)])
+            #expect(state.routes.map(\.destination) == proven.prefixes)
             #expect(state.skipped.map(\.reason) == [.sameKey(as: proven.nodeID)] && state.skipped[0].isAClash)
         }
     }
@@ -78,6 +76,6 @@ import Testing
         #expect(try offering(.vxlan).effectiveMTU(over: try underlay()) == 1_440)
         #expect(try offering(.wireGuard).effectiveMTU(over: try underlay()) == 1_440)
         let state = try state(try offering(.vxlan), [])
-        #expect(state.device?.mtu == 1_450 && state.wireGuard?.mtu == 1_440)
+        #expect(state.plan.mtu(of: .vxlan) == 1_450 && state.plan.mtu(of: .wireGuard) == 1_440)
     }
 }

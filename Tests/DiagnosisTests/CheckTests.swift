@@ -125,8 +125,12 @@ import Testing
         var facts = Facts()
         facts.backend = "vxlan"
         facts.network = try IPv4Block(parsing: "10.244.0.0/16")
-        facts.device = .init(name: hostile, mtu: 1_450)
-        facts.deviceFound = .init(name: hostile, mtu: 1_500)
+        facts.tunnels = [
+            .init(
+                kind: "vxlan", title: "VXLAN", device: hostile, port: 8_472, mtu: 1_450, overhead: 50, encrypted: false,
+                steps: [])
+        ]
+        facts.devicesFound = [.init(name: hostile, mtu: 1_500)]
         facts.underlay = .init(name: hostile, mtu: 1_500)
         facts.otherTunnels = [hostile]
         facts.reversePath = [hostile: 1]
@@ -169,7 +173,7 @@ import Testing
                 facts.backend = "alloc"
                 facts.forwards = false
                 facts.reversePath = ["eth0": 1]
-                facts.managers.udev = "somewhere"
+                facts.managers.networkdRoutes = "somewhere"
             }.isEmpty)
     }
 }

@@ -29,6 +29,21 @@ final class MachineRoot {
     private static let udev = ["/usr/lib/systemd/systemd-udevd": ""]
     private static let persistent = "[Match]\nOriginalName=*\n\n[Link]\nMACAddressPolicy=persistent\n"
 
+    @Test(arguments: ["flannel-wg", "flannel-wg-shop"])
+    func `the packaged files keep network managers away from WireGuard devices`(device: String) throws {
+        let root = try MachineRoot([
+            "/run/systemd/netif/state": "", "/etc/systemd/network/50-all.network": "[Match]\nKind=wireguard\n",
+            "/run/NetworkManager/devices": "",
+            "/etc/NetworkManager/conf.d/10.conf": "[keyfile]\nunmanaged-devices=type:vxlan\n",
+        ])
+        #expect(root.files.networkdFile(for: device, kind: "wireguard") != nil)
+        #expect(root.files.networkManagerReason(for: device, kind: "wireguard") != nil)
+        try DropIn.network("flannel.1").apply(to: root.files)
+        try DropIn.networkManager("flannel.1").apply(to: root.files)
+        #expect(root.files.networkdFile(for: device, kind: "wireguard") == nil)
+        #expect(root.files.networkManagerReason(for: device, kind: "wireguard") == nil)
+    }
+
     @Test func `udev's default policy applies to the device until our file precedes it`() throws {
         let bare = Self.udev.merging(["/usr/lib/systemd/network/99-default.link": Self.persistent]) { $1 }
         let root = try MachineRoot(bare)

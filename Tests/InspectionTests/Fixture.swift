@@ -35,7 +35,7 @@ struct Fixture {
             peers.append(
                 PeerLease(
                     nodeID: nodeID, subnet: block, publicIP: address,
-                    backend: backend == .vxlan ? .vxlan(vni: 1, vtepMAC: mac) : .hostGateway))
+                    offers: configuration.settings.tunnels(vtepMAC: mac)))
             leases.append(
                 LeaseInfo(
                     subnet: block, node: name, nodeID: "\(nodeID)", publicIP: address, backend: backend.label,
@@ -55,14 +55,12 @@ struct Fixture {
             interfaceIndex: link?.index ?? 0, name: "eth0", address: try IPv4Address(parsing: "192.168.50.1"), mtu: 1500
         )
         driver = try DataplaneDriver()
-        _ = try driver.reconcile(configuration, underlay: underlay, peers: peers)
+        _ = try driver.reconcile(PlanInput(configuration, underlay: underlay, peers: peers))
     }
 
     /// What the daemon would answer to `dataplane`.
     func wanted() throws -> DataplaneInfo {
-        DataplaneInfo(
-            try driver.desired(configuration, underlay: underlay, peers: peers), configuration: configuration,
-            underlay: underlay)
+        DataplaneInfo(try driver.plan(PlanInput(configuration, underlay: underlay, peers: peers)))
     }
 
     func trace(_ address: String) throws -> TraceInfo {

@@ -42,7 +42,7 @@ import Testing
             let own = InterfaceAddress(
                 interfaceIndex: tunnel.index, address: try address("10.244.1.0"), prefixLength: 32)
             let mac = try MACAddress(parsing: "1a:0b:eb:44:39:60")
-            let neighbour = Neighbour(interfaceIndex: tunnel.index, address: try address("10.244.78.0"), mac: mac)
+            let neighbour = Neighbour(interfaceIndex: tunnel.index, address: .v4(try address("10.244.78.0")), mac: mac)
             let entry = ForwardingEntry(
                 interfaceIndex: tunnel.index, mac: mac, destination: try address("192.168.50.2"))
             let routes = try (0..<300 as Range<UInt32>).map { number in

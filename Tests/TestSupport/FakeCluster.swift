@@ -74,8 +74,8 @@ package struct FakeCluster: Sendable {
                 continue
             }
             let base = subnet(index).base
-            info.routes.append(.init(subnet: subnet(index), via: base, device: "flannel.1", metric: 0))
-            info.neighbours.append(.init(address: base, mac: mac(index)))
+            info.routes.append(.init(subnet: "\(subnet(index))", via: "\(base)", device: "flannel.1", metric: 0))
+            info.neighbours.append(.init(address: .v4(base), mac: mac(index)))
             info.forwarding.append(.init(mac: mac(index), destination: address(index)))
         }
         return info

@@ -57,17 +57,52 @@ package struct DataplaneInfo: Codable, Hashable, Sendable {
         /// Nil for a blackhole.
         package var device: String?
         package var metric: UInt32
+        /// Nil unless the path is narrower than its tunnel.
+        package var mtu: UInt32?
+        /// The address on the underlay to which the packets go. Nil if unknown.
+        package var nextHop: String?
 
-        package init(subnet: IPv4Block, via: IPv4Address?, device: String?, metric: UInt32) {
-            (self.subnet, self.via, self.device, self.metric) = (subnet.description, via?.description, device, metric)
+        package init(
+            subnet: String, via: String?, device: String?, metric: UInt32, mtu: UInt32? = nil, nextHop: String? = nil
+        ) {
+            (self.subnet, self.via, self.device, self.metric) = (subnet, via, device, metric)
+            (self.mtu, self.nextHop) = (mtu, nextHop)
         }
+    }
+
+    /// One way in which this node carries containers' packets.
+    package struct Tunnel: Codable, Hashable, Sendable {
+        /// The backend's name.
+        package var kind: String
+        /// The name in messages.
+        package var title: String
+        /// Nil for plain routes.
+        package var device: String?
+        package var port: UInt16?
+        package var mtu: UInt32
+        /// Bytes added to each packet.
+        package var overhead: UInt32
+        package var encrypted: Bool
+        /// What a packet needs between its route and the underlay: neighbour, fdb, arp or handshake.
+        package var steps: [String]
+
+        package init(
+            kind: String, title: String, device: String?, port: UInt16?, mtu: UInt32, overhead: UInt32, encrypted: Bool,
+            steps: [String]
+        ) {
+            (self.kind, self.title, self.device, self.port) = (kind, title, device, port)
+            (self.mtu, self.overhead, self.encrypted, self.steps) = (mtu, overhead, encrypted, steps)
+        }
+
+        /// The largest packet that a route through the tunnel puts on the underlay, in bytes.
+        package func outerSize(_ route: Route?) -> UInt32 { (route?.mtu ?? mtu) + overhead }
     }
 
     package struct Neighbour: Codable, Hashable, Sendable {
         package var address: String
         package var mac: String
 
-        package init(address: IPv4Address, mac: MACAddress) {
+        package init(address: AnyIPAddress, mac: MACAddress) {
             (self.address, self.mac) = (address.description, mac.description)
         }
 
@@ -96,15 +131,12 @@ package struct DataplaneInfo: Codable, Hashable, Sendable {
         }
     }
 
-    /// Bytes that VXLAN adds to a packet over IPv4 (RFC 7348 §5): Ethernet 14, VXLAN 8, UDP 8, IP 20.
-    package static let vxlanOverhead: UInt32 = 50
-    /// The same for WireGuard: its header 16, the authentication tag 16, UDP 8, IP 20.
-    package static let wireGuardOverhead: UInt32 = 60
-
     package var network: String
     package var backend: String
     @ExplicitNull package var ownSubnet: String?
     package var underlay: Underlay
+    /// Nil from an older release; see `allTunnels`.
+    package var tunnels: [Tunnel]?
     /// Nil unless the backend is vxlan.
     package var device: Device?
     /// Nil if this node does not offer WireGuard.
@@ -123,20 +155,49 @@ package struct DataplaneInfo: Codable, Hashable, Sendable {
         self.underlay = underlay
     }
 
-    /// Whether the route leads through the VXLAN device.
-    package func isTunnel(_ route: Route) -> Bool { route.device != nil && route.device == device?.name }
+    /// The node's tunnels, the preferred one last. An older feltd describes only its devices.
+    package var allTunnels: [Tunnel] {
+        if let tunnels { return tunnels }
+        let vxlan = device.map {
+            Tunnel(
+                kind: "vxlan", title: "VXLAN", device: $0.name, port: $0.port, mtu: $0.mtu, overhead: 50,
+                encrypted: false, steps: ["neighbour", "fdb"])
+        }
+        let plain = Tunnel(
+            kind: "host-gw", title: "plain routes", device: nil, port: nil, mtu: underlay.mtu, overhead: 0,
+            encrypted: false, steps: ["arp"])
+        let encrypted = wireGuard.map {
+            Tunnel(
+                kind: "wireguard", title: "WireGuard", device: $0.name, port: $0.port, mtu: $0.mtu, overhead: 60,
+                encrypted: true, steps: ["handshake"])
+        }
+        return backend == "alloc" ? [] : [vxlan, plain, encrypted].compactMap(\.self)
+    }
+
+    /// Nil for a blackhole.
+    package func tunnel(of route: Route) -> Tunnel? { allTunnels.first { $0.device ?? underlay.name == route.device } }
+
+    /// The route to a subnet, and its tunnel. Nil if there is no path.
+    package func path(to subnet: String) -> (route: Route, tunnel: Tunnel)? {
+        let route = routes.first { $0.subnet == subnet && $0.device != nil }
+        return route.flatMap { route in tunnel(of: route).map { (route, $0) } }
+    }
+
+    /// Where a route's packets go on the underlay. A tunnel with handshakes follows the peer's packets.
+    package func nextHop(of route: Route, to owner: LeaseInfo) -> String {
+        owner.wireGuard?.handshakeSeconds == nil ? route.nextHop ?? owner.nextHop : owner.nextHop
+    }
 
     package func text(_ route: Route) -> String {
         guard let device = route.device else { return "blackhole \(route.subnet) metric \(route.metric)" }
-        return route.subnet + (route.via.map { " via \($0)" } ?? "") + " dev \(device)"
-            + (route.metric != 0 ? " metric \(route.metric)" : "") + (isTunnel(route) ? " onlink" : "")
+        let text = route.subnet + (route.via.map { " via \($0)" } ?? "") + " dev \(device)"
+        let limit = route.mtu.map { " mtu \($0)" } ?? ""
+        let isOnLink = route.via != nil && device != underlay.name
+        return text + (route.metric != 0 ? " metric \(route.metric)" : "") + (isOnLink ? " onlink" : "") + limit
     }
 
-    /// Whether the route leads through the WireGuard device.
-    package func isEncrypted(_ route: Route) -> Bool { route.device != nil && route.device == wireGuard?.name }
-
     /// The step of a trace in which the packet is encrypted for its peer.
-    package func wireGuardStep(to owner: LeaseInfo) -> TraceStep {
+    package func handshakeStep(to owner: LeaseInfo) -> TraceStep {
         let peer = wireGuard?.peers.first { $0.subnets.contains(owner.subnet) }
         let expected = "\(owner.node) answers WireGuard" + (peer?.endpoint.map { " at \($0)" } ?? "")
         let handshake = peer?.handshakeSeconds.map { "last handshake \($0) s ago" }

@@ -13,39 +13,33 @@ extension DataplaneInfo {
     /// - Parameters:
     ///   - subnet: leaves out the entries for other subnets.
     ///   - peers: the WireGuard device's peers, as the kernel knows them.
-    package init(
-        _ desired: DesiredState, configuration: DataplaneConfiguration, underlay: Dataplane.Underlay,
-        subnet: IPv4Block? = nil, peers: [WireGuardPeer] = []
-    ) {
+    package init(_ plan: NetworkPlan, subnet: IPv4Block? = nil, peers: [WireGuardPeer] = []) {
+        let (configuration, underlay, desired) = (plan.configuration, plan.underlay, DesiredState(plan))
         self.init(
             network: configuration.settings.pool.network, backend: configuration.settings.backend.label,
             ownSubnet: configuration.ownSubnet,
             underlay: Underlay(
                 name: underlay.name, index: underlay.interfaceIndex, address: underlay.address,
                 prefixLength: underlay.prefixLength, mtu: underlay.mtu))
-        if let wanted = desired.device {
-            device = Device(
-                name: wanted.name, vni: wanted.parameters.vni, port: wanted.parameters.port, mac: wanted.mac,
-                mtu: wanted.mtu, learning: wanted.parameters.learning, gbp: wanted.parameters.gbp,
-                udpChecksum: wanted.parameters.udpChecksum)
+        tunnels = plan.tunnels.map {
+            Tunnel(
+                kind: $0.kind.label, title: $0.title, device: $0.device, port: $0.port, mtu: plan.mtu(of: $0.kind),
+                overhead: $0.overhead, encrypted: $0.isEncrypted, steps: $0.steps.map(\.rawValue))
         }
-        if let wanted = desired.wireGuard {
-            wireGuard = WireGuard(
-                name: wanted.name, port: wanted.options.publicPort, mtu: wanted.mtu,
-                peers: peers.filter { peer in subnet.map { peer.subnets.contains($0) } ?? true }.map {
-                    WireGuardPeerInfo($0)
-                })
-        }
+        let isAsked = { (block: AnyIPBlock) in subnet == nil || subnet == block.v4 }
+        describeDevices(of: plan, peers: peers.filter { subnet == nil || $0.subnets.contains(where: isAsked) })
         address = desired.address?.description
-        let isAsked = { (block: IPv4Block) in subnet == nil || subnet == block }
+        var paths: [AnyIPBlock: NetworkPlan.Path] = [:]
+        for peer in plan.peers {
+            guard case .success(let path) = peer.path else { continue }
+            for prefix in peer.prefixes { paths[prefix] = path }
+        }
         routes = desired.routes.filter { isAsked($0.destination) }.map { route in
-            Route(
-                subnet: route.destination, via: route.gateway,
-                device: route.type == Netlink.Route.blackhole
-                    ? nil
-                    : route.gateway == nil
-                        ? desired.wireGuard?.name : route.isOnLink ? desired.device?.name : underlay.name,
-                metric: route.metric)
+            let path = paths[route.destination]
+            return Route(
+                subnet: "\(route.destination)", via: route.gateway?.description,
+                device: path.map { path in plan.tunnels.first { $0.kind == path.tunnel }?.device ?? underlay.name },
+                metric: route.metric, mtu: route.mtu, nextHop: path?.address?.description)
         }
         let asked = desired.neighbours.filter { subnet?.contains($0.address) ?? true }
         neighbours = asked.compactMap { entry in entry.mac.map { Neighbour(address: entry.address, mac: $0) } }
@@ -53,9 +47,34 @@ extension DataplaneInfo {
         forwarding = desired.forwarding.filter { macs.contains($0.mac) }.compactMap { entry in
             entry.destination.map { Forwarding(mac: entry.mac, destination: $0) }
         }
-        skipped = desired.skipped.filter { isAsked($0.subnet) }.map {
+        skipped = plan.skipped.filter { isAsked(AnyIPBlock($0.subnet)) }.map {
             Skipped(subnet: $0.subnet, nodeID: $0.nodeID.description, reason: "\($0.reason)")
         }
+    }
+
+    /// Fills the keys that only one kind of tunnel has.
+    private mutating func describeDevices(of plan: NetworkPlan, peers: [WireGuardPeer]) {
+        let options = plan.configuration
+        for tunnel in plan.tunnels {
+            guard let name = tunnel.device, let port = tunnel.port else { continue }
+            let mtu = plan.mtu(of: tunnel.kind)
+            if tunnel.kind == .vxlan {
+                device = Device(
+                    name: name, vni: options.settings.vni, port: port, mac: options.vtepMAC, mtu: mtu,
+                    learning: options.learning, gbp: options.gbp, udpChecksum: options.udpChecksum)
+            } else if tunnel.kind == .wireGuard {
+                wireGuard = WireGuard(name: name, port: port, mtu: mtu, peers: peers.map { WireGuardPeerInfo($0) })
+            }
+        }
+    }
+}
+
+extension PeerLease {
+    /// A machine that still runs flannel. It does not count as live, so a node that clashes with it comes first.
+    package init(_ lease: FlannelLease, _ settings: NetworkSettings) {
+        self.init(
+            nodeID: lease.nodeID, subnet: lease.subnet, publicIP: .v4(lease.publicIP),
+            offers: settings.tunnels(vtepMAC: lease.vtepMAC ?? MACAddress(locallyAdministered: 0)), isLive: false)
     }
 }
 

@@ -49,16 +49,16 @@ package struct Inspector {
                 problem: "nobody holds \(address)", remedy: "see `leasectl list` for who holds what")
             return TraceInfo(address, kind: "unowned", steps: [step])
         }
-        if owner.isSelf { return TraceInfo(address, kind: "own", owner: owner, steps: [try localStep(found, owner)]) }
+        if owner.isSelf { return TraceInfo(address, kind: "own", owner: owner, steps: [localStep(found, owner)]) }
         return TraceInfo(address, kind: "peer", owner: owner, steps: try peerSteps(found, owner))
     }
 
-    private func localStep(_ found: Route?, _ owner: LeaseInfo) throws(NetlinkError) -> TraceStep {
-        let overlay = try link(wanted.device?.name)
+    private func localStep(_ found: Route?, _ owner: LeaseInfo) -> TraceStep {
+        let overlay = wanted.allTunnels.compactMap(\.device)
         let isLocal =
             found.map { route in
                 route.gateway == nil && owner.block?.contains(route.destination) == true
-                    && (route.interfaceIndex != overlay?.index || route.type != Route.unicast)
+                    && (!overlay.contains(kernel.name(of: route.interfaceIndex)) || route.type != Route.unicast)
             } ?? false
         return TraceStep(
             "route", expected: "\(owner.subnet) on a device of this machine, without a gateway",
@@ -68,50 +68,52 @@ package struct Inspector {
     }
 
     private func peerSteps(_ found: Route?, _ owner: LeaseInfo) throws(NetlinkError) -> [TraceStep] {
-        guard let route = wanted.routes.first(where: { $0.subnet == owner.subnet && $0.device != nil }) else {
+        guard let (route, tunnel) = wanted.path(to: owner.subnet) else {
             let remedy = "see `leasectl status` on both nodes; their backends, networks and addresses must fit"
             return [wanted.skippedStep(to: owner, actual: found.map(kernel.text), remedy: remedy)]
         }
         let device = try link(route.device)
-        let first = try routeStep(found, route, device)
-        if wanted.isEncrypted(route) {
-            let needed = (wanted.wireGuard?.mtu ?? 0) + DataplaneInfo.wireGuardOverhead
-            return [
-                first, wanted.wireGuardStep(to: owner),
-                try underlayStep(to: owner.nextHop, isTunnel: true, needed: needed, device),
-            ]
+        var steps = [try routeStep(found, route, device)]
+        for step in tunnel.steps.compactMap(TunnelTraits.Step.init) {
+            steps.append(try check(step, route, device, owner))
         }
-        let neighbours = try device.map { device throws(NetlinkError) in try kernel.socket.neighbours(of: device.index)
-        }
-        let neighbour = neighbours?.first { $0.address.description == route.via }
-        guard wanted.isTunnel(route) else {
-            let gateway = route.via ?? ""
-            // The kernel sends no ARP request before the first packet.
-            let isFailed = neighbour.map { $0.mac == nil } ?? false
-            let step = TraceStep(
-                "neighbour", expected: "\(gateway) answers ARP on \(wanted.underlay.name)",
-                actual: neighbour?.text ?? "not asked yet",
-                problem: isFailed ? "\(gateway) does not answer ARP" : nil,
-                remedy: "see that the machine is up and on this link")
-            return [first, step, try underlayStep(to: gateway, isTunnel: false, needed: wanted.underlay.mtu, device)]
+        let last = try underlayStep(
+            to: wanted.nextHop(of: route, to: owner), isTunnel: tunnel.device != nil, needed: tunnel.outerSize(route),
+            device)
+        return steps + [last]
+    }
+
+    private func check(
+        _ step: TunnelTraits.Step, _ route: DataplaneInfo.Route, _ device: Link?, _ owner: LeaseInfo
+    ) throws(NetlinkError) -> TraceStep {
+        func neighbour() throws(NetlinkError) -> Neighbour? {
+            guard let device else { return nil }
+            return try kernel.socket.neighbours(of: device.index).first { $0.address.description == route.via }
         }
         let expected = wanted.neighbours.first { $0.address == route.via }
-        let entries = try device.map { device throws(NetlinkError) in
-            try kernel.socket.forwardingEntries(of: device.index).filter { $0.mac.description == expected?.mac }
-        }
-        return [
-            first,
-            entryStep(
-                "neighbour", expected: expected?.text, actual: neighbour?.text,
-                missing: "the owner's inner MAC address is not known", different: "packets carry another MAC address"),
-            entryStep(
+        switch step {
+        case .handshake: return wanted.handshakeStep(to: owner)
+        case .arp:
+            let (gateway, found) = (route.via ?? "", try neighbour())
+            // The kernel sends no ARP request before the first packet.
+            let isFailed = found.map { $0.mac == nil } ?? false
+            return TraceStep(
+                "neighbour", expected: "\(gateway) answers ARP on \(wanted.underlay.name)",
+                actual: found?.text ?? "not asked yet", problem: isFailed ? "\(gateway) does not answer ARP" : nil,
+                remedy: "see that the machine is up and on this link")
+        case .neighbour:
+            return entryStep(
+                "neighbour", expected: expected?.text, actual: try neighbour()?.text,
+                missing: "the owner's inner MAC address is not known", different: "packets carry another MAC address")
+        case .fdb:
+            let entries = try device.map { device throws(NetlinkError) in
+                try kernel.socket.forwardingEntries(of: device.index).filter { $0.mac.description == expected?.mac }
+            }
+            return entryStep(
                 "fdb", expected: wanted.forwarding.first { $0.mac == expected?.mac }?.text,
                 actual: entries?.isEmpty == false ? entries?.map(\.text).joined(separator: ", ") : nil,
-                missing: "no machine is known behind that MAC address", different: "packets go to another machine"),
-            try underlayStep(
-                to: owner.publicIP, isTunnel: true,
-                needed: (wanted.device?.mtu ?? 0) + DataplaneInfo.vxlanOverhead, device),
-        ]
+                missing: "no machine is known behind that MAC address", different: "packets go to another machine")
+        }
     }
 
     private func routeStep(
@@ -208,16 +210,20 @@ package struct Inspector {
 
     /// Every entry that the kernel should hold or does hold. Sorted by kind and object.
     package func rows() throws(NetlinkError) -> [RouteRow] {
-        guard wanted.backend != "alloc" else { return [] }
-        return try deviceRows() + wireGuardRows() + routeRows() + entryRows()
+        guard !wanted.allTunnels.isEmpty else { return [] }
+        return try deviceRows() + plainDeviceRows() + routeRows() + entryRows()
     }
 
-    private func wireGuardRows() throws(NetlinkError) -> [RouteRow] {
-        guard let device = wanted.wireGuard else { return [] }
-        let actual = try link(device.name).map { "\($0.kind ?? "hardware") mtu \($0.mtu) \($0.isUp ? "up" : "down")" }
-        return [
-            RouteRow("device", device.name, node: nil, expected: "wireguard mtu \(device.mtu) up", actual: actual)
-        ]
+    /// The devices that have no parameters to compare.
+    private func plainDeviceRows() throws(NetlinkError) -> [RouteRow] {
+        var rows: [RouteRow] = []
+        for tunnel in wanted.allTunnels {
+            guard let name = tunnel.device, name != wanted.device?.name else { continue }
+            let actual = try link(name).map { "\($0.kind ?? "hardware") mtu \($0.mtu) \($0.isUp ? "up" : "down")" }
+            rows.append(
+                RouteRow("device", name, node: nil, expected: "\(tunnel.kind) mtu \(tunnel.mtu) up", actual: actual))
+        }
+        return rows
     }
 
     package func routeRows() throws(NetlinkError) -> [RouteRow] {
@@ -382,7 +388,8 @@ final class KernelReader {
         if route.table != Route.mainTable { text += " table \(route.table == 255 ? "local" : "\(route.table)")" }
         if route.routeProtocol != DesiredState.routeProtocol { text += " proto \(route.routeProtocol)" }
         if route.metric != 0 { text += " metric \(route.metric)" }
-        return text + (route.isOnLink ? " onlink" : "")
+        if route.isOnLink { text += " onlink" }
+        return text + (route.mtu.map { " mtu \($0)" } ?? "")
     }
 }
 

@@ -72,63 +72,41 @@ package struct StoredCluster {
 
     // MARK: Data plane
 
-    /// What the kernel should hold. feltd's options are derived from the device and the routes that it left.
+    /// What the kernel should hold.
     package func dataplane(of instance: Instance) throws -> DataplaneInfo {
         guard let settings = state.settings, let own = state.own else {
             throw ControlError(.failed, "the database knows no network yet: start feltd, and let it join")
         }
-        let kernel = try KernelReader()
-        let links = try kernel.socket.links()
-        let devices = links.filter { $0.vxlan?.vni == settings.vni && $0.vxlan?.port == settings.vxlanPort }
-        let device =
-            settings.backend != .vxlan
-            ? nil
-            : devices.first { $0.alias == instance.deviceAlias }
-                ?? devices.first { $0.name == settings.deviceName }
-        let underlay: Underlay
-        if let vxlan = device?.vxlan, let local = vxlan.local, let link = links.first(where: { $0.index == vxlan.link })
-        {
-            let address = try kernel.socket.addresses(of: link.index).first { $0.address == local }
-            underlay = Underlay(
-                interfaceIndex: link.index, name: link.name, address: local, prefixLength: address?.prefixLength ?? 32,
-                mtu: link.mtu)
-        } else {
-            underlay = try UnderlaySelector.select(UnderlayRequest(publicIP: own.record?.record.publicIP.v4))
-        }
-        let overhead = settings.backend == .vxlan ? DataplaneConfiguration.vxlanOverhead : 0
-        let routes = try kernel.routes(into: settings.pool.network)
+        let record = own.record?.record
         var configuration = DataplaneConfiguration(
-            instance: instance, settings: settings, deviceName: device?.name,
-            mtu: device.flatMap { $0.mtu + overhead < underlay.mtu ? $0.mtu : nil },
-            learning: device?.vxlan?.learning ?? false, gbp: device?.vxlan?.gbp ?? false,
-            udpChecksum: device?.vxlan?.udpChecksum ?? true,
-            blackhole: routes.contains { $0.type == Route.blackhole },
-            vtepMAC: own.vtepMAC ?? MACAddress(locallyAdministered: 0),
+            instance: instance, settings: settings, vtepMAC: own.vtepMAC ?? MACAddress(locallyAdministered: 0),
             ownSubnet: table.standingClaim(of: own.nodeID)?.claim.subnet)
-        if let offer = own.record?.record.wireGuard {
-            configuration.wireGuard = WireGuardOptions(privateKey: [], port: offer.port)
-        }
-        let driver = try DataplaneDriver(readingOnly: true)
-        let desired = try driver.desired(configuration, underlay: underlay, peers: peers(settings))
+        configuration.wireGuard = record?.wireGuard.map { WireGuardOptions(privateKey: [], port: $0.port) }
+        let (kernel, driver) = (try KernelReader(), try DataplaneDriver(readingOnly: true))
+        let devices = try driver.devices(of: configuration.ownership)
+        let underlay =
+            try underlay(of: devices, kernel) ?? UnderlaySelector.select(UnderlayRequest(publicIP: record?.publicIP.v4))
+        let options =
+            try OptionsFile(besideDatabase: path).read()
+            ?? DataplaneOptions(
+                leftBy: configuration, devices: devices, routes: kernel.routes(into: settings.pool.network),
+                underlay: underlay)
+        configuration.apply(options)
+        let input = PlanInput(
+            configuration, underlay: underlay, table: table, own: own.nodeID,
+            flannel: state.flannelLeases.map { PeerLease($0, settings) })
         let known = configuration.wireGuard == nil ? [] : try driver.wireGuardPeers(of: instance)
-        return DataplaneInfo(desired, configuration: configuration, underlay: underlay, peers: known)
+        return DataplaneInfo(try driver.plan(input), peers: known)
     }
 
-    private func peers(_ settings: NetworkSettings) -> [PeerLease] {
-        let flannel = Set(state.flannelLeases.map(\.subnet))
-        let owners = table.claimedSubnets.filter { !flannel.contains($0) }.compactMap { table.owner(of: $0) }
-        let peers = owners.filter { $0.nodeID != state.own?.nodeID }.compactMap { owner in
-            table[owner.nodeID].map {
-                PeerLease(
-                    nodeID: owner.nodeID, subnet: owner.claim.subnet, publicIP: $0.record.publicIP,
-                    backend: $0.record.backend, wireGuard: $0.record.wireGuard)
-            }
-        }
-        return peers
-            + state.flannelLeases.map { lease in
-                PeerLease(
-                    nodeID: lease.nodeID, subnet: lease.subnet, publicIP: .v4(lease.publicIP),
-                    backend: lease.vtepMAC.map { .vxlan(vni: settings.vni, vtepMAC: $0) } ?? .hostGateway)
-            }
+    /// The underlay to which one of the devices is bound.
+    private func underlay(of devices: [Link], _ kernel: KernelReader) throws -> Underlay? {
+        guard let bound = devices.compactMap(\.vxlan).first, let local = bound.local,
+            let link = try kernel.socket.link(index: bound.link)
+        else { return nil }
+        let address = try kernel.socket.addresses(of: link.index).first { $0.address == local }
+        return Underlay(
+            interfaceIndex: link.index, name: link.name, address: local, prefixLength: address?.prefixLength ?? 32,
+            mtu: link.mtu)
     }
 }

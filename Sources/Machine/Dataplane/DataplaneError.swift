@@ -58,7 +58,7 @@ package enum DataplaneError: Error, Hashable, Sendable, CustomStringConvertible 
             "network \(network) overlaps \(lan), the LAN of interface \(quoted(name)): its machines would become unreachable; "
                 + "give all nodes a --network outside it"
         case .deviceTaken(let name):
-            "device \(quoted(name)) is not this network's: remove or rename it; a VXLAN network can also use another --device, "
+            "device \(quoted(name)) is not this network's: remove or rename it; a second network needs --instance, or with VXLAN another --device "
                 + "or another --vni on all its nodes"
         case .vniTaken(let vni, let port, let device):
             "VNI \(vni) on UDP port \(port) is taken by device \(quoted(device)) of another network: give this network "

@@ -88,10 +88,16 @@ package final class NetworkClaim {
         let bytes = (try? Files.read("/proc/thread-self/net/unix", limit: 1 << 30)) ?? []
         return String(decoding: bytes, as: UTF8.self).split(separator: "\n").compactMap(Contents.init(line:))
     }
+}
 
-    /// Whether another feltd uses the UDP port for VXLAN.
-    static func isTunnelPort(_ port: UInt16, besides own: NetworkClaim?) -> Bool {
-        all().contains { $0 != own?.contents && $0.tunnel?.port == port }
+extension DataplaneConfiguration {
+    /// The tunnel that other networks may share a port with.
+    package var claimedTunnel: NetworkClaim.Tunnel? {
+        for tunnel in tunnels {
+            guard let vni = tunnel.vni, let port = tunnel.port, let device = tunnel.device else { continue }
+            return NetworkClaim.Tunnel(vni: vni, port: port, device: device)
+        }
+        return nil
     }
 }
 

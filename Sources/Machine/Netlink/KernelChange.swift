@@ -4,8 +4,8 @@ package import Addressing
 package enum KernelChange: Hashable, Sendable {
     /// Creates the device in the state down. Fails if the name exists.
     case createVXLAN(name: String, parameters: VXLANParameters, mac: MACAddress, mtu: UInt32)
-    /// Creates the device in the state down, without a key. Fails if the name exists.
-    case createWireGuard(name: String, mtu: UInt32)
+    /// Creates a device that needs no parameters, in the state down. Fails if the name exists.
+    case createLink(name: String, kind: String, mtu: UInt32)
     case configureLink(index: Int32, name: String, settings: LinkSettings)
     case deleteLink(index: Int32, name: String)
     case putAddress(InterfaceAddress)
@@ -33,7 +33,7 @@ extension KernelChange {
     /// The changed object as iproute2 prints it: "route 10.244.4.0/24 via 192.168.50.3".
     package var object: String {
         switch self {
-        case .createVXLAN(let name, _, _, _), .createWireGuard(let name, _), .configureLink(_, let name, _),
+        case .createVXLAN(let name, _, _, _), .createLink(let name, _, _), .configureLink(_, let name, _),
             .deleteLink(_, let name):
             "device \(quoted(name))"
         case .putAddress(let entry), .removeAddress(let entry): "address \(entry.address)/\(entry.prefixLength)"
@@ -51,7 +51,7 @@ extension KernelChange {
 extension KernelChange: CustomStringConvertible {
     package var description: String {
         switch self {
-        case .createVXLAN, .createWireGuard: "create \(object)"
+        case .createVXLAN, .createLink: "create \(object)"
         case .configureLink: "configure \(object)"
         case .deleteLink: "delete \(object)"
         default: "\(isRemoval ? "remove" : "put") \(object)"

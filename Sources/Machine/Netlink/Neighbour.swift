@@ -43,27 +43,28 @@ package struct ForwardingEntry: Hashable, Sendable {
     }
 }
 
-/// An entry of a device's IPv4 neighbour table.
+/// An entry of a device's neighbour table.
 package struct Neighbour: Hashable, Sendable {
     package var interfaceIndex: Int32
-    package var address: IPv4Address
+    package var address: AnyIPAddress
     package var mac: MACAddress?
     /// The entry never expires (NUD_PERMANENT).
     package var isPermanent = true
     /// The kernel asked for the address and got no answer (NUD_INCOMPLETE, NUD_FAILED).
     package var isUnresponsive = false
 
-    package init(interfaceIndex: Int32, address: IPv4Address, mac: MACAddress?) {
+    package init(interfaceIndex: Int32, address: AnyIPAddress, mac: MACAddress?) {
         (self.interfaceIndex, self.address, self.mac) = (interfaceIndex, address, mac)
     }
 
-    /// Decodes RTM_NEWNEIGH or RTM_DELNEIGH. Nil if it is not an IPv4 neighbour, or a proxy entry.
+    /// Decodes RTM_NEWNEIGH or RTM_DELNEIGH. Nil if it is not an IP neighbour, or a proxy entry.
     package init?(_ message: NetlinkMessage) {
-        guard let header = message.header(ndmsg.self), Int32(header.ndm_family) == AF_INET,
-            header.ndm_flags & UInt8(NTF_PROXY) == 0
+        guard let header = message.header(ndmsg.self), header.ndm_flags & UInt8(NTF_PROXY) == 0
         else { return nil }
         let attributes = message.attributes(after: MemoryLayout<ndmsg>.size)
-        guard let address = attributes.first(where: { Int($0.type) == NDA_DST })?.value.ipv4 else { return nil }
+        guard let address = attributes.first(where: { Int($0.type) == NDA_DST })?.value.ip,
+            address.family == Int32(header.ndm_family)
+        else { return nil }
         let mac = attributes.first { Int($0.type) == NDA_LLADDR }?.value.mac
         self.init(interfaceIndex: header.ndm_ifindex, address: address, mac: mac)
         isPermanent = header.ndm_state & UInt16(NUD_PERMANENT) != 0

@@ -101,6 +101,8 @@ extension UnsafeRawBufferPointer {
         return IPv4Address(bits: UInt32(bigEndian: bits))
     }
 
+    var ip: AnyIPAddress? { ipv4.map { .v4($0) } ?? IPv6Address(networkBytes: self).map { .v6($0) } }
+
     var mac: MACAddress? {
         guard count == 6, let high = integer(at: 0, as: UInt32.self), let low = integer(at: 4, as: UInt16.self) else {
             return nil

@@ -16,8 +16,7 @@ package enum NetlinkNotification: Hashable, Sendable {
     /// Notifications were lost (ENOBUFS, or a malformed message): read everything again.
     case overrun
 
-    /// Decodes a message of a multicast group. Nil if the message is of no interest, such as one about IPv6 or a bridge
-    /// port.
+    /// Decodes a message of a multicast group. Nil if the message is of no interest, such as one about a bridge port.
     package init?(_ message: NetlinkMessage) {
         let object: Self? =
             // RTM_DEL… follows RTM_NEW… (linux/rtnetlink.h).

@@ -119,16 +119,17 @@ package struct NetlinkSocket: ~Copyable {
         }
     }
 
-    /// The IPv4 routes of one table, of one protocol or of all, that satisfy `isWanted`.
+    /// The routes of one family and table, of one protocol or of all, that satisfy `isWanted`.
     package mutating func routes(
-        table: UInt32 = Route.mainTable, routeProtocol: UInt8? = nil, where isWanted: (Route) -> Bool = { _ in true }
+        family: Int32 = IPv4Address.family, table: UInt32 = Route.mainTable, routeProtocol: UInt8? = nil,
+        where isWanted: (Route) -> Bool = { _ in true }
     ) throws(NetlinkError) -> [Route] {
         var header = rtmsg()
-        header.rtm_family = UInt8(AF_INET)
+        header.rtm_family = UInt8(family)
         header.rtm_protocol = routeProtocol ?? 0
         do {
             return try dump("routes", RTM_GETROUTE, header, (Int(RTA_TABLE.rawValue), table)) { message in
-                guard let route = Route(message), route.table == table,
+                guard let route = Route(message), route.table == table, route.destination.base.family == family,
                     routeProtocol ?? route.routeProtocol == route.routeProtocol, isWanted(route)
                 else { return nil }
                 return route
@@ -139,11 +140,12 @@ package struct NetlinkSocket: ~Copyable {
         }
     }
 
-    /// The IPv4 neighbours of one device that satisfy `isWanted`.
+    /// The neighbours of one device and family that satisfy `isWanted`.
     package mutating func neighbours(
-        of interfaceIndex: Int32, where isWanted: (Neighbour) -> Bool = { _ in true }
+        of interfaceIndex: Int32, family: Int32 = IPv4Address.family,
+        where isWanted: (Neighbour) -> Bool = { _ in true }
     ) throws(NetlinkError) -> [Neighbour] {
-        try dumpNeighbours(AF_INET, of: interfaceIndex) { message in
+        try dumpNeighbours(family, of: interfaceIndex) { message in
             Neighbour(message).flatMap { $0.interfaceIndex == interfaceIndex && isWanted($0) ? $0 : nil }
         }
     }
@@ -163,7 +165,8 @@ package struct NetlinkSocket: ~Copyable {
         var header = ndmsg()
         header.ndm_family = UInt8(family)
         let attribute = (NDA_IFINDEX, UInt32(bitPattern: interfaceIndex))
-        return try dump(family == AF_INET ? "neighbours" : "forwarding entries", RTM_GETNEIGH, header, attribute, read)
+        return try dump(
+            family != AF_BRIDGE ? "neighbours" : "forwarding entries", RTM_GETNEIGH, header, attribute, read)
     }
 
     /// Reads a table. The kernel filters by the header and the attribute if it can.

@@ -54,12 +54,12 @@ extension RequestBuffer {
         switch change {
         case .createVXLAN(let name, let parameters, let mac, let mtu):
             createVXLAN(name: name, parameters: parameters, mac: mac, mtu: mtu, sequence: sequence)
-        case .createWireGuard(let name, let mtu):
+        case .createLink(let name, let kind, let mtu):
             let flags = NLM_F_CREATE | NLM_F_EXCL
             append(type: RTM_NEWLINK, flags: flags, sequence: sequence, header: ifinfomsg()) { message in
                 message.put(IFLA_IFNAME, name: name)
                 message.put(IFLA_MTU, mtu)
-                message.nest(IFLA_LINKINFO) { message.put(IFLA_INFO_KIND, name: "wireguard") }
+                message.nest(IFLA_LINKINFO) { message.put(IFLA_INFO_KIND, name: kind) }
             }
         case .configureLink(let index, _, let settings): configure(index, settings, sequence: sequence)
         case .deleteLink(let index, _):
@@ -137,7 +137,7 @@ extension RequestBuffer {
 
     private mutating func append(_ entry: Neighbour, type: Int, flags: Int32, sequence: UInt32) {
         var header = ndmsg()
-        header.ndm_family = UInt8(AF_INET)
+        header.ndm_family = UInt8(entry.address.family)
         header.ndm_ifindex = entry.interfaceIndex
         header.ndm_state = UInt16(NUD_PERMANENT)
         append(type: type, flags: flags, sequence: sequence, header: header) { message in
@@ -163,7 +163,7 @@ extension RequestBuffer {
 
     private mutating func append(_ route: Route, type: Int, flags: Int32, sequence: UInt32) {
         var header = rtmsg()
-        header.rtm_family = UInt8(AF_INET)
+        header.rtm_family = UInt8(route.destination.base.family)
         header.rtm_dst_len = UInt8(truncatingIfNeeded: route.destination.prefixLength)
         header.rtm_tos = route.typeOfService
         header.rtm_table = route.table < 256 ? UInt8(route.table) : 0
@@ -178,6 +178,11 @@ extension RequestBuffer {
             if route.interfaceIndex != 0 { message.put(Int(RTA_OIF.rawValue), route.interfaceIndex) }
             if route.metric != 0 { message.put(Int(RTA_PRIORITY.rawValue), route.metric) }
             if let source = route.preferredSource { message.put(Int(RTA_PREFSRC.rawValue), source) }
+            guard route.mtu != nil || route.advertisedMSS != nil else { return }
+            message.nest(Int(RTA_METRICS.rawValue)) {
+                if let mtu = route.mtu { message.put(RTAX_MTU, mtu) }
+                if let size = route.advertisedMSS { message.put(RTAX_ADVMSS, size) }
+            }
         }
     }
 }
@@ -191,6 +196,13 @@ extension UnsafeMutablePointer<nlmsghdr> {
     func put(_ type: Int, _ value: UInt16) { mnl_attr_put_u16(self, UInt16(type), value) }
     func put(_ type: Int, bytes: [UInt8]) { mnl_attr_put(self, UInt16(type), bytes.count, bytes) }
     func put(_ type: Int, port: UInt16) { mnl_attr_put_u16(self, UInt16(type), port.bigEndian) }
+
+    func put(_ type: Int, _ value: AnyIPAddress) {
+        switch value {
+        case .v4(let address): put(type, address)
+        case .v6(let address): put(type, bytes: address.networkBytes)
+        }
+    }
 
     func put(_ type: Int, _ value: MACAddress) {
         withUnsafeBytes(of: (value.bits << 16).bigEndian) { mnl_attr_put(self, UInt16(type), 6, $0.baseAddress) }

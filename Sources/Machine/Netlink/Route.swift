@@ -2,10 +2,10 @@ package import Addressing
 internal import CNetlink
 internal import Glibc
 
-/// An IPv4 route.
+/// A route of either address family.
 package struct Route: Hashable, Sendable {
-    package var destination: IPv4Block
-    package var gateway: IPv4Address?
+    package var destination: AnyIPBlock
+    package var gateway: AnyIPAddress?
     /// The device. 0 if the route has none or several.
     package var interfaceIndex: Int32
     /// The kernel treats the gateway as a neighbour on the device, whatever addresses the device has (RTNH_F_ONLINK).
@@ -21,9 +21,13 @@ package struct Route: Hashable, Sendable {
     package var type = Self.unicast
     package var typeOfService: UInt8 = 0
     package var preferredSource: IPv4Address?
+    /// The largest packet, in bytes (RTAX_MTU). Nil: the device's.
+    package var mtu: UInt32?
+    /// The segment size that this host's TCP announces, in bytes (RTAX_ADVMSS).
+    package var advertisedMSS: UInt32?
     /// The gateway has an IPv6 address (RTA_VIA).
     package var hasIPv6Gateway = false
-    /// The route has attributes that this type lacks, such as several next hops, a next-hop object or metrics.
+    /// The route has attributes that this type lacks, such as several next hops, a next-hop object or other metrics.
     package var hasOtherAttributes = false
 
     /// RT_TABLE_MAIN.
@@ -47,35 +51,62 @@ package struct Route: Hashable, Sendable {
 }
 
 extension Route {
+    package init(to destination: AnyIPBlock, via gateway: AnyIPAddress?, interfaceIndex: Int32, routeProtocol: UInt8) {
+        self.init(
+            destination: destination, gateway: gateway, interfaceIndex: interfaceIndex, routeProtocol: routeProtocol)
+    }
+
+    /// An IPv4 route.
     package init(
         destination: IPv4Block, gateway: IPv4Address?, interfaceIndex: Int32, isOnLink: Bool = false,
         metric: UInt32 = 0, routeProtocol: UInt8, type: UInt8 = Self.unicast
     ) {
         self.init(
-            destination: destination, gateway: gateway, interfaceIndex: interfaceIndex, isOnLink: isOnLink,
+            destination: AnyIPBlock(destination), gateway: gateway.map { .v4($0) }, interfaceIndex: interfaceIndex,
+            isOnLink: isOnLink,
             metric: metric, routeProtocol: routeProtocol, table: Self.mainTable, type: type)
     }
 
-    /// Decodes RTM_NEWROUTE or RTM_DELROUTE. Nil if it is not an IPv4 route.
+    /// Limits the route's packets to this size, and TCP's segments to what fits into them.
+    package mutating func limit(toMTU mtu: UInt32) {
+        let headers: UInt32 = destination.v4 == nil ? 60 : 40
+        (self.mtu, advertisedMSS) = (mtu, mtu > headers ? mtu - headers : nil)
+    }
+
+    private mutating func readMetrics(_ attributes: AttributeList) {
+        for (type, value) in attributes {
+            switch Int(type) {
+            case RTAX_MTU: mtu = value.integer(at: 0, as: UInt32.self)
+            case RTAX_ADVMSS: advertisedMSS = value.integer(at: 0, as: UInt32.self)
+            default: hasOtherAttributes = true
+            }
+        }
+    }
+
+    /// Decodes RTM_NEWROUTE or RTM_DELROUTE. Nil if it is not an IP route.
     package init?(_ message: NetlinkMessage) {
-        guard let header = message.header(rtmsg.self), Int32(header.rtm_family) == AF_INET, header.rtm_dst_len <= 32
-        else { return nil }
+        guard let header = message.header(rtmsg.self) else { return nil }
         let attributes = message.attributes(after: MemoryLayout<rtmsg>.size)
-        let base = attributes.first { UInt32($0.type) == RTA_DST.rawValue }?.value.ipv4 ?? IPv4Address(bits: 0)
-        guard let destination = IPv4Block(containing: base, prefixLength: Int(header.rtm_dst_len)) else { return nil }
+        let family = Int32(header.rtm_family)
+        let zero: AnyIPAddress = family == AF_INET6 ? .v6(IPv6Address(bits: 0)) : .unspecified
+        let base = attributes.first { UInt32($0.type) == RTA_DST.rawValue }?.value.ip ?? zero
+        guard base.family == family,
+            let destination = AnyIPBlock(containing: base, prefixLength: Int(header.rtm_dst_len))
+        else { return nil }
         self.init(
             destination: destination, interfaceIndex: 0, isOnLink: header.rtm_flags & UInt32(RTNH_F_ONLINK) != 0,
             routeProtocol: header.rtm_protocol, table: UInt32(header.rtm_table), scope: header.rtm_scope,
             type: header.rtm_type, typeOfService: header.rtm_tos)
         for (type, value) in attributes {
             switch UInt32(type) {
-            case RTA_GATEWAY.rawValue: gateway = value.ipv4
+            case RTA_GATEWAY.rawValue: gateway = value.ip
             case RTA_PREFSRC.rawValue: preferredSource = value.ipv4
             case RTA_OIF.rawValue: interfaceIndex = value.integer(at: 0, as: Int32.self) ?? 0
             case RTA_PRIORITY.rawValue: metric = value.integer(at: 0, as: UInt32.self) ?? 0
             case RTA_TABLE.rawValue: table = value.integer(at: 0, as: UInt32.self) ?? table
+            case RTA_METRICS.rawValue: readMetrics(AttributeList(value))
             case RTA_VIA.rawValue: hasIPv6Gateway = true
-            case RTA_MULTIPATH.rawValue, RTA_NH_ID.rawValue, RTA_METRICS.rawValue, RTA_ENCAP.rawValue,
+            case RTA_MULTIPATH.rawValue, RTA_NH_ID.rawValue, RTA_ENCAP.rawValue,
                 RTA_FLOW.rawValue:
                 hasOtherAttributes = true
             default: break

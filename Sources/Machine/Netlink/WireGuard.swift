@@ -23,13 +23,13 @@ package struct WireGuardPeer: Hashable, Sendable {
     package var keepalive: UInt16 = 0
     /// The device accepts only packets from these subnets from the peer, and sends it the packets for them. A subnet
     /// belongs to one peer: giving it to another moves it there at once.
-    package var subnets: Set<IPv4Block>
+    package var subnets: Set<AnyIPBlock>
     /// When the last handshake was completed, in seconds of the machine's clock since 1970. Nil if there was none.
     package var lastHandshake: Int64?
     package var receivedBytes: UInt64 = 0
     package var sentBytes: UInt64 = 0
 
-    package init(publicKey: [UInt8], endpoint: Endpoint?, keepalive: UInt16 = 0, subnets: Set<IPv4Block>) {
+    package init(publicKey: [UInt8], endpoint: Endpoint?, keepalive: UInt16 = 0, subnets: Set<AnyIPBlock>) {
         self.publicKey = publicKey
         self.endpoint = endpoint
         self.keepalive = keepalive
@@ -118,7 +118,7 @@ package struct WireGuardSocket: ~Copyable {
             message.nest(Int(WGPEER_A_ALLOWEDIPS.rawValue)) {
                 for subnet in added.sorted().prefix(Self.mostSubnets) {
                     message.nest(0) {
-                        message.put(Int(WGALLOWEDIP_A_FAMILY.rawValue), UInt16(AF_INET))
+                        message.put(Int(WGALLOWEDIP_A_FAMILY.rawValue), UInt16(subnet.base.family))
                         message.put(Int(WGALLOWEDIP_A_IPADDR.rawValue), subnet.base)
                         message.put(Int(WGALLOWEDIP_A_CIDR_MASK.rawValue), UInt8(subnet.prefixLength))
                     }
@@ -187,7 +187,7 @@ extension WireGuardPeer {
             case WGPEER_A_RX_BYTES.rawValue: receivedBytes = value.integer(at: 0, as: UInt64.self) ?? 0
             case WGPEER_A_TX_BYTES.rawValue: sentBytes = value.integer(at: 0, as: UInt64.self) ?? 0
             case WGPEER_A_ALLOWEDIPS.rawValue:
-                subnets = Set(AttributeList(value).compactMap { IPv4Block(allowed: AttributeList($0.value)) })
+                subnets = Set(AttributeList(value).compactMap { AnyIPBlock(allowed: AttributeList($0.value)) })
             default: break
             }
         }
@@ -204,19 +204,18 @@ extension Endpoint {
     }
 }
 
-extension IPv4Block {
-    /// Nil for an IPv6 network.
+extension AnyIPBlock {
     fileprivate init?(allowed attributes: AttributeList) {
-        var base: IPv4Address?
+        var base: AnyIPAddress?
         var length: UInt8?
         for (type, value) in attributes {
             switch UInt32(type) {
-            case WGALLOWEDIP_A_IPADDR.rawValue: base = value.ipv4
+            case WGALLOWEDIP_A_IPADDR.rawValue: base = value.ip
             case WGALLOWEDIP_A_CIDR_MASK.rawValue: length = value.first
             default: break
             }
         }
         guard let base, let length else { return nil }
-        self.init(base: base, prefixLength: Int(length))
+        self.init(containing: base, prefixLength: Int(length))
     }
 }

@@ -3,12 +3,10 @@
 #include <arpa/inet.h>
 #include <errno.h>
 #include <fcntl.h>
-#include <link.h>
 #include <linux/capability.h>
 #include <linux/filter.h>
 #include <linux/if_ether.h>
 #include <linux/if_packet.h>
-#include <malloc.h>
 #include <sched.h>
 #include <sys/eventfd.h>
 #include <sys/mman.h>
@@ -35,15 +33,6 @@ void clinux_eventfd_signal(int descriptor) { eventfd_write(descriptor, 1); }
 int clinux_pipe(int ends[2]) { return pipe2(ends, O_CLOEXEC); }
 
 int clinux_memory_file(void) { return memfd_create("felt", MFD_CLOEXEC); }
-
-void clinux_semaphore_wait(sem_t *semaphore, long long seconds, long long nanoseconds) {
-    struct timespec end;
-    clock_gettime(CLOCK_MONOTONIC, &end);
-    nanoseconds += end.tv_nsec;
-    end.tv_sec += seconds + nanoseconds / 1000000000;
-    end.tv_nsec = nanoseconds % 1000000000;
-    while (sem_clockwait(semaphore, CLOCK_MONOTONIC, &end) != 0 && errno == EINTR) {}
-}
 
 int clinux_watch_packets(unsigned short port) {
     // Offsets count from the network header.
@@ -93,37 +82,4 @@ int clinux_pidfd_open(pid_t process) { return (int)syscall(SYS_pidfd_open, proce
 
 int clinux_spawn_close_from(posix_spawn_file_actions_t *actions, int first) {
     return posix_spawn_file_actions_addclosefrom_np(actions, first);
-}
-
-static bool has_text_relocations(const struct dl_phdr_info *object) {
-    for (int i = 0; i < object->dlpi_phnum; i++) {
-        if (object->dlpi_phdr[i].p_type != PT_DYNAMIC) continue;
-        const ElfW(Dyn) *entry = (const void *)(object->dlpi_addr + object->dlpi_phdr[i].p_vaddr);
-        for (; entry->d_tag != DT_NULL; entry++) {
-            if (entry->d_tag == DT_TEXTREL || (entry->d_tag == DT_FLAGS && entry->d_un.d_val & DF_TEXTREL)) return true;
-        }
-    }
-    return false;
-}
-
-static int release_object(struct dl_phdr_info *object, size_t size, void *total) {
-    (void)size;
-    // A segment that the loader has modified differs from the file. The vDSO has no file.
-    if (has_text_relocations(object) || (object->dlpi_name[0] != '/' && object->dlpi_name[0] != 0)) return 0;
-    uintptr_t page = (uintptr_t)sysconf(_SC_PAGESIZE);
-    for (int i = 0; i < object->dlpi_phnum; i++) {
-        const ElfW(Phdr) *segment = &object->dlpi_phdr[i];
-        if (segment->p_type != PT_LOAD || segment->p_flags & PF_W) continue;
-        uintptr_t start = (object->dlpi_addr + segment->p_vaddr) & ~(page - 1);
-        uintptr_t end = (object->dlpi_addr + segment->p_vaddr + segment->p_filesz) & ~(page - 1);
-        if (start < end && madvise((void *)start, end - start, MADV_DONTNEED) == 0) *(size_t *)total += end - start;
-    }
-    return 0;
-}
-
-size_t clinux_release_start_memory(void) {
-    size_t total = 0;
-    malloc_trim(0);
-    dl_iterate_phdr(release_object, &total);
-    return total;
 }

@@ -49,7 +49,7 @@ package struct Collector {
             facts.network = (try? IPv4Block(parsing: plan.network)) ?? facts.network
             facts.backend = plan.backend
             facts.wireGuardPort = plan.wireGuard?.port
-            facts.device = plan.device.map { .init(name: $0.name, mtu: $0.mtu) }
+            facts.tunnels = plan.allTunnels
             facts.underlay = .init(name: plan.underlay.name, mtu: plan.underlay.mtu)
             facts.underlayAddress = plan.underlay.address
             facts.usesPlainRoutes = plan.routes.contains { $0.device == plan.underlay.name }
@@ -58,15 +58,11 @@ package struct Collector {
         }
         readKernel(&facts, underlay: wanted?.underlay)
         facts.pools = files.containerPools()
-        facts.managers.udev = files.macPolicy(of: facts.deviceName)
-        facts.managers.networkd = files.networkdFile(for: facts.deviceName)
-        facts.managers.networkdRoutes = files.networkdRouteSetting()
-        facts.managers.networkManager = files.networkManagerReason(for: facts.deviceName)
-        facts.managers.dhcpcd = files.dhcpcdReason(for: facts.deviceName)
+        readManagers(&facts)
         progress("checking \(facts.store.path)")
         readStore(&facts)
         probePaths(wanted, &facts, progress)
-        traceFirewall(wanted, &facts, progress)
+        traceFirewall(&facts, progress)
         compareKernel(&facts)
         if let before = facts.status, let after = try? connect().call(ControlMethods.status) {
             facts.store.writes = after.store.writes - min(after.store.writes, before.store.writes)
@@ -111,6 +107,26 @@ package struct Collector {
         return try connect().call(ControlMethods.dataplane, LeaseSelection())
     }
 
+    /// Finds, for each network manager, the first of our devices that it would change.
+    private func readManagers(_ facts: inout Facts) {
+        func first(of tunnels: [DataplaneInfo.Tunnel], _ source: (String, _ kind: String) -> String?) -> Facts.Managed?
+        {
+            for tunnel in tunnels {
+                if let name = tunnel.device, let source = source(name, tunnel.kind) {
+                    return .init(device: name, source: source)
+                }
+            }
+            return nil
+        }
+        // udev and dhcpcd act only on devices with a MAC address.
+        let ethernet = facts.tunnels.filter { $0.steps.contains("neighbour") }
+        facts.managers.udev = first(of: ethernet) { name, _ in files.macPolicy(of: name) }
+        facts.managers.dhcpcd = first(of: ethernet) { name, _ in files.dhcpcdReason(for: name) }
+        facts.managers.networkd = first(of: facts.tunnels, files.networkdFile)
+        facts.managers.networkManager = first(of: facts.tunnels, files.networkManagerReason)
+        facts.managers.networkdRoutes = files.networkdRouteSetting()
+    }
+
     // MARK: Kernel
 
     private func readKernel(_ facts: inout Facts, underlay: DataplaneInfo.Underlay?) {
@@ -123,7 +139,7 @@ package struct Collector {
             HostFiles().text("/proc/sys/\(path)").flatMap { Int($0.prefix { $0.isNumber }) }
         }
         facts.forwards = setting("net/ipv4/ip_forward").map { $0 != 0 }
-        for device in [facts.deviceFound?.name, facts.underlay?.name].compactMap(\.self) {
+        for device in facts.devicesFound.map(\.name) + [facts.underlay?.name].compactMap(\.self) {
             guard let own = setting("net/ipv4/conf/\(device)/rp_filter") else { continue }
             facts.reversePath[device] = max(setting("net/ipv4/conf/all/rp_filter") ?? 0, own)
         }
@@ -142,32 +158,32 @@ package struct Collector {
 
     /// Reads the routes and addresses that Felt did not make, and the VXLAN devices.
     private func readNetwork(_ facts: inout Facts, _ underlay: DataplaneInfo.Underlay?) throws(NetlinkError) {
-        let own = facts.deviceName
+        let own = facts.tunnels.isEmpty ? [facts.deviceName] : facts.tunnels.compactMap(\.device)
         var socket = try NetlinkSocket()
         let links = try socket.links()
         let names = Dictionary(links.map { ($0.index, $0.name) }) { first, _ in first }
         let tunnels = links.filter { $0.kind == "vxlan" }
         let pairs = Set(links.filter { $0.kind == "veth" }.map(\.index))
         var single: Set<Int32> = []
-        facts.deviceFound = tunnels.first { $0.name == own }.map { .init(name: $0.name, mtu: $0.mtu) }
-        facts.otherTunnels = tunnels.map(\.name).filter { $0 != own }
+        facts.devicesFound = links.filter { own.contains($0.name) }.map { .init(name: $0.name, mtu: $0.mtu) }
+        facts.otherTunnels = tunnels.map(\.name).filter { !own.contains($0) }
         for route in try socket.routes() {
             // The kernel makes a route (RTPROT_KERNEL, 2) for each address, which is read below. VPNs split a default
             // route into two halves.
             guard route.routeProtocol != DesiredState.routeProtocol, route.routeProtocol != 2,
-                route.destination.prefixLength >= 2
+                let destination = route.destination.v4, destination.prefixLength >= 2
             else { continue }
             let name = names[route.interfaceIndex] ?? "-"
-            let overlay = name == own ? route.interfaceIndex : nil
+            let overlay = own.contains(name) ? [route.interfaceIndex] : []
             let leadsAway = facts.ownSubnet.map { route.leadsAway(from: $0, overlay: overlay) } ?? false
-            guard overlay == nil || leadsAway else { continue }
+            guard overlay.isEmpty || leadsAway else { continue }
             let way =
                 (route.gateway.map { " via \($0)" } ?? "") + (route.interfaceIndex == 0 ? "" : " dev \(name)")
             let isContainer = route.leadsToOneContainer && pairs.contains(route.interfaceIndex)
             if isContainer { single.insert(route.interfaceIndex) }
             facts.routes.append(
                 .init(
-                    block: route.destination, device: name, text: "\(route.destination)\(way)", leadsAway: leadsAway,
+                    block: destination, device: name, text: "\(route.destination)\(way)", leadsAway: leadsAway,
                     containers: isContainer ? 1 : 0))
         }
         let addresses = try socket.addresses()
@@ -180,7 +196,7 @@ package struct Collector {
                 && !(bridge.isUp && addressed.contains(bridge.index))
         }.map(\.name)
         for address in addresses where !single.contains(address.interfaceIndex) {
-            guard let name = names[address.interfaceIndex], name != own,
+            guard let name = names[address.interfaceIndex], !own.contains(name),
                 let block = IPv4Block(containing: address.address, prefixLength: address.prefixLength)
             else { continue }
             let ports = links.count { $0.master == address.interfaceIndex }
@@ -285,21 +301,19 @@ package struct Collector {
             if netlink != nil { report.isRouted = (try? netlink?.lookup(report.address)) != nil }
             let route = lease.flatMap { routes[$0.subnet] }
             let peer = lease?.wireGuard
-            if let device = wanted?.wireGuard, let route, wanted?.isEncrypted(route) == true {
-                let port = peer?.endpoint.flatMap { try? HostPort(parsing: $0) }?.port
-                report.largeBytes = Int(device.mtu + DataplaneInfo.wireGuardOverhead)
-                (report.isEncrypted, report.ownTunnelPort) = (true, device.port)
-                (report.vxlan, report.vxlanPort) = (.silent, port ?? device.port)
-                report.tunnelAddress = lease?.block?.base
-                return report
+            let used = route.flatMap { wanted?.tunnel(of: $0) }
+            if used?.encrypted != true, let peer, peer.handshakeSeconds == nil, peer.sentBytes > 0 {
+                report.silentWireGuard = peer.endpoint
             }
-            if let peer, peer.handshakeSeconds == nil, peer.sentBytes > 0 { report.silentWireGuard = peer.endpoint }
-            guard let device = wanted?.device else { return report }
-            report.largeBytes = Int(device.mtu + DataplaneInfo.vxlanOverhead)
-            (report.vxlan, report.vxlanPort, report.ownTunnelPort) = (.silent, device.port, device.port)
-            // With --direct-routing some routes bypass the tunnel.
-            if let route, route.device == device.name {
-                report.tunnelAddress = route.via.flatMap { try? IPv4Address(parsing: $0) }
+            // Where a plain route bypasses the tunnel, the peer may still send through it.
+            let fallback = facts.tunnels.first { $0.device != nil && !$0.encrypted }
+            guard let tunnel = used?.device == nil ? fallback : used else { return report }
+            report.largeBytes = Int(tunnel.outerSize(tunnel == used ? route : nil))
+            (report.tunnelKind, report.tunnelTitle) = (tunnel.kind, tunnel.title)
+            if tunnel == used { report.tunnelAddress = lease?.block?.base }
+            if let port = tunnel.port {
+                let learned = tunnel.encrypted ? peer?.endpoint.flatMap { try? HostPort(parsing: $0) }?.port : nil
+                (report.vxlan, report.vxlanPort, report.ownTunnelPort) = (.silent, learned ?? port, port)
             }
             return report
         }
@@ -313,11 +327,11 @@ package struct Collector {
     // MARK: Firewall
 
     /// Sends packets to and from the containers, and lets the kernel name the rules that drop packets.
-    private func traceFirewall(_ wanted: DataplaneInfo?, _ facts: inout Facts, _ progress: (String) -> Void) {
+    private func traceFirewall(_ facts: inout Facts, _ progress: (String) -> Void) {
         guard facts.isRunning, facts.backend != "alloc" else { return }
         progress("sending packets to and from the containers")
         let probe = containerProbe(&facts)
-        let subjects = subjects(wanted, facts)
+        let subjects = subjects(facts)
         guard !subjects.isEmpty else { return }
         progress("asking the kernel who drops packets")
         let tunnels = facts.paths.filter(\.lacksTunnel)
@@ -369,7 +383,7 @@ package struct Collector {
         }
     }
 
-    private func subjects(_ wanted: DataplaneInfo?, _ facts: Facts) -> [FirewallTrace.Subject] {
+    private func subjects(_ facts: Facts) -> [FirewallTrace.Subject] {
         var subjects: [FirewallTrace.Subject] = []
         let hasTunnelTrouble = facts.paths.contains { $0.lacksTunnel && $0.isLive }
         if facts.lost.contains(.toContainers) || hasTunnelTrouble {
@@ -400,7 +414,7 @@ package struct Collector {
             }
         }
         if let suspect {
-            for port in [wanted?.device?.port, wanted?.wireGuard?.port].compactMap(\.self) {
+            for port in facts.tunnels.compactMap(\.port) {
                 add(.vxlan, suspect, here: port, there: port)
             }
         }

@@ -137,7 +137,7 @@ private struct Container {
         let neighbours = bridges(of: subnet, &netlink).flatMap { bridge in
             (try? netlink.neighbours(of: bridge) { $0.isUnresponsive }) ?? []
         }
-        return Set(neighbours.map(\.address))
+        return Set(neighbours.compactMap(\.address.v4))
     }
 
     /// Searches every network namespace of the machine: those with a name, and those of processes.

@@ -68,13 +68,19 @@ package struct Facts: Sendable {
         var fingerprint: UInt64
     }
 
+    /// A device of ours, and the file or setting by which another program manages it.
+    struct Managed: Sendable {
+        var device: String
+        var source: String
+    }
+
     /// Why other programs would change Felt's devices or routes. Nil if they leave them alone.
     struct Managers {
-        var udev: String?
-        var networkd: String?
+        var udev: Managed?
+        var networkd: Managed?
         var networkdRoutes: String?
-        var networkManager: String?
-        var dhcpcd: String?
+        var networkManager: Managed?
+        var dhcpcd: Managed?
     }
 
     struct Store {
@@ -112,10 +118,10 @@ package struct Facts: Sendable {
     var backend: String?
     /// The UDP port of this node's WireGuard device.
     var wireGuardPort: UInt16?
-    /// The VXLAN device as it should be.
-    var device: Device?
-    /// The VXLAN device as it is.
-    var deviceFound: Device?
+    /// The tunnels as they should be.
+    var tunnels: [DataplaneInfo.Tunnel] = []
+    /// Their devices as they are.
+    var devicesFound: [Device] = []
     var underlay: Device?
     /// The underlay's address as it should be.
     var underlayAddress: String?
@@ -182,7 +188,7 @@ package struct Facts: Sendable {
     var subnetLength: Int { ownSubnet?.prefixLength ?? leases.lazy.compactMap(\.block?.prefixLength).first ?? 24 }
 
     /// The name of the VXLAN device, even if it does not exist.
-    var deviceName: String { device?.name ?? deviceFound?.name ?? "flannel.1" }
+    var deviceName: String { tunnels.compactMap(\.device).first ?? "flannel.1" }
 }
 
 /// A block from which a container runtime assigns addresses.
@@ -245,8 +251,9 @@ struct PathReport {
     /// The peer's end of the tunnel. Nil if packets go there without one.
     var vxlan: Port?
     var vxlanPort: UInt16 = 0
-    /// Whether the tunnel is WireGuard, and not VXLAN.
-    var isEncrypted = false
+    /// The names of that tunnel in identifiers and in messages.
+    var tunnelKind = "vxlan"
+    var tunnelTitle = "VXLAN"
     /// The UDP port of this node's end of the tunnel.
     var ownTunnelPort: UInt16 = 0
     /// Where the peer should answer WireGuard, but has not yet. The old tunnel is used until then.

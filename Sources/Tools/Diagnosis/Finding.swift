@@ -120,7 +120,7 @@ package enum Remedy: Sendable {
 enum DropIn {
     /// The names in the packaged files, and the device's own if they do not cover it.
     private static func names(_ device: String, _ usual: String) -> String {
-        device.hasPrefix("flannel.") ? usual : "\(device) \(usual)"
+        Pattern.matchesList(usual, device) ? usual : "\(device) \(usual)"
     }
 
     static func link(_ device: String) -> Remedy {
@@ -144,7 +144,7 @@ enum DropIn {
             contents: """
                 # feltd keeps these devices; systemd-networkd leaves them alone.
                 [Match]
-                Name=\(names(device, "flannel.* flannel-v6.*"))
+                Name=\(names(device, "flannel.* flannel-v6.* flannel-wg*"))
 
                 [Link]
                 Unmanaged=yes
@@ -163,13 +163,13 @@ enum DropIn {
             """)
 
     static func networkManager(_ device: String) -> Remedy {
-        let own = device.hasPrefix("flannel.") ? "" : ",interface-name:\(device)"
+        let devices = names(device, "flannel.* flannel-wg*").split(separator: " ").map { "interface-name:\($0)" }
         return .file(
             path: "/etc/NetworkManager/conf.d/50-felt.conf",
             contents: """
                 # feltd keeps these devices; NetworkManager leaves them alone.
                 [keyfile]
-                unmanaged-devices+=interface-name:flannel.*\(own)
+                unmanaged-devices+=\(devices.joined(separator: ","))
 
                 """)
     }

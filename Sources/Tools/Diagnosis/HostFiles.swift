@@ -39,7 +39,7 @@ package struct HostFiles: Sendable {
     func macPolicy(of device: String) -> String? {
         let signs = ["/usr/lib/systemd/systemd-udevd", "/lib/systemd/systemd-udevd", "/run/udev"]
         guard signs.contains(where: exists),
-            let (path, file) = systemdFile(".link", for: device, nameKey: "OriginalName"),
+            let (path, file) = systemdFile(".link", for: device, kind: "vxlan", nameKey: "OriginalName"),
             let policy = file.value("Link", "MACAddressPolicy"), policy != "none", !policy.isEmpty
         else { return nil }
         return "\(path): \(policy)"
@@ -52,8 +52,8 @@ package struct HostFiles: Sendable {
     }
 
     /// The file that makes systemd-networkd manage the device. Nil if it does not.
-    func networkdFile(for device: String) -> String? {
-        guard runsNetworkd, let (path, file) = systemdFile(".network", for: device, nameKey: "Name"),
+    func networkdFile(for device: String, kind: String = "vxlan") -> String? {
+        guard runsNetworkd, let (path, file) = systemdFile(".network", for: device, kind: kind, nameKey: "Name"),
             !INIFile.isTrue(file.value("Link", "Unmanaged"))
         else { return nil }
         return path
@@ -73,15 +73,16 @@ package struct HostFiles: Sendable {
     }
 
     /// The first file that applies to the device. The others do not count.
-    private func systemdFile(_ suffix: String, for device: String, nameKey: String) -> (String, INIFile)? {
+    private func systemdFile(_ suffix: String, for device: String, kind: String, nameKey: String) -> (String, INIFile)?
+    {
         for path in paths(in: Self.systemdFolders.map { "\($0)/network" }, suffix: suffix) {
             guard let file = text(path).map(INIFile.init) else { continue }
             let conditions = file.entries.filter { $0.section == "Match" }
             let isMatching = conditions.allSatisfy { condition in
                 switch condition.key {
                 case nameKey: Pattern.matchesList(condition.value, device)
-                case "Kind", "Driver": Pattern.matchesList(condition.value, "vxlan")
-                case "Type": Pattern.matchesList(condition.value, suffix == ".link" ? "ether" : "vxlan")
+                case "Kind", "Driver": Pattern.matchesList(condition.value, kind)
+                case "Type": Pattern.matchesList(condition.value, suffix == ".link" ? "ether" : kind)
                 // Other conditions are unlikely to match the device.
                 default: false
                 }
@@ -94,7 +95,7 @@ package struct HostFiles: Sendable {
     // MARK: NetworkManager and dhcpcd
 
     /// Why NetworkManager manages the device. Nil if it does not, or is not installed.
-    func networkManagerReason(for device: String) -> String? {
+    func networkManagerReason(for device: String, kind: String = "vxlan") -> String? {
         guard exists("/usr/sbin/NetworkManager") || exists("/run/NetworkManager") else { return nil }
         // NetworkManager.conf(5).
         let folders = ["/usr/lib", "/run", "/etc"].map { "\($0)/NetworkManager/conf.d" }
@@ -112,7 +113,7 @@ package struct HostFiles: Sendable {
         }
         func names(_ specification: Substring) -> Bool {
             let text = INIFile.trimmed(specification)
-            if text == "*" || text == "type:vxlan" || text == "driver:vxlan" { return true }
+            if text == "*" || text == "type:\(kind)" || text == "driver:\(kind)" { return true }
             return text.hasPrefix("interface-name:")
                 && Pattern.matches(text.dropFirst(15).drop { $0 == "=" || $0 == "~" }, device)
         }

@@ -102,27 +102,23 @@ private struct TraceSteps {
         guard !owner.isSelf else {
             return [.init("route", expected: "\(owner.subnet) on a device of this machine", actual: nil)]
         }
-        guard let route = wanted.routes.first(where: { $0.subnet == owner.subnet && $0.device != nil }) else {
+        guard let (route, tunnel) = wanted.path(to: owner.subnet) else {
             return [wanted.skippedStep(to: owner, actual: nil)]
         }
         let first = step("route", wanted.text(route), ["route \(route.subnet)", "device", "dataplane"])
-        if wanted.isEncrypted(route) {
-            return [
-                first, wanted.wireGuardStep(to: owner),
-                underlay(needed: (wanted.wireGuard?.mtu ?? 0) + DataplaneInfo.wireGuardOverhead),
-            ]
-        }
-        guard wanted.isTunnel(route) else { return [first, onLink(route), underlay(needed: wanted.underlay.mtu)] }
         let neighbour = wanted.neighbours.first { $0.address == route.via }
         let entry = neighbour.flatMap { known in wanted.forwarding.first { $0.mac == known.mac } }
-        return [
-            first,
-            step(
-                "neighbour", neighbour?.text ?? "none",
-                neighbour.map { ["neighbour \($0.address)", "dataplane"] } ?? []),
-            step("fdb", entry?.text ?? "none", entry.map { ["fdb \($0.mac)", "dataplane"] } ?? []),
-            underlay(needed: (wanted.device?.mtu ?? 0) + DataplaneInfo.vxlanOverhead),
-        ]
+        let middle = tunnel.steps.compactMap { name -> TraceStep? in
+            switch name {
+            case "handshake": wanted.handshakeStep(to: owner)
+            case "arp": onLink(route)
+            case "neighbour":
+                step(name, neighbour?.text ?? "none", neighbour.map { ["neighbour \($0.address)", "dataplane"] } ?? [])
+            case "fdb": step(name, entry?.text ?? "none", entry.map { ["fdb \($0.mac)", "dataplane"] } ?? [])
+            default: nil
+            }
+        }
+        return [first] + middle + [underlay(to: wanted.nextHop(of: route, to: owner), needed: tunnel.outerSize(route))]
     }
 
     /// - Parameter subjects: how the status begins the names of refused entries.
@@ -145,9 +141,9 @@ private struct TraceSteps {
         .init("neighbour", expected: "\(route.via ?? "") answers ARP on \(wanted.underlay.name)", actual: nil)
     }
 
-    private func underlay(needed: UInt32) -> TraceStep {
+    private func underlay(to host: String, needed: UInt32) -> TraceStep {
         let device = wanted.underlay
-        let place = "\(owner.nextHop) dev \(device.name) src \(device.address), MTU"
+        let place = "\(host) dev \(device.name) src \(device.address), MTU"
         var actual = "\(place) \(device.mtu)"
         // The round trip to a node that does not answer is outdated.
         if owner.liveness == .alive, let roundTrip = member?.rttMilliseconds {

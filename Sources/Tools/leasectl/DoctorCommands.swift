@@ -139,8 +139,10 @@ struct Cleanup: ParsableCommand {
     }
 
     func run() throws {
-        let settings = try? LeaseStoreReader(database: options.database).read().state.settings
-        let ownership = Ownership(instance: options.instance, settings: settings)
+        let state = try? LeaseStoreReader(database: options.database).read().state
+        let settings = state?.settings
+        let offers = state?.own?.record?.record.tunnels.map(\.kind) ?? []
+        let ownership = Ownership(instance: options.instance, settings: settings, offers: offers)
         try checkNotRunning(settings?.pool.network)
         let driver = try DataplaneDriver()
         let found = try driver.leftovers(of: ownership)

@@ -243,7 +243,7 @@ struct ClusterView: Sendable {
                 StatusInfo.Note(subject: name(of: $0.nodeID), message: "\($0.reason)")
             },
             notes: (report?.notes ?? []).map { StatusInfo.Note(subject: $0.subject, message: $0.message) },
-            unencrypted: report?.wireGuardIndex == nil ? nil : report?.unencryptedRoutes)
+            unencrypted: report?.plan?.unencryptedCount)
     }
 
     /// One word for what the node is doing.

@@ -56,15 +56,11 @@ struct ControlHandlers: Sendable {
 
     /// What the kernel should hold. `leasectl trace` and `routes` compare it with what the kernel does hold.
     private func dataplane(_ query: LeaseSelection) async throws -> DataplaneInfo {
-        guard let plan = await daemon.view.kernelPlan else {
+        guard let input = await daemon.view.planInput else {
             throw ControlError(.unavailable, "the cluster's settings are not known yet; try again when it has joined")
         }
         let subnet = try query.subnet.map { try IPv4Block(requested: $0) }
-        let desired = try await daemon.context.dataplane.desired(
-            plan.configuration, underlay: plan.underlay, peers: plan.peers
-        ).get()
-        return DataplaneInfo(
-            desired, configuration: plan.configuration, underlay: plan.underlay, subnet: subnet, peers: await tunnels())
+        return DataplaneInfo(try await daemon.context.dataplane.plan(input), subnet: subnet, peers: await tunnels())
     }
 
     /// The journal, including events that are not on the disk yet. Oldest first.

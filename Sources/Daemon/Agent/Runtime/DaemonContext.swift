@@ -18,8 +18,8 @@ struct DaemonContext: Sendable {
     /// The VXLAN device's address, unless another node turns out to have the same one.
     let vtepMAC: MACAddress
     let wireGuardKey: WireGuardKey?
-    /// Whether WireGuard's packets come to gossip's port.
-    let sharesPort: Bool
+    /// The WireGuard device's port, if its packets travel through gossip's port.
+    let hiddenWireGuardPort: UInt16?
     /// The node's record until the ledger starts.
     let firstRecord: NodeRecord
     let storePath: String
@@ -50,13 +50,10 @@ struct DaemonContext: Sendable {
         settings: NetworkSettings, vtepMAC: MACAddress, ownSubnet: IPv4Block?
     ) -> DataplaneConfiguration {
         var dataplane = DataplaneConfiguration(
-            instance: configuration.instance, settings: settings, deviceName: configuration.device,
-            mtu: configuration.mtu, learning: configuration.learning, gbp: configuration.gbp,
-            udpChecksum: configuration.udpChecksum,
-            blackhole: configuration.blackhole, forwards: configuration.forwards, vtepMAC: vtepMAC,
+            instance: configuration.instance, settings: settings, forwards: configuration.forwards, vtepMAC: vtepMAC,
             ownSubnet: ownSubnet)
+        dataplane.apply(configuration.dataplaneOptions)
         dataplane.wireGuard = wireGuard(in: settings)
-        dataplane.requiresEncryption = configuration.requiresEncryption
         return dataplane
     }
 
@@ -93,7 +90,17 @@ struct DaemonContext: Sendable {
     private func wireGuard(in settings: NetworkSettings) -> WireGuardOptions? {
         guard configuration.offersWireGuard(in: settings), let wireGuardKey else { return nil }
         return WireGuardOptions(
-            privateKey: wireGuardKey.privateKey, port: configuration.wireGuardPort,
-            sharedPort: sharesPort ? bindPort : nil)
+            privateKey: wireGuardKey.privateKey, port: hiddenWireGuardPort ?? configuration.wireGuardPort,
+            sharedPort: hiddenWireGuardPort == nil ? nil : bindPort)
+    }
+}
+
+extension FeltdConfiguration {
+    var dataplaneOptions: DataplaneOptions {
+        var options = DataplaneOptions()
+        (options.device, options.mtu, options.blackhole) = (device, mtu, blackhole)
+        (options.learning, options.gbp, options.udpChecksum) = (learning, gbp, udpChecksum)
+        if requiresEncryption || request.backend == .wireGuard { options.requiresEncryption = requiresEncryption }
+        return options
     }
 }

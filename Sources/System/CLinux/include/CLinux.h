@@ -1,7 +1,6 @@
 // Linux calls that need _GNU_SOURCE. A module that is imported beside Swift's Glibc cannot define it, because fd_set
 // would have two definitions. So the calls are compiled here and declared without it.
 #pragma once
-#include <semaphore.h>
 #include <spawn.h>
 #include <stdbool.h>
 #include <stddef.h>
@@ -19,8 +18,6 @@ void clinux_eventfd_signal(int descriptor);
 int clinux_pipe(int ends[2]);
 /// memfd_create(2) with MFD_CLOEXEC. Returns the descriptor, or -1 with errno.
 int clinux_memory_file(void);
-/// sem_clockwait(3) on CLOCK_MONOTONIC, for at most this long.
-void clinux_semaphore_wait(sem_t *semaphore, long long seconds, long long nanoseconds);
 
 /// A packet socket (packet(7)) that receives ARP packets, and UDP datagrams to this port, on all interfaces. Needs
 /// CAP_NET_RAW. Returns the descriptor, or -1 with errno.
@@ -37,8 +34,3 @@ int clinux_unshare_network_namespace(void);
 int clinux_pidfd_open(pid_t process);
 /// posix_spawn_file_actions_addclosefrom_np(3).
 int clinux_spawn_close_from(posix_spawn_file_actions_t *actions, int first);
-
-/// Removes the pages of program code and constants from this process's memory, and returns free heap to the system. The
-/// pages stay in the page cache and are mapped again when they are used. Returns the bytes of code and constants that
-/// were released.
-size_t clinux_release_start_memory(void);

@@ -28,14 +28,19 @@ enum KernelChecks {
     }
 
     static func deviceMTU(_ facts: Facts) -> Finding? {
-        let overhead = DataplaneInfo.vxlanOverhead
-        guard let device = facts.deviceFound, let underlay = facts.underlay, underlay.mtu > overhead,
-            device.mtu > underlay.mtu - overhead
+        facts.tunnels.compactMap { deviceMTU(of: $0, facts) }.first
+    }
+
+    private static func deviceMTU(of tunnel: DataplaneInfo.Tunnel, _ facts: Facts) -> Finding? {
+        let overhead = tunnel.overhead
+        guard let device = facts.devicesFound.first(where: { $0.name == tunnel.device }), let underlay = facts.underlay,
+            underlay.mtu > overhead, device.mtu > underlay.mtu - overhead
         else { return nil }
         return Finding(
             "mtu-device", subject: device.name,
             what: "\(device.name) has MTU \(device.mtu), \(underlay.name) below it \(underlay.mtu)",
-            why: "A full packet and its \(overhead) bytes of VXLAN do not fit: large transfers hang or are split.",
+            why:
+                "A full packet and its \(overhead) bytes of \(tunnel.title) do not fit: large transfers hang or are split.",
             fix: "systemctl restart feltd   # it follows the interface, unless --mtu is set")
     }
 
@@ -74,21 +79,21 @@ enum BridgeChecks {
 /// Other programs that would change Felt's devices, and the files that stop them.
 enum ManagerChecks {
     static func udev(_ facts: Facts) -> Finding? {
-        guard facts.backend == "vxlan", let source = facts.managers.udev else { return nil }
+        guard let managed = facts.managers.udev else { return nil }
         return Finding(
-            "udev-mac-policy", subject: facts.deviceName,
-            what: "udev's MACAddressPolicy (\(source)) covers \(facts.deviceName)",
+            "udev-mac-policy", subject: managed.device,
+            what: "udev's MACAddressPolicy (\(managed.source)) covers \(managed.device)",
             why: "udev gives the device a MAC address of its own, and the peers' entries then lead nowhere.",
-            remedy: DropIn.link(facts.deviceName), reload: "udevadm control --reload")
+            remedy: DropIn.link(managed.device), reload: "udevadm control --reload")
     }
 
     static func networkd(_ facts: Facts) -> Finding? {
-        guard facts.backend == "vxlan", let source = facts.managers.networkd else { return nil }
+        guard let managed = facts.managers.networkd else { return nil }
         return Finding(
-            "networkd-device", subject: facts.deviceName,
-            what: "systemd-networkd manages \(facts.deviceName) (\(source))",
+            "networkd-device", subject: managed.device,
+            what: "systemd-networkd manages \(managed.device) (\(managed.source))",
             why: "It removes addresses and routes that it does not know.",
-            remedy: DropIn.network(facts.deviceName), reload: "networkctl reload")
+            remedy: DropIn.network(managed.device), reload: "networkctl reload")
     }
 
     static func networkdRoutes(_ facts: Facts) -> Finding? {
@@ -100,21 +105,21 @@ enum ManagerChecks {
     }
 
     static func networkManager(_ facts: Facts) -> Finding? {
-        guard facts.backend == "vxlan", let source = facts.managers.networkManager else { return nil }
+        guard let managed = facts.managers.networkManager else { return nil }
         return Finding(
-            "networkmanager-device", subject: facts.deviceName,
-            what: "NetworkManager manages \(facts.deviceName) (\(source))",
+            "networkmanager-device", subject: managed.device,
+            what: "NetworkManager manages \(managed.device) (\(managed.source))",
             why: "It may take the device down or give it a connection of its own.",
-            remedy: DropIn.networkManager(facts.deviceName), reload: "nmcli general reload")
+            remedy: DropIn.networkManager(managed.device), reload: "nmcli general reload")
     }
 
     static func dhcpcd(_ facts: Facts) -> Finding? {
-        guard facts.backend == "vxlan", let source = facts.managers.dhcpcd else { return nil }
+        guard let managed = facts.managers.dhcpcd else { return nil }
         return Finding(
-            "dhcpcd-device", subject: facts.deviceName,
-            what: "dhcpcd configures \(facts.deviceName) too (\(source))",
+            "dhcpcd-device", subject: managed.device,
+            what: "dhcpcd configures \(managed.device) too (\(managed.source))",
             why: "It asks for an address there, and gives it a link-local one and a route when nobody answers.",
-            remedy: DropIn.dhcpcd(facts.deviceName), reload: "systemctl try-restart dhcpcd")
+            remedy: DropIn.dhcpcd(managed.device), reload: "systemctl try-restart dhcpcd")
     }
 }
 

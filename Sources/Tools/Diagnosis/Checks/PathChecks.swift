@@ -109,7 +109,7 @@ enum PathChecks {
         let isExplained = facts.drops.contains { $0.traffic == .toContainers || $0.traffic == .fromContainers }
         let blocked = facts.paths.filter { $0.lacksTunnel && ($0.vxlan == .closed || !isExplained) }
         let findings = blocked.prefix(mostNamed).map { path in
-            let (id, tunnel) = path.isEncrypted ? ("wireguard", "WireGuard") : ("vxlan", "VXLAN")
+            let (id, tunnel) = (path.tunnelKind, path.tunnelTitle)
             if path.vxlan == .closed {
                 return Finding(
                     "\(id)-closed", subject: path.node,

@@ -1,27 +1,26 @@
 internal import Addressing
-internal import LeaseLedger
+package import LeaseLedger
 package import Netlink
 
 /// Decides which kernel notifications may mean that the data plane has to be reconciled. If in doubt, it says yes.
 package struct KernelInterest: Hashable, Sendable {
-    private let deviceName: String
-    package let deviceIndex: Int32?
-    private let wireGuardIndex: Int32?
+    /// The indices of the tunnels' devices, by name. 0 for one that does not exist.
+    private var devices: [String: Int32] = [:]
+    /// The device whose neighbours and forwarding entries are ours.
+    private var deviceIndex: Int32?
     private let underlay: Underlay
     private let network: IPv4Block
     /// The peers' addresses, if it matters how they are reached.
-    private let peers: [IPv4Address]
+    private let peers: [AnyIPAddress]
 
-    package init(
-        _ configuration: DataplaneConfiguration, underlay: Underlay, deviceIndex: Int32?, wireGuardIndex: Int32? = nil,
-        peers: [PeerLease]
-    ) {
-        deviceName = configuration.deviceName
-        self.deviceIndex = deviceIndex
-        self.wireGuardIndex = wireGuardIndex
-        self.underlay = underlay
-        network = configuration.settings.pool.network
-        self.peers = configuration.usesPlainRoutes ? peers.compactMap { $0.publicIP.v4 } : []
+    package init(_ input: PlanInput, devices: [BackendKind: Int32]) {
+        underlay = input.underlay
+        network = input.configuration.settings.pool.network
+        peers = input.configuration.usesPlainRoutes ? input.peers.map(\.directAddress) : []
+        for tunnel in input.configuration.tunnels {
+            if let name = tunnel.device { self.devices[name] = devices[tunnel.kind] ?? 0 }
+            if tunnel.hasNeighbours { deviceIndex = devices[tunnel.kind] }
+        }
     }
 
     /// The notifications that the kernel can drop.
@@ -36,7 +35,7 @@ package struct KernelInterest: Hashable, Sendable {
         case .overrun: true
         case .removed(let object): concerns(object)
         case .link(let link):
-            isOurs(link.index) || link.name == deviceName || link.name == underlay.name
+            isOurs(link.index) || devices[link.name] != nil || link.name == underlay.name
         case .address(let entry): isOurs(entry.interfaceIndex)
         case .neighbour(let entry): entry.interfaceIndex == deviceIndex
         case .forwarding(let entry): entry.interfaceIndex == deviceIndex
@@ -53,9 +52,8 @@ package struct KernelInterest: Hashable, Sendable {
     package func isOwn(_ notification: NetlinkNotification) -> Bool {
         switch notification {
         case .removed(let object): isOwn(object)
-        case .link(let link):
-            link.index == deviceIndex && link.name == deviceName || link.index == wireGuardIndex
-        case .address(let entry): [deviceIndex, wireGuardIndex].contains(entry.interfaceIndex)
+        case .link(let link): devices[link.name] == link.index
+        case .address(let entry): devices.values.contains(entry.interfaceIndex)
         default: false
         }
     }
@@ -75,6 +73,6 @@ package struct KernelInterest: Hashable, Sendable {
     private static let allInterfaces: Int32 = -1
 
     private func isOurs(_ index: Int32) -> Bool {
-        index == deviceIndex || index == wireGuardIndex || index == underlay.interfaceIndex
+        devices.values.contains(index) || index == underlay.interfaceIndex
     }
 }

@@ -45,7 +45,7 @@ struct ForwardingSettings {
     let bridge: String?
 
     private var devices: [String] {
-        configuration.tunnels.map(\.device) + [underlay.name, bridge].compactMap(\.self)
+        configuration.tunnels.compactMap(\.device) + [underlay.name, bridge].compactMap(\.self)
     }
 
     /// - Returns: the settings that still stop packets.

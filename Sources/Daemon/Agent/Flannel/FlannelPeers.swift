@@ -64,21 +64,4 @@ struct FlannelPeers {
     func lease(of text: String) -> FlannelLease? {
         leases.first { "\($0.publicIP)" == text || "\($0.subnet)" == text }
     }
-
-    /// The leases as ordinary peers for the data plane. If one conflicts with a feltd node, that node comes first.
-    func peerLeases(_ settings: NetworkSettings) -> [PeerLease] {
-        leases.compactMap { lease in
-            let backend: BackendData
-            switch settings.backend {
-            case .vxlan:
-                guard let vtepMAC = lease.vtepMAC else { return nil }
-                backend = .vxlan(vni: settings.vni, vtepMAC: vtepMAC)
-            case .hostGateway: backend = .hostGateway
-            default: return nil
-            }
-            return PeerLease(
-                nodeID: lease.nodeID, subnet: lease.subnet, publicIP: .v4(lease.publicIP), backend: backend,
-                isLive: false)
-        }
-    }
 }

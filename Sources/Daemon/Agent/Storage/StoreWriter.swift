@@ -1,4 +1,6 @@
 internal import Addressing
+internal import Dataplane
+internal import Inspection
 internal import LeaseLedger
 internal import LeaseStore
 internal import Logging
@@ -68,6 +70,9 @@ actor StoreWriter {
 
     /// Saves the key ring beside the database, readable only by its owner.
     func saveKeyRing(_ bytes: [UInt8], at path: String) throws { try SecretFile(path: path).replace(with: bytes) }
+
+    /// Only commands read the options. If the disk refuses them, commands infer them from the kernel.
+    func save(_ options: DataplaneOptions) { try? OptionsFile(besideDatabase: path).write(options) }
 
     func writePeers(_ peers: [StoredPeer], removing gone: [NodeID] = []) throws {
         for peer in peers { contents.peers[peer.record.nodeID] = peer }

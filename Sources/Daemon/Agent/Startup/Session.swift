@@ -60,10 +60,12 @@ extension Launcher {
         }
         session.state.own = own
         let hooks = configuration.hooks.map { HookRunner(directory: HookDirectory(path: $0), log: log) }
+        let sharesPort = configuration.sharesPort && FirewallCommand.isAvailable
+        let hiddenPort = sharesPort ? await session.worker.hiddenWireGuardPort(configuration, settings.settings) : nil
         let context = DaemonContext(
             configuration: configuration, log: log, clusterID: clusterID, keyRing: keyRing, keySealing: keySealing,
             seeds: seeds, vtepMAC: vtepMAC, wireGuardKey: WireGuardKey(identity: identity),
-            sharesPort: configuration.sharesPort && FirewallCommand.isAvailable,
+            hiddenWireGuardPort: hiddenPort,
             firstRecord: firstRecord(
                 identity, own, session, settings.settings, vtepMAC, fingerprint, sequence: published,
                 security: keyRing.flatMap { keyRing in keySealing.map { $0.shown(holding: keyRing.state) } }),
@@ -90,6 +92,7 @@ extension Launcher {
                 throw conflict
             }
         }
+        await session.store.save(configuration.dataplaneOptions)
         let gossip = makeGossip(context, session, identity, settings, reserved: reserved)
         let daemon = Daemon(
             context: context, gossip: gossip, own: own, underlay: session.underlay, writeFailure: session.writeFailure)

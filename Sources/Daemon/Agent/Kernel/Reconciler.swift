@@ -115,7 +115,7 @@ struct Reconciler: Sendable {
     /// 50 ms, so that in a burst each reconciliation covers many changes.
     private var restsUntil = Instant.zero
     private var failures = 0
-    /// How often the kernel was asked for a first WireGuard handshake without finding one. It sends no notification.
+    /// How often the kernel was asked for the first handshake on a pending path without finding one. It sends no notification.
     private var handshakeChecks = 0
     private var retryAt: Instant?
     /// The next reconciliation also looks for other programs' routes that take precedence over ours.
@@ -275,7 +275,7 @@ struct Reconciler: Sendable {
             reconcile(situation, now)
         } else if failures > 0 {
             retryAt = now + Self.firstRetry * (1 << min(failures - 1, 7))
-        } else if let report, report.awaitedHandshakes > 0 {
+        } else if let report, report.pendingPaths > 0 {
             retryAt = now + Self.firstHandshakeCheck * (1 << min(handshakeChecks, 10))
             handshakeChecks += 1
         }
@@ -289,7 +289,7 @@ struct Reconciler: Sendable {
             lastRepair = now
             effects.append(.notify(.changed(new.changesSent)))
         }
-        if new.awaitedHandshakes != report?.awaitedHandshakes { handshakeChecks = 0 }
+        if new.pendingPaths != report?.pendingPaths { handshakeChecks = 0 }
         let refused = Set(report?.failures.map(\.description) ?? [])
         let skipped = Set(report?.skipped ?? [])
         let notes = Set(report?.notes ?? [])

@@ -8,18 +8,20 @@ extension DesiredState {
     /// Flannel sets neither a protocol nor a metric. Its routes through the VXLAN device have the base of their subnet
     /// as gateway. Its plain routes look like manual ones. A plain route counts as flannel's only if it leads to the
     /// machine that flannel's lease names, or to the same place as this node's own route.
-    /// - Parameter deviceIndex: the index of the VXLAN device.
+    /// - Parameter devices: the indices of the tunnels' devices.
     func flannelRoutes(
-        among all: [Route], _ configuration: DataplaneConfiguration, deviceIndex: Int32?
+        among all: [Route], _ configuration: DataplaneConfiguration, devices: [Int32]
     ) -> [Route] {
         let candidates = all.filter {
-            $0.isAsOfFlannel && configuration.settings.pool.slot(of: $0.destination) != nil
+            $0.isAsOfFlannel && $0.destination.v4.flatMap(configuration.settings.pool.slot(of:)) != nil
         }
         guard !candidates.isEmpty else { return [] }
         let wanted = Dictionary(routes.map { ($0.destination, $0) }) { first, _ in first }
         return candidates.filter { route in
-            if route.interfaceIndex == deviceIndex { return route.gateway == route.destination.base }
-            if route.gateway == configuration.flannelGateways[route.destination] { return true }
+            if devices.contains(route.interfaceIndex) { return route.gateway == route.destination.base }
+            if let subnet = route.destination.v4, route.gateway?.v4 == configuration.flannelGateways[subnet] {
+                return true
+            }
             let ours = wanted[route.destination]
             return route.gateway == ours?.gateway && route.interfaceIndex == ours?.interfaceIndex
         }
@@ -30,20 +32,21 @@ extension Route {
     fileprivate var isAsOfFlannel: Bool {
         routeProtocol == Self.bootProtocol && type == Self.unicast && table == Self.mainTable && metric == 0
             && scope == 0 && typeOfService == 0 && preferredSource == nil && !hasOtherAttributes && gateway != nil
+            && mtu == nil && advertisedMSS == nil
     }
 
     /// The same route as flannel writes it.
     var asOfFlannel: Route {
         var route = self
-        (route.routeProtocol, route.metric) = (Self.bootProtocol, 0)
+        (route.routeProtocol, route.metric, route.mtu, route.advertisedMSS) = (Self.bootProtocol, 0, nil, nil)
         return route
     }
 
     /// Whether the route leads packets for containers of this machine's subnet to another machine.
-    /// - Parameter overlay: the index of the VXLAN device.
-    package func leadsAway(from own: IPv4Block, overlay: Int32?) -> Bool {
+    /// - Parameter overlay: the indices of the tunnels' devices.
+    package func leadsAway(from own: IPv4Block, overlay: [Int32]) -> Bool {
         guard type == Self.unicast, own.contains(destination) else { return false }
-        return interfaceIndex == overlay || gateway.map { !own.contains($0) } ?? false
+        return overlay.contains(interfaceIndex) || gateway.map { !own.contains($0) } ?? false
     }
 }
 

@@ -1,6 +1,5 @@
 package import Addressing
 package import LeaseLedger
-internal import Netlink
 
 /// Everything that decides how this node's kernel should look, apart from its peers and its underlay.
 package struct DataplaneConfiguration: Hashable, Sendable {
@@ -46,80 +45,29 @@ package struct DataplaneConfiguration: Hashable, Sendable {
         self.ownSubnet = ownSubnet
     }
 
-    /// A node that requires encryption has no VXLAN device, so nothing unencrypted reaches its pods either.
-    package var usesVXLAN: Bool { settings.backend == .vxlan && !requiresEncryption }
-
-    package var tunnel: NetworkClaim.Tunnel? {
-        usesVXLAN ? NetworkClaim.Tunnel(vni: settings.vni, port: settings.vxlanPort, device: deviceName) : nil
+    /// This node's tunnels, the preferred one last. A node that requires encryption has no other tunnels, so nothing
+    /// unencrypted reaches its pods either.
+    var offered: [any Tunnel] {
+        Tunnels.all.compactMap { $0.init(self) }.filter { $0.traits.isEncrypted || !requiresEncryption }
     }
 
-    /// The devices of all tunnels that this node offers, and the UDP ports to which peers send their packets.
-    package var tunnels: [(device: String, port: UInt16)] {
-        (usesVXLAN ? [(deviceName, settings.vxlanPort)] : [])
-            + (wireGuard.map { [(instance.wireGuardDevice, $0.publicPort)] } ?? [])
-    }
+    package var tunnels: [TunnelTraits] { offered.map(\.traits) }
 
-    package var ownership: Ownership { Ownership(instance: instance, settings: settings) }
+    /// False if the node only holds a lease.
+    package var changesKernel: Bool { settings.backend != .alloc }
+
+    package var ownership: Ownership { Ownership(instance: instance, settings: settings, offers: tunnels.map(\.kind)) }
 
     /// Whether plain routes may be wanted, so that it matters which peers are on-link.
-    package var usesPlainRoutes: Bool { settings.backend == .hostGateway || usesVXLAN && settings.directRouting }
-
-    /// The VXLAN device. Nil with another backend.
-    func device(over underlay: Underlay) throws(DataplaneError) -> DesiredDevice? {
-        guard usesVXLAN else { return nil }
-        let parameters = VXLANParameters(
-            vni: settings.vni, link: underlay.interfaceIndex, local: underlay.address, port: settings.vxlanPort,
-            learning: learning, gbp: gbp, udpChecksum: udpChecksum)
-        return DesiredDevice(
-            name: deviceName, alias: instance.deviceAlias, parameters: parameters, mac: vtepMAC,
-            mtu: try effectiveMTU(over: underlay, overhead: Self.vxlanOverhead))
-    }
-
-    /// The WireGuard device, without its peers. Nil if this node does not offer WireGuard.
-    func wireGuardDevice(over underlay: Underlay) throws(DataplaneError) -> DesiredWireGuard? {
-        guard let wireGuard else { return nil }
-        return DesiredWireGuard(
-            name: instance.wireGuardDevice, alias: instance.deviceAlias, options: wireGuard,
-            mtu: try effectiveMTU(over: underlay, overhead: Self.wireGuardOverhead))
-    }
-}
-
-/// This node's end of its WireGuard tunnels.
-package struct WireGuardOptions: Hashable, Sendable {
-    /// X25519, 32 bytes.
-    package var privateKey: [UInt8]
-    /// The UDP port of the device.
-    package var port: UInt16
-    /// Gossip's UDP port, if peers send their packets there.
-    package var sharedPort: UInt16?
-    /// Seconds between packets to each peer without traffic. 0: none. A node behind NAT needs them.
-    package var keepalive: UInt16 = 0
-
-    package init(privateKey: [UInt8], port: UInt16, sharedPort: UInt16? = nil) {
-        self.privateKey = privateKey
-        self.port = port
-        self.sharedPort = sharedPort
-    }
-
-    /// The UDP port to which peers send.
-    package var publicPort: UInt16 { sharedPort ?? port }
-
-    /// The ports for the firewall's rules. Nil if the device has a port of its own.
-    package var sharing: TrafficRules.SharedPort? { sharedPort.map { .init($0, wireGuard: port) } }
+    package var usesPlainRoutes: Bool { tunnels.contains { $0.device == nil } }
 }
 
 extension DataplaneConfiguration {
-    /// The headers that VXLAN over IPv4 adds to each packet (RFC 7348 §5): Ethernet 14, VXLAN 8, UDP 8, IPv4 20.
-    package static let vxlanOverhead: UInt32 = 50
-    /// The headers that WireGuard over IPv4 adds: data header 16, authentication tag 16, UDP 8, IPv4 20.
-    package static let wireGuardOverhead: UInt32 = 60
     /// The smallest MTU that every IPv4 host must accept (RFC 791 §3.1).
     package static let leastMTU: UInt32 = 576
 
     /// The largest header of the tunnels that this node offers.
-    private var largestOverhead: UInt32 {
-        max(usesVXLAN ? Self.vxlanOverhead : 0, wireGuard == nil ? 0 : Self.wireGuardOverhead)
-    }
+    private var largestOverhead: UInt32 { tunnels.map(\.overhead).max() ?? 0 }
 
     /// The largest packet of a pod that the underlay carries, in bytes.
     private func carriedMTU(over underlay: Underlay, overhead: UInt32) -> UInt32 {

@@ -1,3 +1,4 @@
+package import LeaseLedger
 package import Netlink
 
 /// What one reconciliation found and did.
@@ -10,14 +11,12 @@ package struct ReconcileReport: Hashable, Sendable {
     package var notes: [DataplaneNote] = []
     /// The MTU of pods, in bytes: FLANNEL_MTU of subnet.env.
     package var effectiveMTU: UInt32 = 0
-    /// The VXLAN device's index. Nil if there is none.
-    package var deviceIndex: Int32?
-    /// The same of the WireGuard device.
-    package var wireGuardIndex: Int32?
-    /// How many peers will be reached over WireGuard after their first handshake.
-    package var awaitedHandshakes = 0
-    /// How many subnets of peers are reached without encryption.
-    package var unencryptedRoutes = 0
+    /// The plan that was carried out. Nil if the kernel's entries were left alone.
+    package var plan: NetworkPlan?
+    /// The indices of the tunnels' devices.
+    package var devices: [BackendKind: Int32] = [:]
+    /// How many peers wait for a better path to start working.
+    package var pendingPaths = 0
     /// The WireGuard device's peers as they were before the changes.
     package var wireGuardPeers: [WireGuardPeer] = []
     /// The number of routes, neighbours, forwarding entries, addresses and devices that should exist.

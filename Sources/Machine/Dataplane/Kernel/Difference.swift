@@ -1,15 +1,13 @@
 package import Addressing
+internal import LeaseLedger
 package import Netlink
 
 /// The part of the kernel's state that Felt decides.
 package struct ObservedState: Hashable, Sendable {
-    /// The device with the configured name, whatever its kind.
-    package var device: Link?
-    /// The IPv4 addresses of the device.
+    /// The tunnels' devices.
+    package var devices: [Link] = []
+    /// Their IPv4 addresses.
     package var addresses: [InterfaceAddress] = []
-    /// The WireGuard device, and its IPv4 addresses.
-    package var wireGuard: Link?
-    package var wireGuardAddresses: [InterfaceAddress] = []
     /// Our routes into our network in the main table, in the kernel's order.
     package var routes: [Route] = []
     /// Routes of others that come before ours in the main table. Known only if the whole table was read.
@@ -23,33 +21,48 @@ package struct ObservedState: Hashable, Sendable {
     package static func isOurs(_ entry: ForwardingEntry) -> Bool { entry.isPermanent && entry.mac.isUnicast }
 
     /// Whether the entry is a permanent one and not for a multicast group.
-    package static func isOurs(_ entry: Neighbour) -> Bool { entry.isPermanent && !entry.address.isMulticast }
+    package static func isOurs(_ entry: Neighbour) -> Bool {
+        switch entry.address {
+        case .v4(let address): entry.isPermanent && !address.isMulticast
+        case .v6(let address): entry.isPermanent && !address.isMulticast
+        }
+    }
 }
 
 extension NetlinkSocket {
-    /// Reads our routes into the network and, if there is a device, its tables.
+    /// Reads our routes into the plan's networks, and the tables of the devices.
     /// - Parameter findsForeignRoutes: also finds others' routes before ours, which takes reading the whole main table.
     mutating func observe(
-        device: Link?, wireGuard: Link? = nil, network: IPv4Block, findsForeignRoutes: Bool = false
+        _ plan: NetworkPlan, devices: [BackendKind: Link], findsForeignRoutes: Bool = false
     ) throws(NetlinkError) -> ObservedState {
         var state = ObservedState()
-        state.device = device
-        state.wireGuard = wireGuard
-        if let wireGuard { state.wireGuardAddresses = try addresses(of: wireGuard.index) }
         let routeProtocol = findsForeignRoutes ? nil : DesiredState.routeProtocol
         var places: Set<Route.Place> = []
-        for route in try routes(routeProtocol: routeProtocol, where: { network.contains($0.destination) }) {
-            let isFirst = !findsForeignRoutes || places.insert(route.place).inserted
-            if route.routeProtocol == DesiredState.routeProtocol {
-                state.routes.append(route)
-            } else if isFirst {
-                state.routesInFront.append(route)
+        for network in plan.ingress.networks {
+            let found = try routes(family: network.base.family, routeProtocol: routeProtocol) {
+                network.contains($0.destination)
+            }
+            for route in found {
+                let isFirst = !findsForeignRoutes || places.insert(route.place).inserted
+                if route.routeProtocol == DesiredState.routeProtocol {
+                    state.routes.append(route)
+                } else if isFirst {
+                    state.routesInFront.append(route)
+                }
             }
         }
-        guard let device else { return state }
-        state.addresses = try addresses(of: device.index)
-        state.neighbours = try neighbours(of: device.index) { ObservedState.isOurs($0) }
-        state.forwarding = try forwardingEntries(of: device.index) { ObservedState.isOurs($0) }
+        for tunnel in plan.tunnels {
+            guard let device = devices[tunnel.kind] else { continue }
+            state.devices.append(device)
+            state.addresses += try addresses(of: device.index)
+            guard tunnel.hasNeighbours else { continue }
+            for network in plan.ingress.networks {
+                state.neighbours += try neighbours(of: device.index, family: network.base.family) {
+                    ObservedState.isOurs($0)
+                }
+            }
+            state.forwarding += try forwardingEntries(of: device.index) { ObservedState.isOurs($0) }
+        }
         return state
     }
 }
@@ -57,7 +70,7 @@ extension NetlinkSocket {
 extension Route {
     /// Of several routes in one place of a table the kernel uses the first.
     struct Place: Hashable {
-        let destination: IPv4Address
+        let destination: AnyIPAddress
         let prefixLength: Int
         let metric: UInt32
         let typeOfService: UInt8
@@ -70,38 +83,16 @@ extension Route {
     }
 }
 
-/// How the VXLAN device becomes what it should be.
-package enum DevicePlan: Hashable, Sendable {
-    case keep
-    /// The device fits. These settings are changed in place. Changing the MAC address, or setting the device down,
-    /// flushes its tables.
-    case configure(Link, LinkSettings)
-    /// Deletes the first device, if there is one, and creates the second.
-    case replace(Link?, by: DesiredDevice)
-}
-
-package func deviceDifference(_ desired: DesiredDevice, _ observed: Link?) -> DevicePlan {
-    guard let observed, observed.kind == "vxlan", observed.vxlan == desired.parameters else {
-        return .replace(observed, by: desired)
-    }
-    var settings = LinkSettings()
-    if observed.mac != desired.mac { settings.mac = desired.mac }
-    if observed.mtu != desired.mtu { settings.mtu = desired.mtu }
-    if observed.alias != desired.alias { settings.alias = desired.alias }
-    if !observed.isUp { settings.isUp = true }
-    // Without IPv6 the kernel reports no mode, and takes none.
-    if let mode = observed.addressGeneration, mode != .eui64 { settings.addressGeneration = .eui64 }
-    return settings.isEmpty ? .keep : .configure(observed, settings)
-}
-
-/// The changes that turn `observed` into `desired`, without the device itself (`deviceDifference`).
+/// The changes that turn `observed` into `desired`, without the devices themselves.
 ///
 /// No packet meets a route without its neighbour and forwarding entry. So neighbours and forwarding entries are added
 /// before routes, and removed after them. A neighbour changes its MAC address once the new one has a forwarding entry.
 /// Addresses come first, because the kernel refuses a gateway that is one of this host's addresses.
 package func difference(_ desired: DesiredState, _ observed: ObservedState, network: IPv4Block) -> [KernelChange] {
-    var changes = addressChanges(desired.address, observed.device, observed.addresses, network: network)
-    changes += addressChanges(desired.address, observed.wireGuard, observed.wireGuardAddresses, network: network)
+    var changes = observed.devices.flatMap { device in
+        let addresses = observed.addresses.filter { $0.interfaceIndex == device.index }
+        return addressChanges(desired.address, device, addresses, network: network)
+    }
     var formerNeighbours = Dictionary(grouping: observed.neighbours, by: \.address)
     var altered: [Neighbour] = []
     for wanted in desired.neighbours {
@@ -130,9 +121,8 @@ func missingAddress(_ wanted: IPv4Address?, on device: Link, _ addresses: [Inter
 
 /// Sets this node's address, and removes former ones: single addresses within the cluster's network.
 private func addressChanges(
-    _ wanted: IPv4Address?, _ device: Link?, _ addresses: [InterfaceAddress], network: IPv4Block
+    _ wanted: IPv4Address?, _ device: Link, _ addresses: [InterfaceAddress], network: IPv4Block
 ) -> [KernelChange] {
-    guard let device else { return [] }
     var changes = missingAddress(wanted, on: device, addresses)
     let own = addresses.filter { $0.prefixLength == 32 }
     // Removed last: the kernel drops all routes of a device that loses its last address.
@@ -189,7 +179,7 @@ extension DesiredState {
     /// Leaves out removals of entries whose subnet, address or MAC address is not part of this state.
     /// - Parameter ownSubnet: other programs' routes to it are removed anyway.
     func withoutRemovalsOfUnknown(_ changes: [KernelChange], ownSubnet: IPv4Block?) -> [KernelChange] {
-        let subnets = Set(routes.map(\.destination) + [ownSubnet].compactMap(\.self))
+        let subnets = Set(routes.map(\.destination) + [ownSubnet].compactMap { $0.map { AnyIPBlock($0) } })
         let addresses = Set(neighbours.map(\.address))
         let macs = Set(forwarding.map(\.mac))
         return changes.filter { change in

@@ -1,10 +1,8 @@
 internal import Addressing
 internal import ControlAPI
 internal import Dataplane
-internal import Glibc
 internal import Gossip
 internal import LeaseLedger
-internal import LeaseStore
 internal import Logging
 internal import Netlink
 
@@ -50,20 +48,18 @@ extension Daemon {
     }
 
     private func reconcileNow(findsForeignRoutes: Bool) {
-        guard let plan = view.kernelPlan else { return }
+        guard let input = view.planInput else { return }
         // Fail static: until a peer has sent its state, routes that an earlier instance left may be right.
         let keepsUnknown = !gossip.isSynchronised
         let (worker, watch) = (context.dataplane, kernelWatch)
         Task { [weak self] in
             let outcome = await worker.reconcile(
-                plan.configuration, underlay: plan.underlay, peers: plan.peers, keepsUnknown: keepsUnknown,
+                input, keepsUnknown: keepsUnknown,
                 findsForeignRoutes: findsForeignRoutes)
             var mayHaveMissed = false
             if case .success(let report) = outcome {
                 mayHaveMissed = watch.follow(
-                    KernelInterest(
-                        plan.configuration, underlay: plan.underlay, deviceIndex: report.deviceIndex,
-                        wireGuardIndex: report.wireGuardIndex, peers: plan.peers),
+                    KernelInterest(input, devices: report.devices),
                     requester: report.requester)
             }
             await self?.reconciled(outcome, mayHaveMissed: mayHaveMissed)
@@ -71,6 +67,7 @@ extension Daemon {
     }
 
     private func reconciled(_ outcome: Result<ReconcileReport, DataplaneError>, mayHaveMissed: Bool) {
+        if case .success = outcome, reconciler.report == nil { verifyRestored() }
         // Not earlier: the reconciliation recognises flannel's routes by the leases.
         if case .success = outcome { saveFlannelLeases() }
         feedReconciler(.reconciled(outcome, mayHaveMissed: mayHaveMissed))
@@ -155,11 +152,6 @@ extension Daemon {
             context.services.notify("READY=1\nSTATUS=holds no subnet")
             return
         }
-        verifyRestored()
-        Task.detached(priority: .background) {
-            try? await Task.sleep(for: StartMemory.settling)
-            StartMemory.release()
-        }
         log.notice("ready: this node holds \(subnet)", id: "ready", ["subnet": "\(subnet)"])
         context.services.notify("READY=1\nSTATUS=holds \(subnet)")
     }
@@ -187,172 +179,6 @@ extension Daemon {
             log.error("the firewall: \(problem); trying again", id: "traffic-rules-failed")
             publish(.dataplaneFailed, message: "the firewall: \(problem)")
         case .leaseNotPublished(let problem): log.error("\(problem); trying again", id: "subnet-file-failed")
-        }
-    }
-}
-
-/// The machines that still run flannel.
-extension Daemon {
-    /// Ends the leases of machines that have joined the cluster, and of subnets that its nodes have taken.
-    private func endFlannelLeases() {
-        guard let table = gossip.ledger?.table else { return }
-        let ended = flannel.endMoved(in: table, isLive: gossip.isLive)
-        guard !ended.isEmpty else { return }
-        for end in ended {
-            let (lease, node) = (end.lease, end.node.name)
-            if end.isCutOff {
-                log.warning(
-                    "\(node) has taken \(lease.subnet), which flannel's machine \(lease.publicIP) held: if that one still "
-                        + "runs, its containers are cut off; import its lease there, or restart them",
-                    id: "flannel-lease-lost", ["subnet": "\(lease.subnet)"])
-            } else {
-                log.notice(
-                    "\(lease.publicIP) has moved from flannel: it is \(node) now", id: "flannel-lease-ended",
-                    ["subnet": "\(lease.subnet)"])
-            }
-        }
-        feedGossip(.ledger(.heldOutside(flannel.subnets)))
-    }
-
-    /// Removes ended leases from the store. Call this after a reconciliation, which recognises flannel's routes by
-    /// them.
-    private func saveFlannelLeases() {
-        guard let leases = flannel.takeUnsaved() else { return }
-        let store = context.store
-        Task { [weak self] in
-            do {
-                try await store.saveFlannelLeases(leases)
-            } catch {
-                await self?.feedStoreKeeper(.failed(problem: "\(error)"))
-            }
-        }
-    }
-
-    /// Ends the lease of a machine that will not join.
-    func endLease(_ lease: FlannelLease) {
-        flannel.end([lease])
-        feedGossip(.ledger(.heldOutside(flannel.subnets)))
-        reconcile()
-    }
-}
-
-/// Ways for WireGuard across NAT: carries out the effects of `NATTraversal`, and answers peers that look for a way.
-extension Daemon {
-    func feedTraversal(_ input: NATTraversal.Input) { carryOut(traversal.handle(input, at: clock.now)) }
-
-    private func carryOut(_ effects: [NATTraversal.Effect]) {
-        for effect in effects {
-            switch effect {
-            case .ask(let member, let peer, let relayed): askForPath(to: peer, relayed: relayed, of: member)
-            // A question about the peer's own path serves as the invitation.
-            case .invite(let peer): Task { _ = await ask(.path(to: peer, relayed: false), of: peer) }
-            case .knock(let peer, let endpoint): knock(peer, at: endpoint)
-            case .reconcile: reconcile()
-            }
-        }
-        arm()
-    }
-
-    private func askForPath(to peer: NodeID, relayed: Bool, of member: NodeID) {
-        Task { [weak self] in
-            guard let self else { return }
-            let reply = await self.ask(.path(to: peer, relayed: relayed), of: member)
-            guard case .answered(.path(let endpoint)) = reply else { return }
-            await self.found(endpoint, of: peer, relayed: relayed, by: member)
-        }
-    }
-
-    /// A peer is about to knock, so this node does the same. The peer expects no answer.
-    func invited(by peer: NodeID) -> PeerAnswer? {
-        feedTraversal(.invited(by: peer))
-        return nil
-    }
-
-    private func knock(_ peer: NodeID, at endpoint: Endpoint) {
-        guard let key = gossip.ledger?.table[peer]?.record.wireGuard?.publicKey else { return }
-        let (dataplane, instance) = (context.dataplane, context.configuration.instance)
-        Task { await dataplane.knock(key, at: endpoint, of: instance) }
-    }
-
-    private func found(_ endpoint: Endpoint, of peer: NodeID, relayed: Bool, by member: NodeID) {
-        let effects = traversal.handle(.answered(about: peer, relayed: relayed, endpoint), at: clock.now)
-        if effects.contains(.reconcile) {
-            let way = relayed ? "\(name(of: member)) relays its packets" : "\(name(of: member)) sees it there"
-            log.info(
-                "tries to reach \(name(of: peer)) at \(endpoint): \(way)", id: "nat-path",
-                ["node": name(of: peer), "endpoint": "\(endpoint)"])
-        }
-        carryOut(effects)
-    }
-
-    /// Passes on which peers the WireGuard device hears.
-    private func observeTunnels(_ report: ReconcileReport) {
-        guard let table = gossip.ledger?.table, report.wireGuardIndex != nil else { return }
-        let tunnels = Dictionary(report.wireGuardPeers.map { ($0.publicKey, $0) }, uniquingKeysWith: { $1 })
-        let isBehindNAT = gossip.ledger?.own.isBehindNAT == true
-        let live = table.all.filter { $0.nodeID != gossip.nodeID && gossip.isLive($0.nodeID) }
-        let peers = live.compactMap { signed -> NATTraversal.Peer? in
-            let record = signed.record
-            guard isBehindNAT || record.isBehindNAT, let offer = record.wireGuard,
-                let address = record.publicIPs.first(where: { $0.v4 != nil })
-            else { return nil }
-            let tunnel = tunnels[offer.publicKey]
-            return NATTraversal.Peer(
-                nodeID: record.nodeID, endpoint: Endpoint(address: address, port: offer.port),
-                presentEndpoint: tunnel?.endpoint,
-                received: tunnel?.lastHandshake == nil ? 0 : tunnel?.receivedBytes ?? 0)
-        }
-        feedTraversal(.observed(peers, relays: live.filter(\.record.isRelay).map(\.nodeID)))
-    }
-
-    /// Where this node's WireGuard device reaches another node. Nil if it does not.
-    func tunnelEndpoint(of node: NodeID) async -> Endpoint? {
-        guard let key = gossip.ledger?.table[node]?.record.wireGuard?.publicKey else { return nil }
-        let peers = await context.dataplane.wireGuardPeers(of: context.configuration.instance)
-        return peers.first { $0.publicKey == key && $0.lastHandshake != nil }?.endpoint
-    }
-
-    /// Where `node` has to send its packets for `peer`, so that this node passes them on. Nil if it does not relay.
-    func relayEndpoint(for node: NodeID, toReach peer: NodeID) -> Endpoint? {
-        guard let own = gossip.ledger?.own.publicIP, let address = gossip.members[node]?.endpoint.address,
-            let port = context.relay?.port(for: node, at: address, toReach: peer)
-        else { return nil }
-        return Endpoint(address: own, port: port)
-    }
-}
-
-/// Periodic checks, and the watchdog.
-extension Daemon {
-    /// Checks for changes that make no notification, or whose notification was lost.
-    func audit() {
-        endFlannelLeases()
-        // nftables notifies about every change, iptables-legacy about none.
-        let mayHaveMissedRules = reconciler.rulesProblem != nil || OtherFirewalls.hasLegacyTables
-        feedReconciler(.audit(includingRules: mayHaveMissedRules))
-        guard let ledger = gossip.ledger else { return }
-        let absent = ledger.table.all.map(\.nodeID).filter { ledger.lastHeard($0) != nil }
-        feedStoreKeeper(.audit(absent: absent, time: ledger.time(at: clock.now)))
-    }
-
-    /// Notifies the service manager that the actor still runs, twice per watchdog interval.
-    func startWatchdog() {
-        guard let limit = context.services.watchdog else { return }
-        Task { [weak self] in
-            while true {
-                do { try await Task.sleep(for: limit / 2) } catch { return }
-                guard let self else { return }
-                self.context.services.signOfLife()
-            }
-        }
-    }
-
-    func startAudits() {
-        Task { [weak self] in
-            while true {
-                do { try await Task.sleep(for: .seconds(30)) } catch { return }
-                guard let self else { return }
-                await self.audit()
-            }
         }
     }
 }

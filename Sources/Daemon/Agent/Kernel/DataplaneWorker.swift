@@ -17,14 +17,12 @@ actor DataplaneWorker {
     }
 
     func reconcile(
-        _ configuration: DataplaneConfiguration, underlay: Underlay, peers: [PeerLease], keepsUnknown: Bool,
-        findsForeignRoutes: Bool
+        _ input: PlanInput, keepsUnknown: Bool, findsForeignRoutes: Bool
     ) -> Result<ReconcileReport, DataplaneError> {
         Result { () throws(DataplaneError) in
             let driver = try openedDriver()
             var report = try driver.reconcile(
-                configuration, underlay: underlay, peers: peers, keepsUnknown: keepsUnknown,
-                findsForeignRoutes: findsForeignRoutes)
+                input, keepsUnknown: keepsUnknown, findsForeignRoutes: findsForeignRoutes)
             report.changesEver = driver.changesSent
             report.requester = driver.requester
             return report
@@ -50,20 +48,24 @@ actor DataplaneWorker {
     /// that cannot be determined.
     func conflict(_ configuration: DataplaneConfiguration, on machine: Machine) -> DataplaneError? {
         let (former, bridge) = (machine.former, machine.bridge)
-        guard configuration.settings.backend != .alloc else { return nil }
+        guard configuration.changesKernel else { return nil }
         do {
             if !machine.isMember { try configuration.checkNetwork(over: machine.underlay) }
             let driver = try openedDriver()
             let network = configuration.settings.pool.network
             try driver.claim(
-                .init(network: network, tunnel: configuration.tunnel, bridge: bridge, subnetFile: machine.subnetFile))
+                .init(
+                    network: network, tunnel: configuration.claimedTunnel, bridge: bridge,
+                    subnetFile: machine.subnetFile))
             // After the claim only this daemon uses the subnet file, so the former network was its own.
             if let former, !former.overlaps(network) {
                 try driver.removeFormer(former, of: configuration.instance)
                 try driver.checkSubnetFile(machine.subnetFile, of: former, written: machine.lease)
             }
             try driver.checkFlannel(configuration, written: machine.lease)
-            if former?.overlaps(network) != true { try driver.checkLeftovers(configuration) }
+            if former?.overlaps(network) != true {
+                try driver.checkLeftovers(configuration, isMember: machine.isMember)
+            }
             if let bridge { try driver.checkBridge(bridge, for: [network] + [former].compactMap(\.self)) }
             try driver.checkConflicts(configuration, underlay: machine.underlay)
             return nil
@@ -72,12 +74,13 @@ actor DataplaneWorker {
         }
     }
 
-    /// The desired state of the kernel.
-    func desired(
-        _ configuration: DataplaneConfiguration, underlay: Underlay, peers: [PeerLease]
-    ) -> Result<DesiredState, DataplaneError> {
-        Result { () throws(DataplaneError) in
-            try openedDriver().desired(configuration, underlay: underlay, peers: peers)
+    func plan(_ input: PlanInput) throws(DataplaneError) -> NetworkPlan { try openedDriver().plan(input) }
+
+    /// The port of a WireGuard device whose packets travel through gossip's port.
+    func hiddenWireGuardPort(_ configuration: FeltdConfiguration, _ settings: NetworkSettings) -> UInt16? {
+        try? openedDriver().hiddenWireGuardPort(of: configuration.instance, behind: configuration.bindPort) { port in
+            [configuration.bindPort, settings.vxlanPort].contains(port)
+                || configuration.relayPorts?.contains(port) == true
         }
     }
 
@@ -119,20 +122,5 @@ actor DataplaneWorker {
         let opened = try DataplaneDriver()
         driver = opened
         return opened
-    }
-}
-
-/// Runs the firewall's tools on their own thread: each call starts a process and takes some milliseconds.
-actor FirewallWorker {
-    private let executor = ThreadExecutor()
-    private var keeper: FirewallKeeper
-
-    nonisolated var unownedExecutor: UnownedSerialExecutor { executor.asUnownedSerialExecutor() }
-
-    init(instance: Instance) { keeper = FirewallKeeper(instance: instance) }
-
-    /// - Returns: whether anything was changed.
-    func keep(_ plan: FirewallPlan) -> Result<Bool, FirewallError> {
-        Result { () throws(FirewallError) in try keeper.keep(plan) }
     }
 }

@@ -90,24 +90,3 @@ final class KernelWatch: Sendable {
         }
     }
 }
-
-/// Listens for changes of our nftables table on its own thread. Notifications only say when to check.
-final class FirewallWatch: Sendable {
-    private let cancellation = Mutex<NetlinkMonitor.Cancellation?>(nil)
-
-    func start(table: String, log: Logger, rulesMayDiffer: @escaping @Sendable () async -> Void) {
-        Threads.start { [self] in
-            do {
-                let monitor = try FirewallMonitor(table: table)
-                cancellation.withLock { $0 = monitor.cancellation }
-                while try monitor.next() { Task { await rulesMayDiffer() } }
-            } catch {
-                log.info(
-                    "\(error); changes of the traffic rules are found only by the audit every 30 s",
-                    id: "monitor-failed")
-            }
-        }
-    }
-
-    func stop() { cancellation.withLock { $0 }?.cancel() }
-}

@@ -7,9 +7,7 @@ internal import Netlink
 /// The kernel sends packets to a peer where the last authenticated packet came from. Setting the endpoint undoes that
 /// and can cut the connection. So an endpoint is set only for a new peer, after the peer's record has changed, or once
 /// the peer has not answered for a long time.
-struct WireGuardKeeper: ~Copyable {
-    /// Whether a device that is not wanted any more has been looked for.
-    var isSwept = false
+struct WireGuardPeers: ~Copyable {
     /// The device as it was when it was last read or changed.
     private(set) var device = WireGuardDevice()
     private var socket: WireGuardSocket?
@@ -20,7 +18,7 @@ struct WireGuardKeeper: ~Copyable {
     private static let sessionLifetime: Int64 = 180
 
     /// The subnets of the peers that have completed a handshake since the device was created, by public key.
-    var handshakes: [[UInt8]: Set<IPv4Block>] {
+    var handshakes: [[UInt8]: Set<AnyIPBlock>] {
         let peers = device.peers.filter { $0.lastHandshake != nil }
         return Dictionary(peers.map { ($0.publicKey, $0.subnets) }, uniquingKeysWith: { $1 })
     }
@@ -151,9 +149,4 @@ struct WireGuardKeeper: ~Copyable {
             throw DataplaneError(error)
         }
     }
-}
-
-extension Link {
-    /// Whether a feltd of this instance made the device.
-    func isWireGuard(of instance: Instance) -> Bool { kind == "wireguard" && alias == instance.deviceAlias }
 }

@@ -1,0 +1,60 @@
+internal import Addressing
+internal import Dataplane
+internal import Gossip
+internal import Inspection
+internal import LeaseLedger
+
+/// What the data plane needs to know of the cluster.
+extension ClusterView {
+    /// Nil until the cluster's settings are known.
+    var planInput: PlanInput? {
+        guard let settings = gossip.settings else { return nil }
+        let members = gossip.members
+        return PlanInput(
+            dataplane(settings), underlay: reconciler.underlay, table: gossip.ledger?.table ?? RecordTable(),
+            own: gossip.nodeID, flannel: flannel.leases.map { PeerLease($0, settings) },
+            isLive: { members[$0]?.liveness.isLive == true }, path: provenPath)
+    }
+
+    /// What the `Reconciler` has to know.
+    var situation: Reconciler.Situation {
+        let (claim, settings) = (gossip.ledger?.heldClaim, gossip.settings)
+        var situation = Reconciler.Situation(mayBegin: isKernelFree && settings != nil, holding: holding)
+        situation.awaitsContainers = claim.map { $0.claimClass < .used } ?? false
+        guard let settings, situation.holding != .undecided else { return situation }
+        let dataplane = dataplane(settings)
+        guard dataplane.changesKernel else { return situation }
+        let ingress = Ingress(dataplane)
+        let runtimes = RuntimeRules(
+            network: settings.pool.network, ownSubnet: claim?.subnet, devices: ingress.devices,
+            usesPlainRoutes: ingress.acceptsPlainRoutes,
+            ports: [context.bindPort] + ingress.ports.filter { $0 != context.bindPort },
+            underlay: reconciler.underlay.name,
+            bridge: context.configuration.cniConfiguration == nil ? nil : context.configuration.instance.bridge)
+        situation.firewall = FirewallPlan(
+            masquerades: context.masquerades, runtimes: runtimes,
+            keepsRuntimes: context.configuration.keepsRuntimeRules,
+            sharedPort: dataplane.wireGuard?.sharing)
+        return situation
+    }
+
+    var holding: Reconciler.Situation.Holding {
+        if let subnet = gossip.ledger?.heldClaim?.subnet { return .subnet(subnet) }
+        return switch gossip.ledger?.phase {
+        case .idle: .none(isWanted: false)
+        case .exhausted: .none(isWanted: true)
+        default: .undecided
+        }
+    }
+
+    private func dataplane(_ settings: NetworkSettings) -> DataplaneConfiguration {
+        // The VXLAN device has the address from the start, unless another node turned out to have the same one.
+        var vtepMAC = context.vtepMAC
+        if case .vxlan(_, let address) = gossip.ledger?.own.backend { vtepMAC = address }
+        var dataplane = context.dataplaneConfiguration(
+            settings: settings, vtepMAC: vtepMAC, ownSubnet: gossip.ledger?.heldClaim?.subnet)
+        dataplane.flannelGateways = flannel.gateways
+        if gossip.ledger?.own.isBehindNAT == true { dataplane.wireGuard?.keepalive = 25 }
+        return dataplane
+    }
+}

@@ -1,0 +1,41 @@
+internal import Addressing
+internal import Dataplane
+internal import Logging
+internal import Netlink
+internal import Synchronization
+
+/// Runs the firewall's tools on their own thread: each call starts a process and takes some milliseconds.
+actor FirewallWorker {
+    private let executor = ThreadExecutor()
+    private var keeper: FirewallKeeper
+
+    nonisolated var unownedExecutor: UnownedSerialExecutor { executor.asUnownedSerialExecutor() }
+
+    init(instance: Instance) { keeper = FirewallKeeper(instance: instance) }
+
+    /// - Returns: whether anything was changed.
+    func keep(_ plan: FirewallPlan) -> Result<Bool, FirewallError> {
+        Result { () throws(FirewallError) in try keeper.keep(plan) }
+    }
+}
+
+/// Listens for changes of our nftables table on its own thread. Notifications only say when to check.
+final class FirewallWatch: Sendable {
+    private let cancellation = Mutex<NetlinkMonitor.Cancellation?>(nil)
+
+    func start(table: String, log: Logger, rulesMayDiffer: @escaping @Sendable () async -> Void) {
+        Threads.start { [self] in
+            do {
+                let monitor = try FirewallMonitor(table: table)
+                cancellation.withLock { $0 = monitor.cancellation }
+                while try monitor.next() { Task { await rulesMayDiffer() } }
+            } catch {
+                log.info(
+                    "\(error); changes of the traffic rules are found only by the audit every 30 s",
+                    id: "monitor-failed")
+            }
+        }
+    }
+
+    func stop() { cancellation.withLock { $0 }?.cancel() }
+}

@@ -1,0 +1,39 @@
+internal import Dataplane
+internal import Gossip
+internal import LeaseLedger
+
+/// Periodic checks, and the watchdog.
+extension Daemon {
+    /// Checks for changes that make no notification, or whose notification was lost.
+    func audit() {
+        endFlannelLeases()
+        // nftables notifies about every change, iptables-legacy about none.
+        let mayHaveMissedRules = reconciler.rulesProblem != nil || OtherFirewalls.hasLegacyTables
+        feedReconciler(.audit(includingRules: mayHaveMissedRules))
+        guard let ledger = gossip.ledger else { return }
+        let absent = ledger.table.all.map(\.nodeID).filter { ledger.lastHeard($0) != nil }
+        feedStoreKeeper(.audit(absent: absent, time: ledger.time(at: clock.now)))
+    }
+
+    /// Notifies the service manager that the actor still runs, twice per watchdog interval.
+    func startWatchdog() {
+        guard let limit = context.services.watchdog else { return }
+        Task { [weak self] in
+            while true {
+                do { try await Task.sleep(for: limit / 2) } catch { return }
+                guard let self else { return }
+                self.context.services.signOfLife()
+            }
+        }
+    }
+
+    func startAudits() {
+        Task { [weak self] in
+            while true {
+                do { try await Task.sleep(for: .seconds(30)) } catch { return }
+                guard let self else { return }
+                await self.audit()
+            }
+        }
+    }
+}

@@ -1,0 +1,22 @@
+internal import ControlAPI
+package import Dataplane
+internal import POSIX
+
+/// The options that feltd last ran with, so that commands derive the same plan while it is stopped. feltd itself never
+/// acts on the file.
+package struct OptionsFile {
+    private let path: String
+
+    package init(besideDatabase database: String) { path = Files.parent(of: database) + "/dataplane.json" }
+
+    /// Nil if the file is missing or damaged.
+    func read() -> DataplaneOptions? {
+        try? JSONLine.decode(DataplaneOptions.self, from: Files.read(path, limit: 4_096))
+    }
+
+    /// A node that has only ever had the defaults needs no file.
+    package func write(_ options: DataplaneOptions) throws {
+        guard read() ?? DataplaneOptions() != options else { return }
+        try SecretFile(path: path).replace(with: JSONLine.encode(options))
+    }
+}

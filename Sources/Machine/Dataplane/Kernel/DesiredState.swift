@@ -1,0 +1,71 @@
+package import Addressing
+package import LeaseLedger
+package import Netlink
+
+/// The kernel entries that carry out a plan.
+package struct DesiredState: Hashable, Sendable {
+    /// The /32 address of the devices: the base of this node's subnet, as flannel has it.
+    package var address: IPv4Address?
+    package var routes: [Route] = []
+    package var neighbours: [Neighbour] = []
+    package var forwarding: [ForwardingEntry] = []
+    var wireGuardPeers: [WireGuardPeer] = []
+    private let deviceCount: Int
+
+    /// RTPROT of the routes of all Felt networks. No other program uses it (linux/rtnetlink.h).
+    package static let routeProtocol: UInt8 = 70
+    /// The lowest priority, so that every route of a container comes first.
+    package static let blackholeMetric = UInt32.max
+
+    package var entryCount: Int {
+        routes.count + neighbours.count + forwarding.count + wireGuardPeers.count + (address == nil ? 1 : 2)
+            * deviceCount
+    }
+
+    /// - Parameter devices: the indices of the tunnels' devices, as far as they exist.
+    package init(_ plan: NetworkPlan, devices: [BackendKind: Int32] = [:]) {
+        let configuration = plan.configuration
+        deviceCount = plan.ingress.devices.count
+        guard configuration.changesKernel else { return }
+        if deviceCount > 0 { address = configuration.ownSubnet?.base }
+        for tunnel in configuration.offered.reversed() {
+            tunnel.addEntries(of: plan, device: devices[tunnel.traits.kind] ?? 0, to: &self)
+        }
+        if configuration.blackhole, let own = configuration.ownSubnet {
+            routes.append(
+                Route(
+                    destination: own, gateway: nil, interfaceIndex: 0, metric: Self.blackholeMetric,
+                    routeProtocol: Self.routeProtocol, type: Route.blackhole))
+        }
+    }
+}
+
+extension NetworkPlan {
+    func forEachPrefix(through tunnel: BackendKind, _ body: (AnyIPBlock, Path) -> Void) {
+        for peer in peers {
+            guard case .success(let path) = peer.path, path.tunnel == tunnel else { continue }
+            for prefix in peer.prefixes { body(prefix, path) }
+        }
+    }
+
+    /// The route to a peer's prefix. It has its own MTU if the path is narrower than the tunnel.
+    func route(to prefix: AnyIPBlock, on path: Path, via gateway: AnyIPAddress?, device: Int32) -> Route {
+        var route = Route(to: prefix, via: gateway, interfaceIndex: device, routeProtocol: DesiredState.routeProtocol)
+        // A tunnel's device has no network of its own in which a gateway could lie.
+        route.isOnLink = gateway != nil && device != underlay.interfaceIndex
+        // IPv6 routes have no scope, and their default metric is 1024 (IP6_RT_PRIO_USER).
+        if gateway == nil, prefix.v4 != nil { route.scope = Route.linkScope }
+        route.metric = prefix.v4.map(metric) ?? 1_024
+        if path.mtu < mtu(of: path.tunnel) { route.limit(toMTU: path.mtu) }
+        return route
+    }
+
+    /// 0 in networks of up to 1,024 subnets, like flannel's routes. In larger networks each route has its own metric:
+    /// the kernel's insertion is quadratic if many gateways share a device and a metric (its fib_info hash ignores the
+    /// gateway).
+    private func metric(of subnet: IPv4Block) -> UInt32 {
+        let pool = configuration.settings.pool
+        guard pool.subnetLength - pool.network.prefixLength > 10 else { return 0 }
+        return 1 + (subnet.base.bits - pool.network.base.bits) >> UInt32(32 - pool.subnetLength)
+    }
+}

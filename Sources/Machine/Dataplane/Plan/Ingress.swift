@@ -1,0 +1,39 @@
+package import Addressing
+package import LeaseLedger
+package import Netlink
+
+/// The part of the plan that says what may come in.
+package struct Ingress: Hashable, Sendable {
+    /// Another machine of the network: a holder, an observer, or one that still runs flannel.
+    package struct Member: Hashable, Sendable {
+        package var nodeID: NodeID
+        /// Its addresses on the underlay.
+        package var addresses: [AnyIPAddress]
+        /// The sources of its containers' packets. A tentative claim counts unless another node claims the subnet, too.
+        package var prefixes: [AnyIPBlock]
+    }
+
+    package let networks: [AnyIPBlock]
+    /// Empty while this node holds no subnet.
+    package let ownPrefixes: [AnyIPBlock]
+    package let tunnels: [TunnelTraits]
+    package let refusesCleartext: Bool
+    /// Sorted by nodeID.
+    package let members: [Member]
+
+    package init(_ configuration: DataplaneConfiguration, members: [Member] = []) {
+        networks = [AnyIPBlock(configuration.settings.pool.network)]
+        ownPrefixes = configuration.ownSubnet.map { [AnyIPBlock($0)] } ?? []
+        tunnels = configuration.tunnels
+        refusesCleartext = configuration.requiresEncryption
+        self.members = members
+    }
+
+    package var devices: [String] { tunnels.compactMap(\.device) }
+
+    /// The UDP ports to which peers send their packets.
+    package var ports: [UInt16] { tunnels.compactMap(\.port) }
+
+    /// Whether containers' packets also arrive on the underlay itself.
+    package var acceptsPlainRoutes: Bool { tunnels.contains { $0.device == nil } }
+}

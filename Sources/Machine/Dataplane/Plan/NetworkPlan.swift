@@ -1,0 +1,138 @@
+package import Addressing
+package import LeaseLedger
+package import Netlink
+
+/// The network that this node should have: a path to each peer, and what may come in. The kernel's entries, the firewall
+/// and the commands all follow this one value. Deriving it is pure.
+package struct NetworkPlan: Hashable, Sendable {
+    /// One lease of a peer. A node that moves to another subnet has two for a moment.
+    package struct Peer: Hashable, Sendable {
+        package let nodeID: NodeID
+        package let subnet: IPv4Block
+        package let prefixes: [AnyIPBlock]
+        /// How packets get there, or why they do not.
+        package var path: Result<Path, SkippedPeer.Reason>
+        /// A better path that is being set up. It replaces `path` once it works.
+        package var pending: Path?
+    }
+
+    package struct Path: Hashable, Sendable {
+        package let tunnel: BackendKind
+        /// Where the packets go on the underlay. Nil if the peer has to send first.
+        package let address: AnyIPAddress?
+        /// The UDP port there. Nil if the tunnel has none.
+        package let port: UInt16?
+        /// The largest packet of a container, in bytes.
+        package let mtu: UInt32
+        package let isEncrypted: Bool
+        /// False if the address is merely the published one.
+        package let isProven: Bool
+        /// The peer's end of the tunnel.
+        let offer: BackendData
+    }
+
+    package let configuration: DataplaneConfiguration
+    package let underlay: Underlay
+    /// The MTU of containers, in bytes.
+    package let mtu: UInt32
+    package let ingress: Ingress
+    package private(set) var peers: [Peer] = []
+    private var tunnelMTUs: [BackendKind: UInt32] = [:]
+
+    package var tunnels: [TunnelTraits] { ingress.tunnels }
+
+    /// The largest packet that a tunnel takes, in bytes.
+    package func mtu(of tunnel: BackendKind) -> UInt32 { tunnelMTUs[tunnel] ?? mtu }
+
+    package var skipped: [SkippedPeer] {
+        peers.compactMap { peer in
+            guard case .failure(let reason) = peer.path else { return nil }
+            return SkippedPeer(nodeID: peer.nodeID, subnet: peer.subnet, reason: reason)
+        }
+    }
+
+    /// How many leases are reached without encryption. Nil if this node offers none.
+    package var unencryptedCount: Int? {
+        tunnels.contains(where: \.isEncrypted) ? peers.count { (try? $0.path.get())?.isEncrypted == false } : nil
+    }
+
+    package init(_ input: PlanInput, _ evidence: KernelEvidence) throws(DataplaneError) {
+        (configuration, underlay, ingress) = (input.configuration, input.underlay, input.ingress)
+        mtu = try input.configuration.effectiveMTU(over: input.underlay)
+        for tunnel in tunnels {
+            tunnelMTUs[tunnel.kind] = try configuration.effectiveMTU(over: underlay, overhead: tunnel.overhead)
+        }
+        guard configuration.changesKernel else { return }
+        var usable = configuration.offered.filter { !evidence.unavailable.contains($0.traits.kind) }
+        // Of two peers that clash, the later one is skipped. A machine that lost its identity keeps its device, so its
+        // old and its new node have the same MAC address.
+        let ranks = input.peers.map { lease in
+            (
+                usable.contains { $0.hasAuthenticated(lease, evidence) } ? 0 : 1, lease.isLive ? 0 : 1, lease.nodeID,
+                lease.subnet
+            )
+        }
+        var holders: [IPv4Address: NodeID] = [:]
+        peers.reserveCapacity(ranks.count)
+        for index in ranks.indices.sorted(by: { ranks[$0] < ranks[$1] }) {
+            let lease = input.peers[index]
+            let obstacle = obstacle(to: lease) ?? holders[lease.subnet.base].map { .sameSubnet(as: $0) }
+            let unserved: SkippedPeer.Reason = ingress.refusesCleartext ? .notEncrypted : .otherBackend(lease.backend)
+            var peer = Peer(
+                nodeID: lease.nodeID, subnet: lease.subnet, prefixes: lease.prefixes,
+                path: .failure(obstacle ?? unserved))
+            if obstacle == nil { choosePath(of: &peer, lease, among: &usable, evidence) }
+            if case .success = peer.path { holders[lease.subnet.base] = lease.nodeID }
+            peers.append(peer)
+        }
+    }
+
+    /// Why no tunnel may lead to the lease. Nil if one may.
+    private func obstacle(to lease: PeerLease) -> SkippedPeer.Reason? {
+        let pool = configuration.settings.pool
+        guard lease.offer(configuration.settings.backend) != nil else { return .otherBackend(lease.backend) }
+        guard case .v4(let address) = lease.directAddress else { return .notIPv4(lease.directAddress) }
+        guard address.isUsableUnicast else { return .unusableAddress(address) }
+        guard !lease.subnet.contains(address) else { return .insideSubnet(address) }
+        guard pool.subnetLength == lease.subnet.prefixLength, pool.network.contains(lease.subnet) else {
+            return .notOfThePool
+        }
+        if configuration.ownSubnet?.overlaps(lease.subnet) == true { return .ownSubnet }
+        return underlay.lan(overlapping: lease.subnet).map { .underlay($0) }
+    }
+
+    /// Asks the tunnels, the preferred one first.
+    private func choosePath(
+        of peer: inout Peer, _ lease: PeerLease, among tunnels: inout [any Tunnel], _ evidence: KernelEvidence
+    ) {
+        for index in tunnels.indices.reversed() {
+            switch tunnels[index].reach(lease, from: underlay, evidence) {
+            case .notOffered: continue
+            case .unusable(let reason): peer.path = .failure(reason)
+            case .refused(let reason): return peer.path = .failure(reason)
+            // The last tunnel is used untried: there is no other path to lose.
+            case .untried(let end) where index > 0: peer.pending = peer.pending ?? path(to: end, tunnels[index].traits)
+            case .untried(let end), .usable(let end): return peer.path = .success(path(to: end, tunnels[index].traits))
+            }
+        }
+    }
+
+    private func path(to end: RemoteEnd, _ tunnel: TunnelTraits) -> Path {
+        let carried = end.proof?.mtu.map {
+            max($0, DataplaneConfiguration.leastMTU + tunnel.overhead) - tunnel.overhead
+        }
+        return Path(
+            tunnel: tunnel.kind, address: end.address, port: end.port, mtu: min(mtu(of: tunnel.kind), carried ?? .max),
+            isEncrypted: tunnel.isEncrypted, isProven: end.proof != nil, offer: end.offer)
+    }
+}
+
+/// What the kernel knows about the paths to peers.
+package struct KernelEvidence: Hashable, Sendable {
+    /// The addresses of peers that the underlay reaches without a gateway.
+    var onLink: Set<IPv4Address> = []
+    /// The prefixes of the peers that have completed a handshake, by public key.
+    var handshakes: [[UInt8]: Set<AnyIPBlock>] = [:]
+    /// Tunnels whose device the kernel refused to create.
+    var unavailable: Set<BackendKind> = []
+}

@@ -1,0 +1,108 @@
+package import Addressing
+package import LeaseLedger
+internal import Netlink
+
+/// What a node knows when it plans its network. feltd takes it from gossip; commands take it from the store while feltd
+/// is stopped.
+package struct PlanInput: Hashable, Sendable {
+    package var configuration: DataplaneConfiguration
+    package var underlay: Underlay
+    /// The leases that this node routes to.
+    package var peers: [PeerLease]
+    /// The machines that may send to this node.
+    package var members: [Ingress.Member] = []
+
+    package init(_ configuration: DataplaneConfiguration, underlay: Underlay, peers: [PeerLease]) {
+        (self.configuration, self.underlay, self.peers) = (configuration, underlay, peers)
+    }
+
+    /// - Parameters:
+    ///   - flannel: the leases of machines that still run flannel. They take precedence over claims.
+    ///   - path: the proven path to a node, if there is one.
+    package init(
+        _ configuration: DataplaneConfiguration, underlay: Underlay, table: RecordTable, own: NodeID,
+        flannel: [PeerLease] = [], isLive: (NodeID) -> Bool = { _ in true },
+        path: (NodeRecord) -> ProvenPath? = { _ in nil }
+    ) {
+        self.init(configuration, underlay: underlay, peers: flannel.filter { !$0.offers.isEmpty })
+        members = peers.map { Ingress.Member(nodeID: $0.nodeID, addresses: [$0.publicIP], prefixes: $0.prefixes) }
+        let held = Set(flannel.map(\.subnet))
+        for signed in table.all where signed.nodeID != own && !table.isBanned(signed.nodeID) {
+            let record = signed.record
+            let proven = path(record)
+            let leases = Set(record.claimants.map(\.claim.subnet)).sorted()
+                .filter { !held.contains($0) && table.destination(of: $0)?.nodeID == record.nodeID }
+                .map { subnet in
+                    PeerLease(
+                        nodeID: record.nodeID, subnet: subnet,
+                        publicIP: record.publicIPs.first { $0.v4 != nil } ?? record.publicIP, offers: record.tunnels,
+                        path: proven, isLive: isLive(record.nodeID))
+                }
+            peers += leases
+            if leases.isEmpty, record.role == .departed || table.isForgotten(record.nodeID) { continue }
+            var addresses = record.publicIPs
+            if let proven, proven.kind != .relayed, !addresses.contains(proven.endpoint.address) {
+                addresses.append(proven.endpoint.address)
+            }
+            members.append(
+                Ingress.Member(nodeID: record.nodeID, addresses: addresses, prefixes: leases.flatMap(\.prefixes)))
+        }
+        members.sort { $0.nodeID < $1.nodeID }
+    }
+
+    package var ingress: Ingress { Ingress(configuration, members: members) }
+}
+
+/// The lease of another node, and the ways to reach it.
+package struct PeerLease: Hashable, Sendable {
+    package var nodeID: NodeID
+    package var subnet: IPv4Block
+    /// The address that the node publishes for its pods' traffic.
+    package var publicIP: AnyIPAddress
+    /// The node's tunnels, the cluster's backend first.
+    package var offers: [BackendData]
+    package var path: ProvenPath?
+    /// Whether the node is alive, as far as known. Of two nodes with one MAC address, the live one gets the packets.
+    package var isLive: Bool
+
+    package init(
+        nodeID: NodeID, subnet: IPv4Block, publicIP: AnyIPAddress, offers: [BackendData], path: ProvenPath? = nil,
+        isLive: Bool = true
+    ) {
+        (self.nodeID, self.subnet, self.publicIP) = (nodeID, subnet, publicIP)
+        (self.offers, self.path, self.isLive) = (offers, path, isLive)
+    }
+
+    /// The networks that come with the lease.
+    var prefixes: [AnyIPBlock] { [AnyIPBlock(subnet)] }
+
+    /// The proven path, unless NAT or a relay lies on it.
+    var directPath: ProvenPath? { path?.kind == .direct ? path : nil }
+
+    /// Where to send packets that cannot pass NAT or a relay.
+    var directAddress: AnyIPAddress { directPath?.endpoint.address ?? publicIP }
+
+    var backend: BackendKind { offers.first?.kind ?? .alloc }
+
+    func offer(_ kind: BackendKind) -> BackendData? { offers.first { $0.kind == kind } }
+}
+
+/// A path over the underlay on which a peer has answered.
+package struct ProvenPath: Hashable, Sendable {
+    package enum Kind: Hashable, Sendable {
+        /// The address is the peer's own, so its other ports are there, too.
+        case direct
+        /// A router passes on this one port (NAT).
+        case translated
+        case relayed
+    }
+
+    package var endpoint: Endpoint
+    package var kind: Kind
+    /// The largest outer IP packet that passes, in bytes. Nil if unknown.
+    package var mtu: UInt32?
+
+    package init(endpoint: Endpoint, kind: Kind, mtu: UInt32? = nil) {
+        (self.endpoint, self.kind, self.mtu) = (endpoint, kind, mtu)
+    }
+}

@@ -1,0 +1,66 @@
+package import Addressing
+package import LeaseLedger
+
+/// A peer that gets no entries in the kernel.
+package struct SkippedPeer: Hashable, Sendable, CustomStringConvertible {
+    package var nodeID: NodeID
+    package var subnet: IPv4Block
+    package var reason: Reason
+
+    /// Whether another node has the same MAC address or key. Which of the two gets the entries depends on who is alive.
+    package var isAClash: Bool {
+        switch reason {
+        case .sameMAC, .sameKey: true
+        default: false
+        }
+    }
+
+    package enum Reason: Error, Hashable, Sendable {
+        case otherBackend(BackendKind)
+        case otherVNI(UInt32)
+        case notIPv4(AnyIPAddress)
+        case notOnLink(IPv4Address)
+        case unusableAddress(IPv4Address)
+        /// The peer's tunnel would have to carry its own packets.
+        case insideSubnet(IPv4Address)
+        case ownAddress(IPv4Address)
+        case notOfThePool
+        case ownSubnet
+        /// The LAN of the underlay.
+        case underlay(IPv4Block)
+        case sameSubnet(as: NodeID)
+        case unusableMAC(MACAddress)
+        case ownMAC(MACAddress)
+        case sameMAC(MACAddress, as: NodeID)
+        /// The same WireGuard key.
+        case sameKey(as: NodeID)
+        /// With --require-encryption.
+        case notEncrypted
+    }
+
+    package var description: String { "node \(nodeID.short), subnet \(subnet): \(reason)" }
+}
+
+extension SkippedPeer.Reason: CustomStringConvertible {
+    package var description: String {
+        switch self {
+        case .otherBackend(let kind): "its backend is \(kind.label)"
+        case .otherVNI(let vni): "its VNI is \(vni)"
+        case .notIPv4(let address): "its address \(address) is not IPv4"
+        case .notOnLink(let address): "its address \(address) is not on-link"
+        case .unusableAddress(let address): "\(address) is not the address of a host"
+        case .insideSubnet(let address):
+            "its address \(address) is inside its own container subnet, so no tunnel can reach it"
+        case .ownAddress(let address): "its address \(address) is this node's own"
+        case .notOfThePool: "the subnet is not in the cluster's pool"
+        case .ownSubnet: "the subnet is this node's own"
+        case .underlay(let lan): "the subnet overlaps \(lan), this machine's own LAN"
+        case .sameSubnet(let other): "node \(other.short) holds the same subnet"
+        case .unusableMAC(let mac): "its MAC address \(mac) is not a host's"
+        case .ownMAC(let mac): "its MAC address \(mac) is this node's own"
+        case .sameMAC(let mac, let other): "its MAC address \(mac) is also that of node \(other.short)"
+        case .sameKey(let other): "its WireGuard key is also that of node \(other.short)"
+        case .notEncrypted: "it offers no encryption, which --require-encryption demands"
+        }
+    }
+}

@@ -1,0 +1,52 @@
+internal import Addressing
+internal import LeaseLedger
+internal import Netlink
+
+/// Routes through peers on the same link, without encapsulation: the backend host-gw, and --direct-routing.
+struct PlainRoutes: Tunnel {
+    static let kind = BackendKind.hostGateway
+    static let deviceKind: String? = nil
+
+    let traits = TunnelTraits(kind: Self.kind, title: "plain routes", steps: [.arp])
+    private let settings: NetworkSettings
+
+    static func makeKeeper(_ kernel: KernelSession) -> any TunnelKeeper { Keeper(kernel) }
+
+    init?(_ configuration: DataplaneConfiguration) {
+        settings = configuration.settings
+        guard settings.backend == .hostGateway || settings.backend == .vxlan && settings.directRouting else {
+            return nil
+        }
+    }
+
+    func reach(_ peer: PeerLease, from underlay: Underlay, _ evidence: KernelEvidence) -> Reach {
+        guard let offer = peer.offer(settings.backend), let address = peer.directAddress.v4 else { return .notOffered }
+        guard address != underlay.address else { return .unusable(.ownAddress(address)) }
+        if case .vxlan(let vni, _) = offer, vni != settings.vni { return .unusable(.otherVNI(vni)) }
+        guard evidence.onLink.contains(address) else { return .unusable(.notOnLink(address)) }
+        return .usable(RemoteEnd(offer: offer, address: .v4(address), proof: peer.directPath))
+    }
+
+    func addEntries(of plan: NetworkPlan, device: Int32, to state: inout DesiredState) {
+        plan.forEachPrefix(through: Self.kind) { prefix, path in
+            state.routes.append(
+                plan.route(to: prefix, on: path, via: path.address, device: plan.underlay.interfaceIndex))
+        }
+    }
+
+    private final class Keeper: TunnelKeeper {
+        private let kernel: KernelSession
+
+        init(_ kernel: KernelSession) { self.kernel = kernel }
+
+        func reconcileDevice(_ input: PlanInput, report: inout ReconcileReport) -> Link? { nil }
+
+        func gather(_ evidence: inout KernelEvidence, _ input: PlanInput, device: Link?) throws(DataplaneError) {
+            evidence.onLink = try kernel.withSocket { socket in
+                try Set(input.peers.compactMap(\.directAddress.v4)).filter {
+                    try socket.lookup($0)?.isDirect(over: input.underlay.interfaceIndex) == true
+                }
+            }
+        }
+    }
+}

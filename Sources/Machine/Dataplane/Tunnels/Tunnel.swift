@@ -1,0 +1,142 @@
+internal import Addressing
+package import LeaseLedger
+internal import Netlink
+
+enum Tunnels {
+    /// Every kind of tunnel, the preferred one last.
+    static var all: [any Tunnel.Type] { [VXLANTunnel.self, PlainRoutes.self, WireGuardTunnel.self] }
+
+    /// The kind of tunnel whose devices look like this one.
+    static func kind(of device: Link) -> (any Tunnel.Type)? {
+        device.kind.flatMap { kind in all.first { $0.deviceKind == kind } }
+    }
+}
+
+/// One way to carry containers' packets to peers. Pure: its `TunnelKeeper` talks to the kernel.
+protocol Tunnel {
+    static var kind: BackendKind { get }
+    /// IFLA_INFO_KIND of its device. Nil if it has none.
+    static var deviceKind: String? { get }
+    /// Whether a device without Felt's alias may be taken over.
+    static var adoptsDevices: Bool { get }
+
+    /// Whether a device of this kind may have been made for the network. Decides only if neither its alias nor its
+    /// routes do.
+    static func fits(_ device: Link, _ ownership: Ownership) -> Bool
+
+    static func makeKeeper(_ kernel: KernelSession) -> any TunnelKeeper
+
+    /// Nil if the node does not offer this tunnel.
+    init?(_ configuration: DataplaneConfiguration)
+
+    var traits: TunnelTraits { get }
+
+    /// Whether the peer has proven that the offer in its record is its own.
+    func hasAuthenticated(_ peer: PeerLease, _ evidence: KernelEvidence) -> Bool
+
+    /// Decides whether the tunnel leads to a peer. One value sees all peers of a plan, so it can find clashes.
+    mutating func reach(_ peer: PeerLease, from underlay: Underlay, _ evidence: KernelEvidence) -> Reach
+
+    /// Adds the kernel entries of the paths that lead through this tunnel.
+    /// - Parameter device: the index of its device; 0 if there is none.
+    func addEntries(of plan: NetworkPlan, device: Int32, to state: inout DesiredState)
+}
+
+extension Tunnel {
+    static var adoptsDevices: Bool { false }
+
+    static func fits(_ device: Link, _ ownership: Ownership) -> Bool {
+        ownership.settings?.backend == kind || ownership.offers.contains(kind)
+    }
+
+    func hasAuthenticated(_ peer: PeerLease, _ evidence: KernelEvidence) -> Bool { false }
+
+    /// This tunnel, if it is among the node's.
+    static func offered(in configuration: DataplaneConfiguration) -> Self? {
+        configuration.offered.lazy.compactMap { $0 as? Self }.first
+    }
+}
+
+/// What the firewall and the commands know of a tunnel.
+package struct TunnelTraits: Hashable, Sendable {
+    /// What a packet needs between its route and the underlay.
+    package enum Step: String, Hashable, Sendable {
+        /// A permanent neighbour for the route's gateway.
+        case neighbour
+        /// A forwarding entry for that neighbour.
+        case fdb
+        /// The gateway's answer on the link.
+        case arp
+        case handshake
+    }
+
+    package var kind: BackendKind
+    /// The name in messages.
+    package var title: String
+    /// Nil if packets leave by the underlay as they are.
+    package var device: String?
+    /// The UDP port to which peers send.
+    package var port: UInt16?
+    /// Distinguishes networks that share the port.
+    package var vni: UInt32?
+    /// Bytes added to each packet.
+    package var overhead: UInt32 = 0
+    package var isEncrypted = false
+    package var steps: [Step] = []
+
+    /// Whether Felt fills the neighbour table of the device.
+    var hasNeighbours: Bool { steps.contains(.neighbour) }
+}
+
+/// A tunnel's verdict on a peer.
+enum Reach {
+    case usable(RemoteEnd)
+    /// It is not known to work yet. The next tunnel carries the packets meanwhile.
+    case untried(RemoteEnd)
+    /// The peer lacks this tunnel.
+    case notOffered
+    /// The next tunnel may work.
+    case unusable(SkippedPeer.Reason)
+    /// The peer gets no path at all.
+    case refused(SkippedPeer.Reason)
+}
+
+/// A peer's end of a tunnel.
+struct RemoteEnd {
+    var offer: BackendData
+    var address: AnyIPAddress?
+    var port: UInt16?
+    /// The proven path from which the address comes.
+    var proof: ProvenPath?
+}
+
+/// Keeps a tunnel's device. `DataplaneDriver` calls the methods in this order, and keeps addresses, routes, neighbours
+/// and forwarding entries itself.
+protocol TunnelKeeper: AnyObject {
+    /// Throws if another program has a name or port that the tunnel needs. Changes nothing.
+    /// - Parameter others: the announcements of the other feltd on this machine.
+    func checkConflicts(_ input: PlanInput, others: () -> [NetworkClaim.Contents]) throws(DataplaneError)
+
+    /// Creates, adopts or repairs the device. Removes it if the node no longer offers the tunnel.
+    /// - Returns: the device. Nil if none is wanted, or if the kernel refused it.
+    func reconcileDevice(_ input: PlanInput, report: inout ReconcileReport) throws(DataplaneError) -> Link?
+
+    /// Reads what the tunnel needs to know to choose paths. Changes nothing.
+    func gather(_ evidence: inout KernelEvidence, _ input: PlanInput, device: Link?) throws(DataplaneError)
+
+    /// Called before routes lead to new peers.
+    func addPeers(_ desired: DesiredState, to device: Link, report: inout ReconcileReport) throws(DataplaneError)
+
+    /// Called once no route leads to former peers.
+    func removePeers(besides desired: DesiredState, from device: Link, report: inout ReconcileReport)
+        throws(DataplaneError)
+}
+
+extension TunnelKeeper {
+    func checkConflicts(_ input: PlanInput, others: () -> [NetworkClaim.Contents]) throws(DataplaneError) {}
+    func gather(_ evidence: inout KernelEvidence, _ input: PlanInput, device: Link?) throws(DataplaneError) {}
+    func addPeers(_ desired: DesiredState, to device: Link, report: inout ReconcileReport) throws(DataplaneError) {}
+    func removePeers(besides desired: DesiredState, from device: Link, report: inout ReconcileReport)
+        throws(DataplaneError)
+    {}
+}

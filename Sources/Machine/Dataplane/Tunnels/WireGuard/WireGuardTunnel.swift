@@ -1,0 +1,90 @@
+internal import Addressing
+internal import LeaseLedger
+internal import Netlink
+
+/// WireGuard: encrypted, and able to pass NAT and relays. If there is another path to a peer, the route changes over only
+/// after the first handshake: then WireGuard works in both directions, and no packet is lost.
+struct WireGuardTunnel: Tunnel {
+    static let kind = BackendKind.wireGuard
+    static let deviceKind: String? = "wireguard"
+    /// Seconds between two attempts, beside those of the kernel.
+    private static let handshakeInterval: UInt16 = 10
+
+    let traits: TunnelTraits
+    let options: WireGuardOptions
+    private var keyOwners: [[UInt8]: NodeID] = [:]
+
+    static func makeKeeper(_ kernel: KernelSession) -> any TunnelKeeper { WireGuardKeeper(kernel) }
+
+    init?(_ configuration: DataplaneConfiguration) {
+        guard let options = configuration.wireGuard else { return nil }
+        self.options = options
+        // The headers: data header 16, authentication tag 16, UDP 8, IPv4 20.
+        traits = TunnelTraits(
+            kind: Self.kind, title: "WireGuard", device: configuration.instance.wireGuardDevice,
+            port: options.publicPort, overhead: 60, isEncrypted: true, steps: [.handshake])
+    }
+
+    func hasAuthenticated(_ peer: PeerLease, _ evidence: KernelEvidence) -> Bool {
+        guard case .wireGuard(let offer) = peer.offer(Self.kind) else { return false }
+        return evidence.handshakes[offer.publicKey]?.contains(AnyIPBlock(peer.subnet)) == true
+    }
+
+    mutating func reach(_ peer: PeerLease, from underlay: Underlay, _ evidence: KernelEvidence) -> Reach {
+        guard case .wireGuard(let offer) = peer.offer(Self.kind) else { return .notOffered }
+        if let owner = keyOwners[offer.publicKey], owner != peer.nodeID { return .refused(.sameKey(as: owner)) }
+        keyOwners[offer.publicKey] = peer.nodeID
+        var end = RemoteEnd(offer: .wireGuard(offer), address: peer.directAddress, port: offer.port, proof: peer.path)
+        if let path = peer.path, path.kind != .direct {
+            (end.address, end.port) = (path.endpoint.address, path.endpoint.port)
+        } else if end.address == .v4(underlay.address) {
+            // Another site uses the same private address, so the peer must send first.
+            end.address = nil
+        }
+        return evidence.handshakes[offer.publicKey] == nil ? .untried(end) : .usable(end)
+    }
+
+    func addEntries(of plan: NetworkPlan, device: Int32, to state: inout DesiredState) {
+        var peers: [[UInt8]: WireGuardPeer] = [:]
+        for peer in plan.peers {
+            let pending = peer.pending?.tunnel == Self.kind ? peer.pending : nil
+            guard let path = pending ?? (try? peer.path.get()), case .wireGuard(let offer) = path.offer else {
+                continue
+            }
+            // The kernel starts a handshake as soon as a peer gets a keepalive.
+            let added = WireGuardPeer(
+                publicKey: offer.publicKey,
+                endpoint: path.address.map { Endpoint(address: $0, port: path.port ?? offer.port) },
+                keepalive: pending == nil ? options.keepalive : Self.handshakeInterval, subnets: [])
+            peers[offer.publicKey, default: added].subnets.formUnion(peer.prefixes)
+        }
+        state.wireGuardPeers = peers.values.sorted { $0.publicKey.lexicographicallyPrecedes($1.publicKey) }
+        plan.forEachPrefix(through: Self.kind) { prefix, path in
+            state.routes.append(plan.route(to: prefix, on: path, via: nil, device: device))
+        }
+    }
+}
+
+/// This node's end of its WireGuard tunnels.
+package struct WireGuardOptions: Hashable, Sendable {
+    /// X25519, 32 bytes.
+    package var privateKey: [UInt8]
+    /// The UDP port of the device.
+    package var port: UInt16
+    /// Gossip's UDP port, if peers send their packets there.
+    package var sharedPort: UInt16?
+    /// Seconds between packets to each peer without traffic. 0: none. A node behind NAT needs them.
+    package var keepalive: UInt16 = 0
+
+    package init(privateKey: [UInt8], port: UInt16, sharedPort: UInt16? = nil) {
+        self.privateKey = privateKey
+        self.port = port
+        self.sharedPort = sharedPort
+    }
+
+    /// The UDP port to which peers send.
+    package var publicPort: UInt16 { sharedPort ?? port }
+
+    /// The ports for the firewall's rules. Nil if the device has a port of its own.
+    package var sharing: TrafficRules.SharedPort? { sharedPort.map { .init($0, wireGuard: port) } }
+}

@@ -7,6 +7,7 @@
 #include <linux/filter.h>
 #include <linux/if_ether.h>
 #include <linux/if_packet.h>
+#include <math.h>
 #include <sched.h>
 #include <sys/eventfd.h>
 #include <sys/mman.h>
@@ -78,7 +79,11 @@ int clinux_enter_network_namespace(int descriptor) { return setns(descriptor, CL
 
 int clinux_unshare_network_namespace(void) { return unshare(CLONE_NEWNET); }
 
-int clinux_pidfd_open(pid_t process) { return (int)syscall(SYS_pidfd_open, process, 0); }
+// Swift's static runtime refers to hypotf, which got a new symbol version in glibc 2.35. With this definition the
+// programs also start on glibc 2.34 (RHEL 9). The squares of floats cannot overflow a double.
+__attribute__((visibility("hidden"))) float hypotf(float x, float y) {
+    return isinf(x) || isinf(y) ? INFINITY : (float)sqrt((double)x * x + (double)y * y);
+}
 
 int clinux_spawn_close_from(posix_spawn_file_actions_t *actions, int first) {
     return posix_spawn_file_actions_addclosefrom_np(actions, first);

@@ -16,8 +16,6 @@ package struct ChildProcess: ~Copyable {
     private static let longestErrors = 1 << 16
 
     private let pid: pid_t
-    /// Readable once the process has ended (pidfd_open(2)).
-    private let process: Descriptor
     private let output: Descriptor
     /// A file in memory.
     private let errors: Descriptor
@@ -45,7 +43,6 @@ package struct ChildProcess: ~Copyable {
         pid = try spawn(
             arguments, input: inputFile.number, output: capturesOutput ? writing.number : nothing.number,
             errors: capturesOutput ? errorFile.number : nothing.number)
-        process = Descriptor(owning: clinux_pidfd_open(pid))
         output = reading
         errors = errorFile
         bytes = []
@@ -84,17 +81,23 @@ package struct ChildProcess: ~Copyable {
     /// Collects the program's output until it ends, the deadline passes, or there are 8 MiB.
     /// - Returns: whether the program has ended.
     package mutating func wait(until deadline: ContinuousClock.Instant) -> Bool {
+        // Linux before 5.3 has no descriptor that signals the end of a process, so this checks at growing intervals.
+        // Most programs close their output as they end, which cuts the interval short.
+        var interval = Duration.milliseconds(1)
         while bytes.count < Self.longestOutput {
-            let left = max(.zero, deadline - .now)
+            // Checked before the output, so that the last of it is not missed.
+            let hadEnded = hasEnded
+            let pause = hadEnded ? .zero : min(interval, max(.zero, deadline - .now))
             // poll(2) ignores a negative descriptor.
-            var waited = [
-                pollfd(fd: isOutputOpen ? output.number : -1, events: Int16(POLLIN), revents: 0),
-                pollfd(fd: process.number, events: Int16(POLLIN), revents: 0),
-            ]
-            let count = poll(&waited, 2, Int32(min(left / .milliseconds(1), 1e9).rounded(.up)))
+            var waited = pollfd(fd: isOutputOpen ? output.number : -1, events: Int16(POLLIN), revents: 0)
+            let count = poll(&waited, 1, Int32((pause / .milliseconds(1)).rounded(.up)))
             if count < 0, errno == EINTR { continue }
-            if count <= 0 { return false }
-            if waited[0].revents == 0 { return true }
+            if count <= 0 {
+                if count < 0 || pause == .zero { return hadEnded }
+                interval = min(interval * 2, .milliseconds(50))
+                continue
+            }
+            interval = .milliseconds(1)
             var chunk = [UInt8](repeating: 0, count: 1 << 16)
             let length = read(output.number, &chunk, chunk.count)
             if length > 0 { bytes += chunk[..<length] } else { isOutputOpen = length < 0 && errno == EINTR }
@@ -102,10 +105,15 @@ package struct ChildProcess: ~Copyable {
         return false
     }
 
+    /// Does not reap the process, so its id cannot pass to another one.
+    private var hasEnded: Bool {
+        var state = siginfo_t()
+        return waitid(P_PID, id_t(pid), &state, WEXITED | WNOHANG | WNOWAIT) < 0 || state.si_signo == SIGCHLD
+    }
+
     /// Kills the program if it still runs, and returns how it ended. Call this once.
     package mutating func end() -> End {
-        var state = pollfd(fd: process.number, events: Int16(POLLIN), revents: 0)
-        let isRunning = poll(&state, 1, 0) == 0
+        let isRunning = !hasEnded
         if isRunning { kill(-pid, SIGKILL) }
         var status: Int32 = 0
         while waitpid(pid, &status, 0) < 0, errno == EINTR {}

@@ -8,4 +8,16 @@ import Testing
         let run = try ChildProcess.run(["sh", "-c", script], limit: .seconds(10))
         #expect(run.end == .exited(status: status) && run.output == output)
     }
+
+    @Test(arguments: ["echo answer; sleep 20 & exit 3", "echo answer; exec >&-; sleep 0.2; exit 3"])
+    func `a program ends when it exits, whether its output closes later or earlier`(script: String) throws {
+        var child = try ChildProcess(["sh", "-c", script])
+        let hasEnded = child.wait(until: .now + .seconds(15))
+        let (end, text) = (child.end(), child.text)
+        #expect(hasEnded && end == .exited(status: 3) && text == "answer\n")
+    }
+
+    @Test func `a program that exceeds its limit is killed`() throws {
+        #expect(try ChildProcess.run(["sleep", "600"], limit: .milliseconds(100)).end == .tooLong)
+    }
 }

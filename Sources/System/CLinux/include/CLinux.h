@@ -30,7 +30,5 @@ ssize_t clinux_next_packet(int descriptor, void *buffer, size_t length, int *pro
 int clinux_enter_network_namespace(int descriptor);
 /// unshare(2): moves the calling thread into a new network namespace. Returns 0, or -1 with errno.
 int clinux_unshare_network_namespace(void);
-/// pidfd_open(2): readable once the process has ended. Returns the descriptor, or -1 with errno.
-int clinux_pidfd_open(pid_t process);
 /// posix_spawn_file_actions_addclosefrom_np(3).
 int clinux_spawn_close_from(posix_spawn_file_actions_t *actions, int first);

@@ -25,6 +25,10 @@ step() {
     local tenths=$(((${EPOCHREALTIME/./} - ${began/./}) / 100000))
     printf '%3d.%d s  %s\n' $((tenths / 10)) $((tenths % 10)) "$*"
 }
+# Runs a script that must fail, and collects its errors. `set -e` would ignore a negated command.
+refuses() {
+    if on "$@" 2>>"$work/refused"; then echo "not refused: $2" >&2; exit 1; fi
+}
 # Runs a script as root of a machine.
 on() {
     nsenter --target "${leader[$1]}" --all --root --wd env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin HOME=/root TERM=dumb sh -euc "$2"
@@ -101,15 +105,15 @@ install_on 1 "${former:-$new}"
 install_on 2 "${former:-$new}"
 if [ -z "$former" ]; then
     for wrong in '--insecure up' 'up --config /root/feltd.json' 'up --name=-x'; do
-        ! on 1 "feltd $wrong" 2>>"$work/refused" || { echo "not refused: feltd $wrong" >&2; exit 1; }
+        refuses 1 "feltd $wrong"
     done
-    ! on 1 'FELTD_NAME=x feltd up' 2>>"$work/refused"
+    refuses 1 'FELTD_NAME=x feltd up'
     on 1 'echo FELTD_NAME=x >/root/default; cat /etc/default/feltd >>/root/default; cp /root/default /etc/default/feltd'
-    ! on 1 'feltd up --name y' 2>>"$work/refused"
+    refuses 1 'feltd up --name y'
     on 1 'sed -i 1d /etc/default/feltd'
     [ "$(grep -c ^feltd: "$work/refused")" = 5 ] || { cat "$work/refused" >&2; exit 1; }
     step "shop1 refuses what its service would ignore"
-    ! on 1 'feltd up --iface eth9' 2>"$work/refused"
+    refuses 1 'feltd up --iface eth9'
     grep -q eth9 "$work/refused" || { cat "$work/refused" >&2; exit 1; }
     on 1 '! systemctl is-enabled --quiet feltd'
     [ "$(on 1 'systemctl show --property ActiveState --value feltd')" = inactive ]

@@ -36,7 +36,7 @@ let package = Package(
         .package(url: "https://github.com/apple/swift-argument-parser", exact: "1.8.2"),
         .package(url: "https://github.com/apple/swift-crypto", exact: "4.5.2"),
         .package(url: "https://github.com/apple/swift-log", exact: "1.16.2"),
-    ] + (isDemo ? [] : webServer),
+    ] + (isDemo ? [] : webServer + [.package(path: "Packaging/Pins")]),
     // Each folder of Sources is a layer. A target depends on its own layer and on those above it in this list; Proof is
     // for tests, and depends on Cluster alone.
     targets: [
@@ -106,7 +106,7 @@ let package = Package(
         .executableTarget(
             name: "felt-web",
             dependencies: [
-                "WebView", "ControlAPI", "Addressing", hummingbird, argumentParser, logging,
+                "WebView", "ControlAPI", "Addressing", "Pins", hummingbird, argumentParser, logging,
                 .product(name: "HTTPTypes", package: "swift-http-types"),
                 .product(name: "HummingbirdCore", package: "hummingbird"),
                 .product(name: "NIOCore", package: "swift-nio"),
@@ -126,9 +126,10 @@ let package = Package(
         .executableTarget(
             name: "bench-entries", dependencies: ["Dataplane", "LeaseLedger", "Addressing"], path: "Benchmarks/entries"),
 
+        .target(name: "TestSeed", path: "Tests/TestSeed"),
         .target(name: "TestSupport", dependencies: ["ControlAPI", "Addressing"], path: "Tests/TestSupport"),
 
-        .testTarget(name: "AddressingTests", dependencies: ["Addressing"]),
+        .testTarget(name: "AddressingTests", dependencies: ["Addressing", "NetworkTestSupport"]),
         .testTarget(name: "LeaseLedgerTests", dependencies: ["LeaseLedger", "Addressing"]),
         .testTarget(name: "GossipTests", dependencies: ["Gossip", "Simulation", "LeaseLedger", "Addressing"]),
         .testTarget(
@@ -174,6 +175,10 @@ let package = Package(
     swiftLanguageModes: [.v6]
 )
 
+let fuzzed: [Target.Dependency] = [
+    "Agent", "Addressing", "ControlAPI", "Documents", "Gossip", "LeaseLedger", "LeaseStore", "Netlink", "CSQLite",
+]
+
 // libFuzzer's driver is linked, and the code instrumented, only for `make fuzz`. Without the address sanitizer it
 // cannot see how much is allocated at once.
 var settingsOfAll = settings
@@ -184,18 +189,21 @@ if Context.environment["FELT_FUZZ"] != nil {
         .systemLibrary(name: "CFuzzer", path: "Fuzz/CFuzzer"),
         .executableTarget(
             name: "FuzzDriver",
-            dependencies: [
-                "Agent", "Addressing", "ControlAPI", "Documents", "Gossip", "LeaseLedger", "LeaseStore", "Netlink",
-                "CFuzzer", "CSQLite",
-            ],
+            dependencies: fuzzed + ["CFuzzer"],
             path: "Fuzz/Driver", linkerSettings: [.unsafeFlags(["-sanitize=fuzzer,address", "-use-ld=lld"])]),
     ]
+} else {
+    package.targets.append(
+        .testTarget(
+            name: "FuzzTests", dependencies: fuzzed, path: "Fuzz", exclude: ["CFuzzer", "Corpus", "Driver/main.swift"]))
 }
+
+for target in package.targets where target.type == .test { target.dependencies.append("TestSeed") }
 
 if isDemo {
     let others = [
         "felt-web", "WebView", "felt-sim", "Simulation", "check-ledger", "Exploration", "bench-entries", "TestSupport",
-        "NetworkTestSupport",
+        "NetworkTestSupport", "TestSeed",
     ]
     package.products.removeAll { others.contains($0.name) }
     package.targets.removeAll { $0.type == .test || others.contains($0.name) }

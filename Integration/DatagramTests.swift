@@ -1,5 +1,6 @@
 internal import Glibc
 internal import LeaseLedger
+import TestSeed
 import Testing
 
 extension Integration {
@@ -9,11 +10,16 @@ extension Integration {
         {
             let lab = try await Lab.cluster(nodes: 2)
             let node = lab.nodes[0]
-            let seed = UInt64.random(in: 0 ... .max)
+            let seed = testSeed
             print("datagrams: seed \(seed)")
             let captured = try await PacketTap.capture(3, from: lab.nodes[1], at: node)
             let before = try node.leasectl.status()
             let sender = try DatagramSender(in: lab.addHost(), to: node.address)
+            // The replays come first: after many forgeries from an address, feltd opens nothing more from there.
+            for datagram in captured { for _ in 0..<10 { sender.send(datagram) } }
+            try await waitUntil("the replays are counted", node.leasectl.count("datagramsReplayed")) {
+                $0 > before.gossip["datagramsReplayed", default: 0]
+            }
             var random = SplitMix64(seed: seed)
             for _ in 0..<2_000 {
                 let length = Int.random(in: 0...1_500, using: &random)
@@ -26,7 +32,6 @@ extension Integration {
                     altered[index] ^= 1 << UInt8(index % 8)
                     sender.send(altered)
                 }
-                for _ in 0..<10 { sender.send(datagram) }
             }
             try await waitUntil("the counters have risen", node.leasectl.status().gossip) { gossip in
                 ["datagramsRejected", "datagramsForged", "datagramsTooShort", "datagramsReplayed"].allSatisfy {

@@ -64,7 +64,8 @@ extension Integration {
             defer { for space in [abandoned, used] { space.remove() } }
             for space in [abandoned, used] { try space.make() }
             try makeFolder(folder)
-            let process = try BackgroundProcess(abandoned.inside(["sleep", "1000"]), log: "\(folder)/log")
+            // Not in the folder, which a suite that starts beside this one may remove.
+            let process = try BackgroundProcess(abandoned.inside(["sleep", "1000"]), log: "/dev/null")
             try await waitUntil("sleep runs inside", Command.run(["ip", "netns", "pids", abandoned.name]).lines) {
                 $0 == ["\(process.pid)"]
             }

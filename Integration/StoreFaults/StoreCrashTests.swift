@@ -1,5 +1,6 @@
 internal import Glibc
 internal import LeaseLedger
+import TestSeed
 import Testing
 
 /// Reads a node's database with SQLite's own program.
@@ -104,7 +105,7 @@ extension Integration {
             batch: Int
         ) async throws {
             var crashing = try await CrashingNode()
-            let seed = UInt64.random(in: 0 ... .max)
+            let seed = testSeed
             var random = SplitMix64(seed: seed)
             let base = crashing.node.options.extra
             _ = try crashing.run(dyingAt: 0)

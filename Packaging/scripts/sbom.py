@@ -48,6 +48,7 @@ def swift_packages():
         one = waiting.pop()
         seen[one["identity"]] = one
         waiting += one["dependencies"]
+    del seen["pins"]  # Packaging/Pins has no code.
     for identity, one in sorted(seen.items()):
         yield {
             "type": "library", "name": identity, "version": one["version"],
@@ -101,6 +102,10 @@ def check(components):
     wanted = {(pin["identity"], pin["state"]["version"]) for pin in pins}
     if wanted - listed:
         sys.exit(f"not in the list: {sorted(wanted - listed)}")
+    manifests = "".join(pathlib.Path(folder, "Package.swift").read_text(encoding="utf-8") for folder in [".", "Packaging/Pins"])
+    loose = wanted - set(re.findall(r'/([\w-]+)",\s+exact: "([^"]+)"', manifests.lower()))
+    if loose:
+        sys.exit(f"without an exact version: {sorted(loose)}; add them to Packaging/Pins/Package.swift")
     if "libmnl0" not in {one["name"] for one in components}:
         sys.exit("libmnl is not among the linked libraries: were the programs built?")
     for one in components:

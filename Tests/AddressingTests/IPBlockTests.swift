@@ -1,3 +1,5 @@
+import NetworkTestSupport
+import TestSeed
 import Testing
 
 @testable import Addressing
@@ -27,19 +29,23 @@ import Testing
     }
 
     @Test func `a block contains exactly the addresses between its base and its last`() throws {
+        var random = TestRandom(state: testSeed)
         for _ in 0..<200 {
-            let address = IPv4Address(bits: .random(in: 0 ... .max))
-            let block = try #require(IPv4Block(containing: address, prefixLength: .random(in: 0...32)))
-            let other = IPv4Address(bits: .random(in: 0 ... .max))
+            let address = IPv4Address(bits: .random(in: 0 ... .max, using: &random))
+            let block = try #require(IPv4Block(containing: address, prefixLength: .random(in: 0...32, using: &random)))
+            let other = IPv4Address(bits: .random(in: 0 ... .max, using: &random))
             #expect(block.contains(address))
             #expect(block.contains(other) == (block.base...block.last).contains(other), "\(block), \(other)")
         }
     }
 
     @Test func `two blocks overlap when one contains the other`() throws {
+        var random = TestRandom(state: testSeed)
         for _ in 0..<200 {
             let blocks = (0..<2).compactMap { _ in
-                IPv4Block(containing: IPv4Address(bits: .random(in: 0..<16) << 28), prefixLength: .random(in: 0...5))
+                IPv4Block(
+                    containing: IPv4Address(bits: .random(in: 0..<16, using: &random) << 28),
+                    prefixLength: .random(in: 0...5, using: &random))
             }
             let expected = blocks[0].base <= blocks[1].last && blocks[1].base <= blocks[0].last
             #expect(blocks[0].overlaps(blocks[1]) == expected, "\(blocks)")

@@ -113,7 +113,7 @@ import Testing
             let before = try shell("ip -d link show flannel.1")
             // A restart: another driver without any state.
             let restarted = try DataplaneDriver()
-            #expect(try restarted.reconcile(wanted, peers.shuffled()).onlyObserved)
+            #expect(try restarted.reconcile(wanted, peers.reversed()).onlyObserved)
             #expect(restarted.changesSent == 0)
             #expect(try shell("ip -d link show flannel.1") == before)
             // One peer moves: only its forwarding entry changes, and the former endpoint is removed.

@@ -1,13 +1,14 @@
 import Addressing
 import LeaseLedger
 import Simulation
+import TestSeed
 import Testing
 
 @testable import Gossip
 
 /// A stolen machine is banned, with the daemon's own code on virtual time.
 @Suite struct BanTests {
-    private static let seeds = [1, UInt64.random(in: 0 ... .max)]
+    private static let seeds = [1, testSeed]
 
     private func cluster(nodes: Int, seed: UInt64) throws -> SimulatedCluster {
         var cluster = makeCluster(nodes: nodes, seed: seed, settings: try testSettings())

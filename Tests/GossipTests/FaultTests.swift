@@ -1,6 +1,7 @@
 import Addressing
 import LeaseLedger
 import Simulation
+import TestSeed
 import Testing
 
 @testable import Gossip
@@ -16,7 +17,7 @@ import Testing
         return cluster
     }
 
-    private static let seeds = [1, UInt64.random(in: 0 ... .max)]
+    private static let seeds = [1, testSeed]
 
     @Test(arguments: seeds)
     func `all nodes find a killed node unreachable, and no other node`(seed: UInt64) throws {

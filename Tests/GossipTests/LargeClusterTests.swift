@@ -1,11 +1,12 @@
 import LeaseLedger
 import Simulation
+import TestSeed
 import Testing
 
 @testable import Gossip
 
 @Suite struct LargeClusterTests {
-    private static let seeds = [1, UInt64.random(in: 0 ... .max)]
+    private static let seeds = [1, testSeed]
 
     private func settledCluster(nodes: Int, seed: UInt64) throws -> SimulatedCluster {
         var cluster = SimulatedCluster(seed: seed, settings: try testSettings("10.0.0.0/8"))

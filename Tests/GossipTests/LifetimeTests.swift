@@ -1,13 +1,14 @@
 import Addressing
 import LeaseLedger
 import Simulation
+import TestSeed
 import Testing
 
 @testable import Gossip
 
 /// What expires, and when. All lifetimes are a thousand times shorter: a day takes 86 seconds.
 @Suite struct LifetimeTests {
-    private static let seeds = [1, UInt64.random(in: 0 ... .max)]
+    private static let seeds = [1, testSeed]
 
     private func cluster(_ nodes: Int, seed: UInt64, network: String = "10.244.0.0/16") throws -> SimulatedCluster {
         var cluster = SimulatedCluster(seed: seed, settings: try testSettings(network))

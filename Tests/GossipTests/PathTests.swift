@@ -1,6 +1,7 @@
 import Addressing
 import LeaseLedger
 import Simulation
+import TestSeed
 import Testing
 
 @testable import Gossip
@@ -35,7 +36,7 @@ import Testing
         #expect((0..<100).count { _ in paths.mayProve(now) } == 50)
     }
 
-    @Test(arguments: [(2, 1..<2), (5, 4..<5), (12, 8..<12), (24, 20..<24)], [1, UInt64.random(in: 0 ... .max)])
+    @Test(arguments: [(2, 1..<2), (5, 4..<5), (12, 8..<12), (24, 20..<24)], [1, testSeed])
     func `nodes behind NAT join with one public seed and stay alive`(size: (Int, Range<Int>), seed: UInt64) throws {
         var cluster = try cluster(nodes: size.0, translated: size.1, seed: seed)
         #expect(cluster.run(for: .seconds(60)) { $0.isConverged }, "seed \(seed)")
@@ -45,7 +46,7 @@ import Testing
     }
 
     /// Their routers have long forgotten most of the others when these ping them.
-    @Test(arguments: [1, UInt64.random(in: 0 ... .max)])
+    @Test(arguments: [1, testSeed])
     func `in a large cluster, no node is suspected for being behind NAT, and probes stay cheap`(seed: UInt64) throws {
         var cluster = try cluster(nodes: 80, translated: 30..<80, seed: seed)
         #expect(cluster.run(for: .seconds(60)) { $0.isConverged }, "seed \(seed)")
@@ -57,7 +58,7 @@ import Testing
         #expect(cluster.datagrams - datagrams < 4 * 80 * 300, "seed \(seed)")
     }
 
-    @Test(arguments: [1, UInt64.random(in: 0 ... .max)])
+    @Test(arguments: [1, testSeed])
     func `a node behind NAT is found dead, and found again after its router has given it another port`(seed: UInt64)
         throws
     {

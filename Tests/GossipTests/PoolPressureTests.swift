@@ -2,11 +2,12 @@ import Addressing
 import Gossip
 import LeaseLedger
 import Simulation
+import TestSeed
 import Testing
 
 /// The pool is full, and a node has no subnet. Which owner may lose its subnet, and which may not?
 @Suite struct PoolPressureTests {
-    private static let seeds = [1, 2, UInt64.random(in: 0 ... .max)]
+    private static let seeds = [1, 2, testSeed]
 
     /// A cluster in which all subnets are held and the last node has none.
     private func fullCluster(

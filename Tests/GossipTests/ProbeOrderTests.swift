@@ -1,10 +1,11 @@
 import LeaseLedger
+import TestSeed
 import Testing
 
 @testable import Gossip
 
 @Suite struct ProbeOrderTests {
-    @Test(arguments: [UInt64.random(in: 0 ... .max)])
+    @Test(arguments: [testSeed])
     func `each member is probed once a round, and removed members are not`(seed: UInt64) {
         var random = SplitMix64(seed: seed)
         var order = ProbeOrder()
@@ -26,7 +27,7 @@ import Testing
         #expect(Set(round) == Set(order.members), "seed \(seed)")
     }
 
-    @Test(arguments: [UInt64.random(in: 0 ... .max)])
+    @Test(arguments: [testSeed])
     func `updates go to the same number of live members even if most members are gone`(seed: UInt64) {
         let timing = GossipTiming()
         var detector = FailureDetector(nodeID: NodeID(bits: 0), incarnation: 1, timing: timing, seed: seed)

@@ -1,5 +1,6 @@
 import LeaseLedger
 import Simulation
+import TestSeed
 import Testing
 
 @testable import Gossip
@@ -15,7 +16,7 @@ import Testing
         return configuration
     }
 
-    @Test(arguments: Scenario.allCases, [1, UInt64.random(in: 0..<1 << 32)])
+    @Test(arguments: Scenario.allCases, [1, testSeed])
     func `the invariants hold in every scenario, with loss and duplication`(scenario: Scenario, seed: UInt64) throws {
         var configuration = configuration(scenario, nodes: 8, seed: seed)
         configuration.loss = 0.05
@@ -42,7 +43,7 @@ import Testing
         #expect(try #require(report.changeToAll).p99 < 2)
     }
 
-    @Test(arguments: [1, UInt64.random(in: 0 ... .max)])
+    @Test(arguments: [1, testSeed])
     func `a process that was paused accuses no node when it continues`(seed: UInt64) throws {
         var cluster = makeCluster(nodes: 12, seed: seed, settings: try testSettings())
         #expect(cluster.run(for: .seconds(60)) { $0.isConverged }, "seed \(seed)")
@@ -59,7 +60,7 @@ import Testing
         #expect(cluster.nodes[4].gossip?.counters[.oversleeps] == 5, "seed \(seed)")
     }
 
-    @Test(arguments: [1, UInt64.random(in: 0 ... .max)])
+    @Test(arguments: [1, testSeed])
     func `a joiner reads the table without flooding other nodes`(seed: UInt64) throws {
         var cluster = makeCluster(nodes: 40, seed: seed, settings: try testSettings())
         #expect(cluster.run(for: .seconds(60)) { $0.isConverged }, "seed \(seed)")
@@ -73,7 +74,7 @@ import Testing
         #expect(cluster.nodes[joiner].bytesSent < 60_000, "seed \(seed): \(cluster.nodes[joiner].bytesSent)")
     }
 
-    @Test(arguments: [1, UInt64.random(in: 0 ... .max)])
+    @Test(arguments: [1, testSeed])
     func `tables that cannot become equal are not compared without a pause`(seed: UInt64) throws {
         var cluster = SimulatedCluster(seed: seed, settings: try testSettings())
         cluster.mostMembers = 8

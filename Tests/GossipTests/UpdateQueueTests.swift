@@ -1,4 +1,5 @@
 import LeaseLedger
+import TestSeed
 import Testing
 
 @testable import Gossip
@@ -6,7 +7,7 @@ import Testing
 @Suite struct UpdateQueueTests {
     private func update(_ number: Int) -> Broadcasts.Update { .liveness(NodeID(bits: UInt128(number))) }
 
-    @Test(arguments: [UInt64.random(in: 0 ... .max)])
+    @Test(arguments: [testSeed])
     func `updates that were sent least come first, and each is sent a fixed number of times`(seed: UInt64) {
         var random = SplitMix64(seed: seed)
         var queue = UpdateQueue()

@@ -1,5 +1,6 @@
 import Addressing
 import LeaseLedger
+import TestSeed
 import Testing
 
 @testable import Gossip
@@ -84,7 +85,7 @@ import Testing
             messages: messages)
     }
 
-    @Test(arguments: [UInt64.random(in: 0 ... .max)])
+    @Test(arguments: [testSeed])
     func `every message stays the same through encoding`(seed: UInt64) throws {
         var random = SplitMix64(seed: seed)
         for message in try everyMessage(&random) {
@@ -93,7 +94,7 @@ import Testing
         }
     }
 
-    @Test(arguments: [UInt64.random(in: 0 ... .max)])
+    @Test(arguments: [testSeed])
     func `a datagram that is truncated, except between messages, is refused`(seed: UInt64) throws {
         var random = SplitMix64(seed: seed)
         for message in try everyMessage(&random) {
@@ -107,7 +108,7 @@ import Testing
         }
     }
 
-    @Test(arguments: [UInt64.random(in: 0 ... .max)])
+    @Test(arguments: [testSeed])
     func `altered bytes are refused or decoded, and never trap`(seed: UInt64) throws {
         var random = SplitMix64(seed: seed)
         let messages = try everyMessage(&random)
@@ -216,7 +217,7 @@ import Testing
         DatagramHeader(clusterID: 1, sender: NodeID(bits: 1), incarnation: 1, runNonce: 1, counter: counter)
     }
 
-    @Test(arguments: [UInt64.random(in: 0 ... .max)])
+    @Test(arguments: [testSeed])
     func `a replay window takes each counter once, in any order within a burst`(seed: UInt64) {
         var random = SplitMix64(seed: seed)
         var window = ReplayWindow(Self.header(0))

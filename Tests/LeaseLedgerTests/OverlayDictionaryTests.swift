@@ -1,8 +1,9 @@
 import LeaseLedger
+import TestSeed
 import Testing
 
 @Suite struct OverlayDictionaryTests {
-    @Test(arguments: [UInt64.random(in: 0 ... .max)])
+    @Test(arguments: [testSeed])
     func `an overlay dictionary and its copies behave like dictionaries`(seed: UInt64) {
         var random = SplitMix64(seed: seed)
         var model: [Int: Int] = [:]

@@ -1,4 +1,5 @@
 import Addressing
+import TestSeed
 import Testing
 
 @testable import LeaseLedger
@@ -12,7 +13,7 @@ import Testing
         return Claimant(nodeID: NodeID(bits: UInt128(UInt8.random(in: 0...3, using: &random))), claim: claim)
     }
 
-    @Test(arguments: [UInt64.random(in: 0 ... .max)])
+    @Test(arguments: [testSeed])
     func `of two different claimants exactly one precedes, and precedence is transitive`(seed: UInt64) throws {
         var random = SplitMix64(seed: seed)
         for _ in 0..<5_000 {

@@ -1,4 +1,5 @@
 import Addressing
+import TestSeed
 import Testing
 
 @testable import LeaseLedger
@@ -14,7 +15,7 @@ import Testing
         }
     }
 
-    @Test(arguments: [UInt64.random(in: 0 ... .max)])
+    @Test(arguments: [testSeed])
     func `tables that merged the same records in any order are equal in hash, owners and entries`(seed: UInt64) throws {
         var random = SplitMix64(seed: seed)
         for _ in 0..<50 {

@@ -1,4 +1,5 @@
 import Addressing
+import TestSeed
 import Testing
 
 @testable import LeaseLedger
@@ -62,7 +63,7 @@ import Testing
         #expect(witness.ledger.table.revocations.isEmpty)
     }
 
-    @Test(arguments: [UInt64.random(in: 0 ... .max)])
+    @Test(arguments: [testSeed])
     func `tables that merged the same records and revocations in any order are equal`(seed: UInt64) throws {
         var random = SplitMix64(seed: seed)
         for _ in 0..<100 {

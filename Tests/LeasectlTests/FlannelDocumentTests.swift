@@ -4,6 +4,7 @@ import Documents
 import Glibc
 import LeaseLedger
 import LeaseStore
+import TestSeed
 import Testing
 
 @testable import leasectl
@@ -129,8 +130,7 @@ import Testing
     }
 
     @Test func `no input crashes the parser`() {
-        var random = SystemRandomNumberGenerator()
-        let seed = UInt64.random(in: 0 ... .max, using: &random)
+        let seed = testSeed
         var state = seed
         for _ in 0..<2_000 {
             var bytes = Array(Self.forms[Int(state % UInt64(Self.forms.count))].utf8)

@@ -1,3 +1,4 @@
+import TestSeed
 import Testing
 
 @testable import Addressing
@@ -19,8 +20,7 @@ import Testing
     }
 
     @Test func `a longer round trip is drawn farther out, whatever the numbers are`() {
-        var generator = SystemRandomNumberGenerator()
-        let seed = generator.next()
+        let seed = testSeed
         var state = seed
         for _ in 0..<200 {
             let roundTrips = (0..<20).map { _ -> Double in

@@ -1,4 +1,5 @@
 import Glibc
+import TestSeed
 import Testing
 
 @testable import Agent
@@ -74,7 +75,7 @@ import Testing
     }
 
     @Test func `random bytes are refused`() throws {
-        let seed = UInt64.random(in: .min ... .max)
+        let seed = testSeed
         var random = TestRandom(state: seed)
         let sealers = [try Self.sealer(ClusterKey()), DatagramSealer(ring: nil)]
         for round in 0..<2_000 {

@@ -1,4 +1,5 @@
 import LeaseLedger
+import TestSeed
 import Testing
 
 @testable import Agent
@@ -27,7 +28,7 @@ import Testing
         }
     }
 
-    @Test(arguments: [UInt64.random(in: 0 ... .max)])
+    @Test(arguments: [testSeed])
     func `merging rings gives the same result in any order, and merging again changes nothing`(seed: UInt64) throws {
         var random = TestRandom(state: seed)
         for _ in 0..<300 {
@@ -84,7 +85,7 @@ import Testing
         #expect(search.counterexample(upTo: 5) == nil)
     }
 
-    @Test(arguments: [UInt64.random(in: 0 ... .max)])
+    @Test(arguments: [testSeed])
     func `a ring stays the same through encoding, and a truncated or extended encoding is refused`(seed: UInt64) throws
     {
         var random = TestRandom(state: seed)

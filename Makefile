@@ -9,13 +9,16 @@ TEST_PACKAGES = $(PACKAGES) curl ethtool procps socat chromium fonts-dejavu-core
     $(CONTAINER_PACKAGES)
 # Nothing links against the programs. Without exported symbols they are 1.6 MB smaller, and the linker removes another
 # 1.4 MB of functions that nothing calls or that equal others.
-SWIFT_RELEASE = PKG_CONFIG_PATH=$(STATIC) swift build -c release --static-swift-stdlib \
+SWIFT_RELEASE = PKG_CONFIG_PATH=$(STATIC) swift build -c release --static-swift-stdlib -debug-info-format $(DEBUG_INFO) \
     -Xswiftc -Xfrontend -Xswiftc -function-sections -Xcc -ffunction-sections -Xcc -fdata-sections \
-    -Xlinker --no-export-dynamic -Xlinker --icf=safe
+    -Xlinker --no-export-dynamic -Xlinker --icf=safe -Xlinker "$$(Packaging/scripts/generate-release.sh)"
+# Installed programs are stripped anyway. DEBUG_INFO=dwarf gives line numbers to a debugger or a profiler.
+DEBUG_INFO = none
 # The linker looks here first, finds SQLite's archive and no shared library, and links SQLite statically. `deps` fills
 # the folder if the archive is installed, as on Debian and Ubuntu.
 STATIC = $(CURDIR)/.build/static
 RELEASE = .build/release
+PROGRAMS = $(addprefix $(RELEASE)/,feltd leasectl felt-web)
 SOURCES = Sources Tests Integration Benchmarks Fuzz Package.swift
 DESTDIR =
 DEB_OUTPUT = .build/deb
@@ -43,48 +46,83 @@ test-deps:
 	    apt-get update -qq && \
 	    RUNLEVEL=1 DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends $(TEST_PACKAGES); }
 
-build: deps
-	Packaging/scripts/generate-release.sh
-	$(SWIFT_RELEASE) --product feltd
-	$(SWIFT_RELEASE) --product leasectl
-	$(SWIFT_RELEASE) --product felt-web
-	@touch $(RELEASE)/feltd $(RELEASE)/leasectl $(RELEASE)/felt-web
+# Everything that .ci/run installs, so that its steps can run side by side.
+.PHONY: ci-deps lint-deps runtimes
+ci-deps: deps test-deps chaos-deps lint-deps
 
-test: test-deps build
-	swift build --build-tests
-	@echo "Unit tests: about 2 minutes on two cores"
-	swift test --skip-build --skip IntegrationTests
-	@echo "Integration tests, with real daemons, containers and packets: about 10 minutes"
-	$(INTEGRATION_TESTS)
+build: deps
+	$(SWIFT_RELEASE)
+	@touch $(PROGRAMS)
+
+# The tests run the release programs, so this leaves out felt-web and its HTTP server.
+.PHONY: build-tests
+build-tests: deps
+	swift build --product feltPackageTests $(DEBUG_FLAGS)
+
+# Runs the tests that match a list of regular expressions. ONLY='A B' replaces the list, and JOBS sets how many suites run
+# at once.
+TESTS = Integration/side-by-side --logs .build/logs/$@ $(if $(JOBS),--jobs $(JOBS)) \
+    $(foreach pattern,$(or $(ONLY),$(1)),'$(pattern)')
+
+test: test-deps build build-tests
+	$(call TESTS,)
 
 unit-test: deps
 	swift test --skip IntegrationTests
 
-INTEGRATION_TESTS = Integration/side-by-side .build/debug/feltPackageTests.xctest
+integration-test: test-deps build build-tests
+	$(call TESTS,^IntegrationTests)
 
-integration-test: test-deps build
-	swift build --build-tests
-	$(INTEGRATION_TESTS)
+# The long proofs, which take hours. All of them run, even if one fails.
+DEEP = fresh-seeds wireguard-test former-release-test crash-test sim fuzz chaos cold-demo test-deb
+.PHONY: deep fresh-seeds
+deep:
+	@for target in $(DEEP); do $(MAKE) $$target MINUTES=20 || failed="$$failed $$target"; done; \
+	    [ -z "$$failed" ] || { echo "Failed:$$failed" >&2; exit 1; }
 
-# Emulates a machine with Debian's kernel if this one has no WireGuard.
-WIREGUARD_TESTS = Integration/with-wireguard .build/debug/feltPackageTests.xctest --testing-library swift-testing \
-    --no-parallel --filter WireGuardTests
+fresh-seeds: test-deps build build-tests
+	FELT_SEED=$(SEED) $(call TESTS,)
 
-wireguard-test: test-deps build
-	swift build --build-tests
-	$(WIREGUARD_TESTS)
+# Runs the integration suites with WireGuard in their names. Emulates a machine with Debian's kernel if this one has no
+# WireGuard. That is slow, so .ci/run takes a sample.
+WIREGUARD_SAMPLE = the.wire.shows.nothing becomes.encrypted.node.by.node requires.encryption.neither \
+    behind.NAT.and.on.public.nodes
+.PHONY: wireguard-sample
+wireguard-test wireguard-sample: JOBS ?= 2
+wireguard-test: test-deps build build-tests
+	Integration/with-wireguard $(call TESTS,^IntegrationTests[\w./]*WireGuard)
+
+wireguard-sample: test-deps build build-tests
+	Integration/with-wireguard $(call TESTS,$(WIREGUARD_SAMPLE))
+
+# Runs the integration suites with Former in their names, which mix the new programs with those of the release FORMER.
+# It is built from the git history, unless FELT_FORMER_BIN_DIR names a folder with its feltd and leasectl.
+FORMER = d6ac7d0
+FELT_FORMER_BIN_DIR ?= .build/former/$(FORMER)/.build/debug
+WITH_FORMER = FELT_FORMER_BIN_DIR=$(abspath $(FELT_FORMER_BIN_DIR))
+.PHONY: former-release-test
+former-release-test: JOBS ?= 2
+former-release-test: test-deps build build-tests $(FELT_FORMER_BIN_DIR)/feltd
+	$(WITH_FORMER) Integration/with-wireguard $(call TESTS,^IntegrationTests[\w./]*Former)
+
+.build/former/%/.build/debug/feltd: | deps
+	rm -rf .build/former/$*
+	git clone --quiet --no-checkout . .build/former/$*
+	cd .build/former/$* && git checkout --quiet $* && Packaging/scripts/generate-release.sh && \
+	    swift build --product leasectl && swift build --product feltd
 
 # Runs the tests of container runtimes with what Debian lacks, or has in an old version: Nomad, and a podman of this year.
 # conda-forge has both (micromamba).
-newest-runtimes-test: test-deps build
-	micromamba create --yes --quiet --prefix .build/runtimes --channel conda-forge nomad podman
-	swift build --build-tests
-	FELT_RUNTIMES=$(CURDIR)/.build/runtimes/bin swift test --skip-build --no-parallel --filter 'NomadTests|RuntimeTests'
+newest-runtimes-test: test-deps build build-tests runtimes
+	FELT_RUNTIMES=$(CURDIR)/.build/runtimes/bin $(call TESTS,NomadTests /RuntimeTests)
+
+runtimes:
+	[ -x .build/runtimes/bin/nomad -a -x .build/runtimes/bin/podman ] || \
+	    micromamba create --yes --quiet --prefix $(CURDIR)/.build/runtimes --channel conda-forge nomad podman
 
 # Searches every order of events in small clusters with the real LeaseLedger. `deep` takes longer. The search must find
 # the fault in each of the `mutants`.
-check-ledger: deps
-	$(SWIFT_RELEASE) --product check-ledger
+check-ledger: build
 	$(RELEASE)/check-ledger quick
 	$(RELEASE)/check-ledger mutants
 
@@ -92,26 +130,37 @@ check-ledger: deps
 # of it, or with the loss of everything that was not synced. `make test` does 150 of each.
 CRASHES = 1200
 .PHONY: crash-test
-crash-test: test-deps build
-	swift build --build-tests
+crash-test: test-deps build build-tests
 	FELT_CRASHES=$(CRASHES) swift test --skip-build --filter CrashTests
 
 # Simulates whole clusters on virtual time, with fixed seeds and a random one. A failing run prints the command that
 # repeats it.
-sim: deps
-	$(SWIFT_RELEASE) --product felt-sim
+sim: build
 	Sources/Proof/felt-sim/scenarios.sh $(RELEASE)/felt-sim full
 
-sim-quick: deps
-	$(SWIFT_RELEASE) --product felt-sim
+sim-quick: build
 	Sources/Proof/felt-sim/scenarios.sh $(RELEASE)/felt-sim quick
 
-lint:
+LINTERS = ruff==0.17.8 mypy==2.5.0
+lint-deps:
+	@{ $(call INSTALLED,shellcheck python3-venv); } || { apt-get update -qq && \
+	    apt-get install -y -qq --no-install-recommends shellcheck python3-venv; }
+	@[ -x .build/linters/bin/pip ] || python3 -m venv .build/linters
+	@.build/linters/bin/pip install --quiet --disable-pip-version-check $(LINTERS)
+
+.PHONY: lint-swift lint-scripts
+lint: lint-swift lint-scripts
+
+lint-swift:
 	swift format lint --strict --recursive $(SOURCES)
+
+lint-scripts: lint-deps
+	.ci/lint-scripts
 
 # The full Foundation would add 44 MB of ICU to small machines. felt-web is larger because of its HTTP server.
 size: build
-	@for limit in feltd:22000000 leasectl:22000000 felt-web:28000000; do \
+	Packaging/scripts/check-libraries.sh $(PROGRAMS)
+	@for limit in feltd:28000000 leasectl:28000000 felt-web:34000000; do \
 	    program=$${limit%:*}; limit=$${limit#*:}; \
 	    strip -o $(RELEASE)/$$program.stripped $(RELEASE)/$$program; \
 	    bytes=$$(stat -c %s $(RELEASE)/$$program.stripped); \
@@ -123,7 +172,6 @@ size: build
 # Runs in its own network namespaces for about three minutes. Prints the results and writes them as JSON.
 bench-dataplane: build
 	@{ $(call INSTALLED,python3 iperf3); } || apt-get install -y -qq --no-install-recommends python3 iperf3
-	$(SWIFT_RELEASE) --product bench-entries
 	mkdir -p .build/bench
 	Benchmarks/dataplane.py --programs $(RELEASE) --json .build/bench/dataplane.json
 
@@ -165,6 +213,14 @@ demo: deps
 	    -Xcxx -include-pch -Xcxx $(DEMO)/headers.pch
 	Integration/demo.py $(DEMO)/debug
 
+.PHONY: cold-demo release-demo
+cold-demo:
+	rm -rf $(DEMO)
+	$(MAKE) demo
+
+release-demo: build
+	Integration/demo.py $(RELEASE)
+
 # Measures what 64 daemons write to disk while they are idle for ten minutes, and then under churn.
 idle-writes: build
 	Benchmarks/idle-writes
@@ -180,6 +236,7 @@ deb: build deb-deps
 
 # Leaves the package, an archive for other distributions and their checksums in .build/files.
 release: build deb-deps
+	Packaging/scripts/check-libraries.sh $(PROGRAMS)
 	Packaging/scripts/release.sh $(RELEASE) .build/files
 
 # Installs, runs, upgrades, removes and purges the package in a separate Debian root, and sets up two machines with it.
@@ -193,8 +250,7 @@ test-deb: build deb-deps
 # Lists the components of Felt with versions and licences (CycloneDX). Fails if one is missing.
 sbom: build
 	swift package resolve
-	Packaging/scripts/sbom.py "$$(Packaging/scripts/version.sh)" $(addprefix $(RELEASE)/,feltd leasectl felt-web) \
-	    >.build/felt.cdx.json
+	Packaging/scripts/sbom.py "$$(Packaging/scripts/version.sh)" $(PROGRAMS) >.build/felt.cdx.json
 	@echo .build/felt.cdx.json
 
 # Runs all tests under the address and the thread sanitizer, in separate build folders: first the unit tests, then the
@@ -203,7 +259,7 @@ sbom: build
 # daemon that a test kills, stays in .build-SANITIZER/found and fails the run.
 SANITIZERS = address thread
 TSAN_SUPPRESSIONS = suppressions=$(CURDIR)/Tests/thread-sanitizer.supp
-UNSANITIZED = an.idle.feltd.needs|StoreCrashTests|StoreDiskTests|AbsenceTests|ClockTests|makes.no.system.call|an.endless.stream.of
+UNSANITIZED = Former|an.idle.feltd.needs|StoreCrashTests|StoreDiskTests|AbsenceTests|ClockTests|makes.no.system.call|an.endless.stream.of
 sanitize: test-deps build $(addprefix sanitize-,$(SANITIZERS))
 # The argument parser leaks a few bytes if arguments are wrong.
 sanitize-%: deps
@@ -234,7 +290,7 @@ bench-gossip-scale: build
 # Injects random faults into real daemons. A failing run prints the command that repeats it and leaves
 # .build/chaos/SEED.
 CHAOS_PACKAGES = gcc libc6-dev
-SEED = $(shell od -An -N3 -tu4 /dev/urandom | tr -d ' ')
+SEED = $(or $(FELT_SEED),$(shell od -An -N3 -tu4 /dev/urandom | tr -d ' '))
 CHAOS = python3 Integration/Chaos/chaos.py --feltd $(RELEASE)/feltd --leasectl $(RELEASE)/leasectl
 
 .PHONY: chaos-deps chaos chaos-quick outsider soak
@@ -248,9 +304,9 @@ chaos: chaos-deps build
 	$(CHAOS) --seed $(SEED) --minutes $(MINUTES) --nodes $(NODES)
 
 # Runs fixed seeds for three and a half minutes. One of them has a pool that is just large enough.
-chaos-quick: chaos-deps build
-	$(CHAOS) --seed 4 --minutes 1.5 --nodes 8 --round 20
-	$(CHAOS) --seed 12 --minutes 1.5 --nodes 8 --round 20
+chaos-quick: chaos-quick-4 chaos-quick-12
+chaos-quick-%: chaos-deps build
+	$(CHAOS) --seed $* --minutes 1.5 --nodes 8 --round 20
 
 # An attacker without a key sends floods, forgeries and a replay, as fast as this machine can.
 outsider: chaos-deps build

@@ -1,10 +1,10 @@
 #!/bin/sh
-# Writes the release into the header with which the programs are built. A correct header is not touched, so that nothing
-# is built again. The build does not notice changes in a module's header, so the files that import it are touched.
+# Compiles the release of this tree into an object for the linker, and prints the object's path. The path contains the
+# release, because the build notices a changed argument but not a changed object.
 set -eu
 cd "$(dirname "$0")/../.."
-header=Sources/System/CRelease/generated.h
-line="#define FELT_RELEASE \"$(Packaging/scripts/version.sh)\""
-[ -f "$header" ] && [ "$(cat "$header")" = "$line" ] && exit
-echo "$line" >"$header"
-grep -rl --include='*.swift' '^internal import CRelease' Sources | xargs touch
+release=$(Packaging/scripts/version.sh)
+object=$PWD/.build/version/$release.o
+mkdir -p .build/version
+[ -f "$object" ] || echo "const char felt_linked_release[] = \"$release\";" | cc -x c -fPIC -c -o "$object" -
+echo "$object"

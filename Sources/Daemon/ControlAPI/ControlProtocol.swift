@@ -11,7 +11,7 @@ internal import CRelease
 package enum ControlProtocol {
     package static let version = 1
     /// The release of this code.
-    package static var release: String { FELT_RELEASE }
+    package static var release: String { String(cString: felt_release()) }
     /// Bytes of a request line. A longer one is answered with an error, and the connection closed.
     package static let longestRequest = 64 << 10
     /// What feltd waits for, at the end of its message, while it opens the store.

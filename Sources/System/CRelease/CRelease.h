@@ -1,12 +1,10 @@
-// The release that is being built. `make build` writes the generated header from git; a plain `swift build` is a
-// development build.
+// The release that is being built. `make build` gives it to the linker, so that a new commit compiles nothing anew. A
+// plain `swift build` is a development build.
 #ifndef FELT_CRELEASE_H
 #define FELT_CRELEASE_H
 
-#if __has_include("generated.h")
-#include "generated.h"
-#else
-#define FELT_RELEASE "0.3.0-dev"
-#endif
+extern const char felt_linked_release[] __attribute__((weak));
+
+static inline const char *felt_release(void) { return felt_linked_release ? felt_linked_release : "0.3.0-dev"; }
 
 #endif

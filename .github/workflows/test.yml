@@ -1,0 +1,36 @@
+# Runs the tests for each push and pull request.
+name: test
+on:
+  push:
+    branches: ["**"]
+  pull_request:
+permissions:
+  contents: read
+concurrency:
+  group: test-${{ github.ref }}
+  cancel-in-progress: true
+jobs:
+  test:
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 75
+    container:
+      image: swift:6.3.1-bookworm
+      # The tests make network namespaces, and leave orphaned processes to be reaped.
+      options: --privileged --init
+      # The storage of podman and Docker does not work on the job's overlay file system.
+      volumes: [/tmp]
+    steps:
+      - run: apt-get update && apt-get install -y make
+      - uses: actions/checkout@v4
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: make test
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: logs-${{ matrix.runner }}
+          path: .build/logs
+          include-hidden-files: true

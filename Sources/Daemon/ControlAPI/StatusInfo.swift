@@ -80,6 +80,17 @@ package struct StatusInfo: Codable, Hashable, Sendable {
         }
     }
 
+    /// A machine that has recently sent gossip of a version that this node cannot read.
+    package struct IncompatiblePeer: Codable, Hashable, Sendable {
+        package var address: String
+        package var gossipVersion: Int
+        package var ownGossipVersion: Int
+
+        package init(address: String, gossipVersion: Int, ownGossipVersion: Int) {
+            (self.address, self.gossipVersion, self.ownGossipVersion) = (address, gossipVersion, ownGossipVersion)
+        }
+    }
+
     package var cluster: String
     package var node: String
     package var nodeID: String
@@ -98,18 +109,22 @@ package struct StatusInfo: Codable, Hashable, Sendable {
     package var seeds: [String]?
     /// Banned nodes, by name or nodeID.
     package var banned: [String]?
+    /// Nil if there are none.
+    package var incompatiblePeers: [IncompatiblePeer]?
     /// Counters by name.
     package var gossip: [String: UInt64]
 
     package init(
         cluster: String, node: String, nodeID: String, ready: Bool, lease: String?, backend: String, state: String,
         peers: Peers, pool: Pool, dataplane: Dataplane, store: Store, gossip: [String: UInt64] = [:],
-        keys: KeyRingInfo? = nil, seeds: [String]? = nil, banned: [String]? = nil
+        keys: KeyRingInfo? = nil, seeds: [String]? = nil, banned: [String]? = nil,
+        incompatiblePeers: [IncompatiblePeer]? = nil
     ) {
         (self.cluster, self.node, self.nodeID, self.ready) = (cluster, node, nodeID, ready)
         self.lease = lease
         (self.backend, self.state, self.peers, self.pool, self.dataplane) = (backend, state, peers, pool, dataplane)
         (self.store, self.gossip, self.keys, self.seeds, self.banned) = (store, gossip, keys, seeds, banned)
+        self.incompatiblePeers = incompatiblePeers
     }
 }
 

@@ -63,6 +63,12 @@ package struct IPv4Address: IPAddress {
     package var isLoopback: Bool { bits >> 24 == 127 }
     /// 169.254.0.0/16 (RFC 3927).
     package var isLinkLocal: Bool { bits >> 16 == 0xA9FE }
+    /// 100.64.0.0/10, for carrier-grade NAT (RFC 6598).
+    package var isShared: Bool { bits >> 22 == 0x191 }
+    /// Whether the Internet has no route to the address: RFC 1918, shared, link-local or loopback.
+    package var isPrivate: Bool {
+        bits >> 24 == 10 || bits >> 20 == 0xAC1 || bits >> 16 == 0xC0A8 || isShared || isLinkLocal || isLoopback
+    }
     /// 224.0.0.0/4 (RFC 1112).
     package var isMulticast: Bool { bits >> 28 == 0xE }
     /// Whether a host can have the address and get answers at it.

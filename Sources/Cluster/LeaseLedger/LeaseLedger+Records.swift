@@ -45,11 +45,11 @@ extension LeaseLedger {
     }
 
     mutating func locate(
-        _ endpoint: Endpoint, _ publicIP: AnyIPAddress, _ backend: BackendData, _ effects: inout [LedgerEffect]
+        _ endpoints: [Endpoint], _ publicIP: AnyIPAddress, _ backend: BackendData, _ effects: inout [LedgerEffect]
     ) {
-        guard own.endpoint != endpoint || own.publicIP != publicIP || own.backend != backend else { return }
+        guard own.endpoints != endpoints || own.publicIP != publicIP || own.backend != backend else { return }
         let change = { (record: inout NodeRecord) in
-            record.endpoint = endpoint
+            record.endpoints = endpoints
             record.publicIP = publicIP
             record.backend = backend
         }
@@ -234,6 +234,7 @@ extension LeaseLedger {
         }
         let isChanged =
             before != after || old?.publicIP != new.publicIP || old?.tunnels != new.tunnels
+            || old?.endpoints != new.endpoints
             || old?.claim?.claimClass != new.claim?.claimClass || old?.claim?.tenure != new.claim?.tenure
         // A node that claims nothing gets no packets.
         if isChanged, !new.claimants.isEmpty || old?.claimants.isEmpty == false {

@@ -22,8 +22,8 @@ package enum LedgerInput: Sendable {
     case acknowledged(by: NodeID, RecordVersion)
     /// The record of this version is on disk.
     case committed(RecordVersion)
-    /// The node's address or backend has changed.
-    case located(endpoint: Endpoint, publicIP: AnyIPAddress, backend: BackendData)
+    /// The node's address or backend has changed. `others`: its further endpoints. Nil if they stay as they are.
+    case located(endpoint: Endpoint, publicIP: AnyIPAddress, backend: BackendData, others: [Endpoint]? = nil)
     /// A router translates this node's address.
     case behindNAT
     /// The node's cluster keys have changed.

@@ -78,8 +78,12 @@ package struct NodeRecord: Hashable, Sendable {
     package var publicIPs: [AnyIPAddress]
     /// The ways to reach the node's containers: first the cluster's backend, then what the node offers besides.
     package var tunnels: [BackendData]
-    /// Whether the node passes WireGuard's packets on between nodes that cannot reach each other.
+    /// Whether the node passes WireGuard's packets on through ports of their own (--relay-ports).
     package var isRelay = false
+    /// Whether the node's release answers path probes and forwards gossip.
+    package var provesPaths = false
+    /// Whether the node passes WireGuard's packets on through gossip's port. Only together with `provesPaths`.
+    package var relaysPackets = false
     /// Whether a router translates the node's address, so that only nodes which it has written to reach it.
     package var isBehindNAT = false
     /// The release that wrote the record, at most 31 bytes.

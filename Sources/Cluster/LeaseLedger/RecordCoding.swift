@@ -8,7 +8,7 @@ internal import Addressing
 ///     WireGuard: public key 32, port 2] ·
 ///     8 claim: subnet 5, class 1, tenure 1, epoch 8 · 9 next claim · 10 pin: subnet 5 ·
 ///     11 security: X25519 key 32, ids of cluster keys 4 each · 12 the node is a relay: empty ·
-///     13 the node is behind NAT: empty
+///     13 the node is behind NAT: empty · 14 the node proves paths: flags 1 (1: it relays packets)
 ///
 /// A later release can add tags, repeat an endpoint, public IP or tunnel, or append to a value (except to the list of
 /// tag 11). This release skips what it does not know, including addresses of an unknown family, and keeps unknown
@@ -18,12 +18,15 @@ extension NodeRecord {
     private static let format: UInt8 = 2
     package static let longestName = 63
     package static let longestSoftware = 31
+    /// Peers try only this many of the endpoints.
+    package static let mostEndpoints = 4
     /// The largest valid sequence number or epoch. No node can reach it.
     package static let largestCounter: UInt64 = 1 << 48
 
     private enum Tag: UInt8 {
         case name = 1
         case software, role, fingerprint, endpoint, publicIP, tunnel, claim, next, pin, security, relay, behindNAT
+        case paths
     }
 
     package func encoded() -> [UInt8] {
@@ -47,6 +50,7 @@ extension NodeRecord {
         if let security { write(.security) { $0.raw(security.encoded) } }
         if isRelay { write(.relay) { _ in } }
         if isBehindNAT { write(.behindNAT) { _ in } }
+        if provesPaths { write(.paths) { $0.integer(UInt8(relaysPackets ? 1 : 0)) } }
         return writer.bytes
     }
 
@@ -86,6 +90,7 @@ extension NodeRecord {
             case .security: security = try NodeSecurity(encoded: bytes)
             case .relay: isRelay = true
             case .behindNAT: isBehindNAT = true
+            case .paths: (provesPaths, relaysPackets) = (true, (bytes.first ?? 0) & 1 != 0)
             case nil: break
             }
         }

@@ -56,6 +56,7 @@ import Testing
                 case (0...1, _): .notFelt
                 case (2, _): .unknownVersion
                 case (3, 24): .otherMode
+                case (3, 25): .forged
                 case (3, _): .unknownVersion
                 case (4...7, _): .unknownKey
                 default: .forged
@@ -116,6 +117,6 @@ import Testing
         #expect(try insecure.open(insecure.seal([])) == [])
         #expect(reason(secure, insecure.seal(plaintext)) == .otherMode)
         #expect(reason(insecure, secure.seal(plaintext)) == .otherMode)
-        #expect(reason(insecure, [0x46, 0x4C, 1, 3, 0, 0, 0, 0]) == .unknownVersion)
+        #expect(reason(insecure, [0x46, 0x4C, 1, 5, 0, 0, 0, 0]) == .unknownVersion)
     }
 }

@@ -35,7 +35,12 @@ import Testing
             self.events = events
             Threads.start {
                 socket.receive(
-                    datagrams: { for datagram in $0 { continuation.yield(.datagram(datagram)) } },
+                    datagrams: {
+                        for datagram in $0 {
+                            continuation.yield(
+                                .datagram(ReceivedDatagram(bytes: datagram.bytes, source: datagram.source)))
+                        }
+                    },
                     unreachable: { continuation.yield(.unreachable($0)) })
                 continuation.finish()
             }

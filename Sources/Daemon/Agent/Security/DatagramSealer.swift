@@ -8,7 +8,8 @@ internal import LeaseLedger
 ///     'F' 'L' · version 1 · flags 1 · key hint 4 · nonce 12 · ciphertext · tag 16
 ///
 /// The first eight bytes are authenticated, too. In an insecure cluster, datagrams carry a flag, and the plaintext
-/// follows those eight bytes. Neither kind of cluster accepts the other's datagrams.
+/// follows those eight bytes. Neither kind of cluster accepts the other's datagrams. Another flag marks a frame of the
+/// `FrameRelay`.
 package struct DatagramSealer: Sendable {
     package enum Rejection: String, Error, Hashable, Sendable, CaseIterable {
         case tooShort = "datagramsTooShort"
@@ -24,6 +25,8 @@ package struct DatagramSealer: Sendable {
 
     private static let version: UInt8 = 1
     private static let insecureFlag: UInt8 = 1
+    static let frameFlag: UInt8 = 2
+    static let flagsOffset = 3
     private static let headerLength = 8
     private static let nonceLength = 12
     private static let tagLength = 16
@@ -49,11 +52,12 @@ package struct DatagramSealer: Sendable {
     /// allows for that, but it does not happen.
     /// - Parameter key: seals instead of the ring's first key, for a node that lacks that one. Ignored if the ring does
     ///   not have it.
-    package func seal(_ plaintext: [UInt8], with key: KeyID? = nil) -> [UInt8] {
+    package func seal(_ plaintext: [UInt8], with key: KeyID? = nil, isFrame: Bool = false) -> [UInt8] {
+        let flags = isFrame ? Self.frameFlag : 0
         guard let sealing = openers.first(where: { $0.hint == key?.bits }) ?? openers.first else {
-            return Self.header(flags: Self.insecureFlag, hint: 0) + plaintext
+            return Self.header(flags: flags | Self.insecureFlag, hint: 0) + plaintext
         }
-        let header = Self.header(flags: 0, hint: sealing.hint)
+        let header = Self.header(flags: flags, hint: sealing.hint)
         guard let box = try? ChaChaPoly.seal(plaintext, using: sealing.key, authenticating: header) else { return [] }
         return header + Array(box.combined)
     }
@@ -63,13 +67,20 @@ package struct DatagramSealer: Sendable {
         guard datagram.count >= Self.headerLength else { throw .tooShort }
         guard datagram[0] == UInt8(ascii: "F"), datagram[1] == UInt8(ascii: "L") else { throw .notFelt }
         // The other flags are reserved for later versions.
-        guard datagram[2] == Self.version, datagram[3] & ~Self.insecureFlag == 0 else { throw .unknownVersion }
+        guard datagram[2] == Self.version, datagram[3] & ~(Self.insecureFlag | Self.frameFlag) == 0 else {
+            throw .unknownVersion
+        }
         let isInsecure = datagram[3] & Self.insecureFlag != 0
         guard isInsecure == openers.isEmpty else { throw .otherMode }
         if isInsecure { return }
         guard datagram.count >= Self.headerLength + Self.nonceLength + Self.tagLength else { throw .tooShort }
         let id = Self.keyID(of: datagram)
         guard openers.contains(where: { $0.hint == id.bits }) else { throw .unknownKey }
+    }
+
+    /// Whether a datagram claims to be a frame.
+    static func isFrame(_ datagram: [UInt8]) -> Bool {
+        datagram.count > flagsOffset && datagram[flagsOffset] & frameFlag != 0
     }
 
     /// The key that a datagram claims to be sealed with. Call `screen` first.

@@ -12,6 +12,9 @@ final class Transport: Sendable {
     private let sealer: Mutex<DatagramSealer>
     private let rejections: Mutex<Rejections>
     private let refusals = Mutex(Refusals())
+    /// The address of this machine to which each peer sends. A router admits answers only from there, and the kernel may
+    /// choose another one.
+    private let replySources = Mutex<[Endpoint: IPv4Address]>([:])
     private let log: Logger
     private let clock = BootClock()
     /// The pause between two log lines about datagrams that do not open.
@@ -44,9 +47,25 @@ final class Transport: Sendable {
     /// Seals with the ring's first key, or with `key` for a peer that lacks the first one.
     func send(_ plaintext: [UInt8], to endpoint: Endpoint, key: KeyID? = nil) {
         let sealer = sealer.withLock { $0 }
-        let code = socket.send(sealer.seal(plaintext, with: key), to: endpoint)
+        sendAsIs(sealer.seal(plaintext, with: key), to: endpoint)
+    }
+
+    func sendFrame(_ frame: [UInt8], to endpoint: Endpoint) {
+        sendAsIs(sealer.withLock { $0 }.seal(frame, isFrame: true), to: endpoint)
+    }
+
+    /// Sends bytes that are encrypted already, or none.
+    func sendAsIs(_ bytes: [UInt8], to endpoint: Endpoint) {
+        if let source = replySources.withLock({ $0[endpoint] }) {
+            if socket.send(bytes, to: endpoint, from: source) == 0 { return }
+            replySources.withLock { $0[endpoint] = nil }
+        }
+        let code = socket.send(bytes, to: endpoint)
         if code != 0 { logRefusal(code, endpoint) }
     }
+
+    /// Lets the kernel choose the source for an endpoint again: the route there may now leave by another interface.
+    func forgetSource(for endpoint: Endpoint) { replySources.withLock { $0[endpoint] = nil } }
 
     private func logRefusal(_ code: Int32, _ endpoint: Endpoint) {
         let now = clock.now
@@ -69,19 +88,36 @@ final class Transport: Sendable {
     /// Delivers incoming datagrams on the loop's thread.
     func start(
         datagrams: @escaping @Sendable ([OpenedDatagram]) -> Void,
+        frames: @escaping @Sendable (ReceivedDatagram) -> Void = { _ in },
         unreachable: @escaping @Sendable (Endpoint) -> Void, tick: @escaping @Sendable () -> Void
     ) {
         loop.attach(
             EventLoop.Handlers(
-                datagrams: { [self] batch in open(batch, datagrams) }, unreachable: unreachable, tick: tick))
+                datagrams: { [self] batch in open(batch, datagrams, frames) }, unreachable: unreachable, tick: tick))
     }
 
-    private func open(_ batch: [ReceivedDatagram], _ deliver: ([OpenedDatagram]) -> Void) {
+    private func open(
+        _ batch: [ReceivedDatagram], _ deliver: ([OpenedDatagram]) -> Void, _ frames: (ReceivedDatagram) -> Void
+    ) {
         let sealer = sealer.withLock { $0 }
         let now = clock.now
-        let opened = batch.compactMap { open($0, sealer, now) }
+        var opened: [OpenedDatagram] = []
+        for datagram in batch {
+            if DatagramSealer.isFrame(datagram.bytes) {
+                frames(datagram)
+            } else if let gossip = open(datagram, sealer, now) {
+                opened.append(gossip)
+                replySources.withLock { sources in
+                    if sources.count >= OpenBudget.mostProven { sources = [:] }
+                    sources[datagram.source] = datagram.destination
+                }
+            }
+        }
         if !opened.isEmpty { deliver(opened) }
     }
+
+    /// Nil if the datagram is rejected. Any thread may call this.
+    func open(_ datagram: ReceivedDatagram) -> OpenedDatagram? { open(datagram, sealer.withLock { $0 }, clock.now) }
 
     private func open(_ datagram: ReceivedDatagram, _ sealer: DatagramSealer, _ now: Instant) -> OpenedDatagram? {
         let source = datagram.source.address

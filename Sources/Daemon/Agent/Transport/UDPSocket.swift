@@ -22,7 +22,8 @@ package final class UDPSocket: Sendable {
     static let longestDatagram = 1_500
     private static let batch = 64
 
-    package init(binding endpoint: Endpoint) throws(SocketError) {
+    /// - Parameter prepare: sets options before the socket is bound.
+    package init(binding endpoint: Endpoint, prepare: (Int32) -> Void = { _ in }) throws(SocketError) {
         let family: Int32 = if case .v4 = endpoint.address { AF_INET } else { AF_INET6 }
         let flags = Int32(SOCK_DGRAM.rawValue | SOCK_CLOEXEC.rawValue | SOCK_NONBLOCK.rawValue)
         let descriptor = socket(family, flags, 0)
@@ -38,12 +39,14 @@ package final class UDPSocket: Sendable {
         // ICMP errors go to the error queue, with the destination that they concern (ip(7)).
         if family == AF_INET {
             Self.set(descriptor, Int32(IPPROTO_IP), IP_RECVERR, 1)
+            Self.set(descriptor, Int32(IPPROTO_IP), IP_PKTINFO, 1)
             // Allow fragments and do not set DF: gossip must get through even if a tunnel reduces the path's MTU.
             Self.set(descriptor, Int32(IPPROTO_IP), IP_MTU_DISCOVER, IP_PMTUDISC_DONT)
         } else {
             Self.set(descriptor, Int32(IPPROTO_IPV6), IPV6_V6ONLY, 1)
             Self.set(descriptor, Int32(IPPROTO_IPV6), IPV6_RECVERR, 1)
         }
+        prepare(descriptor)
         guard SocketAddress(endpoint).withPointer({ bind(descriptor, $0, $1) }) == 0 else { throw fail(errno) }
         var bound = SocketAddress()
         let named = withUnsafeMutablePointer(to: &bound.storage) { pointer in
@@ -82,17 +85,21 @@ package final class UDPSocket: Sendable {
     }
 
     /// Sends a datagram. One that the kernel does not take now is counted and dropped; gossip repairs the loss.
+    /// - Parameter source: an address of this machine. By default the kernel chooses one.
     /// - Returns: the errno with which the kernel refused the datagram. 0 if it was sent, or if there is no room at the
     ///   moment.
-    @discardableResult package func send(_ bytes: [UInt8], to endpoint: Endpoint) -> Int32 {
-        let address = SocketAddress(endpoint)
+    @discardableResult package func send(_ bytes: [UInt8], to endpoint: Endpoint, from source: IPv4Address? = nil)
+        -> Int32
+    {
+        var envelope = Envelope(address: SocketAddress(endpoint), source: source)
         var code: Int32 = 0
         // Reading one refused datagram from the error queue makes the next one's error pending, so this may take many
         // attempts.
         for _ in 0..<64 {
             let sent = bytes.withUnsafeBytes { buffer in
-                address.withPointer {
-                    sendto(descriptor, buffer.baseAddress, buffer.count, Int32(MSG_NOSIGNAL), $0, $1)
+                envelope.withMessage(UnsafeMutableRawBufferPointer(mutating: buffer)) { message in
+                    if source == nil { message.msg_controllen = 0 }
+                    return sendmsg(descriptor, &message, Int32(MSG_NOSIGNAL))
                 }
             }
             if sent == bytes.count { return 0 }
@@ -119,13 +126,15 @@ package final class UDPSocket: Sendable {
 
     /// Receives datagrams on the calling thread until `stop`. Sleeps while there are none.
     /// - Parameters:
+    ///   - longest: longer datagrams are dropped.
     ///   - wakeup: an eventfd that also ends the sleep, or -1.
     ///   - beforeSleep: called before each sleep. Returns the longest time to sleep in milliseconds, -1 for no limit.
     package func receive(
-        wakeup: Int32 = -1, beforeSleep: () -> Int32 = { -1 }, datagrams: ([ReceivedDatagram]) -> Void,
+        longest: Int? = nil, wakeup: Int32 = -1, beforeSleep: () -> Int32 = { -1 },
+        datagrams: ([ReceivedDatagram]) -> Void,
         unreachable: (Endpoint) -> Void
     ) {
-        var buffer = [UInt8](repeating: 0, count: Self.longestDatagram + 1)
+        var buffer = [UInt8](repeating: 0, count: (longest ?? Self.longestDatagram) + 1)
         var waited = [
             pollfd(fd: descriptor, events: Int16(POLLIN), revents: 0),
             pollfd(fd: stopPipe.read, events: Int16(POLLIN), revents: 0),
@@ -164,23 +173,19 @@ package final class UDPSocket: Sendable {
 
     /// - Returns: Nil if no datagram is waiting, `.some(nil)` if one was dropped.
     private func receiveOne(_ buffer: inout [UInt8]) -> ReceivedDatagram?? {
-        var address = SocketAddress()
+        var envelope = Envelope(address: SocketAddress(), source: nil)
         let count = buffer.withUnsafeMutableBytes { buffer in
-            withUnsafeMutablePointer(to: &address.storage) { pointer in
-                pointer.withMemoryRebound(to: sockaddr.self, capacity: 1) {
-                    recvfrom(descriptor, buffer.baseAddress, buffer.count, Int32(MSG_DONTWAIT), $0, &address.length)
-                }
-            }
+            envelope.withMessage(buffer) { recvmsg(descriptor, &$0, Int32(MSG_DONTWAIT)) }
         }
         guard count >= 0 else { return errno == EINTR || errno == ECONNREFUSED ? .some(nil) : nil }
-        // An empty datagram only probes whether the port is open.
+        // An empty datagram only keeps a router's mapping, or probes whether the port is open.
         guard count > 0 else { return .some(nil) }
-        guard count <= Self.longestDatagram else {
+        guard count < buffer.count else {
             counts.withLock { $0.truncated += 1 }
             return .some(nil)
         }
-        guard let source = address.endpoint else { return .some(nil) }
-        return ReceivedDatagram(bytes: Array(buffer.prefix(count)), source: source)
+        guard let source = envelope.address.endpoint else { return .some(nil) }
+        return ReceivedDatagram(bytes: Array(buffer.prefix(count)), source: source, destination: envelope.local)
     }
 
     /// Reads the error queue. For each refused datagram, the kernel returns the destination as the sender's address.
@@ -209,8 +214,11 @@ package final class UDPSocket: Sendable {
                 }
             }
             guard received >= 0 else { return }
-            // sock_extended_err follows the 16-byte cmsghdr; its first field is the errno.
-            let code = control.withUnsafeBytes { $0.loadUnaligned(fromByteOffset: 16, as: UInt32.self) }
+            // sock_extended_err follows its 16-byte cmsghdr, and IP_PKTINFO may come first. Its first field is the errno.
+            let code = control.withUnsafeBytes { bytes in
+                let hasInfo = bytes.loadUnaligned(as: cmsghdr.self).cmsg_type == IP_PKTINFO
+                return bytes.loadUnaligned(fromByteOffset: (hasInfo ? Envelope.controlSpace : 0) + 16, as: UInt32.self)
+            }
             guard code == UInt32(ECONNREFUSED), let endpoint = address.endpoint else { continue }
             counts.withLock { $0.unreachable += 1 }
             unreachable(endpoint)
@@ -222,10 +230,79 @@ package final class UDPSocket: Sendable {
 package struct ReceivedDatagram: Hashable, Sendable {
     package var bytes: [UInt8]
     package var source: Endpoint
+    /// The address of this machine to which it was sent. Nil over IPv6.
+    package var destination: IPv4Address?
 
-    package init(bytes: [UInt8], source: Endpoint) {
+    package init(bytes: [UInt8], source: Endpoint, destination: IPv4Address? = nil) {
         self.bytes = bytes
         self.source = source
+        self.destination = destination
+    }
+}
+
+/// The peer's and this machine's address of a datagram, as sendmsg(2) and recvmsg(2) take them (IP_PKTINFO, ip(7)).
+private struct Envelope {
+    var address: SocketAddress
+    private var control = (header: cmsghdr(), info: in_pktinfo(), padding: UInt32(0))
+
+    /// CMSG_SPACE of an in_pktinfo.
+    static let controlSpace = 32
+
+    init(address: SocketAddress, source: IPv4Address?) {
+        self.address = address
+        guard let source else { return }
+        control.header.cmsg_len = MemoryLayout<cmsghdr>.size + MemoryLayout<in_pktinfo>.size
+        (control.header.cmsg_level, control.header.cmsg_type) = (Int32(IPPROTO_IP), IP_PKTINFO)
+        control.info.ipi_spec_dst.s_addr = source.bits.bigEndian
+    }
+
+    var local: IPv4Address? {
+        guard control.header.cmsg_type == IP_PKTINFO else { return nil }
+        return IPv4Address(bits: UInt32(bigEndian: control.info.ipi_spec_dst.s_addr))
+    }
+
+    mutating func withMessage(_ buffer: UnsafeMutableRawBufferPointer, _ call: (inout msghdr) -> Int) -> Int {
+        var part = iovec(iov_base: buffer.baseAddress, iov_len: buffer.count)
+        var message = msghdr()
+        (message.msg_namelen, message.msg_iovlen, message.msg_controllen) = (address.length, 1, Self.controlSpace)
+        var name = address.storage
+        defer { (address.storage, address.length) = (name, message.msg_namelen) }
+        return withUnsafeMutableBytes(of: &name) { name in
+            withUnsafeMutableBytes(of: &control) { control in
+                withUnsafeMutablePointer(to: &part) { part in
+                    (message.msg_name, message.msg_control) = (name.baseAddress, control.baseAddress)
+                    message.msg_iov = part
+                    return call(&message)
+                }
+            }
+        }
+    }
+}
+
+/// The sockets of the `FrameRelay`.
+extension UDPSocket {
+    /// A socket at a free port of all addresses in 127.0.0.0/8. Before Linux 5.7 it also listens on other interfaces.
+    static func onLoopback() -> UDPSocket? {
+        try? UDPSocket(binding: Endpoint(address: .unspecified, port: 0)) {
+            setsockopt($0, SOL_SOCKET, SO_BINDTODEVICE, "lo", 2)
+        }
+    }
+
+    /// A second socket at this one's port. It gets the datagrams that have a bit of `mask` set in the byte at `offset`
+    /// (SO_ATTACH_REUSEPORT_CBPF, socket(7)). Another feltd still finds the port taken: it binds without SO_REUSEPORT.
+    func branch(at offset: Int, mask: UInt8) -> UDPSocket? {
+        Self.set(descriptor, SOL_SOCKET, SO_REUSEPORT, 1)
+        let branch = try? UDPSocket(binding: localEndpoint) { Self.set($0, SOL_SOCKET, SO_REUSEPORT, 1) }
+        // Each is a sock_filter (linux/filter.h): load a byte, jump if a bit is set, return the index of a socket.
+        let instructions: [(code: UInt16, ifTrue: UInt8, ifFalse: UInt8, value: UInt32)] = [
+            (0x30, 0, 0, UInt32(offset)), (0x45, 0, 1, UInt32(mask)), (0x06, 0, 0, 1), (0x06, 0, 0, 0),
+        ]
+        let result = instructions.withUnsafeBytes { filter in
+            withUnsafeBytes(of: (UInt16(instructions.count), filter.baseAddress)) {
+                setsockopt(descriptor, SOL_SOCKET, SO_ATTACH_REUSEPORT_CBPF, $0.baseAddress, socklen_t($0.count))
+            }
+        }
+        return result == 0 ? branch : nil
     }
 }
 

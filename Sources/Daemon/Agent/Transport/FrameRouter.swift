@@ -1,0 +1,103 @@
+internal import Addressing
+internal import LeaseLedger
+
+/// Decides where the WireGuard packets go that pass through feltd. Pure: `FrameRelay` has the sockets.
+///
+/// A frame is sealed like gossip, and holds: sender 8 · receiver 8 (the beginnings of their nodeIDs) · the packet.
+/// WireGuard authenticates the packet itself and drops replays. For WireGuard, each peer has an address in 127.0.0.0/8.
+struct FrameRouter: Sendable {
+    enum Route: Hashable {
+        /// `isShared`: both WireGuard devices use gossip's port, so a packet needs no frame. Sent without one, it draws
+        /// the peer's kernel onto the direct path.
+        case direct(Endpoint, isShared: Bool)
+        case relayed(by: NodeID)
+        /// No path has been proven yet.
+        case unknown
+    }
+
+    enum Action: Equatable {
+        case sendFrame([UInt8], to: Endpoint)
+        case sendPacket([UInt8], to: Endpoint)
+        /// Send the frame on as it came.
+        case forward(to: Endpoint)
+        /// Give the packet to this machine's WireGuard device.
+        case deliver([UInt8], from: IPv4Address)
+        case drop
+    }
+
+    private struct Peer {
+        var route: Route
+        let address: IPv4Address
+        /// The member that relayed the peer's latest frame. Answers go there until this node has a path of its own.
+        var lastRelay: Endpoint?
+    }
+
+    static let headerLength = 16
+
+    private let own: UInt64
+    private let relays: Bool
+    private var peers: [UInt64: Peer] = [:]
+    private var owners: [IPv4Address: UInt64] = [:]
+
+    /// - Parameter relays: false with --no-relay.
+    init(nodeID: NodeID, relays: Bool) { (own, self.relays) = (Self.tag(nodeID), relays) }
+
+    private static func tag(_ node: NodeID) -> UInt64 { UInt64(truncatingIfNeeded: node.bits >> 64) }
+
+    /// - Parameter route: nil if the node is no longer a member.
+    mutating func setRoute(_ route: Route?, to node: NodeID) {
+        let tag = Self.tag(node)
+        guard let route else {
+            if let gone = peers.removeValue(forKey: tag) { owners[gone.address] = nil }
+            return
+        }
+        if peers[tag] == nil {
+            // From 127.64.0.0 on, clear of the addresses that other programs use.
+            var address = IPv4Address(bits: 0x7F40_0000 | UInt32(truncatingIfNeeded: tag >> 42))
+            while owners[address] != nil { address = address.advanced(by: 1) }
+            (peers[tag], owners[address]) = (Peer(route: route, address: address), tag)
+        }
+        peers[tag]?.route = route
+    }
+
+    func loopbackAddress(of node: NodeID) -> IPv4Address? { peers[Self.tag(node)]?.address }
+
+    /// WireGuard has sent a packet to a peer's loopback address.
+    func route(packet: [UInt8], sentTo address: IPv4Address) -> Action {
+        guard let tag = owners[address], let peer = peers[tag] else { return .drop }
+        let hop: Endpoint?
+        switch peer.route {
+        case .direct(let endpoint, isShared: true): return .sendPacket(packet, to: endpoint)
+        case .direct(let endpoint, isShared: false): hop = endpoint
+        case .relayed(let relay): hop = directEndpoint(of: Self.tag(relay))
+        case .unknown: hop = peer.lastRelay
+        }
+        var frame = ByteWriter(reserving: Self.headerLength + packet.count)
+        frame.integer(own)
+        frame.integer(tag)
+        frame.raw(packet)
+        return hop.map { .sendFrame(frame.bytes, to: $0) } ?? .drop
+    }
+
+    /// A frame has arrived. It is passed on only from one direct path to another, so it makes at most one hop.
+    mutating func route(frame: [UInt8], from source: Endpoint) -> Action {
+        var reader = ByteReader(frame)
+        guard let sender = try? reader.integer(UInt64.self), let receiver = try? reader.integer(UInt64.self),
+            reader.remaining > 0, sender != receiver, let peer = peers[sender]
+        else { return .drop }
+        guard receiver == own else {
+            guard relays, directEndpoint(of: sender)?.address == source.address else { return .drop }
+            return directEndpoint(of: receiver).map { .forward(to: $0) } ?? .drop
+        }
+        if peer.route == .unknown, peer.lastRelay != source,
+            peers.keys.contains(where: { directEndpoint(of: $0) == source })
+        {
+            peers[sender]?.lastRelay = source
+        }
+        return .deliver(Array(frame[Self.headerLength...]), from: peer.address)
+    }
+
+    private func directEndpoint(of tag: UInt64) -> Endpoint? {
+        if case .direct(let endpoint, _) = peers[tag]?.route { endpoint } else { nil }
+    }
+}

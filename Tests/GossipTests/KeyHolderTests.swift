@@ -111,7 +111,7 @@ import Testing
         var now = Instant(nanoseconds: 1 << 40)
         _ = detector.handle(.record(real, .alive, incarnation: 5), at: now)
         let header = DatagramHeader(clusterID: 1, sender: real.nodeID, incarnation: 5, runNonce: 1, counter: 1)
-        _ = detector.handle(.heard(header, from: real.endpoint), at: now)
+        _ = detector.handle(.heard(header, from: Destination(real.endpoint)), at: now)
         now = now + .seconds(1)
         for number in 3..<9 { _ = detector.handle(.record(.ofTest(UInt64(number)), .alive, incarnation: 5), at: now) }
         now = now + .seconds(12)

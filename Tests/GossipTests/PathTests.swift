@@ -8,32 +8,13 @@ import Testing
 
 /// Nodes behind routers that translate addresses, and let in only answers.
 @Suite struct PathTests {
-    private static func publicEndpoint(_ index: Int) -> Endpoint {
-        Endpoint(address: .v4(IPv4Address(bits: 0xC633_6400 + UInt32(index))), port: 40_000 + UInt16(index))
-    }
-
     /// Node 0 has a public address, and the given ones are each behind a router of their own.
     private func cluster(nodes: Int, translated: Range<Int>, seed: UInt64) throws -> SimulatedCluster {
         var cluster = SimulatedCluster(seed: seed, settings: try testSettings("10.244.0.0/16"))
         for _ in 0..<nodes { _ = cluster.addNode() }
-        for index in translated { cluster.translate(index) }
+        for index in translated { cluster.addSite([index], behind: .filtering, firstHost: 10 + UInt32(index % 4)) }
         for index in 0..<nodes { cluster.start(index, seeds: index == 0 ? [] : [0]) }
         return cluster
-    }
-
-    @Test func `only a member that was asked at an endpoint, and answers from there, is reached there`() {
-        var (paths, random) = (Paths(), SplitMix64(seed: 1))
-        let (member, now) = (NodeID(bits: 7), Instant(nanoseconds: 1 << 40))
-        let (asked, other) = (Self.publicEndpoint(1), Self.publicEndpoint(2))
-        let number = paths.challenge(member, at: asked, now, using: &random) ?? 0
-        #expect(paths.challenge(member, at: other, now, using: &random) == nil, "not for each datagram")
-        #expect(paths.answered(by: member, number: number, from: other) == nil, "a relayed answer")
-        #expect(paths.answered(by: member, number: number &+ 1, from: asked) == nil)
-        #expect(paths.answered(by: NodeID(bits: 8), number: number, from: asked) == nil)
-        let signed = Paths.message(number: number, endpoint: asked)
-        #expect(paths.answered(by: member, number: number, from: asked) == signed)
-        #expect(paths.answered(by: member, number: number, from: asked) == nil, "once")
-        #expect((0..<100).count { _ in paths.mayProve(now) } == 50)
     }
 
     @Test(arguments: [(2, 1..<2), (5, 4..<5), (12, 8..<12), (24, 20..<24)], [1, testSeed])
@@ -65,7 +46,7 @@ import Testing
         var cluster = try cluster(nodes: 6, translated: 4..<6, seed: seed)
         #expect(cluster.run(for: .seconds(60)) { $0.isConverged }, "seed \(seed)")
         let victim = cluster.nodes[5].identity.nodeID
-        cluster.translate(5, port: 50_000)
+        cluster.restartRouter(1)
         #expect(cluster.run(for: .seconds(30)) { $0.isConverged }, "seed \(seed)")
         cluster.kill(5)
         let found = cluster.run(for: .seconds(15)) { cluster in

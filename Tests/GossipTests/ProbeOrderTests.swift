@@ -35,7 +35,7 @@ import Testing
             let liveness = number <= 10 ? Liveness.alive : .unreachable
             _ = detector.handle(.record(.ofTest(number), liveness, incarnation: 5), at: .zero)
         }
-        for _ in 0..<20 { #expect(Set(detector.randomLive(4, .zero).map(\.nodeID)).count == 4, "seed \(seed)") }
+        for _ in 0..<20 { #expect(Set(detector.randomLive(4)).count == 4, "seed \(seed)") }
     }
 
     /// This matters after a power cut. In the same order, all nodes would find a dead member within the same second.

@@ -42,6 +42,14 @@ import Testing
             .acknowledgement(sequence: 2, tableHash: random.next()),
             .pathChallenge(number: random.next(), endpoint: endpoint),
             .pathResponse(number: 5, signature: Array(repeating: 3, count: 64)),
+            .pathProbe(PathProbe(number: 6, target: nodeID, sentTo: endpoint, candidates: [endpoint, endpoint])),
+            .pathProof(
+                PathProof(number: 7, seenAt: endpoint, candidates: [], signature: Array(repeating: 3, count: 64))),
+            .forward(Forwarding(relay: nodeID, target: anyNodeID(&random))), .twinChallenge(number: 8),
+            .twinProof(
+                TwinProof(
+                    number: 9, instance: 1, isJoining: true, uptimeMilliseconds: 2,
+                    signature: Array(repeating: 3, count: 64))),
             .indirectPing(sequence: 3, target: nodeID, endpoint: endpoint),
             .negativeAcknowledgement(sequence: 4),
             .liveness(LivenessUpdate(nodeID: nodeID, incarnation: 5, liveness: .suspect, accuser: nodeID)),
@@ -208,7 +216,8 @@ import Testing
             .joinRequest(SettingsOffer(settings: settings, agreed: true, named: 1), tableHash: 1),
             .record(longest, liveness: .alive, incarnation: 1),
         ]
-        #expect(messages.map { $0.encoded().count }.reduce(0, +) <= DatagramHeader.messageCapacity)
+        // A node joins on a direct path.
+        #expect(messages.map { $0.encoded().count }.reduce(0, +) <= DatagramHeader.messageCapacity + Forwarding.length)
         let sent = datagram(messages, &random)
         #expect(try Datagram(decoding: sent.encoded()) == sent)
     }

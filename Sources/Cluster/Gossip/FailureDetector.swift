@@ -11,8 +11,8 @@ package import LeaseLedger
 ///
 /// Down members are pinged every few seconds for as long as their records exist. That heals partitions.
 ///
-/// A NAT router admits datagrams only from addresses that the node behind it has sent to in the last half minute. So a
-/// node behind NAT writes to three members regularly, and the others ping it through these: its fixed helpers.
+/// The `PathTable` knows how members are reached. A member behind NAT to which it has no path is pinged through the
+/// member's fixed helpers: three members to which a node behind NAT writes regularly, in every release.
 struct FailureDetector: Sendable {
     enum Input {
         /// A record adds a member or changes its address. `incarnation` 0: the sending peer does not know whether the
@@ -21,14 +21,14 @@ struct FailureDetector: Sendable {
         /// A peer from the store. It is not known yet whether it answers.
         case remembered(NodeRecord, incarnation: UInt64)
         /// A datagram from a member, after `admit` has accepted it.
-        case heard(DatagramHeader, from: Endpoint)
+        case heard(DatagramHeader, from: Destination)
         case rumours([Rumour])
-        case acknowledgement(sequence: UInt32, by: NodeID, from: Endpoint)
-        /// The member has proven that it is reached at this endpoint.
-        case path(NodeID, Endpoint)
+        case acknowledgement(sequence: UInt32, by: NodeID)
+        /// Whether a path to the member works now.
+        case path(NodeID, works: Bool)
         case negativeAcknowledgement(sequence: UInt32)
         /// The node at `origin` wants this node to ping a member.
-        case indirectPing(sequence: UInt32, target: NodeID, origin: Endpoint)
+        case indirectPing(sequence: UInt32, target: NodeID, origin: Destination)
         /// Nothing listens at this endpoint (ICMP port unreachable).
         case portUnreachable(Endpoint)
         /// A peer has seen a higher incarnation of this node than its present one. `signed`: the sequence number that
@@ -47,15 +47,15 @@ struct FailureDetector: Sendable {
 
     enum Effect {
         /// Ping a member. `rumour`: what peers say of it, if it is suspected or down (Lifeguard, "buddy system").
-        case ping(NodeID, at: Endpoint, sequence: UInt32, rumour: LivenessUpdate?)
-        case askHelper(Endpoint, sequence: UInt32, target: NodeID, at: Endpoint)
-        case acknowledge(sequence: UInt32, to: Endpoint)
-        case acknowledgeNegatively(sequence: UInt32, to: Endpoint)
+        case ping(NodeID, sequence: UInt32, rumour: LivenessUpdate?)
+        case askHelper(NodeID, sequence: UInt32, target: NodeID, at: Endpoint)
+        case acknowledge(sequence: UInt32, to: Destination)
+        case acknowledgeNegatively(sequence: UInt32, to: Destination)
         /// Tell a member the rumour about itself.
-        case inform(LivenessUpdate, to: Endpoint)
-        case show([LivenessUpdate], to: Endpoint)
+        case inform(LivenessUpdate, to: Destination)
+        case show([LivenessUpdate], to: Destination)
         /// This member was down and may be back.
-        case contacted(Endpoint)
+        case contacted(NodeID)
         /// Broadcast the liveness of this member or of the node itself.
         case spread(NodeID)
         case joined(NodeID, Liveness)
@@ -133,7 +133,6 @@ struct FailureDetector: Sendable {
     static let mostContacts = 4_096
     /// Routers remember a connection for at least 30 seconds.
     private static let keepaliveInterval = Duration.seconds(20)
-    fileprivate static let natTimeout = Duration.seconds(25)
     private static let contactsAtOnce = 8
     private static let contactInterval = Duration.milliseconds(20)
     private static let viewLength = 48
@@ -161,9 +160,8 @@ struct FailureDetector: Sendable {
         case .remembered(let record, let incarnation): remember(record, incarnation, now)
         case .heard(let header, let source): heard(header, from: source, now)
         case .rumours(let rumours): for rumour in rumours where rumour.isCredible { merge(rumour.update, now) }
-        case .acknowledgement(let sequence, let sender, let source):
-            acknowledged(sequence, by: sender, from: source, now)
-        case .path(let subject, let endpoint): members[subject]?.reach(at: endpoint)
+        case .acknowledgement(let sequence, let sender): acknowledged(sequence, by: sender, now)
+        case .path(let subject, let works): members[subject]?.hasPath = works
         case .negativeAcknowledgement(let sequence): if probe?.sequence == sequence { probe?.negatives += 1 }
         case .indirectPing(let sequence, let target, let origin): relay(sequence, target, for: origin, now)
         case .portUnreachable(let endpoint): portUnreachable(endpoint, now)
@@ -234,25 +232,18 @@ struct FailureDetector: Sendable {
         members[subject].map { $0.liveness.isLive && !$0.isAssumed } ?? false
     }
 
-    /// Where a live member is reached. Nil if it is not live.
+    /// The first endpoint in a live member's record. Nil if it is not live.
     func endpoint(ofLive subject: NodeID) -> Endpoint? {
         members[subject].flatMap { $0.liveness.isLive ? $0.endpoint : nil }
     }
 
     func liveMember(at endpoint: Endpoint) -> NodeID? { live.first { members[$0]?.endpoint == endpoint } }
 
-    /// Whether a member sends from an endpoint at which it may be reached, and not where this node tries.
-    func mayBeReached(_ subject: NodeID, at source: Endpoint) -> Bool {
-        members[subject].map { $0.endpoint != source && !$0.hasAnsweredThere } ?? false
-    }
-
     /// The live members in probing order.
     var live: [NodeID] { order.members }
 
     /// Up to `count` different live members that this node reaches, chosen at random.
-    mutating func randomLive(
-        _ count: Int, except excluded: NodeID? = nil, _ now: Instant
-    ) -> [(nodeID: NodeID, endpoint: Endpoint)] {
+    mutating func randomLive(_ count: Int, except excluded: NodeID? = nil) -> [NodeID] {
         guard liveCount > 0, count > 0 else { return [] }
         var chosen: [NodeID] = []
         var attempts = 0
@@ -263,12 +254,12 @@ struct FailureDetector: Sendable {
             let index = isSmall ? (offset + attempts) % live.count : Int.random(in: 0..<live.count, using: &random)
             attempts += 1
             let candidate = live[index]
-            guard candidate != excluded, !chosen.contains(candidate), members[candidate]?.letsIn(now) == true else {
+            guard candidate != excluded, !chosen.contains(candidate), members[candidate]?.isReachable == true else {
                 continue
             }
             chosen.append(candidate)
         }
-        return chosen.compactMap { nodeID in members[nodeID].map { (nodeID, $0.endpoint) } }
+        return chosen
     }
 
     // MARK: Room for members
@@ -369,7 +360,7 @@ struct FailureDetector: Sendable {
 
     /// A datagram proves that its sender is alive at its incarnation. If the member counts as down, this node sends it
     /// that state, and the member refutes it.
-    private mutating func heard(_ header: DatagramHeader, from source: Endpoint, _ now: Instant) {
+    private mutating func heard(_ header: DatagramHeader, from source: Destination, _ now: Instant) {
         guard var member = members[header.sender] else { return }
         if member.window == nil { member.window = ReplayWindow(header) }
         member.lastHeard = now
@@ -386,7 +377,7 @@ struct FailureDetector: Sendable {
     }
 
     /// Tells a member that is back which others are alive. After a partition, it learns of many at once.
-    private mutating func showView(to endpoint: Endpoint) {
+    private mutating func showView(to destination: Destination) {
         guard !live.isEmpty else { return }
         let start = Int.random(in: 0..<live.count, using: &random)
         // The order is random, so any part of it will do.
@@ -395,7 +386,7 @@ struct FailureDetector: Sendable {
             return LivenessUpdate(nodeID: subject, incarnation: member.incarnation)
         }.prefix(Self.viewLength)
         let updates = Array(seen)
-        if !updates.isEmpty { effects.append(.show(updates, to: endpoint)) }
+        if !updates.isEmpty { effects.append(.show(updates, to: destination)) }
     }
 
     // MARK: Rumours and suspicions
@@ -539,14 +530,11 @@ struct FailureDetector: Sendable {
         running.repetitions += 1
         let wait = member.roundTrip.timeout * (1 << min(running.repetitions, 3))
         running.nextStep = min(now + wait, running.deadline)
-        for endpoint in [member.endpoint] + (member.isTranslated ? [member.recordEndpoint] : []) {
-            effects.append(.ping(running.target, at: endpoint, sequence: running.sequence, rumour: nil))
-        }
+        effects.append(.ping(running.target, sequence: running.sequence, rumour: nil))
         if running.repetitions <= 2 {
-            let helpers =
-                member.isBehindNAT
-                ? fixedHelpers(of: running.target)
-                : randomLive(timing.indirectProbes, except: running.target, now).map(\.nodeID)
+            var helpers = member.isBehindNAT ? fixedHelpers(of: running.target) : []
+            let others = randomLive(timing.indirectProbes - helpers.count, except: running.target)
+            helpers += others.filter { [helpers] in !helpers.contains($0) }
             for helper in helpers { ask(helper, toPing: running.target, running.sequence) }
             running.helpers = max(running.helpers, helpers.count)
         }
@@ -556,7 +544,6 @@ struct FailureDetector: Sendable {
     private mutating func failProbe(_ failed: Probe, _ now: Instant) {
         probe = nil
         pings[failed.sequence] = nil
-        members[failed.target]?.missesPing()
         counters[.probesFailed, default: 0] += 1
         // If helpers do not answer either, this node is more likely at fault than the target.
         let missing = failed.helpers - failed.negatives
@@ -574,17 +561,17 @@ struct FailureDetector: Sendable {
         guard let member = members[target] else { return }
         pings[sequence] = OutstandingPing(
             target: target, incarnation: member.incarnation, purpose: purpose, sent: now, deadline: deadline)
-        if !member.letsIn(now), !purpose.isForOthers {
+        if !member.isReachable, !purpose.isForOthers {
             let helper = fixedHelpers(of: target).randomElement(using: &random)
             if let helper { return ask(helper, toPing: target, sequence) }
         }
         let rumour = member.liveness == .alive ? nil : update(of: target)
-        effects.append(.ping(target, at: member.endpoint, sequence: sequence, rumour: rumour))
+        effects.append(.ping(target, sequence: sequence, rumour: rumour))
     }
 
     private mutating func ask(_ helper: NodeID, toPing target: NodeID, _ sequence: UInt32) {
-        guard let helper = members[helper], let member = members[target] else { return }
-        effects.append(.askHelper(helper.endpoint, sequence: sequence, target: target, at: member.endpoint))
+        guard let member = members[target] else { return }
+        effects.append(.askHelper(helper, sequence: sequence, target: target, at: member.endpoint))
     }
 
     /// The members that ping a node behind NAT for others. All nodes that know the same members choose the same three.
@@ -611,11 +598,9 @@ struct FailureDetector: Sendable {
         return sequence
     }
 
-    private mutating func acknowledged(
-        _ sequence: UInt32, by sender: NodeID, from source: Endpoint, _ now: Instant
-    ) {
+    private mutating func acknowledged(_ sequence: UInt32, by sender: NodeID, _ now: Instant) {
         guard let ping = pings[sequence] else { return }
-        if ping.target == sender { members[sender]?.answers(from: source) }
+        if ping.target == sender { members[sender]?.noteAnswer() }
         if let member = members[ping.target], !member.liveness.isLive, ping.target != sender {
             // It has just answered a helper. A member that is not reached directly may never hear that it must refute.
             change(ping.target, to: .alive, member.incarnation, accuser: nil, now)
@@ -639,7 +624,7 @@ struct FailureDetector: Sendable {
         pings[sequence] = nil
     }
 
-    private mutating func relay(_ sequence: UInt32, _ target: NodeID, for origin: Endpoint, _ now: Instant) {
+    private mutating func relay(_ sequence: UInt32, _ target: NodeID, for origin: Destination, _ now: Instant) {
         guard members[target] != nil, pings.count < Self.mostPings else { return }
         let timeout = scaled(timing.probeTimeout) / 2
         ping(target, newSequence(), .relay(origin: origin, sequence: sequence), deadline: now + timeout, now)
@@ -745,11 +730,9 @@ struct FailureDetector: Sendable {
         guard pings.count < Self.mostPings, var member = members[subject] else { return }
         if let last = member.lastContact, now - last < .milliseconds(200) { return }
         member.lastContact = now
-        // A translated address is lost once the router has forgotten it.
-        if !member.liveness.isLive { member.reach(at: member.recordEndpoint) }
         members[subject] = member
         ping(subject, newSequence(), .contact, deadline: now + .seconds(1), now)
-        effects.append(.contacted(member.endpoint))
+        effects.append(.contacted(subject))
     }
 
     /// Takes over the members of a cluster that has been running for a long time. For simulations.
@@ -765,6 +748,7 @@ struct FailureDetector: Sendable {
 
 /// A peer as this node's failure detector sees it.
 package struct Member: Sendable {
+    /// The first endpoint in the member's record.
     package fileprivate(set) var endpoint: Endpoint
     package fileprivate(set) var liveness: Liveness
     package fileprivate(set) var incarnation: UInt64
@@ -772,10 +756,7 @@ package struct Member: Sendable {
     package fileprivate(set) var since: Instant
     package fileprivate(set) var lastHeard: Instant?
 
-    /// The endpoint in the member's record. `endpoint` differs if a router translates the member's address.
-    fileprivate(set) var recordEndpoint: Endpoint
-    /// Whether the member has answered a ping from `endpoint`.
-    fileprivate(set) var hasAnsweredThere = false
+    fileprivate(set) var hasPath = false
     fileprivate(set) var isBehindNAT = false
 
     /// Whether the liveness is only assumed: the peer comes from the store and was not heard yet.
@@ -793,7 +774,6 @@ package struct Member: Sendable {
 
     init(endpoint: Endpoint, liveness: Liveness, incarnation: UInt64, since: Instant, isAssumed: Bool = false) {
         self.endpoint = endpoint
-        recordEndpoint = endpoint
         self.liveness = liveness
         self.incarnation = incarnation
         self.since = since
@@ -804,36 +784,15 @@ package struct Member: Sendable {
     /// that has just started cannot tell, because it has no replay window yet.
     var hasAnswered: Bool { window != nil && answeredInstance == window?.runNonce }
 
-    /// Whether the member is reached at another endpoint than its record says.
-    package var isTranslated: Bool { endpoint != recordEndpoint }
-
-    /// The member answers a ping, from `source`.
-    fileprivate mutating func answers(from source: Endpoint) {
-        answeredInstance = window?.runNonce
-        if source == recordEndpoint { endpoint = source }
-        hasAnsweredThere = source == endpoint
-    }
+    fileprivate mutating func noteAnswer() { answeredInstance = window?.runNonce }
 
     /// Whether the member's router, if it has one, admits datagrams from this node.
-    fileprivate func letsIn(_ now: Instant) -> Bool {
-        let isOnThisNetwork = !isTranslated && hasAnsweredThere
-        return !isBehindNAT || isOnThisNetwork || lastHeard.map { now - $0 < FailureDetector.natTimeout } ?? false
-    }
+    fileprivate var isReachable: Bool { !isBehindNAT || hasPath }
 
-    /// The member's record may name another endpoint.
     fileprivate mutating func follow(_ record: NodeRecord) {
-        if recordEndpoint != record.endpoint { reach(at: record.endpoint) }
-        recordEndpoint = record.endpoint
+        endpoint = record.endpoint
         isBehindNAT = record.isBehindNAT
     }
-
-    fileprivate mutating func reach(at endpoint: Endpoint) {
-        self.endpoint = endpoint
-        hasAnsweredThere = false
-    }
-
-    /// The member did not answer.
-    fileprivate mutating func missesPing() { hasAnsweredThere = false }
 
     /// Whether an update that says the member is alive at `incarnation` replaces what this node knows.
     func isOverridden(byLifeAt incarnation: UInt64) -> Bool {

@@ -1,11 +1,11 @@
-internal import Addressing
+package import Addressing
 package import LeaseLedger
 
 /// One node of the cluster as a pure state machine: `handle(_:at:)` takes what has happened and returns what to do. It
 /// uses no socket, clock or disk, and encrypts nothing.
 ///
 /// Each part owns its own state: `FailureDetector` knows the members, `Broadcasts` spreads updates, `TableSync`
-/// compares whole tables, `Joiner` finds the cluster, `Paths` finds members behind NAT, `CommandRelay` asks single
+/// compares whole tables, `Joiner` finds the cluster, `PathTable` finds paths to members, `CommandRelay` asks single
 /// peers, and `LeaseLedger` decides who owns which subnet. This type encodes and decodes datagrams, and routes messages
 /// and effects between the parts.
 package struct Gossip: Sendable {
@@ -20,7 +20,8 @@ package struct Gossip: Sendable {
     private var acknowledgements = Acknowledgements()
     private var relay = CommandRelay()
     private var unknownPeers = UnknownPeers()
-    private var paths = Paths()
+    private var paths: PathTable
+    private var twins: Twins
 
     private var isRunning = false
     private var joinDeadline = Instant.zero
@@ -61,6 +62,9 @@ package struct Gossip: Sendable {
         broadcasts = Broadcasts(timing: configuration.timing)
         sync = TableSync(timing: configuration.timing)
         joiner = Joiner(configuration)
+        paths = PathTable(
+            identity: configuration.identity, verify: configuration.verify, seed: Mixing.mix(~configuration.randomSeed))
+        twins = Twins(configuration)
     }
 
     package var nodeID: NodeID { configuration.identity.nodeID }
@@ -77,6 +81,12 @@ package struct Gossip: Sendable {
     package var liveCount: Int { ledger?.live.count ?? 0 }
     /// The live members that are not suspected.
     package var aliveCount: Int { detector.aliveCount }
+    /// How a peer is reached. Nil if it is not a member.
+    package func path(to node: NodeID, at now: Instant) -> PathStatus? { paths.status(of: node, at: now) }
+    /// The translated endpoints at which peers see this node, the latest first.
+    package var observedEndpoints: [Endpoint] { paths.observedEndpoints }
+    /// The endpoints that searches have found. With them, a restart needs no third member to find its peers.
+    package var pathsToStore: [NodeID: Endpoint] { paths.foundEndpoints }
 
     // MARK: Inputs
 
@@ -92,7 +102,10 @@ package struct Gossip: Sendable {
             carryOut(joiner.resolved(endpoints, detector, hasStarted: isRunning, now, using: &random), now)
         case .ledger(let input): feed(input, now)
         case .carry(let messages, let endpoint):
-            if isRunning { send(messages, to: endpoint, piggyback: false) }
+            if isRunning { send(messages, to: Destination(endpoint), piggyback: false) }
+        case .deliver(let messages, let node): if isRunning { send(messages, to: node, piggyback: false) }
+        case .addresses(let addresses): route(.addresses(addresses), now)
+        case .doubtPath(let node): route(.doubted(node), now)
         case .request(let request, let peer, let number):
             let liveness = members[peer]?.liveness
             carryOut(relay.send(request, number: number, to: peer, liveness: liveness, now))
@@ -111,6 +124,7 @@ package struct Gossip: Sendable {
         guard ledger != nil else { return }
         if let deadline = ledger?.nextDeadline, deadline <= now { feed(.tick, now) }
         if let deadline = detector.nextDeadline, deadline <= now { detect(.tick, now) }
+        if let deadline = paths.nextDeadline, deadline <= now { route(.tick, now) }
         if sync.isActive, let table = ledger?.table {
             carryOut(sync.advance(table, massStartState(now), now, using: &random), now)
         }
@@ -125,7 +139,7 @@ package struct Gossip: Sendable {
         guard isRunning else { return nil }
         guard ledger != nil else { return joiner.nextDeadline }
         return [
-            joiner.nextDeadline, ledger?.nextDeadline, detector.nextDeadline,
+            joiner.nextDeadline, ledger?.nextDeadline, detector.nextDeadline, paths.nextDeadline,
             sync.nextDeadline(isQuiet: broadcasts.isEmpty), relay.nextDeadline, acknowledgements.nextReminder,
             massStart.nextDeadline, broadcasts.nextDeadline(members: liveCount),
         ].lazy.compactMap { $0 }.min()
@@ -135,6 +149,7 @@ package struct Gossip: Sendable {
     /// waits for an answer waits longer by that time.
     private mutating func stalled(for span: Duration, _ now: Instant) {
         counted[.oversleeps, default: 0] += 1
+        route(.paused(span), now)
         detect(.paused(span), now)
         feed(.paused(span), now)
         sync.paused(now)
@@ -146,6 +161,7 @@ package struct Gossip: Sendable {
         guard !isRunning else { return }
         isRunning = true
         massStart.start(now)
+        twins.start(now)
         joinDeadline = now + configuration.joinTimeout
         let isAlone = !configuration.hasSeeds && restored.isEmpty
         if isAlone || joiner.offer.agreed { settle(joiner.offer.settings, now) }
@@ -169,6 +185,7 @@ package struct Gossip: Sendable {
             isObserver: configuration.isObserver, reclaimAfter: configuration.reclaimAfter,
             lifetimes: configuration.lifetimes)
         effects.append(.settled(settings))
+        route(.own(own, overlay: settings.pool.network), now)
         if own.isBehindNAT { detect(.behindNAT, now) }
         if !configuration.heldOutside.isEmpty { feed(.heldOutside(configuration.heldOutside), now) }
         for revocation in restoredRevocations { feed(.revocation(revocation), now) }
@@ -176,7 +193,8 @@ package struct Gossip: Sendable {
         let lastHeard = Dictionary(
             known.compactMap { member in member.lastHeard.map { (member.record.nodeID, $0) } }, uniquingKeysWith: max)
         feed(.restored(known.map(\.record), lastHeard: lastHeard, time: configuration.time), now)
-        for member in known where ledger?.table[member.record.nodeID] != nil {
+        for member in known where ledger?.table[member.record.nodeID] != nil && member.record.nodeID != nodeID {
+            route(.record(member.record.record, stored: configuration.storedPaths[member.record.nodeID]), now)
             detect(.remembered(member.record.record, incarnation: member.incarnation), now)
         }
         let peersExpected = configuration.hasSeeds || !known.isEmpty
@@ -195,19 +213,19 @@ package struct Gossip: Sendable {
     /// Tells some peers that this node stops, so that they do not take it for failed. Its lease stays.
     private mutating func leave(_ now: Instant) {
         let farewell = LivenessUpdate(nodeID: nodeID, incarnation: incarnation, liveness: .left, accuser: nodeID)
-        for target in detector.randomLive(8, now) { send([.liveness(farewell)], to: target.endpoint) }
+        for target in detector.randomLive(8) { send([.liveness(farewell)], to: target) }
         isRunning = false
     }
 
     /// Removes a node from all parts. Nothing else removes one.
-    private mutating func remove(_ node: NodeID) {
+    private mutating func remove(_ node: NodeID, _ now: Instant) {
         detector.remove(node)
         broadcasts.remove(node)
         sync.remove(node)
         joiner.remove(node)
         massStart.remove(node)
         acknowledgements.remove(node)
-        paths.remove(node)
+        carryOut(paths.remove(node, at: now), now)
         carryOut(relay.remove(node))
     }
 
@@ -220,6 +238,7 @@ package struct Gossip: Sendable {
             switch effect {
             case .commit(let commit): effects.append(.commit(commit))
             case .announce(let record):
+                if let network = ledger?.pool.network { route(.own(record.record, overlay: network), now) }
                 announce(record, now)
                 sync.noteChange(now)
                 resolveTunnelAddress(now)
@@ -228,7 +247,7 @@ package struct Gossip: Sendable {
                 effects.append(.peersChanged([node]))
                 resolveTunnelAddress(with: node, now)
             case .peerGone(let node):
-                remove(node)
+                remove(node, now)
                 effects.append(.peersChanged([node]))
             case .askAbsence(let owner):
                 for node in detector.live { send([.absenceQuestion(owner)], to: node, piggyback: false) }
@@ -239,7 +258,7 @@ package struct Gossip: Sendable {
                 sync.noteChange(now)
             case .banned(let node):
                 effects.append(.event(.banned(node)))
-                if node == nodeID { isRunning = false } else { remove(node) }
+                if node == nodeID { isRunning = false } else { remove(node, now) }
             case .revocationsChanged: effects.append(.revocationsChanged)
             case .takeNewIdentity: effects.append(.takeNewIdentity)
             }
@@ -253,9 +272,10 @@ package struct Gossip: Sendable {
 
     private mutating func carryOut(_ effect: FailureDetector.Effect, _ now: Instant) {
         switch effect {
-        case .ping(let target, let endpoint, let sequence, let rumour):
+        case .ping(let target, let sequence, let rumour):
             let ping = GossipMessage.ping(sequence: sequence, target: target, tableHash: tableHash)
-            send([ping] + (rumour.map { [.liveness($0)] } ?? []), to: endpoint)
+            send([ping] + (rumour.map { [.liveness($0)] } ?? []), to: target)
+            route(.pinged(target, sequence: sequence), now)
         case .askHelper(let helper, let sequence, let target, let endpoint):
             send([.indirectPing(sequence: sequence, target: target, endpoint: endpoint)], to: helper)
         case .acknowledge(let sequence, let endpoint):
@@ -264,10 +284,13 @@ package struct Gossip: Sendable {
             send([.negativeAcknowledgement(sequence: sequence)], to: endpoint)
         case .inform(let rumour, let endpoint): send([.liveness(rumour)], to: endpoint)
         case .show(let entries, let endpoint): send([.view(entries)], to: endpoint, piggyback: false)
-        case .contacted(let endpoint): if !isSynchronised { sendJoinRequest(to: endpoint) }
+        case .contacted(let node):
+            route(.contacted(node), now)
+            if !isSynchronised, let destination = paths.destination(of: node) { sendJoinRequest(to: destination) }
         case .spread(let node): broadcasts.add(.liveness(node), now)
         case .joined(let node, let liveness): joined(node, liveness, now)
         case .changed(let node, let former, let liveness, let wasAssumed):
+            route(.liveness(node, isLive: liveness.isLive), now)
             // A node that was only assumed to be live and is now suspected stays live.
             if former.isLive != liveness.isLive || wasAssumed && liveness != .suspect {
                 feed(.liveness(node, isLive: liveness.isLive), now)
@@ -282,18 +305,40 @@ package struct Gossip: Sendable {
         }
     }
 
+    /// Passes an input to the table of paths and carries out its effects.
+    private mutating func route(_ input: PathTable.Input, _ now: Instant) {
+        carryOut(paths.handle(input, at: now), now)
+    }
+
+    private mutating func carryOut(_ wanted: [PathTable.Effect], _ now: Instant) {
+        for effect in wanted {
+            switch effect {
+            case .send(let message, let destination): send([message], to: destination, piggyback: false)
+            case .ping(let target, let sequence, let destination):
+                let ping = GossipMessage.ping(sequence: sequence, target: target, tableHash: tableHash)
+                send([ping], to: destination, piggyback: false)
+            case .ask(let member, let request, let number): carryOut([.send(request, number: number, to: member)])
+            case .keepalive(let endpoint): effects.append(.keepalive(to: endpoint))
+            case .changed(let node):
+                effects.append(.pathChanged(node))
+                detect(.path(node, works: paths.works(node)), now)
+            case .translated(let endpoint): translated(as: endpoint, now)
+            }
+        }
+    }
+
     private mutating func carryOut(_ wanted: [TableSync.Effect], _ now: Instant) {
         for effect in wanted {
             switch effect {
             case .began(let peer): massStart.startedReading(from: peer)
-            case .sendBuckets(let hashes, let endpoint):
+            case .sendBuckets(let hashes, let peer):
                 // Peers answer members only, and a joiner's record may still be under way.
                 let own = isSynchronised ? nil : ownRecord
-                sendAll([own, .buckets(hashes)].compactMap(\.self), to: endpoint)
-            case .request(let entries, let endpoint): send([.want(entries)], to: endpoint, piggyback: false)
-            case .push(let records, let endpoint): sendAll(records.map { message($0) }, to: endpoint)
-            case .pushRevocations(let revocations, let endpoint):
-                sendAll(revocations.map { .revocation($0) }, to: endpoint)
+                sendAll([own, .buckets(hashes)].compactMap(\.self), to: peer)
+            case .request(let entries, let peer): send([.want(entries)], to: peer, piggyback: false)
+            case .push(let records, let peer): sendAll(records.map { message($0) }, to: peer)
+            case .pushRevocations(let revocations, let peer):
+                sendAll(revocations.map { .revocation($0) }, to: peer)
             case .synchronised: synchronised(now)
             }
         }
@@ -302,7 +347,7 @@ package struct Gossip: Sendable {
     private mutating func carryOut(_ wanted: [Joiner.Effect], _ now: Instant) {
         for effect in wanted {
             switch effect {
-            case .joinRequest(let endpoint): sendJoinRequest(to: endpoint)
+            case .joinRequest(let endpoint): sendJoinRequest(to: Destination(endpoint))
             case .search: detect(.search, now)
             case .resolveSeeds: effects.append(.resolveSeeds)
             case .settle(let settings): settle(settings, now)
@@ -326,11 +371,11 @@ package struct Gossip: Sendable {
 
     private mutating func receive(_ batch: [IncomingDatagram], _ now: Instant) {
         guard isRunning else { return }
-        let decoded = batch.map { (datagram: decode($0), source: $0.source) }
+        let decoded = batch.map { (datagram: decode($0), incoming: $0) }
         if batch.count > 1 { newestComing = Self.newestRecords(in: decoded.compactMap(\.datagram)) }
-        for (datagram, source) in decoded {
+        for (datagram, incoming) in decoded {
             guard isRunning else { break }
-            if let datagram { receive(datagram, from: source, now) }
+            if let datagram { receive(datagram, incoming, now) }
         }
         newestComing = [:]
     }
@@ -361,29 +406,59 @@ package struct Gossip: Sendable {
         return newest
     }
 
-    private mutating func receive(_ datagram: Datagram, from source: Endpoint, _ now: Instant) {
+    private mutating func receive(_ datagram: Datagram, _ incoming: IncomingDatagram, _ now: Instant) {
         let header = datagram.header
         guard header.clusterID == configuration.identity.clusterID else {
             counted[.datagramsOtherCluster, default: 0] += 1
             return
         }
-        guard header.sender != nodeID else {
-            counted[.datagramsOwn, default: 0] += 1
-            return
+        guard header.sender != nodeID else { return receiveOwn(datagram, from: Destination(incoming.source), now) }
+        guard case .forward(let forwarding) = datagram.messages.first else {
+            return receive(datagram, from: Destination(incoming.source), now)
         }
+        if forwarding.target == nodeID, members[forwarding.relay] != nil {
+            let back = Destination(incoming.source, Forwarding(relay: forwarding.relay, target: header.sender))
+            receive(Datagram(header: header, messages: Array(datagram.messages.dropFirst())), from: back, now)
+        } else if forwarding.relay == nodeID, case .accepted = admission(of: header, now) {
+            forward(incoming, from: header.sender, to: forwarding.target, now)
+        }
+    }
+
+    /// Passes a member's datagram on, with its header. So the target's replay window covers both paths.
+    private mutating func forward(
+        _ incoming: IncomingDatagram, from sender: NodeID, to target: NodeID, _ now: Instant
+    ) {
+        route(.heard(sender, from: Destination(incoming.source)), now)
+        guard let endpoint = paths.nextHop(to: target, for: sender, at: incoming.source) else { return }
+        counted[.datagramsForwarded, default: 0] += 1
+        emit(incoming.bytes, to: endpoint)
+    }
+
+    /// A datagram in this node's name is its own, a replay, or from a copy of its disk.
+    private mutating func receiveOwn(_ datagram: Datagram, from source: Destination, _ now: Instant) {
+        counted[.datagramsOwn, default: 0] += 1
+        guard datagram.header.runNonce != runNonce, unknownPeers.admit(datagram.header, at: now) else { return }
+        for effect in twins.receive(datagram.messages, isSeed: joiner.isSeed(source.endpoint), now, using: &random) {
+            switch effect {
+            case .answer(let message): send([message], to: source, piggyback: false)
+            case .takeNewIdentity:
+                effects.append(.takeNewIdentity)
+                isRunning = false
+            }
+        }
+    }
+
+    private mutating func receive(_ datagram: Datagram, from source: Destination, _ now: Instant) {
+        let header = datagram.header
         guard ledger?.table.isBanned(header.sender) != true else { return refuseBanned(header.sender, at: source, now) }
         guard !isOutdated(header, at: source, now), admits(datagram, from: source, now) else { return }
         acknowledgeAgain(datagram, at: source)
         for message in datagram.messages { receive(message, from: header.sender, at: source, now) }
         // A message may have banned this node or the sender.
         guard isRunning, ledger?.table.isBanned(header.sender) != true else { return }
-        guard let member = members[header.sender] else { return requestRecord(header, at: source, now) }
+        guard members[header.sender] != nil else { return requestRecord(header, at: source, now) }
         detect(.heard(header, from: source), now)
-        if detector.mayBeReached(header.sender, at: source),
-            let number = paths.challenge(header.sender, at: source, now, using: &random)
-        {
-            send([.pathChallenge(number: number, endpoint: source)], to: source, piggyback: false)
-        }
+        route(.heard(header.sender, from: source), now)
         // Until now a peer had reported it live, but this node had not heard it.
         if ledger?.lastHeard(header.sender) != nil, ledger?.isLive(header.sender) == true {
             feed(.liveness(header.sender, isLive: true), now)
@@ -393,12 +468,12 @@ package struct Gossip: Sendable {
             clusterTime = ledger?.time(at: now) ?? clusterTime
         }
         if joiner.consumeWelcome(from: header.sender), let table = ledger?.table {
-            carryOut(sync.start(with: header.sender, at: member.endpoint, table, now), now)
+            carryOut(sync.start(with: header.sender, table, now), now)
         }
     }
 
     /// Tells a banned node that it is banned, at a limited rate. Its operator should learn of a mistake.
-    private mutating func refuseBanned(_ sender: NodeID, at source: Endpoint, _ now: Instant) {
+    private mutating func refuseBanned(_ sender: NodeID, at source: Destination, _ now: Instant) {
         counted[.datagramsBanned, default: 0] += 1
         guard let ban = ledger?.table.revocations[Revocation(banning: sender)], unknownPeers.mayAnswer(sender, at: now)
         else { return }
@@ -407,7 +482,7 @@ package struct Gossip: Sendable {
 
     /// A sender that was away for longer than the cluster keeps revocations may still know revoked claims. Its messages
     /// are ignored. The answer tells it the cluster time, by which it drops those claims.
-    private mutating func isOutdated(_ header: DatagramHeader, at source: Endpoint, _ now: Instant) -> Bool {
+    private mutating func isOutdated(_ header: DatagramHeader, at source: Destination, _ now: Instant) -> Bool {
         let time = ClusterTime(seconds: header.clusterTime)
         guard time > .zero, clusterTime - time >= configuration.lifetimes.claim else { return false }
         if unknownPeers.mayAnswer(header.sender, at: now), let own = ownRecord {
@@ -417,7 +492,7 @@ package struct Gossip: Sendable {
     }
 
     /// Accepts each datagram once, and none of an earlier instance of its sender.
-    private mutating func admits(_ datagram: Datagram, from source: Endpoint, _ now: Instant) -> Bool {
+    private mutating func admits(_ datagram: Datagram, from source: Destination, _ now: Instant) -> Bool {
         let header = datagram.header
         var admission = admission(of: header, now)
         if case .incredible = admission {
@@ -449,7 +524,7 @@ package struct Gossip: Sendable {
 
     /// Asks an unknown sender for its record. A sender that was forgotten gets the revocation, and answers with a new
     /// record.
-    private mutating func requestRecord(_ header: DatagramHeader, at source: Endpoint, _ now: Instant) {
+    private mutating func requestRecord(_ header: DatagramHeader, at source: Destination, _ now: Instant) {
         guard let table = ledger?.table, unknownPeers.mayAnswer(header.sender, at: now) else { return }
         if let revocation = table.forgetting(header.sender) {
             return send([.revocation(revocation)], to: source, piggyback: false)
@@ -459,7 +534,7 @@ package struct Gossip: Sendable {
     }
 
     private mutating func receive(
-        _ message: GossipMessage, from sender: NodeID, at source: Endpoint, _ now: Instant
+        _ message: GossipMessage, from sender: NodeID, at source: Destination, _ now: Instant
     ) {
         switch message {
         case .joinRequest(let offer, _):
@@ -489,7 +564,8 @@ package struct Gossip: Sendable {
             send([.acknowledgement(sequence: sequence, tableHash: tableHash)], to: source, piggyback: isMember)
         case .acknowledgement(let sequence, let theirHash):
             compare(theirHash, with: sender, now)
-            detect(.acknowledgement(sequence: sequence, by: sender, from: source), now)
+            detect(.acknowledgement(sequence: sequence, by: sender), now)
+            route(.message(message, by: sender, from: source, isSeed: false), now)
         case .indirectPing(let sequence, let target, _):
             detect(.indirectPing(sequence: sequence, target: target, origin: source), now)
         case .negativeAcknowledgement(let sequence): detect(.negativeAcknowledgement(sequence: sequence), now)
@@ -527,23 +603,12 @@ package struct Gossip: Sendable {
             send([.absenceReport(ledger.absence(of: owner, at: now))], to: source, piggyback: false)
         case .absenceReport(let report): feed(.absence(report, by: sender), now)
         case .keyRing(let bytes): if members[sender] != nil { effects.append(.keyRing(bytes, from: sender)) }
-        case .pathChallenge(let number, let endpoint):
-            if endpoint.address != ledger?.own.publicIP { translated(as: endpoint, now) }
-            guard let member = members[sender], paths.mayProve(now) else { break }
-            let signature = configuration.identity.sign(Paths.message(number: number, endpoint: endpoint))
-            // This node chose its seeds itself.
-            let target = joiner.isSeed(source) ? source : member.endpoint
-            send([.pathResponse(number: number, signature: signature)], to: target, piggyback: false)
-        case .pathResponse(let number, let signature):
-            guard let signed = paths.answered(by: sender, number: number, from: source),
-                let key = ledger?.table[sender]?.record.publicKey, configuration.verify(signature, signed, key)
-            else { break }
-            detect(.path(sender, source), now)
-            effects.append(.ownersChanged)
+        case .pathProbe, .pathProof, .pathChallenge, .pathResponse, .answer(.path, _):
+            route(.message(message, by: sender, from: source, isSeed: joiner.isSeed(source.endpoint)), now)
         case .request(let request, let number, let instance):
             receive(request, number: number, instance: instance, from: sender, now)
         case .answer(let answer, let number): carryOut(relay.receive(answer, number: number, from: sender))
-        case .joinRequest, .welcome, .announcement: break
+        case .joinRequest, .welcome, .announcement, .forward, .twinChallenge, .twinProof: break
         }
     }
 
@@ -559,9 +624,7 @@ package struct Gossip: Sendable {
     private mutating func receive(
         _ request: PeerRequest, number: UInt64, instance: UInt64, from sender: NodeID, _ now: Instant
     ) {
-        guard instance == configuration.identity.runNonce, let endpoint = members[sender]?.endpoint, let ledger else {
-            return
-        }
+        guard instance == configuration.identity.runNonce, let ledger else { return }
         switch request {
         case .command(let command, let dryRun):
             let (outcome, isDue) = relay.receive(
@@ -570,7 +633,7 @@ package struct Gossip: Sendable {
                 effects.append(.event(.commanded(command, by: sender)))
                 feed(.command(command), now)
             }
-            send([.answer(.outcome(outcome), number: number)], to: endpoint)
+            send([.answer(.outcome(outcome), number: number)], to: sender)
         case .countContainers: effects.append(.requested(request, number: number, by: sender))
         case .path(let node, _):
             guard ledger.table[node] != nil, node != nodeID, node != sender else { return }
@@ -584,18 +647,18 @@ package struct Gossip: Sendable {
 
     // MARK: Joining
 
-    private mutating func sendJoinRequest(to endpoint: Endpoint) {
+    private mutating func sendJoinRequest(to destination: Destination) {
         let request = GossipMessage.joinRequest(joiner.offer, tableHash: tableHash)
-        send([request, ownRecord].compactMap(\.self), to: endpoint, piggyback: false)
+        send([request, ownRecord].compactMap(\.self), to: destination, piggyback: false)
     }
 
     private mutating func welcomed(
-        _ theirs: SettingsOffer, _ theirHash: UInt64, by sender: NodeID, at source: Endpoint, _ now: Instant
+        _ theirs: SettingsOffer, _ theirHash: UInt64, by sender: NodeID, at source: Destination, _ now: Instant
     ) {
         let wasSettled = ledger != nil
         guard agree(on: theirs, from: sender, at: source, now), ledger != nil else { return }
         let isKnown = wasSettled && members[sender] != nil
-        joiner.welcomed(by: sender, at: source, isKnown: isKnown, now)
+        joiner.welcomed(by: sender, at: source.endpoint, isKnown: isKnown, now)
         if isKnown {
             compare(theirHash, with: sender, now)
         } else if !wasSettled {
@@ -607,7 +670,7 @@ package struct Gossip: Sendable {
     /// - Returns: whether both nodes now use the same settings.
     @discardableResult
     private mutating func agree(
-        on theirs: SettingsOffer, from sender: NodeID, at source: Endpoint, _ now: Instant
+        on theirs: SettingsOffer, from sender: NodeID, at source: Destination, _ now: Instant
     ) -> Bool {
         switch joiner.agree(on: theirs, from: sender, nodeID: nodeID) {
         case .same(let isNew):
@@ -622,7 +685,7 @@ package struct Gossip: Sendable {
             return true
         case .lead: return false
         case .foreign:
-            effects.append(.event(.foreignSettings(source)))
+            effects.append(.event(.foreignSettings(source.endpoint)))
             return false
         case .contradicts(let differences):
             effects.append(.contradicted(differences))
@@ -647,12 +710,9 @@ package struct Gossip: Sendable {
         guard let introduction = massStart.nextIntroduction(now) else { return }
         if massStart.hasJustStarted(now) { for node in introduction.newcomers { broadcasts.drop(.record(node)) } }
         let bodies = Self.packed(introduction.newcomers.compactMap { message(of: .record($0)) })
-        for reader in introduction.readers {
-            guard let member = members[reader] else { continue }
-            for body in bodies { sendDatagram(body, to: member.endpoint) }
-        }
-        guard let source = introduction.source.flatMap({ members[$0] }) else { return }
-        sendAll(introduction.forSource.compactMap { message(of: .record($0)) }, to: source.endpoint)
+        for reader in introduction.readers { send(bodies, to: reader) }
+        guard let source = introduction.source else { return }
+        sendAll(introduction.forSource.compactMap { message(of: .record($0)) }, to: source)
     }
 
     // MARK: Records and revocations
@@ -679,6 +739,7 @@ package struct Gossip: Sendable {
                 } else if !isRead {
                     broadcasts.add(.record(node), now)
                 }
+                route(.record(record.record), now)
                 detect(.record(record.record, liveness, incarnation: incarnation), now)
             }
             feed(.record(record, lastHeard: incarnation == 0 || !liveness.isLive ? heard : nil), now)
@@ -738,6 +799,7 @@ package struct Gossip: Sendable {
     /// A node has become a member.
     private mutating func joined(_ node: NodeID, _ liveness: Liveness, _ now: Instant) {
         guard liveness.isLive else { return }
+        route(.liveness(node, isLive: true), now)
         feed(.liveness(node, isLive: true), now)
         effects.append(.event(.liveness(node, .alive)))
         resolveTunnelAddress(with: node, now)
@@ -765,7 +827,7 @@ package struct Gossip: Sendable {
     }
 
     /// A datagram that contains only the sender's known record repeats a claim, because our acknowledgement was lost.
-    private mutating func acknowledgeAgain(_ datagram: Datagram, at source: Endpoint) {
+    private mutating func acknowledgeAgain(_ datagram: Datagram, at source: Destination) {
         guard datagram.messages.count == 1, case .record(let record, _, _, _) = datagram.messages[0],
             record.nodeID == datagram.header.sender, ledger?.table[record.nodeID]?.version == record.version,
             ledger?.agrees(to: record) == true
@@ -801,35 +863,35 @@ package struct Gossip: Sendable {
         if broadcasts.isFlooded(now) { sync.expectMissedUpdates() }
         if let new = broadcasts.nextNew(now, members: liveCount, using: &random) {
             let bodies = Self.packed(new.updates.compactMap { message(of: $0) }).prefix(4)
-            for target in detector.randomLive(new.fanout, now) {
-                for body in bodies { sendDatagram(body, to: target.endpoint) }
+            for target in detector.randomLive(new.fanout) {
+                send(bodies, to: target)
                 for update in new.updates { broadcasts.countSent(update, members: liveCount) }
             }
         }
         if broadcasts.isRoundDue(now) {
-            let targets = liveCount > 0 ? detector.randomLive(configuration.timing.fanout - 1, now) : []
+            let targets = liveCount > 0 ? detector.randomLive(configuration.timing.fanout - 1) : []
             for target in targets {
                 let updates = broadcasts.nextForRound(members: liveCount)
-                sendAll(updates.compactMap { message(of: $0) }, to: target.endpoint, limit: 4)
+                sendAll(updates.compactMap { message(of: $0) }, to: target, limit: 4)
             }
             broadcasts.planRound(now, members: liveCount, using: &random)
         }
         guard broadcasts.isEmpty, let table = ledger?.table,
-            sync.isCheckDue(massStartState(now), now, using: &random), let peer = detector.randomLive(1, now).first
+            sync.isCheckDue(massStartState(now), now, using: &random), let peer = detector.randomLive(1).first
         else { return }
-        carryOut(sync.start(with: peer.nodeID, at: peer.endpoint, isCheck: true, table, now), now)
+        carryOut(sync.start(with: peer, isCheck: true, table, now), now)
     }
 
     /// Sends messages that fit one datagram, and fills the remaining space with updates.
-    private mutating func send(_ messages: [GossipMessage], to endpoint: Endpoint, piggyback: Bool = true) {
+    private mutating func send(_ messages: [GossipMessage], to destination: Destination, piggyback: Bool = true) {
         var body = ByteWriter(reserving: 256)
         for message in messages { message.append(to: &body) }
         if piggyback { addUpdates(to: &body) }
-        sendDatagram(body, to: endpoint)
+        sendDatagram(body, to: destination)
     }
 
     private mutating func send(_ messages: [GossipMessage], to member: NodeID, piggyback: Bool = true) {
-        if let endpoint = members[member]?.endpoint { send(messages, to: endpoint, piggyback: piggyback) }
+        if let destination = paths.destination(of: member) { send(messages, to: destination, piggyback: piggyback) }
     }
 
     private mutating func addUpdates(to body: inout ByteWriter) {
@@ -847,8 +909,17 @@ package struct Gossip: Sendable {
     }
 
     /// Sends any number of messages in as many datagrams as they need, at most `limit`.
-    private mutating func sendAll(_ messages: [GossipMessage], to endpoint: Endpoint, limit: Int = .max) {
-        for body in Self.packed(messages).prefix(limit) { sendDatagram(body, to: endpoint) }
+    private mutating func sendAll(_ messages: [GossipMessage], to destination: Destination, limit: Int = .max) {
+        for body in Self.packed(messages).prefix(limit) { sendDatagram(body, to: destination) }
+    }
+
+    private mutating func sendAll(_ messages: [GossipMessage], to member: NodeID, limit: Int = .max) {
+        send(Self.packed(messages).prefix(limit), to: member)
+    }
+
+    private mutating func send(_ bodies: some Sequence<ByteWriter>, to member: NodeID) {
+        guard let destination = paths.destination(of: member) else { return }
+        for body in bodies { sendDatagram(body, to: destination) }
     }
 
     private static func packed(_ messages: [GossipMessage]) -> [ByteWriter] {
@@ -869,19 +940,24 @@ package struct Gossip: Sendable {
         return body.count > 0 ? full + [body] : full
     }
 
-    private mutating func sendDatagram(_ body: ByteWriter, to endpoint: Endpoint) {
+    private mutating func sendDatagram(_ body: ByteWriter, to destination: Destination) {
         // A node of a later release may have no address that this release understands.
-        guard endpoint.port != 0 else { return }
+        guard destination.endpoint.port != 0 else { return }
         datagramCounter += 1
         let header = DatagramHeader(
             clusterID: configuration.identity.clusterID, sender: nodeID, incarnation: incarnation, runNonce: runNonce,
             counter: datagramCounter, clusterTime: clusterTime.seconds)
         var writer = ByteWriter(reserving: DatagramHeader.length + body.count)
         header.write(to: &writer)
+        if let forwarding = destination.forwarding { GossipMessage.forward(forwarding).append(to: &writer) }
         writer.raw(body.bytes)
+        emit(writer.bytes, to: destination.endpoint)
+    }
+
+    private mutating func emit(_ plaintext: [UInt8], to endpoint: Endpoint) {
         counted[.datagramsSent, default: 0] += 1
-        counted[.bytesSent, default: 0] += UInt64(writer.count + DatagramHeader.sealingOverhead)
-        effects.append(.send(writer.bytes, to: endpoint))
+        counted[.bytesSent, default: 0] += UInt64(plaintext.count + DatagramHeader.sealingOverhead)
+        effects.append(.send(plaintext, to: endpoint))
     }
 
     private var tableHash: UInt64 { ledger?.table.hash.whole ?? 0 }
@@ -922,6 +998,7 @@ package struct Gossip: Sendable {
     /// For simulations, and only for a node that has started alone and published the record that the cluster has of it.
     package mutating func join(_ cluster: SettledCluster, at now: Instant) {
         detector.join(cluster.members, order: cluster.order, at: now)
+        paths.join(cluster.paths)
         ledger?.join(cluster.table, live: cluster.live)
         joiner.finish()
         sync.finish()
@@ -936,6 +1013,7 @@ package struct SettledCluster: Sendable {
     fileprivate var table = RecordTable()
     fileprivate var members = OverlayDictionary<NodeID, Member>()
     fileprivate var live = OverlayDictionary<NodeID, Void>()
+    fileprivate var paths = OverlayDictionary<NodeID, PeerPaths>()
     fileprivate let order: [NodeID]
 
     /// - Parameter nodes: all nodes, each with the record that it has published.
@@ -946,10 +1024,12 @@ package struct SettledCluster: Sendable {
             members[nodeID] = Member(
                 endpoint: node.record.record.endpoint, liveness: .alive, incarnation: node.incarnation, since: now)
             live[nodeID] = ()
+            paths[nodeID] = PeerPaths(node.record.record, isLive: true)
         }
         table.shareRecords()
         members.rebase()
         live.rebase()
+        paths.rebase()
         var random = SplitMix64(seed: seed)
         order = nodes.map(\.record.nodeID).shuffled(using: &random)
     }

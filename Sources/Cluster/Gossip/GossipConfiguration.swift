@@ -1,6 +1,9 @@
 package import Addressing
 package import LeaseLedger
 
+/// Whether the owner of the public key has signed the bytes, for this cluster.
+package typealias SignatureCheck = @Sendable (_ signature: [UInt8], _ bytes: [UInt8], _ publicKey: [UInt8]) -> Bool
+
 /// The configuration of a node.
 package struct GossipConfiguration: Sendable {
     package var identity: LeaseLedger.Identity
@@ -16,6 +19,8 @@ package struct GossipConfiguration: Sendable {
     package var heldOutside: Set<IPv4Block> = []
     /// How long an owner must be absent before a node without a subnet may take its claim back. Nil: never.
     package var reclaimAfter: Duration? = .seconds(60)
+    /// Where the last instance reached peers: its `Gossip.pathsToStore`.
+    package var storedPaths: [NodeID: Endpoint] = [:]
     package var lifetimes = Lifetimes()
     /// The cluster time when the last instance stopped.
     package var time = ClusterTime.zero
@@ -25,10 +30,7 @@ package struct GossipConfiguration: Sendable {
     /// Whether the record's owner has signed it, for this cluster.
     package var verifyRecord: @Sendable (SignedRecord) -> Bool
     package var verifyRevocation: @Sendable (SignedRevocation) -> Bool
-    /// Whether the owner of the public key has signed the bytes, for this cluster.
-    package var verify: @Sendable (_ signature: [UInt8], _ bytes: [UInt8], _ publicKey: [UInt8]) -> Bool = { _, _, _ in
-        false
-    }
+    package var verify: SignatureCheck = { _, _, _ in false }
     /// The tunnels that this node offers with these settings.
     package var tunnels: @Sendable (NetworkSettings) -> [BackendData]
     package var hasSeeds: Bool

@@ -14,6 +14,12 @@ package enum GossipInput: Sendable {
     case ledger(LedgerInput)
     /// Send these messages for other parts of the daemon, such as keys and announcements.
     case carry([GossipMessage], to: Endpoint)
+    /// The same to a member, on its path.
+    case deliver([GossipMessage], to: NodeID)
+    /// The present addresses of this machine. They decide which peers are on its LANs.
+    case addresses([LocalAddress])
+    /// Packets for this peer's containers do not arrive: test its path now.
+    case doubtPath(NodeID)
     /// Send a request to a peer. `requestEnded` reports the result with the same number.
     case request(PeerRequest, to: NodeID, number: UInt64)
     /// The daemon stops. Its lease stays.
@@ -42,6 +48,10 @@ package struct IncomingDatagram: Hashable, Sendable {
 package enum GossipEffect: Sendable {
     /// Encrypt and send.
     case send([UInt8], to: Endpoint)
+    /// Send an empty datagram, so that the routers on the path keep their mappings.
+    case keepalive(to: Endpoint)
+    /// The path to this peer, or the evidence for it, has changed.
+    case pathChanged(NodeID)
     /// Resolve the names of the seeds, then call `handle(.seeds)`.
     case resolveSeeds
     /// Write this node's record to disk, then call `handle(.ledger(.committed(version)))`.
@@ -49,7 +59,7 @@ package enum GossipEffect: Sendable {
     /// These peers' records or incarnations have changed.
     case peersChanged([NodeID])
     case revocationsChanged
-    /// The owner of a subnet, or the way to a node behind NAT, may have changed.
+    /// The owner of a subnet may have changed.
     case ownersChanged
     /// The cluster uses these settings: store them.
     case settled(NetworkSettings)
@@ -61,7 +71,7 @@ package enum GossipEffect: Sendable {
     case requestEnded(UInt64, PeerReply)
     /// This node is behind NAT. Members see it at this endpoint.
     case translated(Endpoint)
-    /// A peer asks about this machine. Answer with `carry` and an `answer` with the same number.
+    /// A peer asks about this machine. Answer with `deliver` and an `answer` with the same number.
     case requested(PeerRequest, number: UInt64, by: NodeID)
     case event(NodeEvent)
 }
@@ -90,6 +100,8 @@ package enum GossipCounter: String, CaseIterable, Sendable {
     /// Messages that this release does not understand.
     case messagesSkipped
     case datagramsOtherVersion, datagramsOtherCluster, datagramsOwn, datagramsReplayed, datagramsBanned
+    /// Datagrams that this node has passed on between two peers.
+    case datagramsForwarded
     case recordsForged, membersRefused, membersEvicted
     case probes, probesFailed, suspicions, refutations, exchanges, exchangesAborted, oversleeps
 }

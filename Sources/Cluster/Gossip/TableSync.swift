@@ -13,10 +13,10 @@ struct TableSync: Sendable {
     enum Effect {
         /// This node is reading the peer's table.
         case began(with: NodeID)
-        case sendBuckets([UInt32], to: Endpoint)
-        case request([TableEntry], from: Endpoint)
-        case push([SignedRecord], to: Endpoint)
-        case pushRevocations([SignedRevocation], to: Endpoint)
+        case sendBuckets([UInt32], to: NodeID)
+        case request([TableEntry], from: NodeID)
+        case push([SignedRecord], to: NodeID)
+        case pushRevocations([SignedRevocation], to: NodeID)
         /// This node has exchanged its whole table with a peer.
         case synchronised
     }
@@ -87,21 +87,21 @@ struct TableSync: Sendable {
         // On a cluster that never stops changing, `mostSettling` limits how long to wait.
         let isDue = now - lastChange >= timing.settling || now - lastAgreement >= timing.mostSettling
         guard !isSynchronised || isDue else { return [] }
-        return start(with: peer, at: member.endpoint, table, now)
+        return start(with: peer, table, now)
     }
 
     /// - Parameter isCheck: entries that this exchange finds were broadcast recently, so they are not broadcast again.
     mutating func start(
-        with peer: NodeID, at endpoint: Endpoint, isCheck: Bool = false, _ table: RecordTable, _ now: Instant
+        with peer: NodeID, isCheck: Bool = false, _ table: RecordTable, _ now: Instant
     ) -> [Effect] {
         guard session == nil else { return [] }
         counters[.exchanges, default: 0] += 1
-        session = Session(peer: peer, endpoint: endpoint, deadline: now + Self.patience, isCheck: isCheck)
-        return [.began(with: peer), buckets(of: table, to: endpoint)]
+        session = Session(peer: peer, deadline: now + Self.patience, isCheck: isCheck)
+        return [.began(with: peer), buckets(of: table, to: peer)]
     }
 
-    private func buckets(of table: RecordTable, to endpoint: Endpoint) -> Effect {
-        .sendBuckets(table.hash.buckets.map { UInt32(truncatingIfNeeded: $0) }, to: endpoint)
+    private func buckets(of table: RecordTable, to peer: NodeID) -> Effect {
+        .sendBuckets(table.hash.buckets.map { UInt32(truncatingIfNeeded: $0) }, to: peer)
     }
 
     /// Whether to look for missed updates with a peer now.
@@ -158,7 +158,7 @@ struct TableSync: Sendable {
         session.push(pushes, besides: revocations.count)
         session.deadline = now + Self.patience
         self.session = session
-        return [.pushRevocations(revocations, to: session.endpoint)]
+        return [.pushRevocations(revocations, to: session.peer)]
     }
 
     /// The peer has sent all its summaries.
@@ -172,7 +172,7 @@ struct TableSync: Sendable {
             return end(massStart, now, using: &random)
         }
         self.session?.beginFetching(now)
-        return [.push(session.pushes, to: session.endpoint)]
+        return [.push(session.pushes, to: session.peer)]
     }
 
     /// Requests the next window once the last one has arrived or timed out. After the last window, begins the next
@@ -194,13 +194,13 @@ struct TableSync: Sendable {
             let window = session.nextWindow()
             self.session = session
             return stride(from: 0, to: window.count, by: Session.page).map { start in
-                .request(Array(window[start...].prefix(Session.page)), from: session.endpoint)
+                .request(Array(window[start...].prefix(Session.page)), from: session.peer)
             }
         }
         if isDone, massStart.isMassStart { return end(massStart, now, using: &random) }
         session.beginRound()
         self.session = session
-        return [buckets(of: table, to: session.endpoint)]
+        return [buckets(of: table, to: session.peer)]
     }
 
     /// The tables are equal. If more nodes are expected, this node compares again later, with the same peer.
@@ -267,7 +267,6 @@ struct TableSync: Sendable {
 /// An exchange with one peer.
 private struct Session: Sendable {
     let peer: NodeID
-    let endpoint: Endpoint
     let isCheck: Bool
     var deadline: Instant
     private(set) var round = 0
@@ -302,9 +301,8 @@ private struct Session: Sendable {
     /// After this many attempts the peer is assumed to refuse the entry: losses do not last that long.
     private static let mostAttempts = 3
 
-    init(peer: NodeID, endpoint: Endpoint, deadline: Instant, isCheck: Bool) {
+    init(peer: NodeID, deadline: Instant, isCheck: Bool) {
         self.peer = peer
-        self.endpoint = endpoint
         self.deadline = deadline
         self.isCheck = isCheck
     }

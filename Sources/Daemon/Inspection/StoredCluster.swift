@@ -92,9 +92,15 @@ package struct StoredCluster {
                 leftBy: configuration, devices: devices, routes: kernel.routes(into: settings.pool.network),
                 underlay: underlay)
         configuration.apply(options)
+        let paths = PathsFile(besideDatabase: path).read()
         let input = PlanInput(
             configuration, underlay: underlay, table: table, own: own.nodeID,
-            flannel: state.flannelLeases.map { PeerLease($0, settings) })
+            flannel: state.flannelLeases.map { PeerLease($0, settings) },
+            path: { peer in
+                var path = paths[peer.nodeID].map { ProvenPath(gossipAt: $0, to: peer, over: underlay) }
+                path?.isCurrent = false
+                return path
+            })
         let known = configuration.wireGuard == nil ? [] : try driver.wireGuardPeers(of: instance)
         return DataplaneInfo(try driver.plan(input), peers: known)
     }

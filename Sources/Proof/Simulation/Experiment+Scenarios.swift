@@ -20,6 +20,7 @@ extension Experiment {
         case .clone: clone(until: end)
         case .restore: while cluster.now < end { restore() }
         case .move: while cluster.now < end { move() }
+        case .routers: while cluster.now < end { disturbSites() }
         case .fullPool: while cluster.now < end { release() }
         case .pressure: while cluster.now < end { press() }
         case .years: live(until: end)
@@ -168,7 +169,7 @@ extension Experiment {
     private mutating func move() {
         var index = anyRunning()
         // The others see a router's address, which stays.
-        while cluster.nodes[index].translation != nil { index = anyRunning() }
+        while cluster.nodes[index].router != nil { index = anyRunning() }
         let address = IPv4Address(bits: 0xAC10_0000 + UInt32.random(in: 0..<1 << 20, using: &random))
         let endpoint = Endpoint(address: .v4(address), port: 8473)
         let nodeID = cluster.nodes[index].identity.nodeID

@@ -67,8 +67,14 @@ package struct Experiment {
         cluster.network.latency = configuration.latency
         random = SplitMix64(seed: Mixing.mix(configuration.seed))
         for _ in 0..<nodes { cluster.addNode() }
+        if configuration.scenario == .routers {
+            buildSites()
+            return
+        }
         // The seeds, which are the first nodes, have public addresses.
-        for index in (nodes - Int(Double(nodes) * configuration.translated))..<nodes { cluster.translate(index) }
+        for index in (nodes - Int(Double(nodes) * configuration.translated))..<nodes {
+            cluster.addSite([index], behind: .filtering, firstHost: 10 + UInt32(index % 4))
+        }
     }
 
     /// A network with /24 subnets for at most three quarters of the nodes.

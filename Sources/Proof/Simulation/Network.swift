@@ -8,8 +8,6 @@ package struct Network: Sendable {
     /// The share of datagrams that is lost, from 0 to 1.
     package var loss = 0.0
     package var duplication = 0.0
-    /// How long a router lets answers in after the last datagram that went out.
-    package var natTimeout = Duration.seconds(30)
     /// Whether datagrams from one node, by index, reach another.
     package var isConnected: @Sendable (_ from: Int, _ to: Int) -> Bool = { _, _ in true }
 

@@ -30,6 +30,8 @@ package enum Scenario: String, CaseIterable, Sendable {
     case restore
     /// Machines change their addresses.
     case move
+    /// Sites behind all kinds of routers lose their uplinks, their public addresses, their power and their seed.
+    case routers
     /// There are fewer subnets than machines, and from time to time one is given back.
     case fullPool = "full-pool"
     /// The same with all subnets in use, while nodes are cut off, stopped or suspended.
@@ -40,7 +42,7 @@ package enum Scenario: String, CaseIterable, Sendable {
     /// Whether the scenario begins with a cluster that has been running for a long time.
     var beginsSettled: Bool {
         switch self {
-        case .join, .clone, .restore, .fullPool, .churn, .pressure, .years: false
+        case .join, .clone, .restore, .fullPool, .churn, .pressure, .years, .routers: false
         default: true
         }
     }

@@ -45,6 +45,7 @@ extension SimulatedCluster {
         nodes[index].pausedUntil = nil
         nodes[index].isMachineUp = true
         nodes[index].startedAt = now
+        give(.addresses(localAddresses(of: index)), to: index)
         give(.start, to: index)
     }
 
@@ -58,6 +59,7 @@ extension SimulatedCluster {
         own.version.sequence = max(first, own.version.sequence)
         own.endpoint = node.endpoint
         own.publicIP = node.endpoint.address
+        (own.provesPaths, own.relaysPackets) = (true, node.relaysPackets)
         let agreed = node.disk.settings
         let tunnels = own.tunnels
         var configuration = GossipConfiguration(
@@ -71,6 +73,7 @@ extension SimulatedCluster {
         configuration.reclaimAfter = reclaimAfter
         configuration.mostMembers = mostMembers
         configuration.time = node.disk.time
+        configuration.storedPaths = node.disk.paths
         return configuration
     }
 
@@ -91,6 +94,7 @@ extension SimulatedCluster {
                 record: record, incarnation: gossip.members[record.nodeID]?.incarnation ?? 0,
                 lastHeard: ledger.lastHeard(record.nodeID))
         }
+        disk.paths = gossip.pathsToStore
         disk.revocations = Array(ledger.table.revocations.values)
         // The daemon writes the time once an hour.
         let hour = UInt32(max(1, lifetimes.day.components.seconds / 24))
@@ -160,22 +164,21 @@ extension SimulatedCluster {
 
     /// Changes the address of a node, whether it runs or not.
     package mutating func move(_ index: Int, to endpoint: Endpoint) {
-        indexes[nodes[index].endpoint] = nil
-        indexes[endpoint] = index
+        if let router = nodes[index].router {
+            routers[router].hosts[nodes[index].endpoint] = nil
+            routers[router].hosts[endpoint] = index
+        } else {
+            indexes[nodes[index].endpoint] = nil
+            indexes[endpoint] = index
+        }
         nodes[index].endpoint = endpoint
+        give(.addresses(localAddresses(of: index)), to: index)
         guard let backend = ownRecord(of: index)?.backend else { return }
         give(.ledger(.located(endpoint: endpoint, publicIP: endpoint.address, backend: backend)), to: index)
     }
 
-    /// Puts a node behind a router of its own that translates its address, and lets in only answers.
-    /// - Parameter port: another one than before stands for a restart of the router.
-    package mutating func translate(_ index: Int, port: UInt16 = 40_000) {
-        let endpoint = Endpoint(address: .v4(IPv4Address(bits: 0xC612_0000 + UInt32(index))), port: port)
-        indexes[nodes[index].visibleEndpoint] = nil
-        nodes[index].translation = endpoint
-        nodes[index].openings = [:]
-        indexes[endpoint] = index
-    }
+    /// Gives a node --no-relay from its next start on.
+    package mutating func refuseRelaying(_ index: Int) { nodes[index].relaysPackets = false }
 
     private func ownRecord(of index: Int) -> NodeRecord? {
         nodes[index].process?.gossip.ledger?.table[nodes[index].identity.nodeID]?.record

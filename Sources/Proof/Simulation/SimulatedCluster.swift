@@ -5,7 +5,7 @@ package import LeaseLedger
 /// Any number of nodes on virtual time, each running the code of the daemon. The same seed gives the same run.
 package struct SimulatedCluster {
     enum Event {
-        case datagram([UInt8], from: Int32, to: Int32)
+        case datagram(IncomingDatagram, from: Int32, to: Int32)
         case unreachable(at: Int32, from: Endpoint)
         case tick(Int)
         case committed(Int, run: Int, OwnCommit)
@@ -17,6 +17,7 @@ package struct SimulatedCluster {
     package internal(set) var now = Instant.zero
     package internal(set) var nodes: [SimulatedNode] = []
     package var network = Network()
+    package var routers: [Router] = []
     /// How long a commit takes.
     package var commitTime = Duration.milliseconds(2)
     package internal(set) var random: SplitMix64
@@ -38,7 +39,10 @@ package struct SimulatedCluster {
     package let seed: UInt64
     package let settings: NetworkSettings
     var queue = EventQueue<Event>()
+    /// The nodes with public addresses.
     var indexes: [Endpoint: Int] = [:]
+    var routerIndexes: [AnyIPAddress: Int] = [:]
+    var publicAddresses: UInt32 = 0
     var census = Census()
     /// Machines that are gone permanently, but may still be known to others.
     var retired: [NodeID] = []
@@ -91,7 +95,8 @@ package struct SimulatedCluster {
 
     private mutating func process(_ event: Event) {
         switch event {
-        case .datagram(let bytes, let source, let destination): arrive(bytes, from: Int(source), at: Int(destination))
+        case .datagram(let datagram, let source, let destination):
+            arrive(datagram, from: Int(source), at: Int(destination))
         case .unreachable(let index, let endpoint):
             give(.portUnreachable(endpoint), to: Int(index))
         case .tick(let index):
@@ -105,7 +110,7 @@ package struct SimulatedCluster {
             give(.ledger(.committed(commit.record.version)), to: index)
         case .resolved(let index, let run):
             guard nodes[index].run == run, nodes[index].isRunning else { return }
-            give(.seeds(nodes[index].seeds.map { nodes[$0].endpoint }), to: index)
+            give(.seeds(nodes[index].seeds.map { seedEndpoint(of: $0) }), to: index)
         case .resume(let index): resume(index)
         case .renew(let index, let run):
             guard nodes[index].run == run, nodes[index].isRunning else { return }
@@ -115,7 +120,7 @@ package struct SimulatedCluster {
 
     func isPaused(_ index: Int) -> Bool { nodes[index].pausedUntil.map { $0 > now } ?? false }
 
-    private mutating func arrive(_ bytes: [UInt8], from source: Int, at index: Int) {
+    private mutating func arrive(_ datagram: IncomingDatagram, from source: Int, at index: Int) {
         guard nodes[index].isRunning else {
             // The kernel of a running machine answers that nothing listens.
             guard nodes[index].isMachineUp, network.isConnected(index, source), !network.loses(&random) else { return }
@@ -124,18 +129,22 @@ package struct SimulatedCluster {
         }
         guard !isPaused(index) else {
             if nodes[index].backlog.count < SimulatedNode.socketBuffer {
-                nodes[index].backlog.append(IncomingDatagram(bytes: bytes, source: nodes[source].visibleEndpoint))
+                nodes[index].backlog.append(datagram)
             }
             return
         }
         trace = Mixing.mix(trace ^ UInt64(bitPattern: now.nanoseconds))
-        trace = Mixing.mix(trace ^ UInt64(index) << 32 ^ UInt64(bytes.count))
-        give(.datagram(bytes, from: nodes[source].visibleEndpoint), to: index)
+        trace = Mixing.mix(trace ^ UInt64(index) << 32 ^ UInt64(datagram.bytes.count))
+        give(.datagrams([datagram]), to: index)
     }
 
     private mutating func carryOut(_ effect: GossipEffect, of index: Int) {
         switch effect {
         case .send(let bytes, let destination): send(bytes, from: index, to: destination)
+        case .keepalive(let destination):
+            // It costs bytes on the wire, but no daemon handles it, so it does not count as a datagram.
+            nodes[index].bytesSent += Self.packetOverhead
+            _ = carry(from: index, to: destination)
         case .commit(let commit):
             queue.add(.committed(index, run: nodes[index].run, commit), at: now + commitTime)
         case .peersChanged(let changed):
@@ -150,7 +159,7 @@ package struct SimulatedCluster {
             judge(event, of: index)
         case .resolveSeeds:
             queue.add(.resolved(index, run: nodes[index].run), at: now + .milliseconds(1))
-        case .revocationsChanged, .ownersChanged, .keyRing, .translated: break
+        case .revocationsChanged, .ownersChanged, .pathChanged, .keyRing, .translated: break
         case .requestEnded(let number, let reply): nodes[index].replies[number] = reply
         case .requested: break
         }
@@ -164,14 +173,10 @@ package struct SimulatedCluster {
         if length > DatagramHeader.longestDatagram {
             invariants.broken("node \(index) sent a datagram of \(length) bytes", at: now)
         }
-        if nodes[index].translation != nil { nodes[index].openings[destination] = now }
-        guard let target = indexes[destination], network.isConnected(index, target) else { return }
-        if nodes[target].translation != nil {
-            let opened = nodes[target].openings[nodes[index].visibleEndpoint] ?? .zero
-            guard opened > .zero, now - opened < network.natTimeout else { return }
-        }
+        guard let (target, source) = carry(from: index, to: destination) else { return }
+        let datagram = IncomingDatagram(bytes: bytes, source: source)
         for _ in 0..<(network.duplicates(&random) ? 2 : 1) where !network.loses(&random) {
-            let event = Event.datagram(bytes, from: Int32(index), to: Int32(target))
+            let event = Event.datagram(datagram, from: Int32(index), to: Int32(target))
             queue.add(event, at: now + network.delay(&random))
         }
     }

@@ -12,6 +12,7 @@ package struct SimulatedNode {
         package var revocations: [SignedRevocation] = []
         package var time = ClusterTime.zero
         package var settings: NetworkSettings?
+        package var paths: [NodeID: Endpoint] = [:]
     }
 
     /// The running state machine. A class, because it is large and handles each input in place.
@@ -27,10 +28,10 @@ package struct SimulatedNode {
     package let index: Int
     package internal(set) var identity: LeaseLedger.Identity
     package internal(set) var endpoint: Endpoint
-    /// The endpoint from which a router sends the node's datagrams. Nil without NAT.
-    package internal(set) var translation: Endpoint?
-    /// When the node last sent something to each endpoint. The router lets only their datagrams in.
-    var openings: [Endpoint: Instant] = [:]
+    /// The index of the router in front of the node. Nil if it has a public address.
+    package internal(set) var router: Int?
+    /// False stands for --no-relay.
+    var relaysPackets = true
     package internal(set) var process: Process?
     package internal(set) var disk: Disk
     /// Whether the kernel runs and answers. False after a loss of power.
@@ -57,9 +58,6 @@ package struct SimulatedNode {
 
     /// The most datagrams that wait in the socket's buffer.
     static let socketBuffer = 256
-
-    /// The endpoint that others see.
-    var visibleEndpoint: Endpoint { translation ?? endpoint }
 
     package var gossip: Gossip? { process?.gossip }
     package var isRunning: Bool { process != nil }

@@ -6,7 +6,7 @@ struct OutstandingPing: Sendable, Expiring {
     enum Purpose: Sendable {
         case probe
         /// On behalf of the node at `origin`, which uses `sequence` for it.
-        case relay(origin: Endpoint, sequence: UInt32)
+        case relay(origin: Destination, sequence: UInt32)
         /// To check a rumour.
         case check
         /// To a member that does not answer.

@@ -23,8 +23,8 @@ package struct DatagramHeader: Hashable, Sendable {
     package static let longestDatagram = 1_400
     /// The bytes that encryption adds: header 8, nonce 12, tag 16.
     package static let sealingOverhead = 36
-    /// The space for messages in one datagram.
-    package static let messageCapacity = longestDatagram - sealingOverhead - length
+    /// The space for messages in one datagram. Any datagram may have to be forwarded.
+    package static let messageCapacity = longestDatagram - sealingOverhead - length - Forwarding.length
 
     package var clusterID: UInt64
     package var sender: NodeID
@@ -52,6 +52,11 @@ package struct DatagramHeader: Hashable, Sendable {
     package static func sender(of plaintext: [UInt8]) -> NodeID? {
         var reader = ByteReader(plaintext)
         return (try? DatagramHeader(from: &reader))?.sender
+    }
+
+    /// Whether a decrypted datagram is on a relayed path, so that its source and its key may not be its sender's.
+    package static func isForwarded(_ plaintext: [UInt8]) -> Bool {
+        plaintext.dropFirst(length).first == GossipMessage.forwardType
     }
 
     func write(to writer: inout ByteWriter) {

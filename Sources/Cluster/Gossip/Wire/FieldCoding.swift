@@ -51,6 +51,15 @@ extension ByteReader {
         return try slice(SignedRecord.signatureLength + length)
     }
 
+    /// Count 1 · endpoints.
+    mutating func candidates() throws(DecodingFailure) -> [Endpoint] {
+        let count = Int(try integer(UInt8.self))
+        guard count <= PathProbe.mostCandidates else { throw .lengthOutOfRange }
+        var endpoints: [Endpoint] = []
+        while endpoints.count < count { endpoints.append(try endpoint()) }
+        return endpoints
+    }
+
     // MARK: Requests and answers
 
     /// Code 1 [pin: base 4, length 1].
@@ -146,6 +155,34 @@ extension SignedRevocation: WireValue {
     func write(to writer: inout ByteWriter) { writer.signed(body, signature) }
 }
 
+extension PathProbe: WireValue {
+    func write(to writer: inout ByteWriter) {
+        writer.integer(number)
+        writer.nodeID(target)
+        writer.endpoint(sentTo)
+        writer.candidates(candidates)
+    }
+}
+
+extension PathProof: WireValue {
+    func write(to writer: inout ByteWriter) {
+        writer.integer(number)
+        writer.endpoint(seenAt)
+        writer.candidates(candidates)
+        writer.raw(signature)
+    }
+}
+
+extension TwinProof: WireValue {
+    func write(to writer: inout ByteWriter) {
+        writer.integer(number)
+        writer.integer(instance)
+        isJoining.write(to: &writer)
+        writer.integer(uptimeMilliseconds)
+        writer.raw(signature)
+    }
+}
+
 extension LeaseCommand: WireValue {
     func write(to writer: inout ByteWriter) {
         switch self {
@@ -181,6 +218,11 @@ extension CommandOutcome: WireValue {
 }
 
 extension ByteWriter {
+    fileprivate mutating func candidates(_ endpoints: [Endpoint]) {
+        integer(UInt8(clamping: endpoints.count))
+        for candidate in endpoints { endpoint(candidate) }
+    }
+
     fileprivate mutating func signed(_ body: [UInt8], _ signature: [UInt8]) {
         integer(UInt16(body.count))
         raw(signature)

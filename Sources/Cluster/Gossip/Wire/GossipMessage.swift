@@ -91,6 +91,12 @@ package enum GossipMessage: Hashable, Sendable {
     case pathChallenge(number: UInt64, endpoint: Endpoint)
     /// The signature over the number and the endpoint of a `pathChallenge`.
     case pathResponse(number: UInt64, signature: [UInt8])
+    case pathProbe(PathProbe)
+    case pathProof(PathProof)
+    case forward(Forwarding)
+    /// The sender has got a datagram in its own name, and asks that datagram's sender to prove that it runs now.
+    case twinChallenge(number: UInt64)
+    case twinProof(TwinProof)
     /// A request to the receiver. `instance` is the run nonce of the receiver's present instance.
     case request(PeerRequest, number: UInt64, instance: UInt64)
     case answer(PeerAnswer, number: UInt64)
@@ -100,7 +106,8 @@ extension GossipMessage {
     /// Whether only members may send the message, because it can raise this node's incarnation or cause many datagrams.
     var isForMembers: Bool {
         switch self {
-        case .indirectPing, .buckets, .stale, .absenceQuestion, .absenceReport, .request, .pathChallenge, .pathResponse:
+        case .indirectPing, .buckets, .stale, .absenceQuestion, .absenceReport, .request, .pathChallenge, .pathResponse,
+            .pathProbe, .pathProof:
             true
         default: false
         }

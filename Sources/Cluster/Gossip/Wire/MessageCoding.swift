@@ -13,8 +13,10 @@ extension GossipMessage {
         case command = 48
         case commandOutcome, question, answer, path
         case pathChallenge = 64
-        case pathResponse
+        case pathResponse, pathProbe, pathProof, forward, twinChallenge, twinProof
     }
+
+    static let forwardType = Kind.forward.rawValue
 
     /// Type, length and payload.
     package func encoded() -> [UInt8] {
@@ -54,6 +56,11 @@ extension GossipMessage {
         case .announcement: (.announcement, [])
         case .pathChallenge(let number, let endpoint): (.pathChallenge, [number, endpoint])
         case .pathResponse(let number, let signature): (.pathResponse, ([number] as [any WireValue]) + signature)
+        case .pathProbe(let probe): (.pathProbe, [probe])
+        case .pathProof(let proof): (.pathProof, [proof])
+        case .forward(let forwarding): (.forward, [forwarding.relay, forwarding.target])
+        case .twinChallenge(let number): (.twinChallenge, [number])
+        case .twinProof(let proof): (.twinProof, [proof])
         case .request(.command(let command, let dryRun), let number, let run):
             (.command, [number, run, dryRun, command])
         case .request(.countContainers(let subnet), let number, let run): (.question, [number, run, UInt8(1), subnet])
@@ -163,6 +170,24 @@ extension GossipMessage {
         case .pathResponse:
             let number = try reader.integer(UInt64.self)
             return .pathResponse(number: number, signature: Array(try reader.slice(SignedRecord.signatureLength)))
+        case .pathProbe:
+            return .pathProbe(
+                PathProbe(
+                    number: try reader.integer(), target: try reader.nodeID(), sentTo: try reader.endpoint(),
+                    candidates: try reader.candidates()))
+        case .pathProof:
+            return .pathProof(
+                PathProof(
+                    number: try reader.integer(), seenAt: try reader.endpoint(), candidates: try reader.candidates(),
+                    signature: Array(try reader.slice(SignedRecord.signatureLength))))
+        case .forward: return .forward(Forwarding(relay: try reader.nodeID(), target: try reader.nodeID()))
+        case .twinChallenge: return .twinChallenge(number: try reader.integer())
+        case .twinProof:
+            return .twinProof(
+                TwinProof(
+                    number: try reader.integer(), instance: try reader.integer(),
+                    isJoining: try reader.integer(UInt8.self) == 1, uptimeMilliseconds: try reader.integer(),
+                    signature: Array(try reader.slice(SignedRecord.signatureLength))))
         case .command:
             let (number, instance) = (try reader.integer(UInt64.self), try reader.integer(UInt64.self))
             let dryRun = try reader.integer(UInt8.self) == 1

@@ -19,7 +19,7 @@ struct ClusterView: Sendable {
     let keyKeeper: KeyKeeper
     let storeKeeper: StoreKeeper
     let reconciler: Reconciler
-    let traversal: NATTraversal
+    let frames: FrameRelay
     let flannel: FlannelPeers
     /// Whether no other network or program uses what this network needs.
     let isKernelFree: Bool
@@ -205,6 +205,7 @@ struct ClusterView: Sendable {
         var counters = Dictionary(
             uniqueKeysWithValues: GossipCounter.allCases.map { ($0.rawValue, gossip.counters[$0] ?? 0) })
         counters.merge(context.transport.counters) { $1 }
+        counters.merge(frames.counters) { $1 }
         counters["datagramsOutdatedStranger"] = keyKeeper.outdatedUnknown
         return StatusInfo(
             cluster: context.clusterID.hexadecimal, node: name(of: gossip.nodeID), nodeID: gossip.nodeID.description,

@@ -71,13 +71,13 @@ extension Daemon {
         // Not earlier: the reconciliation recognises flannel's routes by the leases.
         if case .success = outcome { saveFlannelLeases() }
         feedReconciler(.reconciled(outcome, mayHaveMissed: mayHaveMissed))
-        if case .success(let report) = outcome { observeTunnels(report) }
     }
 
     private func use(_ underlay: Underlay) {
         log.notice(
             "the underlay is now \(underlay.name) \(underlay.address)", id: "underlay-changed",
             ["interface": underlay.name, "address": "\(underlay.address)", "mtu": "\(underlay.mtu)"])
+        feedGossip(.addresses([LocalAddress(underlay.address, prefixLength: underlay.prefixLength)]))
         guard let backend = gossip.ledger?.own.backend else { return }
         let publicIP = context.publicIP ?? .v4(underlay.address)
         let endpoint = Endpoint(address: publicIP, port: context.bindPort)

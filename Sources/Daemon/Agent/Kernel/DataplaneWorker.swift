@@ -89,15 +89,6 @@ actor DataplaneWorker {
         (try? openedDriver().wireGuardPeers(of: instance)) ?? []
     }
 
-    /// Sends one packet to a WireGuard peer at another endpoint than its present one.
-    func knock(_ publicKey: [UInt8], at endpoint: Endpoint, of instance: Instance) async {
-        try? openedDriver().knock(publicKey, at: endpoint, of: instance)
-        // The knock took the place of a keepalive. Without another one, a router could forget the present path. Sent at
-        // once, it would draw the peer's packets back to that path.
-        try? await Task.sleep(for: .seconds(1))
-        try? openedDriver().sendKeepalive(to: publicKey, of: instance)
-    }
-
     /// The port of the socket that changes the kernel. 0 if there is none.
     var requester: UInt32 { (try? openedDriver().requester) ?? 0 }
 

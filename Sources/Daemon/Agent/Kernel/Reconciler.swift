@@ -275,7 +275,7 @@ struct Reconciler: Sendable {
             reconcile(situation, now)
         } else if failures > 0 {
             retryAt = now + Self.firstRetry * (1 << min(failures - 1, 7))
-        } else if let report, report.pendingPaths > 0 {
+        } else if let report, report.pendingPaths > 0 || report.hasMovedEndpoints {
             retryAt = now + Self.firstHandshakeCheck * (1 << min(handshakeChecks, 10))
             handshakeChecks += 1
         }
@@ -289,7 +289,9 @@ struct Reconciler: Sendable {
             lastRepair = now
             effects.append(.notify(.changed(new.changesSent)))
         }
-        if new.pendingPaths != report?.pendingPaths { handshakeChecks = 0 }
+        if new.pendingPaths != report?.pendingPaths || new.hasMovedEndpoints && report?.hasMovedEndpoints != true {
+            handshakeChecks = 0
+        }
         let refused = Set(report?.failures.map(\.description) ?? [])
         let skipped = Set(report?.skipped ?? [])
         let notes = Set(report?.notes ?? [])

@@ -38,7 +38,8 @@ actor Daemon {
     var isKernelFree = false
     var flannel: FlannelPeers
     var reconciler: Reconciler
-    var traversal: NATTraversal
+    let frames: FrameRelay
+    var pathMemory: PathMemory
 
     private(set) var isStopping = false
     private let ended: AsyncStream<DaemonEnd>
@@ -53,7 +54,9 @@ actor Daemon {
         nodeID = gossip.nodeID
         storeKeeper = StoreKeeper(own: own, revocations: context.storedRevocations, absent: context.storedAbsences)
         reconciler = Reconciler(underlay: underlay)
-        traversal = NATTraversal(nodeID: gossip.nodeID)
+        frames = FrameRelay(
+            transport: context.transport, nodeID: gossip.nodeID, relays: context.firstRecord.relaysPackets)
+        pathMemory = PathMemory(stored: context.storedPaths)
         log = context.log
         keyKeeper = KeyKeeper(file: context.keyRing, randomSeed: .random(in: .min ... .max))
         flannel = FlannelPeers(context.flannelLeases)
@@ -64,7 +67,7 @@ actor Daemon {
     var view: ClusterView {
         ClusterView(
             context: context, gossip: gossip, keyKeeper: keyKeeper, storeKeeper: storeKeeper,
-            reconciler: reconciler, traversal: traversal, flannel: flannel, isKernelFree: isKernelFree,
+            reconciler: reconciler, frames: frames, flannel: flannel, isKernelFree: isKernelFree,
             claimsKnown: claimsKnown, now: clock.now)
     }
 
@@ -72,6 +75,8 @@ actor Daemon {
         if let writeFailure {
             awaitStore(writeFailure)
         } else {
+            feedGossip(
+                .addresses([LocalAddress(reconciler.underlay.address, prefixLength: reconciler.underlay.prefixLength)]))
             feedGossip(.start)
             startAudits()
         }
@@ -87,6 +92,7 @@ actor Daemon {
         // Background tasks end with the daemon.
         isStopping = true
         context.transport.stop()
+        frames.stop()
         kernelWatch.stop()
         firewallWatch.stop()
         return reason
@@ -97,6 +103,7 @@ actor Daemon {
     nonisolated func startThreads(requester: UInt32) {
         context.transport.start(
             datagrams: { [weak self] batch in self?.assumeIsolated { $0.receive(batch) } },
+            frames: { [frames] in frames.receive($0) },
             unreachable: { [weak self] endpoint in self?.assumeIsolated { $0.portUnreachable(endpoint) } },
             tick: { [weak self] in self?.assumeIsolated { $0.tick() } })
         guard context.configuration.request.backend != .alloc else { return }
@@ -131,12 +138,13 @@ actor Daemon {
         context.services.notify("STOPPING=1")
         feedGossip(.leave)
         await write(storeKeeper.batch)
+        await storePaths()?.value
         finish(.stopped)
     }
 
     private func tick() {
         if let due = reconciler.nextDeadline, due <= clock.now { feedReconciler(.tick) }
-        if let due = traversal.nextDeadline, due <= clock.now { feedTraversal(.tick) }
+        if let due = pathMemory.nextDeadline, due <= clock.now { storePaths() }
         if let due = keyKeeper.nextDeadline, due <= clock.now { feedKeyKeeper(.tick(live: liveKeyPeers)) }
         if let due = storeKeeper.nextDeadline, due <= clock.now { feedStoreKeeper(.tick) }
         feedGossip(.tick)
@@ -166,7 +174,7 @@ actor Daemon {
     /// Sets the event loop's timer.
     func arm() {
         let next = [
-            gossip.nextDeadline, reconciler.nextDeadline, traversal.nextDeadline, keyKeeper.nextDeadline,
+            gossip.nextDeadline, reconciler.nextDeadline, pathMemory.nextDeadline, keyKeeper.nextDeadline,
             storeKeeper.nextDeadline,
         ].lazy.compactMap(\.self).min()
         context.transport.loop.wake(at: isStopping ? nil : next)
@@ -178,6 +186,8 @@ extension Daemon {
     func carryOut(_ effect: GossipEffect) {
         switch effect {
         case .send: break
+        case .keepalive(let endpoint): context.transport.sendAsIs([], to: endpoint)
+        case .pathChanged(let node): pathChanged(to: node)
         case .resolveSeeds: resolveSeeds()
         case .commit(let commit):
             guard let ledger = gossip.ledger else { break }
@@ -185,6 +195,7 @@ extension Daemon {
                 .commit(commit, tenureSeconds: ledger.tenureSeconds(at: clock.now), time: ledger.time(at: clock.now)))
         case .peersChanged(let peers):
             peers.forEach(noteClaim)
+            peers.forEach(routeFrames)
             feedKeyKeeper(.peersChanged(peers.compactMap { keyPeer($0) }))
             feedStoreKeeper(.peersChanged(peers))
         case .revocationsChanged: feedStoreKeeper(.revocationsChanged(gossip.ledger?.table.revocations ?? [:]))
@@ -250,6 +261,7 @@ extension Daemon {
     private func settled(_ settings: NetworkSettings) {
         // Records restored from the store are in the table by now, and are not new.
         gossip.ledger?.table.all.forEach { noteClaim(of: $0.nodeID) }
+        gossip.members.all.keys.forEach(routeFrames)
         guard settings.backend.isKnown else {
             return finish(
                 .failed(
@@ -400,7 +412,7 @@ extension Daemon {
     private func answer(_ request: PeerRequest, number: UInt64, to peer: NodeID) {
         Task { [weak self] in
             guard let self, let answer = await self.answer(to: request, of: peer) else { return }
-            await self.send(.answer(answer, number: number), to: peer)
+            await self.feedGossip(.deliver([.answer(answer, number: number)], to: peer))
         }
     }
 
@@ -413,14 +425,9 @@ extension Daemon {
             gossip.ledger?.heldClaim.map {
                 .count(TestPacket.send(to: target, from: $0.subnet.base.advanced(by: 1)) ? 1 : 0)
             }
-        case .path(gossip.nodeID, relayed: false): invited(by: peer)
         case .path(let node, relayed: false): await tunnelEndpoint(of: node).map { .path($0) }
         case .path(let node, relayed: true): relayEndpoint(for: peer, toReach: node).map { .path($0) }
         }
-    }
-
-    private func send(_ message: GossipMessage, to peer: NodeID) {
-        if let endpoint = gossip.members[peer]?.endpoint { feedGossip(.carry([message], to: endpoint)) }
     }
 }
 
@@ -475,7 +482,12 @@ extension Daemon {
         for piece in ring.pieces {
             let (recipient, clusterID) = (peer.security.agreementKey, context.clusterID)
             guard let sealed = KeyRingSealing.seal(piece, to: recipient, clusterID: clusterID) else { return }
-            advance(.carry([.keyRing(sealed)], to: peer.endpoint), sealingWith: key)
+            // The endpoint is either the one in the peer's record, or the source of its datagram.
+            let isPublished = peer.endpoint == gossip.members[peer.nodeID]?.endpoint
+            advance(
+                isPublished
+                    ? .deliver([.keyRing(sealed)], to: peer.nodeID) : .carry([.keyRing(sealed)], to: peer.endpoint),
+                sealingWith: key)
         }
     }
 
@@ -507,7 +519,7 @@ extension Daemon {
     /// Sends the ring to a peer that seals with an outdated key.
     private func noteKey(of datagram: OpenedDatagram) {
         guard keyKeeper.state?.isOutdated(datagram.key) == true, let sender = DatagramHeader.sender(of: datagram.bytes),
-            let peer = keyPeer(sender, at: datagram.source)
+            !DatagramHeader.isForwarded(datagram.bytes), let peer = keyPeer(sender, at: datagram.source)
         else { return }
         feedKeyKeeper(.heard(peer, key: datagram.key))
     }

@@ -26,7 +26,7 @@ struct DaemonContext: Sendable {
     let store: StoreWriter
     let dataplane: DataplaneWorker
     let firewall: FirewallWorker
-    /// Nil if this node does not relay.
+    /// Nil without --relay-ports.
     let relay: PacketRelay?
     /// The imported flannel leases in the store at the start.
     let flannelLeases: [FlannelLease]
@@ -36,6 +36,7 @@ struct DaemonContext: Sendable {
     /// The revocations in the store at the start.
     let storedRevocations: Set<Revocation>
     let storedAbsences: Set<NodeID>
+    let storedPaths: [NodeID: Endpoint]
     /// Peers' records from the store whose signatures have not been verified since they were read.
     let unverified: [NodeID: RecordVersion]
 
@@ -87,7 +88,7 @@ struct DaemonContext: Sendable {
     }
 
     /// Nil if this node does not offer WireGuard.
-    private func wireGuard(in settings: NetworkSettings) -> WireGuardOptions? {
+    func wireGuard(in settings: NetworkSettings) -> WireGuardOptions? {
         guard configuration.offersWireGuard(in: settings), let wireGuardKey else { return nil }
         return WireGuardOptions(
             privateKey: wireGuardKey.privateKey, port: hiddenWireGuardPort ?? configuration.wireGuardPort,

@@ -81,6 +81,7 @@ extension Launcher {
             storedRevocations: Set(
                 session.state.revocations.filter { StoredRevocation.decode($0.encoded) != nil }.map(\.revocation)),
             storedAbsences: Set(session.state.peers.filter { $0.lastHeard != nil }.map(\.record.nodeID)),
+            storedPaths: PathsFile(besideDatabase: session.store.path).read(),
             unverified: isKnown(session.state, clusterID)
                 ? Dictionary(
                     session.state.peers.map { ($0.record.nodeID, $0.record.version) }, uniquingKeysWith: { $1 }) : [:])
@@ -141,6 +142,7 @@ extension Launcher {
             software: String(Self.release.prefix(NodeRecord.longestSoftware)), claim: own.claim,
             pin: own.record?.record.pin, security: security)
         record.isRelay = session.relay != nil
+        (record.provesPaths, record.relaysPackets) = (true, true)
         let former = own.record?.record
         record.isBehindNAT = former?.isBehindNAT == true && former?.publicIP == publicIP
         return record
@@ -166,6 +168,7 @@ extension Launcher {
         gossipConfiguration.verify = { signature, bytes, publicKey in
             NodeIdentity.verify(signature, of: bytes, by: publicKey, clusterID: clusterID)
         }
+        gossipConfiguration.storedPaths = context.storedPaths
         gossipConfiguration.isObserver = configuration.isObserver
         gossipConfiguration.reclaimAfter = configuration.reclaimAfter
         gossipConfiguration.time = max(

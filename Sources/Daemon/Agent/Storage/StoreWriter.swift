@@ -74,6 +74,9 @@ actor StoreWriter {
     /// Only commands read the options. If the disk refuses them, commands infer them from the kernel.
     func save(_ options: DataplaneOptions) { try? OptionsFile(besideDatabase: path).write(options) }
 
+    /// If the disk refuses the paths, the next instance searches for them.
+    func save(_ paths: [NodeID: Endpoint]) { try? PathsFile(besideDatabase: path).write(paths) }
+
     func writePeers(_ peers: [StoredPeer], removing gone: [NodeID] = []) throws {
         for peer in peers { contents.peers[peer.record.nodeID] = peer }
         for nodeID in gone { contents.peers[nodeID] = nil }

@@ -17,8 +17,8 @@ package struct ReconcileReport: Hashable, Sendable {
     package var devices: [BackendKind: Int32] = [:]
     /// How many peers wait for a better path to start working.
     package var pendingPaths = 0
-    /// The WireGuard device's peers as they were before the changes.
-    package var wireGuardPeers: [WireGuardPeer] = []
+    /// Whether a peer was put on a newly proven path. A late packet on the old one can draw it back, unnoticed.
+    package var hasMovedEndpoints = false
     /// The number of routes, neighbours, forwarding entries, addresses and devices that should exist.
     package var desiredCount = 0
 

@@ -25,7 +25,7 @@ package struct NetworkPlan: Hashable, Sendable {
         /// The largest packet of a container, in bytes.
         package let mtu: UInt32
         package let isEncrypted: Bool
-        /// False if the address is merely the published one.
+        /// Whether the peer answers at the address now.
         package let isProven: Bool
         /// The peer's end of the tunnel.
         let offer: BackendData
@@ -123,7 +123,7 @@ package struct NetworkPlan: Hashable, Sendable {
         }
         return Path(
             tunnel: tunnel.kind, address: end.address, port: end.port, mtu: min(mtu(of: tunnel.kind), carried ?? .max),
-            isEncrypted: tunnel.isEncrypted, isProven: end.proof != nil, offer: end.offer)
+            isEncrypted: tunnel.isEncrypted, isProven: end.proof?.isCurrent == true, offer: end.offer)
     }
 }
 

@@ -92,6 +92,8 @@ package struct ProvenPath: Hashable, Sendable {
     package enum Kind: Hashable, Sendable {
         /// The address is the peer's own, so its other ports are there, too.
         case direct
+        /// Another address of the peer, to which the underlay may not lead.
+        case otherLink
         /// A router passes on this one port (NAT).
         case translated
         case relayed
@@ -101,8 +103,18 @@ package struct ProvenPath: Hashable, Sendable {
     package var kind: Kind
     /// The largest outer IP packet that passes, in bytes. Nil if unknown.
     package var mtu: UInt32?
+    /// False once the peer has stopped answering. The path stays until another one is proven.
+    package var isCurrent = true
 
     package init(endpoint: Endpoint, kind: Kind, mtu: UInt32? = nil) {
         (self.endpoint, self.kind, self.mtu) = (endpoint, kind, mtu)
+    }
+
+    /// The direct path on which a peer's gossip arrives.
+    package init(gossipAt endpoint: Endpoint, to peer: NodeRecord, over underlay: Underlay) {
+        let lan = IPv4Block(containing: underlay.address, prefixLength: underlay.prefixLength)
+        let isOnUnderlay = endpoint == peer.endpoint || endpoint.address.v4.map { lan?.contains($0) == true } == true
+        let kind: Kind = !peer.endpoints.contains(endpoint) ? .translated : isOnUnderlay ? .direct : .otherLink
+        self.init(endpoint: endpoint, kind: kind)
     }
 }

@@ -53,7 +53,6 @@ final class WireGuardKeeper: TunnelKeeper {
         if !settings.isEmpty {
             try kernel.send([.configureLink(index: link.index, name: name, settings: settings)], report: &report)
         }
-        report.wireGuardPeers = peers.device.peers
         hasReadPeers = true
         return link
     }
@@ -70,7 +69,7 @@ final class WireGuardKeeper: TunnelKeeper {
         // address.
         let present = try kernel.withSocket { try $0.addresses(of: device.index) }
         try kernel.send(missingAddress(desired.address, on: device, present), report: &report)
-        try peers.put(desired.wireGuardPeers, on: device.index, report: &report)
+        try peers.put(desired.wireGuardPeers, proven: desired.provenKeys, on: device.index, report: &report)
     }
 
     func removePeers(besides desired: DesiredState, from device: Link, report: inout ReconcileReport)
@@ -127,28 +126,11 @@ extension DataplaneDriver {
         return (61_000 + gossip % 4_000...UInt16.max).first { !isReserved($0) && isUDPPortFree($0) }
     }
 
-    /// Sends one packet to a WireGuard peer at another endpoint than its present one.
-    package func knock(_ publicKey: [UInt8], at endpoint: Endpoint, of instance: Instance) throws(DataplaneError) {
-        guard let (keeper, index) = try wireGuard(of: instance) else { return }
-        try keeper.peers.knock(publicKey, at: endpoint, on: index)
-    }
-
-    /// See `WireGuardPeers.sendKeepalive`.
-    package func sendKeepalive(to publicKey: [UInt8], of instance: Instance) throws(DataplaneError) {
-        guard let (keeper, index) = try wireGuard(of: instance) else { return }
-        try keeper.peers.sendKeepalive(to: publicKey, on: index)
-    }
-
     private func wireGuardDevice(of instance: Instance) throws(DataplaneError) -> WireGuardDevice? {
-        guard let (keeper, index) = try wireGuard(of: instance) else { return nil }
-        try keeper.peers.read(index)
-        return keeper.peers.device
-    }
-
-    private func wireGuard(of instance: Instance) throws(DataplaneError) -> (WireGuardKeeper, index: Int32)? {
         guard let keeper = keepers[.wireGuard] as? WireGuardKeeper,
             let device = try kernel.link(named: instance.wireGuardDevice), device.kind == WireGuardTunnel.deviceKind
         else { return nil }
-        return (keeper, device.index)
+        try keeper.peers.read(device.index)
+        return keeper.peers.device
     }
 }

@@ -5,14 +5,11 @@ internal import Netlink
 /// Keeps the key, the port and the peers of a WireGuard device as they should be.
 ///
 /// The kernel sends packets to a peer where the last authenticated packet came from. Setting the endpoint undoes that
-/// and can cut the connection. So an endpoint is set only for a new peer, after the peer's record has changed, or once
-/// the peer has not answered for a long time.
+/// and can cut the connection. So an endpoint that is not proven is set only while the peer has no session.
 struct WireGuardPeers: ~Copyable {
     /// The device as it was when it was last read or changed.
     private(set) var device = WireGuardDevice()
     private var socket: WireGuardSocket?
-    /// The endpoints from the peers' records that were last taken into account, by public key.
-    private var endpoints: [[UInt8]: Endpoint] = [:]
 
     /// Seconds after which a session ends without a new handshake (REJECT_AFTER_TIME, WireGuard paper §6.1).
     private static let sessionLifetime: Int64 = 180
@@ -52,13 +49,15 @@ struct WireGuardPeers: ~Copyable {
 
     /// Adds the missing peers and changes those that differ.
     mutating func put(
-        _ peers: [WireGuardPeer], on index: Int32, report: inout ReconcileReport
+        _ peers: [WireGuardPeer], proven: Set<[UInt8]>, on index: Int32, report: inout ReconcileReport
     ) throws(DataplaneError) {
         let found = Dictionary(device.peers.map { ($0.publicKey, $0) }, uniquingKeysWith: { $1 })
         for peer in peers {
             var present = found[peer.publicKey]
-            let endpoint = endpointToSet(peer, present)
-            endpoints[peer.publicKey] = peer.endpoint
+            let isProven = proven.contains(peer.publicKey)
+            let endpoint =
+                (isProven || !hasSession(present)) && present?.endpoint != peer.endpoint ? peer.endpoint : nil
+            if isProven, endpoint != nil, present != nil { report.hasMovedEndpoints = true }
             if let present, endpoint == nil, present.subnets == peer.subnets, present.keepalive == peer.keepalive {
                 continue
             }
@@ -74,53 +73,8 @@ struct WireGuardPeers: ~Copyable {
         }
     }
 
-    /// Sends one packet to a peer at another endpoint. It makes this side's router expect packets from there. If it
-    /// arrives, the peer's kernel sends its packets that way, and this kernel follows.
-    mutating func knock(_ publicKey: [UInt8], at endpoint: Endpoint, on index: Int32) throws(DataplaneError) {
-        try read(index)
-        guard let present = device.peers.first(where: { $0.publicKey == publicKey }), present.endpoint != endpoint,
-            present.lastHandshake != nil, present.keepalive > 0
-        else { return }
-        try sendPacket(to: present, at: endpoint, on: index)
-        // It does so on a thread of its own, which may have to wait for a processor.
-        for _ in 0..<50 {
-            usleep(200)
-            try? read(index)
-            let sent = device.peers.first { $0.publicKey == publicKey }?.sentBytes ?? .max
-            if sent > present.sentBytes { break }
-        }
-        try withSocket { socket throws(NetlinkError) in
-            try socket.put(present, over: present, endpoint: present.endpoint, on: index)
-        }
-    }
-
-    /// - Parameter endpoint: the peer's new endpoint. Nil: the present one.
-    private mutating func sendPacket(to peer: WireGuardPeer, at endpoint: Endpoint?, on index: Int32)
-        throws(DataplaneError)
-    {
-        var withoutKeepalive = peer
-        withoutKeepalive.keepalive = 0
-        try withSocket { socket throws(NetlinkError) in
-            try socket.put(withoutKeepalive, over: peer, endpoint: endpoint, on: index)
-            // The kernel sends a packet as soon as a peer gets a keepalive.
-            try socket.put(peer, over: withoutKeepalive, endpoint: nil, on: index)
-        }
-    }
-
-    /// Sends an empty packet to a peer on its present path.
-    mutating func sendKeepalive(to publicKey: [UInt8], on index: Int32) throws(DataplaneError) {
-        try read(index)
-        guard let present = device.peers.first(where: { $0.publicKey == publicKey }), present.keepalive > 0 else {
-            return
-        }
-        try sendPacket(to: present, at: nil, on: index)
-    }
-
-    private func endpointToSet(_ peer: WireGuardPeer, _ present: WireGuardPeer?) -> Endpoint? {
-        guard let present, present.endpoint != peer.endpoint else { return present == nil ? peer.endpoint : nil }
-        let isChanged = endpoints[peer.publicKey].map { $0 != peer.endpoint } ?? false
-        let isSilent = present.lastHandshake.map { Int64(time(nil)) - $0 > Self.sessionLifetime } ?? true
-        return isChanged || isSilent ? peer.endpoint : nil
+    private func hasSession(_ peer: WireGuardPeer?) -> Bool {
+        peer?.lastHandshake.map { Int64(time(nil)) - $0 <= Self.sessionLifetime } ?? false
     }
 
     mutating func removeOthers(
@@ -129,7 +83,6 @@ struct WireGuardPeers: ~Copyable {
         let wanted = Set(peers.map(\.publicKey))
         for key in device.peers.map(\.publicKey) where !wanted.contains(key) {
             try withSocket { socket throws(NetlinkError) in try socket.removePeer(key, from: index) }
-            endpoints[key] = nil
             report.changesSent += 1
         }
     }

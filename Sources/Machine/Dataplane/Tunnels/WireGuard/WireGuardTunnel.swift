@@ -36,7 +36,7 @@ struct WireGuardTunnel: Tunnel {
         keyOwners[offer.publicKey] = peer.nodeID
         var end = RemoteEnd(offer: .wireGuard(offer), address: peer.directAddress, port: offer.port, proof: peer.path)
         if let path = peer.path, path.kind != .direct {
-            (end.address, end.port) = (path.endpoint.address, path.endpoint.port)
+            (end.address, end.port) = (path.endpoint.address, path.kind == .otherLink ? offer.port : path.endpoint.port)
         } else if end.address == .v4(underlay.address) {
             // Another site uses the same private address, so the peer must send first.
             end.address = nil
@@ -57,6 +57,7 @@ struct WireGuardTunnel: Tunnel {
                 endpoint: path.address.map { Endpoint(address: $0, port: path.port ?? offer.port) },
                 keepalive: pending == nil ? options.keepalive : Self.handshakeInterval, subnets: [])
             peers[offer.publicKey, default: added].subnets.formUnion(peer.prefixes)
+            if path.isProven { state.provenKeys.insert(offer.publicKey) }
         }
         state.wireGuardPeers = peers.values.sorted { $0.publicKey.lexicographicallyPrecedes($1.publicKey) }
         plan.forEachPrefix(through: Self.kind) { prefix, path in

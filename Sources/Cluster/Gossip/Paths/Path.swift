@@ -1,0 +1,145 @@
+package import Addressing
+package import LeaseLedger
+
+/// How datagrams reach a peer.
+package enum Path: Hashable, Sendable {
+    case direct(Endpoint)
+    /// Through a member that has direct paths to both nodes.
+    case relayed(by: NodeID)
+
+    /// Nil if the path is relayed.
+    package var endpoint: Endpoint? { if case .direct(let endpoint) = self { endpoint } else { nil } }
+    /// Nil if the path is direct.
+    package var relay: NodeID? { if case .relayed(let relay) = self { relay } else { nil } }
+}
+
+/// The kinds of paths, the best first.
+package enum PathRank: Comparable, Hashable, Sendable {
+    /// An address of the peer's record, on one of this machine's links.
+    case lan
+    case privateNetwork
+    case ipv6
+    case publicIPv4
+    /// An address that is not in the peer's record: its router's.
+    case translated
+    /// Through another VPN.
+    case tunnelled
+    case relayed
+    /// Through a member that passes on gossip, but not the containers' packets (--no-relay).
+    case gossipOnly
+}
+
+/// What a node knows of its path to a peer.
+package struct PathStatus: Hashable, Sendable {
+    package enum Evidence: Hashable, Sendable {
+        /// The path has not been tested recently.
+        case untested
+        /// The peer answered on the path at this time.
+        case proven(at: Instant)
+        /// The peer has stopped answering. If it is live, a search is under way.
+        case lost
+        /// The peer is live, and a search has found no path. Further searches follow.
+        case failed
+    }
+
+    /// The path in use. It stays after it is lost, until another one is proven.
+    package var path: Path
+    package var rank: PathRank
+    package var evidence: Evidence
+    /// The direct endpoint that was last proven, also by an earlier instance. Nil if none ever was.
+    package var lastDirect: Endpoint?
+    /// Where the peer sees this node's datagrams come from. Nil if it has not said so.
+    package var seenAs: Endpoint?
+    /// Whether a router changes the address of either node on this path.
+    package var isTranslated: Bool
+    /// Where WireGuard's packets may arrive although no path carries them: where a member sees the peer, or a port of a
+    /// member with --relay-ports. For pairs that depend on a member whose release does not prove paths.
+    package var fallback: Endpoint?
+
+    package var isProven: Bool { if case .proven = evidence { true } else { false } }
+}
+
+/// An address of this machine at which peers may reach it.
+package struct LocalAddress: Hashable, Sendable {
+    package var address: IPv4Address
+    package var prefixLength: Int
+    /// Whether the interface belongs to another VPN.
+    package var isTunnel: Bool
+
+    package init(_ address: IPv4Address, prefixLength: Int, isTunnel: Bool = false) {
+        self.address = address
+        self.prefixLength = prefixLength
+        self.isTunnel = isTunnel
+    }
+
+    func isOnLink(_ other: IPv4Address) -> Bool {
+        IPv4Block(containing: address, prefixLength: prefixLength)?.contains(other) == true
+    }
+}
+
+/// Where a datagram is sent, or where the answer to one goes.
+struct Destination: Hashable, Sendable {
+    /// The receiver's endpoint, or the relay's.
+    var endpoint: Endpoint
+    var forwarding: Forwarding?
+
+    init(_ endpoint: Endpoint, _ forwarding: Forwarding? = nil) {
+        self.endpoint = endpoint
+        self.forwarding = forwarding
+    }
+
+    var path: Path { forwarding.map { .relayed(by: $0.relay) } ?? .direct(endpoint) }
+}
+
+/// This node's place in the network: its own addresses, and those at which peers see it. Ranks the peers' endpoints.
+struct Surroundings: Sendable {
+    /// The endpoints in this node's record.
+    var endpoints: [Endpoint] = []
+    var addresses: [LocalAddress] = []
+    var isBehindNAT = false
+    /// The cluster's network. No path may lead through the overlay itself.
+    var overlay: IPv4Block?
+    /// The translated endpoints at which peers see this node, the latest first.
+    private(set) var observed: [Endpoint] = []
+
+    func isOwn(_ address: AnyIPAddress) -> Bool {
+        endpoints.contains { $0.address == address } || addresses.contains { .v4($0.address) == address }
+    }
+
+    /// Whether another machine can be at the endpoint. Private addresses repeat, so a peer may have this machine's.
+    func mayBePeer(_ endpoint: Endpoint) -> Bool {
+        guard endpoint.port != 0, endpoint.port != endpoints.first?.port || !isOwn(endpoint.address) else {
+            return false
+        }
+        switch endpoint.address {
+        case .v4(let address):
+            let isOnLoopback = address.isLoopback && endpoints.first?.address.v4?.isLoopback == true
+            let isInOverlay = overlay?.contains(address) == true && !addresses.contains { $0.isOnLink(address) }
+            return isOnLoopback || address.isUsableUnicast && !isInOverlay
+        case .v6(let address):
+            return endpoints.contains { $0.address.v4 == nil } && !address.isMulticast && !address.isUnspecified
+        }
+    }
+
+    /// - Parameter published: the endpoints in the peer's record.
+    func rank(of endpoint: Endpoint, published: [Endpoint]) -> PathRank {
+        guard published.contains(endpoint) else { return .translated }
+        guard let address = endpoint.address.v4 else { return .ipv6 }
+        if addresses.contains(where: { !$0.isTunnel && $0.isOnLink(address) }) { return .lan }
+        // Mesh VPNs give each machine a single address of the shared address space.
+        let isInVPN = addresses.contains {
+            $0.isTunnel && ($0.isOnLink(address) || $0.address.isShared && address.isShared)
+        }
+        // The first endpoint may be the operator's choice.
+        if isInVPN, endpoint != published.first { return .tunnelled }
+        return address.isPrivate ? .privateNetwork : .publicIPv4
+    }
+
+    /// Notes that a peer sees this node at `endpoint`, and no longer at `former`.
+    /// - Returns: whether no peer saw it there before.
+    mutating func observe(_ endpoint: Endpoint, insteadOf former: Endpoint?) -> Bool {
+        let isNew = !observed.contains(endpoint)
+        observed = [endpoint] + observed.filter { $0 != endpoint && $0 != former }.prefix(PathProbe.mostCandidates - 1)
+        return isNew
+    }
+}

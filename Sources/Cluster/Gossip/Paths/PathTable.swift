@@ -1,0 +1,619 @@
+internal import Addressing
+internal import LeaseLedger
+
+/// Finds a path to each peer, and knows whether it works. Gossip sends on these paths, and the data plane follows them.
+///
+/// A peer's path begins as the first endpoint in its record. The failure detector's pings prove it, so a cluster
+/// without NAT or faults sends nothing for this table. An unanswered ping starts a *check*: a few more pings on the
+/// same path. If they are unanswered too, the path is lost, and a *search* begins: rounds of probes to all candidates,
+/// and through other members. A relayed probe makes the peer search at the same time, which opens both routers (RFC
+/// 5128 §3.3). Searches are repeated, ever less often, while a better path may exist.
+///
+/// Only a signed answer changes the path, and it replaces a working path only by one of a better rank. A lost path
+/// stays in use until then, unless the peer's own record withdraws the address. The two nodes of a pair choose
+/// independently: every proof is a round trip, so they need not agree.
+///
+/// Peers of a release without probes (`NodeRecord.provesPaths`) get pings and `pathChallenge` instead. Such members
+/// forward nothing, but say where they see a peer, and may relay its packets on ports of their own.
+struct PathTable: Sendable {
+    enum Input {
+        /// A peer's record is new or has changed. `stored`: the endpoint that an earlier instance has proven.
+        case record(NodeRecord, stored: Endpoint? = nil)
+        /// This node's record has changed.
+        case own(NodeRecord, overlay: IPv4Block)
+        case addresses([LocalAddress])
+        case liveness(NodeID, isLive: Bool)
+        /// The failure detector has sent a ping on the peer's path.
+        case pinged(NodeID, sequence: UInt32)
+        /// The failure detector tries to reach a member that is down.
+        case contacted(NodeID)
+        /// A datagram of the peer has arrived.
+        case heard(NodeID, from: Destination)
+        /// An acknowledgement, or a message about paths. `isSeed`: the operator has named its source.
+        case message(GossipMessage, by: NodeID, from: Destination, isSeed: Bool)
+        /// The containers' packets do not arrive.
+        case doubted(NodeID)
+        case paused(Duration)
+        case tick
+    }
+
+    enum Effect: Equatable {
+        case send(GossipMessage, to: Destination)
+        case ping(NodeID, sequence: UInt32, to: Destination)
+        case ask(NodeID, PeerRequest, number: UInt64)
+        case keepalive(Endpoint)
+        /// The peer's `PathStatus` has changed in more than the age of its proof.
+        case changed(NodeID)
+        /// A peer sees this node at an address that is not its own.
+        case translated(Endpoint)
+    }
+
+    private let identity: LeaseLedger.Identity
+    private let verify: SignatureCheck
+    private var random: SplitMix64
+    private var surroundings = Surroundings()
+    private var peers = OverlayDictionary<NodeID, PeerPaths>()
+    private var findings: [NodeID: PeerPaths.Findings] = [:]
+    /// The peers with a working direct path. Only these are asked to relay.
+    private var reached: Set<NodeID> = []
+    private var challenges = Challenges()
+    private var checks: [NodeID: PathCheck] = [:]
+    private var searches: [NodeID: PathSearch] = [:]
+    /// No search is due earlier.
+    private var nextSearch: Instant?
+    private var nextKeepalive: Instant?
+    private var nextReconnect: Instant?
+    /// When all paths are tested, because this node has moved, and when that last happened.
+    private var nextReview: Instant?
+    private var lastReview: Instant?
+    /// Collected while an input is handled.
+    private var effects: [Effect] = []
+
+    /// Routers remember a mapping for at least 30 seconds, so one keepalive may get lost.
+    private static let keepaliveInterval = Duration.seconds(14)
+    private static let reconnectInterval = Duration.seconds(2)
+    private static let reviewPause = Duration.seconds(1)
+    private static let sourcePause = Duration.milliseconds(250)
+    private static let roundsAtOnce = 16
+    private static let roundPause = Duration.milliseconds(20)
+    private static let relaysPerRound = 2
+
+    init(identity: LeaseLedger.Identity, verify: @escaping SignatureCheck, seed: UInt64) {
+        self.identity = identity
+        self.verify = verify
+        random = SplitMix64(seed: seed)
+    }
+
+    mutating func handle(_ input: Input, at now: Instant) -> [Effect] {
+        switch input {
+        case .record(let record, let stored): follow(record, stored: stored, now)
+        case .own(let record, let overlay): followOwn(record, overlay: overlay, now)
+        case .addresses(let addresses):
+            if addresses != surroundings.addresses { planReview(now) }
+            surroundings.addresses = addresses
+        case .liveness(let node, let isLive): setLiveness(of: node, isLive: isLive, now)
+        case .pinged(let node, let sequence): pinged(node, sequence, now)
+        case .contacted(let node): contact(node, now)
+        case .heard(let node, let source): heard(node, from: source, now)
+        case .message(let message, let node, let source, let isSeed):
+            receive(message, by: node, from: source, isSeed: isSeed, now)
+        case .doubted(let node): if peers[node]?.isLost == false { check(node, now) }
+        case .paused(let span):
+            checks.delayAll(by: span)
+            searches.delayAll(by: span)
+        case .tick: advance(now)
+        }
+        defer { effects = [] }
+        return effects
+    }
+
+    private mutating func advance(_ now: Instant) {
+        if let due = nextReview, due <= now { review(now) }
+        for (node, check) in checks.due(now) { advance(check, of: node, now) }
+        if let due = nextSearch, due <= now { advanceSearches(now) }
+        if let due = nextReconnect, due <= now { reconnect(now) }
+        if let due = nextKeepalive, due <= now { sendKeepalives(now) }
+    }
+
+    /// The latest time for the next `handle(.tick)`. Nil if only another input can change anything.
+    var nextDeadline: Instant? {
+        [checks.earliestDeadline, nextSearch, nextKeepalive, nextReconnect, nextReview].lazy.compactMap { $0 }.min()
+    }
+
+    /// Removes all state of a peer. The paths through it are lost.
+    mutating func remove(_ node: NodeID, at now: Instant) -> [Effect] {
+        (peers[node], findings[node], checks[node], searches[node]) = (nil, nil, nil, nil)
+        loseRelay(node, now)
+        defer { effects = [] }
+        return effects
+    }
+
+    /// Takes over the peers of a cluster that has been running for a long time. For simulations.
+    mutating func join(_ peers: OverlayDictionary<NodeID, PeerPaths>) {
+        self.peers = peers
+        self.peers[identity.nodeID] = nil
+    }
+
+    // MARK: Queries
+
+    /// The translated endpoints at which peers see this node, the latest first.
+    var observedEndpoints: [Endpoint] { surroundings.observed }
+
+    /// The proven endpoints that differ from the first one in the peer's record.
+    var foundEndpoints: [NodeID: Endpoint] {
+        peers.all.compactMapValues { $0.lastDirect == $0.published.endpoints.first ? nil : $0.lastDirect }
+    }
+
+    func works(_ node: NodeID) -> Bool { peers[node]?.works == true }
+
+    /// Where datagrams for a peer are sent. Nil if it is unknown.
+    func destination(of node: NodeID) -> Destination? {
+        guard let peer = peers[node] else { return nil }
+        return destination(of: node, on: peer.path)
+            ?? (peer.lastDirect ?? peer.published.endpoints.first).map { Destination($0) }
+    }
+
+    /// Where to pass on a datagram that `sender` has sent for `target`. Nil unless both are reached directly.
+    func nextHop(to target: NodeID, for sender: NodeID, at source: Endpoint) -> Endpoint? {
+        guard sender != target, peers[sender]?.isKnown(at: source) == true, let peer = peers[target],
+            peer.works || peer.isLive && peer.evidence == .untested && isPlain(peer)
+        else { return nil }
+        return peer.path.endpoint
+    }
+
+    func status(of node: NodeID, at now: Instant) -> PathStatus? {
+        guard let peer = peers[node] else { return nil }
+        let (found, rank) = (findings[node], rank(of: peer.path, to: peer))
+        var evidence = peer.evidence
+        // The failure detector pings each peer at least once in two rounds, one peer a second.
+        if case .proven(let time) = evidence, now - time > .seconds(30 + 2 * peers.count) { evidence = .untested }
+        let isSeenElsewhere = found?.seenAs.map { !surroundings.isOwn($0.address) } ?? false
+        return PathStatus(
+            path: peer.path, rank: rank, evidence: evidence, lastDirect: peer.lastDirect, seenAs: found?.seenAs,
+            isTranslated: rank == .translated || rank != .lan && isSeenElsewhere,
+            fallback: carriesPackets(peer) ? nil : found?.relayPort ?? found?.reported.first)
+    }
+
+    private func destination(of node: NodeID, on path: Path) -> Destination? {
+        switch path {
+        case .direct(let endpoint): Destination(endpoint)
+        case .relayed(let relay):
+            peers[relay]?.path.endpoint.map { Destination($0, Forwarding(relay: relay, target: node)) }
+        }
+    }
+
+    private func rank(of path: Path, to peer: PeerPaths) -> PathRank {
+        switch path {
+        case .direct(let endpoint): surroundings.rank(of: endpoint, published: peer.published.endpoints)
+        case .relayed(let relay): peers[relay]?.published.relaysPackets == true ? .relayed : .gossipOnly
+        }
+    }
+
+    /// Whether a proof of `path` would replace the path in use.
+    private func isBetter(_ path: Path, for peer: PeerPaths) -> Bool {
+        !peer.works || rank(of: path, to: peer) < rank(of: peer.path, to: peer)
+    }
+
+    private func carriesPackets(_ peer: PeerPaths) -> Bool { peer.works && rank(of: peer.path, to: peer) <= .relayed }
+
+    /// Whether no candidate ranks above the path in use.
+    private func isBest(_ peer: PeerPaths) -> Bool {
+        let present = rank(of: peer.path, to: peer)
+        return present <= .translated
+            && !peer.published.endpoints.contains {
+                rank(of: .direct($0), to: peer) < present && surroundings.mayBePeer($0)
+            }
+    }
+
+    /// Whether nothing speaks against the first endpoint in the peer's record, so that no search is needed.
+    private func isPlain(_ peer: PeerPaths) -> Bool {
+        guard !surroundings.isBehindNAT, !peer.published.isBehindNAT, let first = peer.published.endpoints.first,
+            peer.path == .direct(first), !peer.hasMoved
+        else { return false }
+        return peer.published.endpoints.count == 1 || surroundings.mayBePeer(first) && isBest(peer)
+    }
+
+    // MARK: Records and liveness
+
+    private mutating func follow(_ record: NodeRecord, stored: Endpoint?, _ now: Instant) {
+        let node = record.nodeID
+        guard var peer = peers[node] else { return peers[node] = PeerPaths(record, stored: stored) }
+        let (former, published) = (peer.published, PeerPaths.Published(record))
+        guard former != published else { return }
+        peer.published = published
+        let isWithdrawn = { (endpoint: Endpoint?) in
+            endpoint.map { ($0.port == 0 || former.endpoints.contains($0)) && !published.endpoints.contains($0) }
+                == true
+        }
+        if isWithdrawn(peer.lastDirect) { peer.lastDirect = nil }
+        if isWithdrawn(peer.path.endpoint) || peer.path.relay != nil && !published.provesPaths {
+            (peer.path, peer.evidence, checks[node]) = (.direct(record.endpoint), .lost, nil)
+            peer.hasMoved = true
+        }
+        peers[node] = peer
+        if !peer.worksDirectly || former.relaysPackets != published.relaysPackets { loseRelay(node, now) }
+        if peer.worksDirectly { reached.insert(node) }
+        effects.append(.changed(node))
+        guard peer.isLive else { return }
+        if former.endpoints != published.endpoints { check(node, now) }
+        if !isPlain(peer) { search(for: node, now) }
+    }
+
+    private mutating func followOwn(_ record: NodeRecord, overlay: IPv4Block, _ now: Instant) {
+        if record.endpoints != surroundings.endpoints || record.isBehindNAT != surroundings.isBehindNAT {
+            planReview(now)
+        }
+        (surroundings.endpoints, surroundings.overlay) = (record.endpoints, overlay)
+        surroundings.isBehindNAT = record.isBehindNAT
+        guard record.isBehindNAT else { return }
+        nextKeepalive = nextKeepalive ?? now
+        nextReconnect = nextReconnect ?? now + Self.reconnectInterval
+    }
+
+    private mutating func setLiveness(of node: NodeID, isLive: Bool, _ now: Instant) {
+        guard let peer = peers[node], peer.isLive != isLive else { return }
+        peers[node]?.isLive = isLive
+        if !isLive {
+            (checks[node], searches[node]) = (nil, nil)
+            lose(node, now)
+        } else if !isPlain(peer) || findings[node]?.wasIntroduced == true {
+            search(for: node, now)
+        } else if peer.isLost {
+            peers[node]?.evidence = .untested
+        }
+    }
+
+    private mutating func planReview(_ now: Instant) {
+        guard !peers.isEmpty, nextReview == nil else { return }
+        nextReview = max(now, lastReview.map { $0 + Self.reviewPause } ?? now)
+    }
+
+    /// This node has moved, or its router has: any path may have ended, and better ones may exist.
+    private mutating func review(_ now: Instant) {
+        (nextReview, lastReview) = (nil, now)
+        for (node, peer) in peers.all where peer.isLive && (peer.isLost || !isPlain(peer)) {
+            if peer.works { check(node, now) }
+            search(for: node, now)
+        }
+    }
+
+    // MARK: The path in use
+
+    private mutating func pinged(_ node: NodeID, _ sequence: UInt32, _ now: Instant) {
+        guard let peer = peers[node] else { return }
+        let pings = peer.isLive && !peer.isLost ? PathCheck.pings : 0
+        checks[node, default: PathCheck(pingsLeft: pings, deadline: now + PathCheck.patience)].add(sequence)
+    }
+
+    private mutating func check(_ node: NodeID, _ now: Instant) {
+        if checks[node] == nil { checks[node] = PathCheck(pingsLeft: PathCheck.pings, deadline: now) }
+    }
+
+    private mutating func advance(_ check: PathCheck, of node: NodeID, _ now: Instant) {
+        guard check.pingsLeft > 0, let destination = destination(of: node) else {
+            checks[node] = nil
+            return lose(node, now)
+        }
+        let sequence = UInt32(truncatingIfNeeded: random.next())
+        checks[node]?.add(sequence)
+        checks[node]?.pingsLeft -= 1
+        checks[node]?.deadline = now + (check.pingsLeft > 1 ? PathCheck.interval : PathCheck.patience)
+        effects.append(.ping(node, sequence: sequence, to: destination))
+    }
+
+    private mutating func lose(_ node: NodeID, _ now: Instant) {
+        guard let peer = peers[node] else { return }
+        if peer.isLive, !peer.isLost || searches[node] == nil { search(for: node, now) }
+        if !peer.isLost || !peer.isLive { peers[node]?.evidence = .lost }
+        guard !peer.isLost else { return }
+        effects.append(.changed(node))
+        loseRelay(node, now)
+        if surroundings.isBehindNAT { nextReconnect = nextReconnect ?? now + Self.reconnectInterval }
+    }
+
+    private mutating func loseRelay(_ relay: NodeID, _ now: Instant) {
+        reached.remove(relay)
+        // The search for a relayed peer never ends.
+        for node in searches.keys.filter({ peers[$0]?.path == .relayed(by: relay) }).sorted() { lose(node, now) }
+    }
+
+    /// The peer has answered on `path`.
+    private mutating func prove(_ path: Path, to node: NodeID, _ now: Instant) {
+        guard let former = peers[node], path == former.path || isBetter(path, for: former),
+            destination(of: node, on: path) != nil
+        else { return }
+        var peer = former
+        peer.hasMoved = false
+        (peer.path, peer.evidence, peer.lastDirect) = (path, .proven(at: now), path.endpoint ?? former.lastDirect)
+        (peers[node], checks[node]) = (peer, nil)
+        guard path != former.path || !former.works else { return }
+        if path != former.path || former.isLost || !isPlain(peer) { effects.append(.changed(node)) }
+        if carriesPackets(peer) { findings[node]?.relayPort = nil }
+        if peer.isLive, searches[node] == nil, !isBest(peer) { search(for: node, now) }
+        guard path.endpoint != nil else { return loseRelay(node, now) }
+        // The peer may be the relay that other searches have lacked.
+        guard reached.insert(node).inserted, former.isLost || reached.count <= Self.relaysPerRound else { return }
+        for (other, waiting) in searches where waiting.round == 0 && peers[other]?.works == false {
+            search(for: other, now)
+        }
+    }
+
+    /// A datagram on another path than the one in use suggests that the peer has moved, or has found a better path.
+    private mutating func heard(_ node: NodeID, from source: Destination, _ now: Instant) {
+        guard let peer = peers[node], case let path = source.path else { return }
+        guard path != peer.path || peer.isLost else { return }
+        guard path.endpoint.map(surroundings.mayBePeer) ?? true else { return }
+        let found = findings[node] ?? PeerPaths.Findings()
+        let isPromising = isBetter(path, for: peer) && (peer.isLost || path.endpoint != nil || !isPlain(peer))
+        guard isPromising || found.source != path else { return }
+        // A direct datagram is not held back by a relayed one that came just before it.
+        let isFirstDirect = path.endpoint != nil && found.source?.relay != nil
+        if let last = found.sourceTested, now - last < Self.sourcePause, !isFirstDirect { return }
+        findings[node, default: found].sourceTested = now
+        if path == peer.path { return peer.isLive ? check(node, now) : () }
+        findings[node]?.source = path
+        if isPromising { probe(node, on: path, now) } else { check(node, now) }
+    }
+
+    // MARK: Searches
+
+    private mutating func search(for node: NodeID, _ now: Instant) {
+        searches[node, default: PathSearch(at: now)].restart(now)
+        nextSearch = now
+    }
+
+    private mutating func advanceSearches(_ now: Instant) {
+        let due = searches.due(now).sorted { $0.value.deadline < $1.value.deadline }
+        for (node, search) in due.prefix(Self.roundsAtOnce) { advance(search, of: node, now) }
+        nextSearch = searches.earliestDeadline.map { $0 <= now ? now + Self.roundPause : $0 }
+    }
+
+    private mutating func advance(_ search: PathSearch, of node: NodeID, _ now: Instant) {
+        guard let peer = peers[node] else { return searches[node] = nil }
+        // Only a proof tells this node where the peer sees it.
+        let lacksAddress = surroundings.isBehindNAT && peer.published.provesPaths && findings[node]?.seenAs == nil
+        guard !peer.works || !isBest(peer) || lacksAddress else { return searches[node] = nil }
+        // Endpoints of the peer's record need no help from its side, so one round will do.
+        let needsPeer = !peer.works || rank(of: peer.path, to: peer) > .translated
+        let rounds = !needsPeer ? 1 : carriesPackets(peer) && search.isIntroduced ? 3 : PathSearch.mostRounds
+        guard search.round < rounds else { return finishSearch(for: node, peer, now) }
+        searches[node]?.finishRound(now)
+        for endpoint in peer.candidates(findings[node], in: surroundings) {
+            let path = Path.direct(endpoint)
+            if isBetter(path, for: peer) || lacksAddress && path == peer.path { probe(node, on: path, now) }
+        }
+        guard needsPeer, !search.isIntroduced || !carriesPackets(peer) else { return }
+        for member in nextRelays(for: node, peer) {
+            if peer.published.provesPaths, peers[member]?.published.provesPaths == true {
+                probe(node, on: .relayed(by: member), now)
+            } else if peer.published.isBehindNAT, surroundings.isBehindNAT {
+                ask(member, about: node, relayed: false, now)
+            }
+        }
+    }
+
+    private mutating func finishSearch(for node: NodeID, _ peer: PeerPaths, _ now: Instant) {
+        if !peer.works, peer.evidence != .failed {
+            peers[node]?.evidence = .failed
+            effects.append(.changed(node))
+        }
+        findings[node]?.source = nil
+        // In a large cluster, all searches together send a few datagrams a second.
+        var longest = Duration.seconds(max(60, searches.count * (peer.worksDirectly ? 2 : 6)))
+        if !carriesPackets(peer), peer.published.isBehindNAT || surroundings.isBehindNAT {
+            // A member that was restarted opens its ports again only when it is asked.
+            if let member = memberWithRelayPorts(for: node) {
+                ask(member, about: node, relayed: true, now)
+                longest = .seconds(30)
+            } else if findings[node]?.relayPort.take() != nil {
+                effects.append(.changed(node))
+            }
+        }
+        searches[node]?.finish(longestPause: longest, now, using: &random)
+    }
+
+    /// The members to try in this round: first those that have worked for this pair, then those with a public address.
+    /// Later rounds and searches try all others.
+    private mutating func nextRelays(for node: NodeID, _ peer: PeerPaths) -> [NodeID] {
+        let known = [peer.path.relay, findings[node]?.source?.relay]
+        let tried = searches[node]?.triedRelays ?? []
+        let ranked = reached.compactMap { member -> (order: (Int, UInt64), member: NodeID)? in
+            guard member != node, !tried.contains(member), let published = peers[member]?.published else { return nil }
+            let flaws = [!known.contains(member), published.isBehindNAT, !published.relaysPackets]
+            return ((flaws.reduce(0) { 2 * $0 + ($1 ? 1 : 0) }, spread(member, for: node)), member)
+        }
+        let count = carriesPackets(peer) && tried.isEmpty ? 1 : Self.relaysPerRound
+        let chosen = ranked.sorted { $0.order < $1.order }.prefix(count).map(\.member)
+        searches[node]?.triedRelays = ranked.count > count ? tried.union(chosen) : []
+        return chosen
+    }
+
+    /// Both nodes of a pair must choose the same member, in every release.
+    private func memberWithRelayPorts(for node: NodeID) -> NodeID? {
+        peers.all.lazy.filter { $0.key != node && $0.value.isLive && $0.value.published.hasRelayPorts }.map(\.key)
+            .min { spread($0, for: node) < spread($1, for: node) }
+    }
+
+    /// Spreads the pairs over the relays. Both nodes of a pair get the same number.
+    private func spread(_ relay: NodeID, for node: NodeID) -> UInt64 {
+        let bits = identity.nodeID.bits ^ node.bits ^ relay.bits
+        var mixed = SplitMix64(seed: UInt64(truncatingIfNeeded: bits) ^ UInt64(truncatingIfNeeded: bits >> 64))
+        return mixed.next()
+    }
+
+    private mutating func probe(_ node: NodeID, on path: Path, _ now: Instant) {
+        guard let peer = peers[node], let destination = destination(of: node, on: path) else { return }
+        let endpoint = destination.endpoint
+        if peer.published.provesPaths {
+            guard let number = challenges.open(.probe(destination), to: node, now, using: &random) else { return }
+            let candidates = path.relay == nil ? [] : surroundings.observed
+            let probe = PathProbe(number: number, target: node, sentTo: endpoint, candidates: candidates)
+            effects.append(.send(.pathProbe(probe), to: destination))
+        } else if path.relay != nil {
+            return
+        } else if (peer.published.endpoints + (findings[node]?.reported ?? [])).contains(endpoint)
+            || endpoint == peer.lastDirect
+        {
+            // The peer would send a signature to where it reaches this node, and it may not reach it yet.
+            guard let number = challenges.open(.ping(endpoint), to: node, now, using: &random) else { return }
+            effects.append(.ping(node, sequence: UInt32(truncatingIfNeeded: number), to: destination))
+        } else if let number = challenges.open(.challenge(endpoint), to: node, now, using: &random) {
+            effects.append(.send(.pathChallenge(number: number, endpoint: endpoint), to: destination))
+        }
+    }
+
+    private mutating func ask(_ member: NodeID, about node: NodeID, relayed: Bool, _ now: Instant) {
+        guard let number = challenges.open(.endpoint(of: node, relayed: relayed), to: member, now, using: &random)
+        else { return }
+        effects.append(.ask(member, .path(to: node, relayed: relayed), number: number))
+    }
+
+    // MARK: Messages
+
+    private mutating func receive(
+        _ message: GossipMessage, by node: NodeID, from source: Destination, isSeed: Bool, _ now: Instant
+    ) {
+        guard let peer = peers[node] else { return }
+        switch message {
+        case .acknowledgement(let sequence, _):
+            if checks[node]?.sequences.contains(sequence) == true, source.path.relay == peer.path.relay {
+                prove(peer.path, to: node, now)
+            } else if challenges.close(UInt64(sequence), by: node, now) == .ping(source.endpoint) {
+                prove(source.path, to: node, now)
+            }
+        case .pathProbe(let probe):
+            if probe.target == identity.nodeID { answer(probe, by: node, peer, from: source, isSeed: isSeed, now) }
+        case .pathProof(let proof): accept(proof, by: node, peer, from: source, now)
+        case .pathChallenge(let number, let endpoint):
+            noteSeen(at: endpoint, by: node, now)
+            guard let target = isSeed ? source : destination(of: node), challenges.spendSignature(now) else { return }
+            let signature = identity.sign(PathProof.responseBytes(number: number, endpoint: endpoint))
+            effects.append(.send(.pathResponse(number: number, signature: signature), to: target))
+        case .pathResponse(let number, let signature):
+            let signed = PathProof.responseBytes(number: number, endpoint: source.endpoint)
+            guard challenges.close(number, by: node, now) == .challenge(source.endpoint),
+                verify(signature, signed, peer.published.publicKey)
+            else { return }
+            prove(.direct(source.endpoint), to: node, now)
+        case .answer(.path(let endpoint), let number):
+            guard case .endpoint(let subject, let relayed) = challenges.close(number, by: node, now),
+                peers[subject] != nil, surroundings.mayBePeer(endpoint)
+            else { return }
+            let former = status(of: subject, at: now)?.fallback
+            if relayed {
+                findings[subject, default: .init()].relayPort = endpoint
+            } else {
+                noteReported([endpoint], of: subject, now)
+            }
+            if status(of: subject, at: now)?.fallback != former { effects.append(.changed(subject)) }
+        default: break
+        }
+    }
+
+    private mutating func answer(
+        _ probe: PathProbe, by node: NodeID, _ peer: PeerPaths, from source: Destination, isSeed: Bool, _ now: Instant
+    ) {
+        guard challenges.spendSignature(now) else { return }
+        let isRelayed = source.forwarding != nil
+        if isRelayed {
+            noteReported(probe.candidates, of: node, now)
+            // The peer has no direct path, whatever this node believes.
+            if !peer.isLost, peer.path.endpoint != nil { check(node, now) }
+            searches[node]?.join(now)
+            nextSearch = searches.isEmpty ? nil : now
+        } else {
+            noteSeen(at: probe.sentTo, by: node, now)
+        }
+        // Another member may have passed the probe on, to be taken for this node. So a peer with a public address gets
+        // the proof only there.
+        let isPlausible = isRelayed || isSeed || peer.published.isBehindNAT || peer.isKnown(at: source.endpoint)
+        guard let target = isPlausible ? source : destination(of: node) else { return }
+        var proof = PathProof(
+            number: probe.number, seenAt: source.endpoint, candidates: isRelayed ? surroundings.observed : [])
+        proof.signature = identity.sign(
+            proof.signedBytes(prover: identity.nodeID, challenger: node, sentTo: probe.sentTo))
+        effects.append(.send(.pathProof(proof), to: target))
+    }
+
+    private mutating func accept(
+        _ proof: PathProof, by node: NodeID, _ peer: PeerPaths, from source: Destination, _ now: Instant
+    ) {
+        guard case .probe(let probed) = challenges.close(proof.number, by: node, now) else { return }
+        // A machine with several addresses may answer from another one.
+        let isPublished = probed.path.endpoint.map(peer.published.endpoints.contains) == true
+        let signed = proof.signedBytes(prover: node, challenger: identity.nodeID, sentTo: probed.endpoint)
+        guard source.path == probed.path || isPublished && source.forwarding == nil,
+            verify(proof.signature, signed, peer.published.publicKey)
+        else { return }
+        prove(probed.path, to: node, now)
+        if probed.forwarding == nil {
+            if peers[node]?.path == probed.path { noteSeen(at: proof.seenAt, by: node, now) }
+        } else {
+            searches[node]?.isIntroduced = true
+            if rank(of: probed.path, to: peer) == .relayed { searches[node]?.triedRelays = [] }
+            noteReported(proof.candidates, of: node, now)
+        }
+    }
+
+    /// Other members see the peer at these endpoints.
+    private mutating func noteReported(_ endpoints: [Endpoint], of node: NodeID, _ now: Instant) {
+        guard let peer = peers[node] else { return }
+        let former = findings[node]?.reported ?? []
+        let usable = endpoints.filter(surroundings.mayBePeer)
+        findings[node, default: .init()].reported = usable
+        findings[node]?.wasIntroduced = true
+        nextKeepalive = nextKeepalive ?? now + Self.keepaliveInterval
+        for endpoint in usable where !former.contains(endpoint) && isBetter(.direct(endpoint), for: peer) {
+            probe(node, on: .direct(endpoint), now)
+        }
+    }
+
+    /// The peer sees this node at `endpoint`.
+    private mutating func noteSeen(at endpoint: Endpoint, by node: NodeID, _ now: Instant) {
+        let former = findings[node]?.seenAs
+        findings[node, default: .init()].seenAs = endpoint
+        if former != endpoint { effects.append(.changed(node)) }
+        guard !surroundings.isOwn(endpoint.address) else { return }
+        if !surroundings.isBehindNAT { effects.append(.translated(endpoint)) }
+        // A symmetric router shows each peer another port, so a new port alone does not mean that it has changed.
+        let isNewAddress = !surroundings.observed.contains { $0.address == endpoint.address }
+        if surroundings.observe(endpoint, insteadOf: former), isNewAddress || former != nil && former != endpoint {
+            planReview(now)
+        }
+    }
+
+    // MARK: Routers
+
+    /// Probes the candidates of a member that is down, unless the failure detector's ping covers them.
+    private mutating func contact(_ node: NodeID, _ now: Instant) {
+        guard let peer = peers[node], !peer.works, !isPlain(peer) || peer.published.endpoints.count > 1 else { return }
+        for endpoint in peer.candidates(findings[node], in: surroundings) { probe(node, on: .direct(endpoint), now) }
+        findings[node]?.source = nil
+    }
+
+    /// No peer can tell a node behind NAT that its uplink is back. So while it reaches no peer beyond its LAN, it keeps
+    /// trying a few, above all those with a public address.
+    private mutating func reconnect(_ now: Instant) {
+        let isConnected = reached.contains { node in peers[node].map { rank(of: $0.path, to: $0) != .lan } == true }
+        let missing = isConnected ? [] : peers.all.filter { !$0.value.works }.keys.sorted().shuffled(using: &random)
+        nextReconnect = missing.isEmpty ? nil : now + Self.reconnectInterval
+        let open = missing.filter { peers[$0]?.published.isBehindNAT == false }.prefix(2)
+        let others = missing.filter { !open.contains($0) && peers[$0]?.lastDirect != nil }.prefix(3 - open.count)
+        for node in open + others { contact(node, now) }
+    }
+
+    /// Keeps the routers' mappings, also for peers that are down: then a peer that returns needs no introduction.
+    private mutating func sendKeepalives(_ now: Instant) {
+        var endpoints: Set<Endpoint> = []
+        for (node, peer) in peers.all where surroundings.isBehindNAT || findings[node]?.wasIntroduced == true {
+            let isGuess = peer.lastDirect == nil && peer.published.isBehindNAT
+            if let endpoint = peer.path.endpoint, !isGuess, rank(of: peer.path, to: peer) != .lan {
+                endpoints.insert(endpoint)
+            }
+            // Without a relay the two nodes cannot search at the same time.
+            if peer.isLive, peer.isLost, let reported = findings[node]?.reported.first { endpoints.insert(reported) }
+        }
+        effects += endpoints.filter(surroundings.mayBePeer).sorted().map { .keepalive($0) }
+        nextKeepalive = now + Self.keepaliveInterval
+    }
+}

@@ -1,0 +1,145 @@
+internal import Addressing
+internal import LeaseLedger
+
+/// One peer's row in the `PathTable`: its candidates, the path in use, and the evidence for that path.
+struct PeerPaths: Sendable {
+    /// What the peer's record says.
+    struct Published: Equatable, Sendable {
+        let publicKey: [UInt8]
+        let endpoints: [Endpoint]
+        let isBehindNAT: Bool
+        let provesPaths: Bool
+        let relaysPackets: Bool
+        let hasRelayPorts: Bool
+
+        init(_ record: NodeRecord) {
+            publicKey = record.publicKey
+            let most = NodeRecord.mostEndpoints
+            endpoints = record.endpoints.count <= most ? record.endpoints : Array(record.endpoints.prefix(most))
+            isBehindNAT = record.isBehindNAT
+            provesPaths = record.provesPaths
+            relaysPackets = record.relaysPackets
+            hasRelayPorts = record.isRelay
+        }
+    }
+
+    /// What only a search finds out. Most peers never need one.
+    struct Findings: Sendable {
+        /// Where other members see the peer.
+        var reported: [Endpoint] = []
+        /// The path on which its latest datagram came, if that is not the one in use.
+        var source: Path?
+        /// When this node last acted on a datagram that came on another path.
+        var sourceTested: Instant?
+        var seenAs: Endpoint?
+        /// The port of a member with --relay-ports.
+        var relayPort: Endpoint?
+        /// Whether the pair has needed a third member. A stateful firewall may be between them, even without NAT.
+        var wasIntroduced = false
+    }
+
+    var published: Published
+    var path: Path
+    var evidence = PathStatus.Evidence.untested
+    var lastDirect: Endpoint?
+    var isLive: Bool
+    /// Whether the peer's record has withdrawn the address in use, and no other is proven yet.
+    var hasMoved = false
+
+    static let mostCandidates = 8
+
+    /// - Parameter stored: the endpoint that an earlier instance has proven.
+    init(_ record: NodeRecord, stored: Endpoint? = nil, isLive: Bool = false) {
+        published = Published(record)
+        path = .direct(stored ?? record.endpoint)
+        lastDirect = stored
+        self.isLive = isLive
+    }
+
+    var works: Bool { if case .proven = evidence { true } else { false } }
+    var worksDirectly: Bool { works && path.endpoint != nil }
+    var isLost: Bool { evidence == .lost || evidence == .failed }
+
+    /// Whether the peer sends from this address according to its record, or has proven that it does.
+    func isKnown(at source: Endpoint) -> Bool {
+        source == lastDirect || published.endpoints.contains { $0.address == source.address }
+    }
+
+    /// The endpoints at which the peer may be reached directly.
+    func candidates(_ findings: Findings?, in surroundings: Surroundings) -> [Endpoint] {
+        let others = [lastDirect, findings?.source?.endpoint].compactMap(\.self) + (findings?.reported ?? [])
+        var candidates: [Endpoint] = []
+        for endpoint in published.endpoints + others
+        where candidates.count < Self.mostCandidates && !candidates.contains(endpoint) {
+            if surroundings.mayBePeer(endpoint) { candidates.append(endpoint) }
+        }
+        return candidates
+    }
+}
+
+/// The test of the path in use: pings until one is answered.
+struct PathCheck: Sendable, Expiring {
+    /// The sequence numbers of the latest pings.
+    var sequences: [UInt32] = []
+    var pingsLeft: Int
+    var deadline: Instant
+
+    static let pings = 4
+    static let interval = Duration.milliseconds(200)
+    /// How long to wait for the answer to the failure detector's ping, and to the last ping of a check.
+    static let patience = Duration.milliseconds(600)
+
+    mutating func add(_ sequence: UInt32) {
+        if !sequences.contains(sequence) { sequences = sequences.suffix(2 * Self.pings) + [sequence] }
+    }
+
+    mutating func delay(by span: Duration) { deadline = deadline + span }
+}
+
+/// The schedule of the searches for one peer. A search has several rounds, and the pause between searches doubles.
+struct PathSearch: Sendable, Expiring {
+    var deadline: Instant
+    /// How many rounds of the present search were sent. 0 between two searches.
+    private(set) var round = 0
+    private var began: Instant?
+    private var pause = firstPause
+    /// The members that were asked to relay since the peer last answered through one.
+    var triedRelays: Set<NodeID> = []
+    /// Whether the peer has answered through a relay in this search. Then it probes, too.
+    var isIntroduced = false
+
+    /// The wait after each round.
+    private static let waits: [Duration] = [100, 200, 400, 800, 1_000].map { .milliseconds($0) }
+    private static let firstPause = Duration.seconds(1)
+    /// Longer than the rounds of two searches, so that two nodes cannot keep starting each other's.
+    private static let quietTime = Duration.seconds(4)
+
+    init(at now: Instant) { deadline = now }
+
+    static var mostRounds: Int { waits.count }
+
+    mutating func finishRound(_ now: Instant) {
+        if round == 0 { began = now }
+        deadline = now + Self.waits[round]
+        round += 1
+    }
+
+    mutating func finish(longestPause: Duration, _ now: Instant, using random: inout SplitMix64) {
+        pause = min(pause, longestPause)
+        deadline = now + pause * Double.random(in: 0.75..<1, using: &random)
+        (round, isIntroduced, pause) = (0, false, pause * 2)
+    }
+
+    /// Something has changed, so the search begins anew. It does so at most ten times a second.
+    mutating func restart(_ now: Instant) {
+        deadline = max(now, began.map { $0 + Self.waits[0] } ?? now)
+        (round, isIntroduced, pause, triedRelays) = (0, false, Self.firstPause, [])
+    }
+
+    /// The peer searches now, so this node does, too.
+    mutating func join(_ now: Instant) {
+        if round == 0, began.map({ now - $0 >= Self.quietTime }) ?? true { deadline = now }
+    }
+
+    mutating func delay(by span: Duration) { if round > 0 { deadline = deadline + span } }
+}

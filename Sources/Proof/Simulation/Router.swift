@@ -1,0 +1,88 @@
+package import Addressing
+internal import LeaseLedger
+
+/// A router between a LAN and the Internet, with the behaviours of RFC 4787. It does not hairpin.
+package struct Router: Sendable {
+    package enum Kind: CaseIterable, Sendable {
+        /// One port for all destinations. While the mapping lasts, it admits any source.
+        case open
+        /// One port for all destinations. It admits only sources that the host has written to.
+        case filtering
+        /// Another port for each destination.
+        case symmetric
+        /// A cloud's: its only host has the public address for itself, and does not know it.
+        case oneToOne
+        /// It translates nothing, and admits only sources that its host has written to.
+        case firewall
+    }
+
+    private struct Mapping {
+        let host: Endpoint
+        var lastSent: Instant
+        /// When the host last wrote to each destination.
+        var destinations: [Endpoint: Instant] = [:]
+    }
+
+    private struct Flow: Hashable {
+        let host: Endpoint
+        /// Nil unless the router is symmetric.
+        let destination: Endpoint?
+    }
+
+    package let kind: Kind
+    package private(set) var address: AnyIPAddress
+    /// How long a mapping lasts after the last datagram that went out.
+    package var lifetime = Duration.seconds(30)
+    package var hasUplink = true
+    /// The nodes on the LAN. Other LANs use the same addresses.
+    var hosts: [Endpoint: Int] = [:]
+    private var ports: [Flow: UInt16] = [:]
+    private var mappings: [UInt16: Mapping] = [:]
+    /// The port that a host gets if it is free.
+    private var firstPort: UInt16 = 40_000
+    private var mappingsMade: UInt16 = 0
+
+    init(_ kind: Kind, address: AnyIPAddress) {
+        self.kind = kind
+        self.address = address
+    }
+
+    /// Forgets all mappings. New ones get other ports.
+    mutating func restart(at address: AnyIPAddress) {
+        (self.address, ports, mappings) = (address, [:], [:])
+        firstPort = 40_000 + (firstPort + 100) % 10_000
+    }
+
+    /// - Returns: the source with which the host's datagram leaves.
+    mutating func send(from host: Endpoint, to destination: Endpoint, at now: Instant) -> Endpoint {
+        let flow = Flow(host: host, destination: kind == .symmetric ? destination : nil)
+        let present = ports[flow].flatMap { isInUse($0, now) && mappings[$0]?.host == host ? $0 : nil }
+        let port = present ?? freePort(for: host, now)
+        if present == nil { (ports[flow], mappings[port]) = (port, Mapping(host: host, lastSent: now)) }
+        mappings[port]?.lastSent = now
+        mappings[port]?.destinations[destination] = now
+        return Endpoint(address: address, port: port)
+    }
+
+    /// The node that gets a datagram for this port. Nil if it is dropped.
+    func receiver(at port: UInt16, from source: Endpoint, at now: Instant) -> Int? {
+        guard hasUplink else { return nil }
+        if kind == .oneToOne { return hosts.first { $0.key.port == port }?.value }
+        guard isInUse(port, now), let mapping = mappings[port],
+            kind == .open || mapping.destinations[source].map({ now - $0 < lifetime }) == true
+        else { return nil }
+        return hosts[mapping.host]
+    }
+
+    private func isInUse(_ port: UInt16, _ now: Instant) -> Bool {
+        mappings[port].map { now - $0.lastSent < lifetime } ?? false
+    }
+
+    private mutating func freePort(for host: Endpoint, _ now: Instant) -> UInt16 {
+        if kind == .oneToOne || kind == .firewall { return host.port }
+        mappingsMade = (mappingsMade + 1) % 10_000
+        var port = firstPort + (kind == .symmetric ? mappingsMade : 0)
+        while isInUse(port, now) { port += 1 }
+        return port
+    }
+}

@@ -1,0 +1,131 @@
+internal import Addressing
+internal import Gossip
+internal import LeaseLedger
+
+/// Sites behind routers, and the paths between them.
+extension SimulatedCluster {
+    /// Puts nodes that have never run on one LAN behind a new router. A firewall or a cloud's router has one node.
+    /// - Parameter firstHost: the last byte of the first node's address. All LANs have the same network.
+    /// - Returns: the router's index.
+    @discardableResult
+    package mutating func addSite(_ hosts: [Int], behind kind: Router.Kind, firstHost: UInt32 = 10) -> Int {
+        var router = Router(kind, address: newPublicAddress())
+        for (offset, index) in hosts.enumerated() {
+            indexes[nodes[index].endpoint] = nil
+            let inside = AnyIPAddress.v4(IPv4Address(bits: 0xAC1F_0100 + firstHost + UInt32(offset)))
+            nodes[index].endpoint.address = kind == .firewall ? router.address : inside
+            nodes[index].router = routers.count
+            router.hosts[nodes[index].endpoint] = index
+        }
+        routerIndexes[router.address] = routers.count
+        routers.append(router)
+        return routers.count - 1
+    }
+
+    /// The router forgets its mappings. With `renumbered`, its provider gives it another public address.
+    package mutating func restartRouter(_ index: Int, renumbered: Bool = false) {
+        let address = renumbered ? newPublicAddress() : routers[index].address
+        routerIndexes[routers[index].address] = nil
+        routerIndexes[address] = index
+        routers[index].restart(at: address)
+    }
+
+    private mutating func newPublicAddress() -> AnyIPAddress {
+        publicAddresses += 1
+        return .v4(IPv4Address(bits: 0xC612_0000 + publicAddresses))
+    }
+
+    /// The address that an operator gives others to join the node.
+    func seedEndpoint(of index: Int) -> Endpoint {
+        guard let router = nodes[index].router, routers[router].kind == .oneToOne else { return nodes[index].endpoint }
+        return Endpoint(address: routers[router].address, port: nodes[index].endpoint.port)
+    }
+
+    func localAddresses(of index: Int) -> [LocalAddress] {
+        let hasLAN = nodes[index].router.map { routers[$0].kind != .firewall } ?? false
+        return nodes[index].endpoint.address.v4.map { [LocalAddress($0, prefixLength: hasLAN ? 24 : 32)] } ?? []
+    }
+
+    /// Takes a packet through the routers.
+    /// - Returns: the node that gets it, and the source that it sees. Nil if the packet is dropped.
+    mutating func carry(from index: Int, to destination: Endpoint) -> (target: Int, source: Endpoint)? {
+        var source = nodes[index].endpoint
+        var target = nodes[index].router.flatMap { routers[$0].hosts[destination] }
+        if target == nil {
+            if let router = nodes[index].router {
+                let isOnLAN = destination.address.v4.map { $0.bits >> 8 == 0xAC1F01 } == true
+                guard routers[router].hasUplink, !isOnLAN, destination.address != routers[router].address else {
+                    return nil
+                }
+                source = routers[router].send(from: source, to: destination, at: now)
+            }
+            let router = routerIndexes[destination.address]
+            target = router.flatMap { routers[$0].receiver(at: destination.port, from: source, at: now) }
+        }
+        guard let target = target ?? indexes[destination], network.isConnected(index, target) else { return nil }
+        return (target, source)
+    }
+
+    // MARK: The containers' packets
+
+    private func path(from index: Int, to target: Int) -> PathStatus? {
+        nodes[index].process?.inPlace { $0.path(to: nodes[target].identity.nodeID, at: now) } ?? nil
+    }
+
+    /// Whether a packet would arrive now on the path that the node has chosen. It opens no router.
+    package func delivers(from index: Int, to target: Int) -> Bool {
+        guard let status = path(from: index, to: target), status.rank != .gossipOnly else { return false }
+        guard let relay = status.path.relay else { return deliversDirectly(from: index, to: target) }
+        guard let middle = nodes.firstIndex(where: { $0.identity.nodeID == relay }) else { return false }
+        return deliversDirectly(from: index, to: middle) && deliversDirectly(from: middle, to: target)
+    }
+
+    private func deliversDirectly(from index: Int, to target: Int) -> Bool {
+        var copy = self
+        return path(from: index, to: target)?.path.endpoint.flatMap { copy.carry(from: index, to: $0) }?.target
+            == target
+    }
+
+    /// Whether packets arrive between all running nodes.
+    package var deliversAll: Bool {
+        let running = nodes.indices.filter { nodes[$0].isRunning }
+        return running.allSatisfy { one in running.allSatisfy { $0 == one || delivers(from: one, to: $0) } }
+    }
+
+    /// Violations of P1: every pair that can have a path has the best one, and it delivers packets. Assumes that a
+    /// member with a public address runs.
+    package var pathFaults: [String] {
+        let running = nodes.indices.filter { nodes[$0].isRunning }
+        return running.flatMap { one in
+            running.compactMap { other -> String? in
+                guard one != other, let best = bestRanks(one, other, among: running) else { return nil }
+                let status = path(from: one, to: other)
+                if let status, status.isProven, best.contains(status.rank), delivers(from: one, to: other) {
+                    return nil
+                }
+                return "node \(one) could reach node \(other) by \(best), and has \(status.map { "\($0)" } ?? "none")"
+            }
+        }
+    }
+
+    /// Nil if the pair can have no path.
+    private func bestRanks(_ one: Int, _ other: Int, among running: [Int]) -> ClosedRange<PathRank>? {
+        if mayBeDirect(one, other) { return isOneSite(one, other) ? .lan ... .lan : .privateNetwork ... .translated }
+        let hasRelay = running.contains {
+            $0 != one && $0 != other && nodes[$0].relaysPackets && mayBeDirect(one, $0) && mayBeDirect($0, other)
+        }
+        return hasRelay ? .relayed ... .relayed : nil
+    }
+
+    private func isOneSite(_ one: Int, _ other: Int) -> Bool {
+        nodes[one].router != nil && nodes[one].router == nodes[other].router
+    }
+
+    /// A symmetric router's port cannot be predicted, so the other side must admit any.
+    private func mayBeDirect(_ one: Int, _ other: Int) -> Bool {
+        guard network.isConnected(one, other), network.isConnected(other, one) else { return false }
+        let kinds = [one, other].map { nodes[$0].router.map { routers[$0].kind } ?? .oneToOne }
+        return isOneSite(one, other) || !kinds.contains(.symmetric) || kinds.contains(.open)
+            || kinds.contains(.oneToOne)
+    }
+}

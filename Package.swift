@@ -54,6 +54,7 @@ let package = Package(
         .target(name: "Addressing", path: "Sources/Cluster/Addressing"),
         .target(name: "LeaseLedger", dependencies: ["Addressing"], path: "Sources/Cluster/LeaseLedger"),
         .target(name: "Gossip", dependencies: ["Addressing", "LeaseLedger"], path: "Sources/Cluster/Gossip"),
+        .target(name: "DataPath", dependencies: ["Addressing", "LeaseLedger"], path: "Sources/Cluster/DataPath"),
 
         // Machine: this machine's disk and kernel.
         .target(
@@ -77,7 +78,7 @@ let package = Package(
             name: "Agent",
             dependencies: [
                 "Addressing", "LeaseLedger", "Gossip", "LeaseStore", "Dataplane", "Netlink", "ControlAPI", "Inspection",
-                "POSIX", "CLinux", crypto, logging,
+                "DataPath", "POSIX", "CLinux", crypto, logging,
             ], path: "Sources/Daemon/Agent"),
         .executableTarget(
             name: "feltd",
@@ -131,6 +132,7 @@ let package = Package(
 
         .testTarget(name: "AddressingTests", dependencies: ["Addressing", "NetworkTestSupport"]),
         .testTarget(name: "LeaseLedgerTests", dependencies: ["LeaseLedger", "Addressing"]),
+        .testTarget(name: "DataPathTests", dependencies: ["DataPath", "LeaseLedger", "Addressing"]),
         .testTarget(name: "GossipTests", dependencies: ["Gossip", "Simulation", "LeaseLedger", "Addressing"]),
         .testTarget(
             name: "LeaseStoreTests",

@@ -1,0 +1,321 @@
+package import Addressing
+package import LeaseLedger
+
+/// Tests whether packets pass through the tunnel to each peer, and how large they may be.
+///
+/// A path is tested at once after a change, and slowly otherwise. One answered probe proves it. While probes are missed,
+/// the two nodes compare by gossip what they see (`ReachTest`). The asked node probes in return, which also opens
+/// firewalls that admit only answers. A proven path is measured now and then (`SizeSearch`).
+package struct Prober: Sendable {
+    /// A live peer to whose subnet this node has a route.
+    package struct Target: Hashable, Sendable {
+        package var subnet: IPv4Block
+        /// Where probes are sent.
+        package var endpoint: Endpoint
+        /// Whether the peer has that address only while it has containers. Then it is asked first.
+        package var mayLackAddress = false
+        /// The largest packet that the tunnel takes, in bytes.
+        package var mtu: Int
+        /// Both ends of the path on the underlay. Only their changes matter.
+        package var underlay: [Endpoint] = []
+
+        package init(subnet: IPv4Block, endpoint: Endpoint, mtu: Int) {
+            (self.subnet, self.endpoint, self.mtu) = (subnet, endpoint, mtu)
+        }
+    }
+
+    package enum Input: Sendable {
+        /// The plan or a peer's liveness has changed.
+        case targetsMayDiffer
+        /// `routed`: the subnets of all peers, live or not.
+        case targets([NodeID: Target], routed: Set<IPv4Block>)
+        /// Test and measure the path to one peer now, or to all.
+        case retest(NodeID?)
+        /// The daemon has answered it already if it is a question.
+        case received(Probe)
+        /// The peer has asked for this node's report.
+        case asked(by: NodeID)
+        /// `there` is nil if the peer has not answered.
+        case reported(NodeID, here: EndReport, there: EndReport?)
+        case tick
+    }
+
+    package enum Effect: Hashable, Sendable {
+        case readTargets
+        case send(Probe, to: Endpoint)
+        case ask(NodeID)
+        /// A path that worked has missed probes.
+        case doubt(NodeID)
+        /// The path has failed, or has passed after a failure.
+        case changed(NodeID)
+        /// `routeMTUs` has changed. Nil if the path is as wide as its tunnel again.
+        case resized(NodeID, mtu: Int?)
+    }
+
+    private struct Peer {
+        var target: Target
+        var due: Instant
+        var mayProbe: Bool
+        var outcome: ProbeOutcome?
+        /// The number in the probes. Nil while no answer is awaited.
+        var number: UInt64?
+        var test: ReachTest?
+        var search: SizeSearch?
+        var isAsked = false
+        var testedAt: Instant?
+        /// The tests in a row without an answer. Between them, single probes find out when the path is back.
+        var unansweredTests = 0
+        var nextTest: Instant?
+        var nextSearch: Instant?
+        /// The MTU of the peer's route to this node.
+        var theirLimit = 0
+
+        var isIdle: Bool { test == nil && search == nil }
+    }
+
+    /// The MTUs of the paths that are narrower than their tunnel. They stay while a peer is down.
+    package private(set) var routeMTUs: [IPv4Block: UInt32]
+    /// No `handle(.tick)` is due earlier.
+    package private(set) var nextDeadline: Instant?
+
+    private let nodeID: NodeID
+    private var random: SplitMix64
+    private var peers: [NodeID: Peer] = [:]
+    private var heard: [NodeID: Instant] = [:]
+    private var readsTargetsAt: Instant?
+    private var calledWitnessesAt: Instant?
+    private var effects: [Effect] = []
+
+    private static let peersAtOnce = 16
+    private static let shortPause = Duration.milliseconds(50)
+    private static let roundLimit = Duration.seconds(1)
+    /// For so long a peer counts as heard.
+    private static let recently = Duration.seconds(4)
+
+    /// - Parameter routeMTUs: those that an earlier instance has left in the kernel.
+    package init(nodeID: NodeID, routeMTUs: [IPv4Block: UInt32] = [:], seed: UInt64) {
+        (self.nodeID, self.routeMTUs) = (nodeID, routeMTUs)
+        random = SplitMix64(seed: seed)
+    }
+
+    /// Nil until the first test has ended.
+    package func outcome(for node: NodeID) -> ProbeOutcome? { peers[node]?.outcome }
+
+    package func isTesting(_ node: NodeID) -> Bool { peers[node]?.isIdle == false }
+
+    /// The prober's part of this node's `EndReport`.
+    package func hearing(of node: NodeID, at now: Instant) -> EndReport.Flags {
+        heard.reduce(into: []) { flags, entry in
+            if now - entry.value < Self.recently { flags.insert(entry.key == node ? .hearsPeer : .hearsOthers) }
+        }
+    }
+
+    package mutating func handle(_ input: Input, at now: Instant) -> [Effect] {
+        switch input {
+        case .targetsMayDiffer:
+            let due = readsTargetsAt ?? now + Self.shortPause + .milliseconds(2 * peers.count)
+            readsTargetsAt = due
+            wake(at: due)
+        case .targets(let targets, let routed):
+            routeMTUs = routeMTUs.filter { routed.contains($0.key) }
+            follow(targets, now)
+        case .retest(let node): for node in node.map({ [$0] }) ?? Array(peers.keys) { retest(node, now) }
+        case .received(let probe):
+            heard[probe.sender] = now
+            if probe.isAnswer { acceptAnswer(probe, now) } else { noteQuestion(probe, now) }
+        case .asked(let node):
+            hasten(node, now)
+            callWitnesses(besides: node, now)
+        case .reported(let node, let here, let there): acceptReport(of: node, here, there, now)
+        case .tick: advance(now)
+        }
+        defer { effects = [] }
+        return effects
+    }
+
+    // MARK: Scheduling
+
+    /// Between two tests of a working path. Large clusters send about one probe in four seconds.
+    private var interval: Duration { .seconds(max(18, 4 * (peers.count - 5))) }
+
+    private mutating func wake(at time: Instant) { nextDeadline = min(nextDeadline ?? time, time) }
+
+    private mutating func schedule(_ node: NodeID, at time: Instant) {
+        peers[node]?.due = time
+        wake(at: time)
+    }
+
+    private mutating func jittered(_ span: Duration) -> Duration { span * Double.random(in: 0.8...1, using: &random) }
+
+    private mutating func follow(_ targets: [NodeID: Target], _ now: Instant) {
+        peers = peers.filter { targets[$0.key] != nil }
+        heard = heard.filter { now - $0.value < Self.recently }
+        for (node, target) in targets where peers[node]?.target != target {
+            var peer = Peer(target: target, due: now, mayProbe: !target.mayLackAddress)
+            // A proof holds only for its path. A failure stands until a test says otherwise.
+            if let former = peers[node]?.outcome, former.hasFailed { peer.outcome = former }
+            peers[node] = peer
+            retest(node, now)
+        }
+    }
+
+    private mutating func retest(_ node: NodeID, _ now: Instant) {
+        guard let peer = peers[node] else { return }
+        peers[node]?.nextSearch = nil
+        guard peer.isIdle else { return }
+        peers[node]?.test = ReachTest()
+        schedule(node, at: now)
+    }
+
+    /// Moves the next probe forward, at most once a second.
+    private mutating func hasten(_ node: NodeID, _ now: Instant) {
+        guard let peer = peers[node], peer.isIdle, peer.testedAt.map({ now - $0 >= .seconds(1) }) ?? true else {
+            return
+        }
+        schedule(node, at: now)
+    }
+
+    /// Probes two other peers. Their answers show that this end of the tunnel works.
+    private mutating func callWitnesses(besides node: NodeID, _ now: Instant) {
+        guard calledWitnessesAt.map({ now - $0 >= .seconds(1) }) ?? true else { return }
+        calledWitnessesAt = now
+        let others = peers.filter { $0.key != node && $0.value.isIdle && $0.value.outcome?.hasPassed == true }
+        for other in others.keys.sorted().shuffled(using: &random).prefix(2) {
+            // A witness that misses this probe must not call witnesses in turn.
+            guard let endpoint = peers[other]?.target.endpoint else { continue }
+            effects.append(.send(Probe(sender: nodeID, number: 0, limit: limit(to: other) ?? 0), to: endpoint))
+        }
+    }
+
+    private mutating func advance(_ now: Instant) {
+        if let due = readsTargetsAt, due <= now {
+            readsTargetsAt = nil
+            effects.append(.readTargets)
+        }
+        let due = peers.filter { $0.value.due <= now }.map { ($0.value.due, $0.key) }.sorted { $0 < $1 }
+        for (_, node) in due.prefix(Self.peersAtOnce) {
+            if peers[node]?.search == nil { advanceTest(of: node, now) } else { advanceSearch(of: node, now) }
+        }
+        nextDeadline = readsTargetsAt
+        if let next = peers.values.lazy.map(\.due).min() { wake(at: next <= now ? now + Self.shortPause : next) }
+    }
+
+    // MARK: Testing
+
+    private func limit(to node: NodeID) -> Int? { peers[node].flatMap { routeMTUs[$0.target.subnet] }.map { Int($0) } }
+
+    private mutating func send(to node: NodeID, size: Int = Probe.leastSize) {
+        guard let peer = peers[node], peer.mayProbe else { return }
+        let number = peer.number ?? random.next()
+        peers[node]?.number = number
+        let probe = Probe(sender: nodeID, number: number, size: size, limit: limit(to: node) ?? 0)
+        effects.append(.send(probe, to: peer.target.endpoint))
+    }
+
+    private mutating func advanceTest(of node: NodeID, _ now: Instant) {
+        guard let peer = peers[node] else { return }
+        if peer.test == nil, let next = peer.nextTest, now < next {
+            peers[node]?.testedAt = now
+            send(to: node)
+            let pause = peer.outcome?.hasFailed == true ? Duration.seconds(2 * unansweredCount) : interval
+            return schedule(node, at: min(next, now + pause))
+        }
+        var test = peer.test ?? ReachTest()
+        guard !test.isOver else { return endTest(of: node, test.outcome, now) }
+        let missed = test.countProbe()
+        peers[node]?.test = test
+        send(to: node)
+        if missed == 2, peer.outcome?.hasPassed == true { effects.append(.doubt(node)) }
+        if missed % 4 == (peer.mayProbe ? 2 : 0), !peer.isAsked {
+            peers[node]?.isAsked = true
+            effects.append(.ask(node))
+            if missed > 4 { callWitnesses(besides: node, now) }
+        }
+        schedule(node, at: now + ReachTest.pause)
+    }
+
+    private var unansweredCount: Int { max(1, peers.values.count { $0.unansweredTests > 0 }) }
+
+    private mutating func endTest(of node: NodeID, _ outcome: ProbeOutcome, _ now: Instant) {
+        guard var peer = peers[node] else { return }
+        let (hadFailed, works) = (peer.outcome?.hasFailed == true, outcome.hasPassed || outcome == .routed)
+        if hadFailed ? works : outcome.hasFailed { effects.append(.changed(node)) }
+        if outcome != .inconclusive || !hadFailed { peer.outcome = outcome }
+        (peer.test, peer.nextTest, peer.testedAt) = (nil, nil, now)
+        var pause = Duration.seconds(1)
+        if works {
+            (peer.number, peer.unansweredTests) = (nil, 0)
+            pause = jittered(interval)
+        } else {
+            // Without probes, only a test finds out that the path is back.
+            let longest = max(interval, .seconds((peer.mayProbe ? 120 : 20) * unansweredCount))
+            peer.nextTest = now + min(.seconds(4 << min(2 * peer.unansweredTests, 16)), longest)
+            (peer.nextSearch, peer.unansweredTests) = (nil, peer.unansweredTests + 1)
+        }
+        if outcome.hasPassed, peer.nextSearch.map({ $0 <= now }) ?? true {
+            peer.search = SizeSearch(widest: peer.target.mtu, expected: limit(to: node))
+            pause = .zero
+        }
+        peers[node] = peer
+        schedule(node, at: now + pause)
+    }
+
+    private mutating func acceptAnswer(_ probe: Probe, _ now: Instant) {
+        let node = probe.sender
+        guard let peer = peers[node], peer.number == probe.number else { return }
+        guard peer.search != nil else { return endTest(of: node, .passed(at: now), now) }
+        if peers[node]?.search?.noteAnswer(size: probe.size) == true {
+            schedule(node, at: min(peer.due, now + Self.shortPause))
+        }
+    }
+
+    private mutating func noteQuestion(_ probe: Probe, _ now: Instant) {
+        guard let peer = peers[probe.sender] else { return }
+        if peer.outcome?.hasPassed != true { hasten(probe.sender, now) }
+        guard probe.limit != peer.theirLimit else { return }
+        // Most paths are equally wide in both directions.
+        peers[probe.sender]?.theirLimit = probe.limit
+        peers[probe.sender]?.nextSearch = nil
+        if peer.isIdle { schedule(probe.sender, at: min(peer.due, now + .seconds(1))) }
+    }
+
+    private mutating func acceptReport(of node: NodeID, _ here: EndReport, _ there: EndReport?, _ now: Instant) {
+        peers[node]?.isAsked = false
+        guard let there, peers[node]?.test != nil else { return }
+        let flags = here.flags.union(there.flags)
+        guard !flags.contains(.isStarting) else { return }
+        peers[node]?.mayProbe = !flags.contains(.cannotProbe)
+        peers[node]?.test?.add(here: here, there: there)
+        if flags.contains(.cannotProbe), flags.isDisjoint(with: [.lacksRoute, .isDiverted]) {
+            endTest(of: node, .routed, now)
+        }
+    }
+
+    // MARK: Measuring
+
+    private mutating func advanceSearch(of node: NodeID, _ now: Instant) {
+        guard let step = peers[node]?.search?.nextRound(), let target = peers[node]?.target else { return }
+        // All searches together send about 30 bytes a second.
+        var (untilSearch, untilTest) = (jittered(.seconds(peers.count * target.mtu / 28)), jittered(interval))
+        switch step {
+        case .send(let sizes):
+            for size in sizes { send(to: node, size: size) }
+            return schedule(node, at: now + Self.roundLimit)
+        case .abandoned: (untilSearch, untilTest) = (interval * 4, .zero)
+        case .found(let size):
+            let mtu = size < target.mtu ? size : nil
+            guard mtu != limit(to: node) else { break }
+            // The cause may be this machine's uplink, so the first path that changes has the others measured.
+            let isFirst = mtu.map { !routeMTUs.values.contains(UInt32($0)) }
+            routeMTUs[target.subnet] = mtu.map { UInt32($0) }
+            effects.append(.resized(node, mtu: mtu))
+            for other in Array(peers.keys) where isFirst ?? (limit(to: other) != nil) { retest(other, now) }
+            // The next probe tells the peer.
+            untilTest = .zero
+        }
+        peers[node]?.search = nil
+        peers[node]?.number = nil
+        peers[node]?.nextSearch = now + untilSearch
+        schedule(node, at: now + untilTest)
+    }
+}

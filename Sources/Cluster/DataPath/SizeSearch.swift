@@ -1,0 +1,61 @@
+/// Finds the largest packet that a path carries towards the peer, without relying on ICMP (RFC 8899).
+///
+/// A size is too large only if it is lost again and again while a packet of one byte less arrives right behind it.
+/// Random loss and full queues do not tell the two apart.
+struct SizeSearch: Sendable {
+    enum Step: Equatable {
+        case send([Int])
+        case found(Int)
+        /// The path loses too much to be measured.
+        case abandoned
+    }
+
+    private let widest: Int
+    private let expected: Int
+    /// The largest size that was answered.
+    private var passes = 0
+    /// The smallest size that seems too large.
+    private var fails: Int
+    private var sent: [Int] = []
+    private var isRoundAnswered = false
+    private var rounds = 0
+    private var lostRounds = 0
+    private var confirmations = 0
+
+    /// Every IPv4 host accepts this size (RFC 791 §3.1).
+    private static let least = 576
+    private static let mostLostRounds = 16
+
+    /// - Parameter expected: the result of the last search. Confirming it takes one round.
+    init(widest: Int, expected: Int?) {
+        self.widest = widest
+        self.expected = min(expected ?? widest, widest)
+        fails = widest
+    }
+
+    /// - Returns: whether the round is complete.
+    mutating func noteAnswer(size: Int) -> Bool {
+        guard size >= Self.least, size <= widest else { return false }
+        if size > passes { (passes, confirmations) = (size, 0) }
+        if size >= fails { fails = widest }
+        if size == sent.last { isRoundAnswered = true }
+        return isRoundAnswered
+    }
+
+    mutating func nextRound() -> Step {
+        if passes == widest || rounds == 1 && passes == expected { return .found(passes) }
+        if isRoundAnswered {
+            fails = min(fails, sent.filter { $0 > passes }.min() ?? fails)
+            if sent.contains(passes + 1) { confirmations += 1 }
+        } else if rounds > 1 {
+            lostRounds += 1
+        }
+        if confirmations >= 8 + 3 * lostRounds { return .found(passes) }
+        guard lostRounds < Self.mostLostRounds else { return .abandoned }
+        let floor = max(passes, Self.least)
+        let sizes = rounds == 0 ? [expected + 1, expected] : [widest, (floor + fails) / 2, floor + 1, floor]
+        sent = Set(sizes).filter { $0 <= widest }.sorted(by: >)
+        (rounds, isRoundAnswered) = (rounds + 1, false)
+        return .send(sent)
+    }
+}

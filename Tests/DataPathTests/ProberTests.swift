@@ -1,0 +1,107 @@
+import Addressing
+import LeaseLedger
+import Testing
+
+@testable import DataPath
+
+@Suite struct ProberTests {
+    @Test func `a dead path among ten is reported within 30 s, and its return within 3 s`() {
+        let network = Network(10)
+        network.run(seconds: 1)
+        #expect((1..<10).allSatisfy { network.outcome(0, $0)?.hasPassed == true })
+        network.carries = { from, to, _ in from + to != 1 }
+        network.run(seconds: 30)
+        #expect(network.outcome(0, 1) == .blocked(nil) && network.outcome(1, 0) == .blocked(nil))
+        network.run(seconds: 600)
+        network.carries = { _, _, _ in true }
+        network.run(seconds: 3)
+        #expect(network.outcome(0, 1)?.hasPassed == true && network.changes == 4)
+    }
+
+    @Test(arguments: [(2, false), (5, false), (5, true)])
+    func `both ends name the machine at fault`(nodes: Int, dropsOutput: Bool) {
+        let network = Network(nodes)
+        network.run(seconds: 1)
+        network.carries = { from, to, _ in to != 1 && !(dropsOutput && from == 1) }
+        for _ in 0..<20 {
+            network.run(seconds: 30)
+            #expect(network.outcome(0, 1) == .blocked(.there) && network.outcome(1, 0) == .blocked(.here))
+        }
+    }
+
+    @Test(arguments: [[1], [0, 1]], [2, 5])
+    func `a firewall that guards only the machine itself is no fault`(filtering: [Int], nodes: Int) {
+        let network = Network(nodes)
+        network.run(seconds: 1)
+        network.filtering = Set(filtering)
+        network.run(seconds: 900)
+        #expect(network.outcome(0, 1) == .filtered(.there) && network.changes == 0)
+    }
+
+    @Test func `loss and stalls neither fail nor narrow a path`() {
+        let network = Network(4)
+        network.loss = 0.25
+        for _ in 0..<10 {
+            network.stalled = []
+            network.run(seconds: 300)
+            network.stalled = [1]
+            network.run(seconds: 40)
+        }
+        #expect(network.changes == 0)
+    }
+
+    @Test(arguments: [576, 1_230, 1_442, 1_449])
+    func `a narrow path is measured to the byte, and may become wide again`(mtu: Int) {
+        let network = Network(3)
+        network.carries = { from, to, size in from != 1 && to != 1 || size <= mtu }
+        network.run(seconds: 4)
+        #expect(network.mtu(0, 1) == UInt32(mtu) && network.mtu(1, 2) == UInt32(mtu) && network.mtu(0, 2) == nil)
+        network.loss = 0.1
+        network.run(seconds: 1_800)
+        #expect(network.changes == 4)
+        (network.loss, network.carries) = (0, { _, _, _ in true })
+        network.run(seconds: 130)
+        #expect(network.probers.allSatisfy { $0.routeMTUs.isEmpty })
+    }
+
+    @Test func `a restart keeps a narrow route's MTU`() {
+        let network = Network(2, routeMTUs: [Network.subnet(0): 1_400, Network.subnet(1): 1_400])
+        network.carries = { _, _, size in size <= 1_400 }
+        network.run(seconds: 300)
+        #expect(network.mtu(0, 1) == 1_400 && network.changes == 0)
+    }
+
+    @Test func `an idle node among 64 sends about 100 bytes a second`() {
+        let network = Network(64)
+        network.run(seconds: 5)
+        // All nodes send alike, so only one keeps its timer.
+        for node in 1..<64 { network.probers[node] = Prober(nodeID: Network.id(node), seed: 0) }
+        network.bytes = 0
+        network.run(seconds: 14_400)
+        #expect((50...110).contains(network.bytes / 14_400))
+    }
+
+    @Test func `nodes without an address for probes only compare their routes, and seldom`() {
+        let network = Network(2)
+        (network.flags, network.carries) = ([1: .cannotProbe], { _, _, _ in false })
+        network.run(seconds: 600)
+        #expect(network.outcome(0, 1) == .routed && network.bytes < 600 * 50)
+        network.flags = [1: [.cannotProbe, .isDiverted]]
+        network.run(seconds: 30)
+        #expect(network.outcome(0, 1) == .diverted(.there) && network.outcome(1, 0) == .diverted(.here))
+        network.run(seconds: 600)
+        network.flags = [1: .cannotProbe]
+        network.run(seconds: 30)
+        #expect(network.outcome(0, 1) == .routed)
+    }
+
+    @Test func `an answer that is cut off or has another number proves nothing`() {
+        let network = Network(2)
+        network.carries = { _, _, _ in false }
+        network.run(seconds: 1)
+        let answer = Probe(sender: Network.id(1), number: 7, isAnswer: true)
+        _ = network.probers[0].handle(.received(answer), at: .zero + .seconds(1))
+        #expect(network.outcome(0, 1) == nil && Probe(answer.bytes) == answer)
+        #expect(answer.bytes.indices.allSatisfy { Probe(Array(answer.bytes[..<$0])) == nil })
+    }
+}

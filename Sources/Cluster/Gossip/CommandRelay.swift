@@ -11,6 +11,8 @@ package enum PeerRequest: Hashable, Sendable {
     case sendPacket(to: IPv4Address)
     /// Where can WireGuard packets for this node be sent? `relayed`: through the peer.
     case path(to: NodeID, relayed: Bool)
+    /// What does the peer see at its end of the tunnel to the requesting node? The answer's count holds the report.
+    case reportPathEnd
 }
 
 package enum PeerAnswer: Hashable, Sendable {

@@ -634,7 +634,7 @@ package struct Gossip: Sendable {
                 feed(.command(command), now)
             }
             send([.answer(.outcome(outcome), number: number)], to: sender)
-        case .countContainers: effects.append(.requested(request, number: number, by: sender))
+        case .countContainers, .reportPathEnd: effects.append(.requested(request, number: number, by: sender))
         case .path(let node, _):
             guard ledger.table[node] != nil, node != nodeID, node != sender else { return }
             effects.append(.requested(request, number: number, by: sender))

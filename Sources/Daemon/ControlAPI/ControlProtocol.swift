@@ -41,6 +41,8 @@ package enum ControlMethods {
     package static let dataplane = ControlMethod<LeaseSelection, DataplaneInfo>("dataplane")
     /// Has a peer send test packets to containers of this machine.
     package static let testPackets = ControlMethod<TestPacketRequest, TestPacketInfo>("testPackets")
+    /// Starts a test of the paths to all peers. `members` shows when it has ended.
+    package static let testPaths = ControlMethod<NoParameters, [MemberInfo]>("testPaths")
     package static let token = ControlMethod<NoParameters, TokenInfo>("token")
     package static let keyList = ControlMethod<NoParameters, KeyRingInfo>("keyList")
     package static let keyAdd = ControlMethod<KeyAddition, KeyAddedInfo>("keyAdd")

@@ -185,7 +185,8 @@ package struct DataplaneInfo: Codable, Hashable, Sendable {
 
     /// Where a route's packets go on the underlay. A tunnel with handshakes follows the peer's packets.
     package func nextHop(of route: Route, to owner: LeaseInfo) -> String {
-        owner.wireGuard?.handshakeSeconds == nil ? route.nextHop ?? owner.nextHop : owner.nextHop
+        owner.path?.nextHop == nil && owner.wireGuard?.handshakeSeconds == nil
+            ? route.nextHop ?? owner.nextHop : owner.nextHop
     }
 
     package func text(_ route: Route) -> String {

@@ -12,6 +12,8 @@ package struct LeaseInfo: Codable, Hashable, Sendable {
     package var vtepMAC: String?
     /// Nil unless both this node and the owner offer WireGuard.
     package var wireGuard: WireGuardPeerInfo?
+    /// Nil if no containers' packets travel to the node, or if feltd does not say.
+    package var path: PathInfo?
     package var leaseClass: LeaseClass
     package var liveness: Liveness
     /// Whether the answering node holds it.
@@ -24,7 +26,7 @@ package struct LeaseInfo: Codable, Hashable, Sendable {
     @ExplicitNull package var lastSeenSeconds: Double?
 
     private enum CodingKeys: String, CodingKey {
-        case subnet, node, nodeID, publicIP, backend, vtepMAC, wireGuard
+        case subnet, node, nodeID, publicIP, backend, vtepMAC, wireGuard, path
         case leaseClass = "class"
         case liveness
         case isSelf = "self"
@@ -56,7 +58,7 @@ package struct LeaseInfo: Codable, Hashable, Sendable {
     /// The machine to which packets for the subnet leave: behind NAT a router, or a relay.
     package var nextHop: String {
         let endpoint = wireGuard?.handshakeSeconds == nil ? nil : wireGuard?.endpoint
-        return endpoint.map { String($0.prefix { $0 != ":" }) } ?? publicIP
+        return endpoint.map { String($0.prefix { $0 != ":" }) } ?? path?.nextHop ?? publicIP
     }
 
     package func contains(_ address: IPv4Address) -> Bool { block?.contains(address) == true }

@@ -100,6 +100,8 @@ package struct StatusInfo: Codable, Hashable, Sendable {
     package var backend: String
     package var state: String
     package var peers: Peers
+    /// Nil from an older daemon.
+    package var paths: PathSummary?
     package var pool: Pool
     package var dataplane: Dataplane
     package var store: Store
@@ -116,12 +118,13 @@ package struct StatusInfo: Codable, Hashable, Sendable {
 
     package init(
         cluster: String, node: String, nodeID: String, ready: Bool, lease: String?, backend: String, state: String,
-        peers: Peers, pool: Pool, dataplane: Dataplane, store: Store, gossip: [String: UInt64] = [:],
+        peers: Peers, paths: PathSummary? = nil, pool: Pool, dataplane: Dataplane, store: Store,
+        gossip: [String: UInt64] = [:],
         keys: KeyRingInfo? = nil, seeds: [String]? = nil, banned: [String]? = nil,
         incompatiblePeers: [IncompatiblePeer]? = nil
     ) {
         (self.cluster, self.node, self.nodeID, self.ready) = (cluster, node, nodeID, ready)
-        self.lease = lease
+        (self.lease, self.paths) = (lease, paths)
         (self.backend, self.state, self.peers, self.pool, self.dataplane) = (backend, state, peers, pool, dataplane)
         (self.store, self.gossip, self.keys, self.seeds, self.banned) = (store, gossip, keys, seeds, banned)
         self.incompatiblePeers = incompatiblePeers
@@ -140,6 +143,8 @@ package struct MemberInfo: Codable, Hashable, Sendable {
     package var rttMilliseconds: Double?
     /// The node's release.
     package var version: String
+    /// Nil if no containers' packets travel to the node, or if feltd does not say.
+    package var path: PathInfo?
 
     package init(
         node: String, nodeID: String, address: String, liveness: Liveness, incarnation: UInt64,

@@ -39,7 +39,8 @@ extension DataplaneInfo {
             return Route(
                 subnet: "\(route.destination)", via: route.gateway?.description,
                 device: path.map { path in plan.tunnels.first { $0.kind == path.tunnel }?.device ?? underlay.name },
-                metric: route.metric, mtu: route.mtu, nextHop: path?.address?.description)
+                metric: route.metric, mtu: route.mtu,
+                nextHop: path?.address?.v4?.isLoopback == true ? nil : path?.address?.description)
         }
         let asked = desired.neighbours.filter { subnet?.contains($0.address) ?? true }
         neighbours = asked.compactMap { entry in entry.mac.map { Neighbour(address: entry.address, mac: $0) } }
@@ -81,7 +82,9 @@ extension PeerLease {
 extension WireGuardPeerInfo {
     package init(_ peer: WireGuardPeer) {
         self.init(
-            publicKey: Data(peer.publicKey).base64EncodedString(), endpoint: peer.endpoint?.description,
+            publicKey: Data(peer.publicKey).base64EncodedString(),
+            // A relayed peer's endpoint is a socket of feltd.
+            endpoint: peer.endpoint?.address.v4?.isLoopback == true ? nil : peer.endpoint?.description,
             subnets: peer.subnets.sorted().map(\.description),
             handshakeSeconds: peer.lastHandshake.map { max(0, time(nil) - Int($0)) },
             receivedBytes: peer.receivedBytes, sentBytes: peer.sentBytes)

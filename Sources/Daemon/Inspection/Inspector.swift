@@ -322,6 +322,8 @@ package struct TraceInfo: Codable, Hashable, Sendable {
     package var kind: String
     package var steps: [TraceStep]
     package var probe: ProbeResult?
+    /// What feltd's own probes have found.
+    package var path: PathInfo?
 
     init(_ address: IPv4Address, kind: String, owner: LeaseInfo? = nil, steps: [TraceStep]) {
         self.address = address.description
@@ -330,11 +332,12 @@ package struct TraceInfo: Codable, Hashable, Sendable {
         ownerID = owner?.nodeID
         subnet = owner?.subnet
         publicIP = owner?.publicIP
+        path = owner?.path
         self.steps = steps
     }
 
-    /// Whether every step is right, and the probe was answered if there was one.
-    package var isOK: Bool { steps.allSatisfy(\.ok) && probe?.ok != false }
+    /// Whether every step is right, the path has not failed, and the probe was answered if there was one.
+    package var isOK: Bool { steps.allSatisfy(\.ok) && probe?.ok != false && path?.fault != true }
 }
 
 /// A kernel entry as it should be and as it is. The keys are those of `leasectl routes -o json`.

@@ -93,7 +93,7 @@ package struct StoredCluster {
                 underlay: underlay)
         configuration.apply(options)
         let paths = PathsFile(besideDatabase: path).read()
-        let input = PlanInput(
+        var input = PlanInput(
             configuration, underlay: underlay, table: table, own: own.nodeID,
             flannel: state.flannelLeases.map { PeerLease($0, settings) },
             path: { peer in
@@ -101,6 +101,7 @@ package struct StoredCluster {
                 path?.isCurrent = false
                 return path
             })
+        input.routeMTUs = PathEnd.routeMTUs()
         let known = configuration.wireGuard == nil ? [] : try driver.wireGuardPeers(of: instance)
         return DataplaneInfo(try driver.plan(input), peers: known)
     }

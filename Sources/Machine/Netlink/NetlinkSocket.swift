@@ -248,19 +248,22 @@ package struct NetlinkSocket: ~Copyable {
 
     /// The entry of the kernel's tables that a packet to an address uses. Nil if there is none, or if it refuses the
     /// packet (blackhole, unreachable, prohibit).
-    package mutating func route(to address: IPv4Address) throws(NetlinkError) -> Route? {
-        try route(to: address, flags: RTM_F_FIB_MATCH)
+    package mutating func route(to address: IPv4Address, from source: IPv4Address? = nil) throws(NetlinkError) -> Route?
+    {
+        try route(to: address, from: source, flags: RTM_F_FIB_MATCH)
     }
 
     private mutating func route(
-        to address: IPv4Address, device: Int32 = 0, flags: Int32
+        to address: IPv4Address, from source: IPv4Address? = nil, device: Int32 = 0, flags: Int32
     ) throws(NetlinkError) -> Route? {
         var header = rtmsg()
         header.rtm_family = UInt8(AF_INET)
         header.rtm_dst_len = 32
+        header.rtm_src_len = source == nil ? 0 : 32
         header.rtm_flags = UInt32(RTM_F_LOOKUP_TABLE | flags)
         let answer = try ask("look up a route", RTM_GETROUTE, header) { message in
             message.put(Int(RTA_DST.rawValue), address)
+            if let source { message.put(Int(RTA_SRC.rawValue), source) }
             if device != 0 { message.put(Int(RTA_OIF.rawValue), device) }
         }
         guard case .success(let message) = answer else { return nil }

@@ -100,6 +100,7 @@ extension ByteReader {
         case 1: .countContainers(try block())
         case 2: .sendPacket(to: IPv4Address(bits: try integer()))
         case 3: .path(to: try nodeID(), relayed: try integer(UInt8.self) == 1)
+        case 4: .reportPathEnd
         default: throw .valueOutOfRange
         }
     }

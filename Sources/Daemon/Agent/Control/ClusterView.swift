@@ -1,5 +1,6 @@
 internal import Addressing
 internal import ControlAPI
+internal import DataPath
 internal import Dataplane
 internal import Gossip
 internal import Inspection
@@ -25,6 +26,7 @@ struct ClusterView: Sendable {
     let isKernelFree: Bool
     /// When this node first saw each peer's present claim, with the claim's epoch.
     let claimsKnown: [NodeID: (epoch: UInt64, since: Instant)]
+    let prober: Prober
     let now: Instant
 
     // MARK: Nodes
@@ -76,15 +78,17 @@ struct ClusterView: Sendable {
                 node: name(of: nodeID), nodeID: nodeID.description, address: "-", liveness: .banned,
                 incarnation: 0, version: "-")
         }
-        let (own, known) = (gossip.nodeID, gossip.members)
+        let (own, known, verdicts) = (gossip.nodeID, gossip.members, PathVerdicts(self))
         let members = table.all.filter { !table.isForgotten($0.nodeID) }.map { record in
             let isSelf = record.nodeID == own
             let member = known[record.nodeID]
-            return MemberInfo(
+            var info = MemberInfo(
                 node: record.record.name, nodeID: record.nodeID.description,
                 address: record.record.endpoint.description, liveness: isSelf ? .alive : Self.liveness(member),
                 incarnation: isSelf ? gossip.incarnation : member?.incarnation ?? 0,
                 rttMilliseconds: isSelf ? nil : member?.roundTripTime?.inMilliseconds, version: record.record.software)
+            info.path = verdicts.path(to: record.nodeID)
+            return info
         }
         return (members + banned).sorted { ($0.node, $0.nodeID) < ($1.node, $1.nodeID) }
     }
@@ -104,7 +108,7 @@ struct ClusterView: Sendable {
     func leases(_ tunnels: [WireGuardPeer]) -> [LeaseInfo] {
         guard let table = gossip.ledger?.table else { return [] }
         let tunnels = Dictionary(tunnels.map { ($0.publicKey, WireGuardPeerInfo($0)) }, uniquingKeysWith: { $1 })
-        let (held, members) = (flannel.subnets, gossip.members)
+        let (held, members, verdicts) = (flannel.subnets, gossip.members, PathVerdicts(self))
         let claims = table.all.compactMap { signed in
             table.standingClaim(of: signed.nodeID).map { (claimant: $0, record: signed.record) }
         }.filter { !held.contains($0.claimant.claim.subnet) }.map { (subnet: $0.claimant.claim.subnet, source: $0) }
@@ -113,6 +117,7 @@ struct ClusterView: Sendable {
             info: { claimant, record in
                 var info = lease(claimant, record, members[claimant.nodeID])
                 info.wireGuard = record.wireGuard.flatMap { tunnels[$0.publicKey] }
+                info.path = verdicts.path(to: claimant.nodeID)
                 return info
             },
             others: flannel.leases.map { ($0.subnet, LeaseInfo($0, backend: gossip.settings?.backend ?? .vxlan)) })
@@ -212,6 +217,7 @@ struct ClusterView: Sendable {
             ready: reconciler.isReady && holding.isSettled,
             lease: ledger?.heldClaim?.subnet.description,
             backend: gossip.settings?.backend.label ?? "unsettled", state: state, peers: peers,
+            paths: PathVerdicts(self).summary,
             pool: StatusInfo.Pool(
                 total: ledger?.pool.count ?? 0, used: used ?? 0, network: ledger?.pool.network.description,
                 first: ledger?.pool.subnet(at: 0)?.description,

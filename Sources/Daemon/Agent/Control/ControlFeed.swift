@@ -1,5 +1,6 @@
 internal import Addressing
 internal import ControlAPI
+internal import DataPath
 internal import Dataplane
 internal import Gossip
 internal import Inspection
@@ -24,6 +25,7 @@ struct ControlHandlers: Sendable {
         registry.on(ControlMethods.events) { try await events($0) }
         registry.on(ControlMethods.dataplane) { try await dataplane($0) }
         registry.on(ControlMethods.testPackets) { try await sendTestPackets($0) }
+        registry.on(ControlMethods.testPaths) { await testPaths() }
         registry.on(ControlMethods.reserve) { try await leases.reserve($0) }
         registry.on(ControlMethods.release) { try await leases.carryOut(.release, $0) }
         registry.on(ControlMethods.drain) { try await leases.carryOut(.move, $0) }
@@ -67,6 +69,11 @@ struct ControlHandlers: Sendable {
     private func events(_ selection: EventSelection) async throws -> [EventInfo] {
         let written = try await daemon.context.store.events()
         return await daemon.view.journal(after: written).filter(selection.includes)
+    }
+
+    private func testPaths() async -> [MemberInfo] {
+        await daemon.feedProber(.retest(nil))
+        return await daemon.view.members
     }
 
     private static let mostTestPackets = 64

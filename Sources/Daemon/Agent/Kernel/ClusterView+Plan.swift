@@ -1,4 +1,5 @@
 internal import Addressing
+internal import DataPath
 internal import Dataplane
 internal import Gossip
 internal import Inspection
@@ -10,10 +11,12 @@ extension ClusterView {
     var planInput: PlanInput? {
         guard let settings = gossip.settings else { return nil }
         let members = gossip.members
-        return PlanInput(
+        var input = PlanInput(
             dataplane(settings), underlay: reconciler.underlay, table: gossip.ledger?.table ?? RecordTable(),
             own: gossip.nodeID, flannel: flannel.leases.map { PeerLease($0, settings) },
             isLive: { members[$0]?.liveness.isLive == true }, path: provenPath)
+        input.routeMTUs = prober.routeMTUs
+        return input
     }
 
     /// What the `Reconciler` has to know.

@@ -1,5 +1,6 @@
 internal import Addressing
 internal import ControlAPI
+internal import DataPath
 internal import Dataplane
 internal import Gossip
 internal import LeaseLedger
@@ -71,6 +72,8 @@ extension Daemon {
         // Not earlier: the reconciliation recognises flannel's routes by the leases.
         if case .success = outcome { saveFlannelLeases() }
         feedReconciler(.reconciled(outcome, mayHaveMissed: mayHaveMissed))
+        placeProbeSocket()
+        feedProber(.targetsMayDiffer)
     }
 
     private func use(_ underlay: Underlay) {

@@ -103,6 +103,10 @@ actor DataplaneWorker {
         (try? EndpointSearch.find(in: subnet, besides: device)) ?? []
     }
 
+    func pathEnd(to subnet: IPv4Block?, from source: IPv4Address?, devices: [String]) -> PathEnd? {
+        try? PathEnd(to: subnet, from: source, devices: devices)
+    }
+
     func existingVTEPAddress(_ name: String) -> MACAddress? {
         try? openedDriver().existingVTEPAddress(of: name)
     }

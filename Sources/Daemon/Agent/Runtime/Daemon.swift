@@ -1,5 +1,6 @@
 internal import Addressing
 internal import ControlAPI
+internal import DataPath
 internal import Dataplane
 internal import Gossip
 internal import Inspection
@@ -40,6 +41,8 @@ actor Daemon {
     var reconciler: Reconciler
     let frames: FrameRelay
     var pathMemory: PathMemory
+    var prober: Prober
+    var probeSocket: ProbeSocket?
 
     private(set) var isStopping = false
     private let ended: AsyncStream<DaemonEnd>
@@ -57,6 +60,7 @@ actor Daemon {
         frames = FrameRelay(
             transport: context.transport, nodeID: gossip.nodeID, relays: context.firstRecord.relaysPackets)
         pathMemory = PathMemory(stored: context.storedPaths)
+        prober = Prober(nodeID: gossip.nodeID, routeMTUs: PathEnd.routeMTUs(), seed: .random(in: .min ... .max))
         log = context.log
         keyKeeper = KeyKeeper(file: context.keyRing, randomSeed: .random(in: .min ... .max))
         flannel = FlannelPeers(context.flannelLeases)
@@ -68,7 +72,7 @@ actor Daemon {
         ClusterView(
             context: context, gossip: gossip, keyKeeper: keyKeeper, storeKeeper: storeKeeper,
             reconciler: reconciler, frames: frames, flannel: flannel, isKernelFree: isKernelFree,
-            claimsKnown: claimsKnown, now: clock.now)
+            claimsKnown: claimsKnown, prober: prober, now: clock.now)
     }
 
     func run() async -> DaemonEnd {
@@ -94,6 +98,7 @@ actor Daemon {
         context.transport.stop()
         frames.stop()
         kernelWatch.stop()
+        probeSocket.take()?.stop()
         firewallWatch.stop()
         return reason
     }
@@ -145,6 +150,7 @@ actor Daemon {
     private func tick() {
         if let due = reconciler.nextDeadline, due <= clock.now { feedReconciler(.tick) }
         if let due = pathMemory.nextDeadline, due <= clock.now { storePaths() }
+        if let due = prober.nextDeadline, due <= clock.now { feedProber(.tick) }
         if let due = keyKeeper.nextDeadline, due <= clock.now { feedKeyKeeper(.tick(live: liveKeyPeers)) }
         if let due = storeKeeper.nextDeadline, due <= clock.now { feedStoreKeeper(.tick) }
         feedGossip(.tick)
@@ -175,7 +181,7 @@ actor Daemon {
     func arm() {
         let next = [
             gossip.nextDeadline, reconciler.nextDeadline, pathMemory.nextDeadline, keyKeeper.nextDeadline,
-            storeKeeper.nextDeadline,
+            storeKeeper.nextDeadline, prober.nextDeadline,
         ].lazy.compactMap(\.self).min()
         context.transport.loop.wake(at: isStopping ? nil : next)
     }
@@ -187,7 +193,9 @@ extension Daemon {
         switch effect {
         case .send: break
         case .keepalive(let endpoint): context.transport.sendAsIs([], to: endpoint)
-        case .pathChanged(let node): pathChanged(to: node)
+        case .pathChanged(let node):
+            pathChanged(to: node)
+            feedProber(.retest(node))
         case .resolveSeeds: resolveSeeds()
         case .commit(let commit):
             guard let ledger = gossip.ledger else { break }
@@ -198,6 +206,7 @@ extension Daemon {
             peers.forEach(routeFrames)
             feedKeyKeeper(.peersChanged(peers.compactMap { keyPeer($0) }))
             feedStoreKeeper(.peersChanged(peers))
+            feedProber(.targetsMayDiffer)
         case .revocationsChanged: feedStoreKeeper(.revocationsChanged(gossip.ledger?.table.revocations ?? [:]))
         case .ownersChanged: reconcile()
         case .settled(let settings):
@@ -306,6 +315,7 @@ extension Daemon {
         case .lease(let event): notify(event)
         case .liveness(let nodeID, let liveness):
             notify(nodeID, liveness)
+            feedProber(.targetsMayDiffer)
             // If two nodes share a MAC address, the live one gets the route. A flannel lease ends when its machine is
             // live.
             if !flannel.leases.isEmpty || reconciler.report?.skipped.contains(where: \.isAClash) == true { reconcile() }
@@ -419,6 +429,7 @@ extension Daemon {
     private func answer(to request: PeerRequest, of peer: NodeID) async -> PeerAnswer? {
         switch request {
         case .command: nil
+        case .reportPathEnd: await reportPathEnd(to: peer)
         case .countContainers(let subnet): .count(UInt32(clamping: await countEndpoints(in: subnet)))
         case .sendPacket(let target):
             // Sent from the address of a container on this machine, whether or not one runs there.

@@ -1,4 +1,5 @@
 internal import Addressing
+internal import DataPath
 internal import LeaseLedger
 internal import Logging
 internal import POSIX
@@ -102,7 +103,8 @@ final class Transport: Sendable {
         let sealer = sealer.withLock { $0 }
         let now = clock.now
         var opened: [OpenedDatagram] = []
-        for datagram in batch {
+        // Probes arrive here until their own socket is open.
+        for datagram in batch where Probe(datagram.bytes) == nil {
             if DatagramSealer.isFrame(datagram.bytes) {
                 frames(datagram)
             } else if let gossip = open(datagram, sealer, now) {

@@ -22,13 +22,17 @@ package struct NetworkPlan: Hashable, Sendable {
         package let address: AnyIPAddress?
         /// The UDP port there. Nil if the tunnel has none.
         package let port: UInt16?
-        /// The largest packet of a container, in bytes.
-        package let mtu: UInt32
+        /// The largest packet of a container that the tunnel takes on this path, in bytes.
+        package let widestMTU: UInt32
         package let isEncrypted: Bool
         /// Whether the peer answers at the address now.
         package let isProven: Bool
         /// The peer's end of the tunnel.
         let offer: BackendData
+        var measuredMTU: UInt32?
+
+        /// The largest packet of a container, in bytes.
+        package var mtu: UInt32 { min(widestMTU, measuredMTU ?? .max) }
     }
 
     package let configuration: DataplaneConfiguration
@@ -82,7 +86,11 @@ package struct NetworkPlan: Hashable, Sendable {
                 nodeID: lease.nodeID, subnet: lease.subnet, prefixes: lease.prefixes,
                 path: .failure(obstacle ?? unserved))
             if obstacle == nil { choosePath(of: &peer, lease, among: &usable, evidence) }
-            if case .success = peer.path { holders[lease.subnet.base] = lease.nodeID }
+            if case .success(var path) = peer.path {
+                holders[lease.subnet.base] = lease.nodeID
+                path.measuredMTU = input.routeMTUs[lease.subnet]
+                peer.path = .success(path)
+            }
             peers.append(peer)
         }
     }
@@ -122,7 +130,8 @@ package struct NetworkPlan: Hashable, Sendable {
             max($0, DataplaneConfiguration.leastMTU + tunnel.overhead) - tunnel.overhead
         }
         return Path(
-            tunnel: tunnel.kind, address: end.address, port: end.port, mtu: min(mtu(of: tunnel.kind), carried ?? .max),
+            tunnel: tunnel.kind, address: end.address, port: end.port,
+            widestMTU: min(mtu(of: tunnel.kind), carried ?? .max),
             isEncrypted: tunnel.isEncrypted, isProven: end.proof?.isCurrent == true, offer: end.offer)
     }
 }

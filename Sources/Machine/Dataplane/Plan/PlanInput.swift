@@ -11,6 +11,8 @@ package struct PlanInput: Hashable, Sendable {
     package var peers: [PeerLease]
     /// The machines that may send to this node.
     package var members: [Ingress.Member] = []
+    /// The measured MTUs of the paths that are narrower than their tunnel, by the peer's subnet.
+    package var routeMTUs: [IPv4Block: UInt32] = [:]
 
     package init(_ configuration: DataplaneConfiguration, underlay: Underlay, peers: [PeerLease]) {
         (self.configuration, self.underlay, self.peers) = (configuration, underlay, peers)

@@ -1,0 +1,77 @@
+internal import Addressing
+internal import DataPath
+internal import Glibc
+internal import POSIX
+internal import Synchronization
+
+/// Sends and receives probes at this machine's address in the overlay. It uses gossip's port, which firewalls admit
+/// already, and needs no capability.
+final class ProbeSocket: Sendable {
+    let endpoint: Endpoint
+    private let descriptor: Descriptor
+    private let isClosed = Atomic(false)
+    private let wasRefused = Atomic(false)
+
+    /// Nil if the endpoint cannot be bound.
+    init?(binding endpoint: Endpoint, beside gossip: UDPSocket) {
+        let number = socket(AF_INET, Int32(SOCK_DGRAM.rawValue | SOCK_CLOEXEC.rawValue), 0)
+        guard number >= 0 else { return nil }
+        // Only for this moment, so that no other program can share the port.
+        for shared in [number, gossip.descriptor] { UDPSocket.set(shared, SOL_SOCKET, SO_REUSEADDR, 1) }
+        let isBound = SocketAddress(endpoint).withPointer { bind(number, $0, $1) } == 0
+        for shared in [number, gossip.descriptor] { UDPSocket.set(shared, SOL_SOCKET, SO_REUSEADDR, 0) }
+        guard isBound else {
+            close(number)
+            return nil
+        }
+        // Sets DF and ignores the route's MTU, so that a probe can find a path wider than it was.
+        UDPSocket.set(number, Int32(IPPROTO_IP), IP_MTU_DISCOVER, IP_PMTUDISC_PROBE)
+        self.endpoint = endpoint
+        descriptor = Descriptor(owning: number)
+    }
+
+    /// Whether this machine's firewall refused the last probe.
+    var isRefused: Bool { wasRefused.load(ordering: .relaxed) }
+
+    func send(_ probe: Probe, to endpoint: Endpoint) {
+        let (bytes, number) = (probe.bytes, descriptor.number)
+        let isRefused = SocketAddress(endpoint).withPointer {
+            sendto(number, bytes, bytes.count, Int32(MSG_DONTWAIT | MSG_NOSIGNAL), $0, $1) < 0 && errno == EPERM
+        }
+        wasRefused.store(isRefused, ordering: .relaxed)
+    }
+
+    /// Delivers one probe at a time until `stop`, so a flood fills only the kernel's buffer.
+    /// - Returns: false if no thread can be created.
+    func start(_ deliver: @escaping @Sendable (Probe, Endpoint) async -> Void) -> Bool {
+        Threads.startIfPossible { [self] in
+            let delivered = Semaphore()
+            while !isClosed.load(ordering: .acquiring) {
+                guard let (probe, source) = receive() else { continue }
+                Task {
+                    await deliver(probe, source)
+                    delivered.signal()
+                }
+                delivered.wait()
+            }
+        }
+    }
+
+    func stop() {
+        isClosed.store(true, ordering: .releasing)
+        // Wakes the thread, although it fails with ENOTCONN.
+        shutdown(descriptor.number, Int32(SHUT_RD))
+    }
+
+    private func receive() -> (Probe, Endpoint)? {
+        var (address, bytes) = (SocketAddress(), [UInt8](repeating: 0, count: 64))
+        let (number, room) = (descriptor.number, bytes.count)
+        let count = withUnsafeMutablePointer(to: &address.storage) { pointer in
+            pointer.withMemoryRebound(to: sockaddr.self, capacity: 1) {
+                recvfrom(number, &bytes, room, 0, $0, &address.length)
+            }
+        }
+        guard count > 0, let probe = Probe(Array(bytes[..<count])), let source = address.endpoint else { return nil }
+        return (probe, source)
+    }
+}

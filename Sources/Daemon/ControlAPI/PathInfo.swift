@@ -1,0 +1,102 @@
+/// Whether and how containers' packets reach a peer. feltd derives it, and every tool shows it as it is.
+package struct PathInfo: Codable, Hashable, Sendable {
+    package struct Kind: OpenName {
+        package let rawValue: String
+        package init(rawValue: String) { self.rawValue = rawValue }
+
+        package static let lan = Kind(rawValue: "lan")
+        package static let direct = Kind(rawValue: "direct")
+        package static let relayed = Kind(rawValue: "relayed")
+        /// Packets are sent, but nothing shows whether they arrive.
+        package static let unproven = Kind(rawValue: "unproven")
+        package static let missing = Kind(rawValue: "none")
+
+        package static let all = [lan, direct, relayed, unproven, missing]
+
+        package var words: String { self == .lan ? "LAN" : rawValue }
+    }
+
+    /// Why a path is unproven or missing.
+    package struct Cause: OpenName {
+        package let rawValue: String
+        package init(rawValue: String) { self.rawValue = rawValue }
+
+        package static let testing = Cause(rawValue: "testing")
+        package static let oldRelease = Cause(rawValue: "old-release")
+        package static let filtered = Cause(rawValue: "filtered")
+        package static let untestable = Cause(rawValue: "untestable")
+        package static let down = Cause(rawValue: "down")
+        package static let skipped = Cause(rawValue: "skipped")
+        package static let noRoute = Cause(rawValue: "no-route")
+        package static let nat = Cause(rawValue: "nat")
+        package static let noRelay = Cause(rawValue: "no-relay")
+        package static let noPath = Cause(rawValue: "no-path")
+        package static let diverted = Cause(rawValue: "diverted")
+        package static let blocked = Cause(rawValue: "blocked")
+    }
+
+    package var kind: Kind
+    /// Whether the peer is alive and should have a path, and the search for one has failed.
+    package var fault = false
+    /// Whether a test is under way.
+    package var testing = false
+    /// The name of the node that relays.
+    package var via: String?
+    /// The address to which the packets leave: the peer's, its router's or the relay's.
+    package var nextHop: String?
+    /// The age of the proof.
+    package var provenSeconds: Double?
+    /// The largest packet of a container, in bytes.
+    package var mtu: UInt32?
+    package var cause: Cause?
+    /// The machine at fault: here or there. Nil if unknown.
+    package var side: String?
+    /// The cause in words.
+    package var message: String?
+    /// A shell command that leads to the cure.
+    package var fix: String?
+
+    package init(_ kind: Kind, cause: Cause? = nil, message: String? = nil) {
+        (self.kind, self.cause, self.message) = (kind, cause, message)
+    }
+
+    package var isProven: Bool { [.lan, .direct, .relayed].contains(kind) }
+
+    /// LAN, direct, via NODE, unproven or none.
+    package var words: String { kind == .relayed ? "via \(via ?? "a relay")" : kind.words }
+
+    /// `words`, with the proof or the cause.
+    package var details: String {
+        if let message { return "\(words): \(message)" }
+        return words + (provenSeconds.map { ", proven \($0.decimal(0)) s ago" } ?? "")
+            + (mtu.map { ", MTU \($0)" } ?? "")
+    }
+}
+
+/// The paths to all peers that are not down.
+package struct PathSummary: Codable, Hashable, Sendable {
+    package struct Fault: Codable, Hashable, Sendable {
+        package var node: String
+        package var path: PathInfo
+    }
+
+    /// By kind.
+    package var counts: [String: Int]
+    package var faults: [Fault] = []
+
+    package init(_ paths: [(node: String, path: PathInfo)]) {
+        counts = Dictionary(uniqueKeysWithValues: PathInfo.Kind.all.map { ($0.rawValue, 0) })
+        for (node, path) in paths where path.cause != .down {
+            counts[path.kind.rawValue, default: 0] += 1
+            if path.fault { faults.append(Fault(node: node, path: path)) }
+        }
+        faults.sort { $0.node < $1.node }
+    }
+
+    package subscript(kind: PathInfo.Kind) -> Int { counts[kind.rawValue] ?? 0 }
+
+    /// Such as "2 LAN, 1 relayed". Empty without peers.
+    package var words: String {
+        PathInfo.Kind.all.filter { self[$0] > 0 }.map { "\(self[$0]) \($0.words)" }.joined(separator: ", ")
+    }
+}

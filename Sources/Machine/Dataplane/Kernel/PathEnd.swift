@@ -1,0 +1,44 @@
+package import Addressing
+package import Netlink
+internal import POSIX
+
+/// What the kernel does with the packets for one peer, whatever the plan says.
+package struct PathEnd: Sendable {
+    /// Whether a routing rule, or a route that refuses packets, comes before Felt's route.
+    package private(set) var isDiverted = false
+    package private(set) var lacksRoute = false
+    /// The packets of all peers that came out of the tunnels.
+    package private(set) var received: UInt64 = 0
+
+    /// - Parameters:
+    ///   - subnet: the peer's. Nil if it holds none.
+    ///   - source: an address of this machine from which the packets come.
+    package init(to subnet: IPv4Block?, from source: IPv4Address?, devices: [String]) throws(NetlinkError) {
+        let table = (try? Files.read("/proc/thread-self/net/dev", limit: 1 << 20)) ?? []
+        for line in String(decoding: table, as: UTF8.self).split(separator: "\n") {
+            let fields = line.split { $0 == " " || $0 == ":" }
+            if fields.count > 2, devices.contains(String(fields[0])) { received &+= UInt64(fields[2]) ?? 0 }
+        }
+        guard let subnet else { return }
+        var socket = try NetlinkSocket()
+        let taken = try socket.route(to: subnet.base.advanced(by: 2), from: source)
+        guard taken?.routeProtocol != DesiredState.routeProtocol else { return }
+        let own = try socket.routes(routeProtocol: DesiredState.routeProtocol) { $0.destination.v4 == subnet }
+        lacksRoute = own.isEmpty || taken?.table == Route.mainTable
+        isDiverted = !lacksRoute
+    }
+
+    package static func isOwnAddress(_ address: IPv4Address) -> Bool {
+        var socket = try? NetlinkSocket()
+        return (try? socket?.addresses())?.contains { $0.address == address } == true
+    }
+
+    /// The MTUs that feltd has given its routes.
+    package static func routeMTUs() -> [IPv4Block: UInt32] {
+        var socket = try? NetlinkSocket()
+        let routes = (try? socket?.routes(routeProtocol: DesiredState.routeProtocol) { $0.advertisedMSS != nil }) ?? []
+        return routes.reduce(into: [:]) { mtus, route in
+            if let subnet = route.destination.v4 { mtus[subnet] = route.mtu }
+        }
+    }
+}

@@ -106,8 +106,9 @@ extension Integration {
             try await waitUntil("\(node.name) hears its seed", node.doctor()) { $0.finding("seeds-silent") == nil }
         }
 
-        @Test func `a path with a smaller MTU, and its size`() async throws {
+        @Test func `a path with a smaller MTU, and its size, where feltd cannot measure it`() async throws {
             let lab = try await Lab.cluster(nodes: 2)
+            try drop("iifname flannel.1 udp dport 8473", on: lab.nodes[1])
             // The switch drops larger packets silently.
             try lab.fabric.ip("link set p-n2 mtu 1420")
             try await lab.administrator.cure("mtu-path", saying: ["1400 come through"], isAlone: true)

@@ -20,6 +20,15 @@ extension Integration {
             }
             let list = try machines[1].mustRun(["leasectl", "list"]).output
             #expect(list.contains("shop1") && list.contains("shop2"), "\(list)")
+            // The third machine's tunnel reaches only the first.
+            let node = try lab.addNode()
+            let rule = "ip saddr \(lab.nodes[1].address) udp dport 8472 drop"
+            try node.namespace.run("nft", "table ip mine { chain i { type filter hook input priority 0; \(rule); }; }")
+            let machine = try await Machine(node)
+            let third = try machine.start(["sh", "-c", String(join.dropLast()) + "3"], log: "\(lab.folder)/up3")
+            try await waitUntil("the third machine counts only the first", third.log) {
+                $0.contains("and reaches 1 of 2 other machines.") && $0.contains("Path to shop2: none")
+            }
         }
     }
 }

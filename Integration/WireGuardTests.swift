@@ -316,8 +316,8 @@ import Testing
             let answer = try pods[0].namespace.attempt(ping)
             #expect(answer.succeeded, "\(answer.report)")
         }
-        try await waitUntil("doctor names the largest size", lab.nodes[0].doctor()) {
-            $0.finding("mtu-path")?.what.contains("1300 come through") == true
+        try await waitUntil("doctor sees that the fragments pass", lab.nodes[0].doctor()) {
+            $0.finding("mtu-path") == nil
         }
     }
 

@@ -16,6 +16,21 @@ import Testing
         #expect(!lines.contains { $0.hasPrefix("felt_members") || $0.hasPrefix("felt_ready") })
     }
 
+    @Test func `the metrics and the page show the same paths`() {
+        var snapshot = Sample.snapshot(size: 3)
+        var (relayed, failed) = (PathInfo(.relayed), PathInfo(.missing, cause: .nat, message: "<b> is behind NAT"))
+        (relayed.via, failed.fault) = ("<hub>", true)
+        (snapshot.members[1].path, snapshot.members[2].path) = (relayed, failed)
+        (snapshot.leases[1].path, snapshot.leases[2].path) = (relayed, failed)
+        snapshot.status?.paths = PathSummary([("a", relayed), ("b", failed), ("c", PathInfo(.missing, cause: .down))])
+        let lines = text(snapshot)
+        #expect(lines.contains("felt_path_faults 1") && lines.contains(#"felt_paths{kind="none"} 1"#))
+        #expect(lines.contains { $0.hasSuffix(#"kind="relayed",via="<hub>",cause=""} 1"#) })
+        let page = Section.render(snapshot, [])
+        #expect(page[.nodes]?.contains(">via &lt;hub&gt;<") == true)
+        #expect(page[.summary]?.contains("No path to b: &lt;b&gt; is behind NAT") == true)
+    }
+
     @Test func `each line is a family's heading or a sample of the family above it`() {
         var family = ""
         var seen: Set<String> = []

@@ -3,7 +3,6 @@ internal import Agent
 import ArgumentParser
 internal import ControlAPI
 internal import Glibc
-internal import Inspection
 internal import POSIX
 
 /// Runs feltd as a service, and says how the next machine joins.
@@ -119,7 +118,7 @@ private struct Newcomer {
         let deadline = ContinuousClock.now + Self.patience
         while true {
             let problem: StartFailure
-            switch look() {
+            switch look(awaitsTests: ContinuousClock.now < deadline - Self.patience * 0.75) {
             case .success(let greeting): return greeting
             case .failure(let missing): problem = missing
             }
@@ -132,7 +131,8 @@ private struct Newcomer {
     }
 
     /// What the operator should know, or what is still missing.
-    func look() -> Result<String, StartFailure> {
+    /// - Parameter awaitsTests: whether a path that is still being tested counts as missing.
+    func look(awaitsTests: Bool = false) -> Result<String, StartFailure> {
         do throws(ControlClientError) {
             let client = try ControlClient(path: settings.runDirectory + "/feltd.sock", timeout: 5)
             let status = try client.call(ControlMethods.status)
@@ -142,7 +142,12 @@ private struct Newcomer {
                 return .failure(StartFailure("the token is this machine's own: run the command on another machine."))
             }
             if let missing = missing(status, peers) { return .failure(StartFailure(missing)) }
-            return .success(greeting(status, peers, token: try? client.call(ControlMethods.token).token))
+            if awaitsTests, let peer = peers.first(where: { $0.path?.cause == .testing }) {
+                return .failure(StartFailure("the path to \(peer.node.shown) is being tested."))
+            }
+            let reach = Reach(peers)
+            if let problem = reach.problem { return .failure(StartFailure(problem)) }
+            return .success(greeting(status, reach, token: try? client.call(ControlMethods.token).token))
         } catch {
             return .failure(StartFailure("\(error)."))
         }
@@ -164,23 +169,14 @@ private struct Newcomer {
         guard !peers.isEmpty else {
             return "no machine of the cluster answers; is UDP port \(settings.bindPort) open between the machines?"
         }
-        guard !peers.prefix(3).contains(where: answers) else { return nil }
-        return "\(peers[0].node) does not answer through the tunnel; is its UDP port open between the machines?"
+        return nil
     }
 
-    /// A machine without containers answers only at its tunnel's address, and with host-gw only at its own.
-    private func answers(_ peer: LeaseInfo) -> Bool {
-        guard let subnet = peer.block else { return false }
-        let own = peer.backend == "host-gw" ? try? IPv4Address(parsing: peer.publicIP) : nil
-        return [own ?? subnet.base, subnet.base.advanced(by: 1)].contains { EchoProbe.run(to: $0, limit: 0.5).ok }
-    }
-
-    private func greeting(_ status: StatusInfo, _ peers: [LeaseInfo], token: String?) -> String {
-        let reach = peers.isEmpty ? "" : " and reaches \(peers.count) other machine\(peers.count == 1 ? "" : "s")"
+    private func greeting(_ status: StatusInfo, _ reach: Reach, token: String?) -> String {
         let join = token.map { "echo \($0) | sudo feltd up --join -" } ?? "sudo feltd up --insecure --join ADDRESS"
         let notes = (status.dataplane.notes ?? []).map { "\nNote: \($0.subject) \($0.message)" }.joined()
         return """
-            \(status.node) has the subnet \(status.lease ?? "none")\(reach).\(notes)
+            \(status.node) has the subnet \(status.lease ?? "none")\(reach.clause).\(reach.exceptions)\(notes)
 
             To add a machine, run there (keep this line secret):
               \(join)

@@ -36,6 +36,7 @@ package struct Collector {
         clock_gettime(CLOCK_REALTIME, &clock)
         facts.wallClock = Int64(clock.tv_sec)
         try askDaemon(&facts)
+        if facts.members.contains(where: { $0.path != nil }) { testPaths(&facts, progress) }
         facts.ownSubnet = facts.leases.first(where: \.isSelf)?.block
         facts.network = facts.status?.pool.network.flatMap { try? IPv4Block(parsing: $0) }
         facts.backend = facts.status?.backend
@@ -62,6 +63,7 @@ package struct Collector {
         progress("checking \(facts.store.path)")
         readStore(&facts)
         probePaths(wanted, &facts, progress)
+        facts.unknown += PathChecks.unproven(facts)
         traceFirewall(&facts, progress)
         compareKernel(&facts)
         if let before = facts.status, let after = try? connect().call(ControlMethods.status) {
@@ -260,12 +262,25 @@ package struct Collector {
 
     // MARK: Paths to the peers
 
+    /// Has feltd test its paths now, and waits for the results. A path that has no answers already is given a moment only.
+    private func testPaths(_ facts: inout Facts, _ progress: (String) -> Void) {
+        guard let client = try? connect(), (try? client.call(ControlMethods.testPaths)) != nil else { return }
+        progress("testing the paths to the peers")
+        let deadline = ContinuousClock.now + .seconds(10)
+        func isAwaited(_ path: PathInfo) -> Bool { path.testing && (path.isProven || path.cause == .testing) }
+        repeat {
+            usleep(200_000)
+            guard let members = try? client.call(ControlMethods.members) else { return }
+            facts.members = members
+        } while facts.members.compactMap(\.path).contains(where: isAwaited) && ContinuousClock.now < deadline
+    }
+
     private func probePaths(_ wanted: DataplaneInfo?, _ facts: inout Facts, _ progress: (String) -> Void) {
         let reports = reports(wanted, facts)
         guard !reports.isEmpty else { return }
         progress("probing \(min(reports.count, PathProber.mostPeers)) peers")
         do {
-            facts.paths = try PathProber.run(reports)
+            facts.paths = try PathProber.run(reports).map(\.withVerdict)
         } catch {
             facts.unknown.append(.init(what: "the ways to the peers", reason: "\(error); run leasectl as root"))
         }
@@ -282,9 +297,9 @@ package struct Collector {
         let routes = Dictionary((wanted?.routes ?? []).map { ($0.subnet, $0) }) { first, _ in first }
         // A machine that was installed again is a new node. If several have one address, the one heard last runs there.
         let present = facts.members.filter {
-            $0.nodeID != own && $0.liveness != .left && $0.liveness != .banned
+            $0.nodeID != own && $0.liveness != .left && $0.liveness != .banned && $0.path?.cause != .nat
         }
-        let peers = Dictionary(grouping: present, by: \.address).values.compactMap { nodes in
+        let peers = Dictionary(grouping: present, by: { [$0.address, $0.path?.nextHop] }).values.compactMap { nodes in
             nodes.min { silence(of: $0, leases) < silence(of: $1, leases) }
         }.sorted { $0.nodeID < $1.nodeID }
         var netlink = try? NetlinkSocket()
@@ -298,8 +313,13 @@ package struct Collector {
                 address: lease.flatMap { try? IPv4Address(parsing: $0.publicIP) } ?? gossip,
                 liveness: member.liveness, heardSeconds: lease?.lastSeenSeconds, gossipAddress: gossip,
                 gossipPort: port, largeBytes: Int(wanted?.underlay.mtu ?? 1_500))
+            report.verdict = member.path
+            if let hop = member.path?.nextHop.flatMap({ try? IPv4Address(parsing: $0) }), hop != report.address {
+                (report.address, report.gossipAddress, report.isIndirect) = (hop, hop, member.path?.kind != .lan)
+            }
             if netlink != nil { report.isRouted = (try? netlink?.lookup(report.address)) != nil }
             let route = lease.flatMap { routes[$0.subnet] }
+            if let mtu = route?.mtu { report.largeBytes = Int(mtu) }
             let peer = lease?.wireGuard
             let used = route.flatMap { wanted?.tunnel(of: $0) }
             if used?.encrypted != true, let peer, peer.handshakeSeconds == nil, peer.sentBytes > 0 {
@@ -356,7 +376,8 @@ package struct Collector {
     }
 
     private func containerProbe(_ facts: inout Facts) -> ContainerProbe? {
-        let peers = Set(facts.paths.filter { $0.isLive && $0.answersTunnel != false }.map(\.nodeID))
+        let peers = Set(
+            facts.paths.filter { $0.isLive && $0.answersTunnel != false && $0.verdict?.fault != true }.map(\.nodeID))
         guard let own = facts.ownSubnet, let lease = facts.leases.first(where: { peers.contains($0.nodeID) }),
             let subnet = lease.block
         else { return nil }

@@ -25,7 +25,7 @@ package enum Diagnosis {
         one(ManagerChecks.udev), one(ManagerChecks.networkd), one(ManagerChecks.networkdRoutes),
         one(ManagerChecks.networkManager), one(ManagerChecks.dhcpcd),
         one(PathChecks.ownAddress), PathChecks.unreachable, PathChecks.gossip, PathChecks.vxlan, PathChecks.wireGuard,
-        PathChecks.oneWay,
+        PathChecks.oneWay, PathChecks.failed,
         PathChecks.pathMTU,
         one(MachineChecks.checksums), one(ClusterChecks.fullPool), one(ClusterChecks.versions),
     ]
@@ -240,6 +240,10 @@ struct PathReport {
     var nodeID: String
     /// The peer's address on the underlay.
     var address: IPv4Address
+    /// Whether that address is its router's or a relay's.
+    var isIndirect = false
+    /// What feltd's own probes have found.
+    var verdict: PathInfo?
     /// Whether the kernel has a route to it.
     var isRouted = true
     var liveness: Liveness

@@ -24,6 +24,7 @@ enum ClusterMetrics {
         dataplane(status, &metrics)
         counters(status, &metrics)
         roundTrips(snapshot, &metrics)
+        paths(status, snapshot, &metrics)
         encryption(status, snapshot, &metrics)
         return metrics.text
     }
@@ -90,6 +91,29 @@ enum ClusterMetrics {
             "felt_store_writes_total", .counter, "Transactions written to the store since feltd's start.",
             status.store.writes)
         metrics.add("felt_store_healthy", "Whether the store has no problem.", status.store.problem == nil)
+    }
+
+    private static func paths(_ status: StatusInfo, _ snapshot: ClusterSnapshot, _ metrics: inout MetricsText) {
+        guard let paths = status.paths else { return }
+        metrics.add(
+            "felt_paths", .gauge, "Live peers, by the kind of path to their containers.",
+            PathInfo.Kind.all.map { ([("kind", $0.rawValue)], "\(paths[$0])") })
+        metrics.add("felt_path_faults", .gauge, "Live peers to which no path was found.", paths.faults.count)
+        let all = snapshot.members.compactMap { member in member.path.map { (member: member, path: $0) } }
+        let peers = (all.filter(\.path.fault) + all.filter { !$0.path.fault }).prefix(mostPeers).map { member, path in
+            (labels: [("peer", member.node), ("peer_id", member.nodeID)], path: path)
+        }
+        metrics.add(
+            "felt_peer_path_info", .gauge, "The path to a peer, or why there is none.",
+            peers.map { labels, path in
+                let more = [
+                    ("kind", path.kind.rawValue), ("via", path.via ?? ""), ("cause", path.cause?.rawValue ?? ""),
+                ]
+                return (labels + more, "1")
+            })
+        metrics.add(
+            "felt_peer_path_mtu_bytes", .gauge, "The largest packet of a container that is sent to a peer.",
+            peers.compactMap { labels, path in path.mtu.map { (labels, "\($0)") } })
     }
 
     private static func counters(_ status: StatusInfo, _ metrics: inout MetricsText) {

@@ -45,6 +45,7 @@ struct NodeRow {
     var isConflicted = false
     var roundTrip: Double?
     var release: String?
+    var path: PathInfo?
 
     /// The claims in the order of their subnets, then the members without one by name.
     static func rows(of snapshot: ClusterSnapshot) -> [NodeRow] {
@@ -58,7 +59,7 @@ struct NodeRow {
             return NodeRow(
                 name: lease.node, nodeID: lease.nodeID, address: lease.publicIP, state: NodeState(lease.liveness),
                 isSelf: lease.isSelf, lease: lease, block: lease.block, roundTrip: roundTrip(member),
-                release: member?.version)
+                release: member?.version, path: lease.path)
         }
         markConflicts(&rows)
         let others = snapshot.members.filter { !holders.contains($0.nodeID) }
@@ -67,7 +68,7 @@ struct NodeRow {
                 NodeRow(
                     name: member.node, nodeID: member.nodeID, address: member.address,
                     state: NodeState(member.liveness), isSelf: member.nodeID == snapshot.status?.nodeID,
-                    roundTrip: roundTrip(member), release: member.version)
+                    roundTrip: roundTrip(member), release: member.version, path: member.path)
             }
     }
 
@@ -90,7 +91,9 @@ struct NodeRow {
     /// The first `most` rows in their order. Nodes with a problem, and the page's own one, take precedence.
     static func chosen(_ rows: [NodeRow], most: Int) -> [NodeRow] {
         guard rows.count > most else { return rows }
-        let isOrdinary = { (row: NodeRow) in row.state == .alive && !row.isConflicted && !row.isSelf }
+        let isOrdinary = { (row: NodeRow) in
+            row.state == .alive && !row.isConflicted && !row.isSelf && row.path?.fault != true
+        }
         let ranked = rows.indices.filter { !isOrdinary(rows[$0]) } + rows.indices.filter { isOrdinary(rows[$0]) }
         return ranked.prefix(most).sorted().map { rows[$0] }
     }
@@ -102,6 +105,7 @@ struct NodeRow {
     var title: String {
         var parts = [name, lease?.subnet ?? "no subnet", address, state.rawValue]
         if let roundTrip { parts.append(milliseconds(roundTrip)) }
+        if let path { parts.append("path: \(path.words)") }
         if isConflicted { parts.append("its subnet is claimed twice") }
         if isSelf { parts.append("this node") }
         return parts.joined(separator: " · ")

@@ -110,6 +110,11 @@ enum SummaryView {
             "Lease", status.lease ?? "none",
             own.map { "\($0.leaseClass), held \(age(Double($0.tenureSeconds)))" } ?? status.state)
         html += members(status)
+        if let paths = status.paths, !paths.words.isEmpty {
+            let proven = paths[.lan] + paths[.direct] + paths[.relayed]
+            let total = proven + paths[.unproven] + paths[.missing]
+            html += figure("Paths", "\(proven) of \(total)", paths.words, isIll: !paths.faults.isEmpty)
+        }
         let share = status.pool.total > 0 ? Double(status.pool.used) / Double(status.pool.total) : 0
         html += figure(
             "Pool", "\(status.pool.used) of \(status.pool.total)", "\(status.pool.free) free",
@@ -149,8 +154,12 @@ enum SummaryView {
     private static func notes(_ status: StatusInfo) -> String {
         var notes = status.dataplane.failures.prefix(8).map { "\($0.subject): \($0.message)" }
         notes += status.dataplane.skipped.prefix(8).map { "\($0.subject) is left out: \($0.message)" }
+        let faults = status.paths?.faults.filter { $0.path.cause != .skipped } ?? []
+        notes += faults.prefix(8).map { "No path to \($0.node): \($0.path.message ?? ""). Do: \($0.path.fix ?? "")" }
         if let problem = status.store.problem { notes.append("store \(status.store.path): \(problem)") }
-        let left = max(0, status.dataplane.failures.count - 8) + max(0, status.dataplane.skipped.count - 8)
+        let left = [status.dataplane.failures.count, status.dataplane.skipped.count, faults.count].reduce(0) {
+            $0 + max(0, $1 - 8)
+        }
         if left > 0 { notes.append("and \(left) more; see `leasectl status`") }
         guard !notes.isEmpty else { return "" }
         return "<ul class=\"notes\">\(notes.map { "<li>\($0.cut(400).html)</li>" }.joined())</ul>"
@@ -166,6 +175,7 @@ enum NodeTable {
         let isEncrypted = rows.contains { $0.lease?.wireGuard != nil }
         var html = """
             <table><thead><tr><th scope="col">State</th><th scope="col">Node</th><th scope="col">Subnet</th>\
+            <th scope="col">Path</th>\
             <th scope="col" class="number">Round trip</th><th scope="col" class="wide">Address</th>\
             <th scope="col" class="wide">Class</th><th scope="col" class="wide number">Held</th>\
             <th scope="col" class="wide number">Heard</th><th scope="col" class="wide">Release</th>\
@@ -189,13 +199,19 @@ enum NodeTable {
         return """
             <tr class="\(row.classes)" data-node="\(row.nodeID.html)"><td>\(row.state.icon(isSelf: row.isSelf))\
             <span class="word">\(state)</span></td><td class="node">\(row.name.cut(64).html)</td>\
-            <td class="subnet">\((lease?.subnet ?? "–").html)</td>\
+            <td class="subnet">\((lease?.subnet ?? "–").html)</td>\(path(row.path))\
             <td class="number">\(row.roundTrip.map(milliseconds) ?? "–")</td>\
             <td class="wide">\(row.address.html)</td><td class="wide">\((lease?.leaseClass.rawValue ?? "–").html)</td>\
             <td class="wide number">\(held)</td><td class="wide number">\(heard)</td>\
             <td class="wide">\((row.release?.cut(24) ?? "–").html)</td>\
             \(isEncrypted ? "<td class=\"wide\">\(encryption(lease?.wireGuard))</td>" : "")</tr>
             """
+    }
+
+    private static func path(_ path: PathInfo?) -> String {
+        guard let path else { return "<td>–</td>" }
+        return "<td class=\"path\(path.fault ? " bad" : "")\" title=\"\(path.details.cut(300).html)\">"
+            + "\(path.words.cut(40).html)</td>"
     }
 
     private static func encryption(_ peer: WireGuardPeerInfo?) -> String {

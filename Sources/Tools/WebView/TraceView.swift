@@ -13,6 +13,7 @@ enum TraceView {
             ("Subnet", owner.subnet), ("Owner", owner.node), ("Endpoint", owner.publicIP), ("Backend", owner.backend),
             ("Class", owner.leaseClass.rawValue),
         ]
+        if let path = owner.path { facts.append(("Path", path.isProven ? path.details : path.words)) }
         if let roundTrip { facts.append(("Round trip", milliseconds(roundTrip))) }
         if let peer = owner.wireGuard {
             let age = peer.handshakeSeconds.map { "handshake \($0) s ago" } ?? "no handshake yet"
@@ -20,10 +21,11 @@ enum TraceView {
         }
         if let address = owner.vtepMAC { facts.append(("VTEP", address)) }
         let list = facts.map { "<div><dt>\($0)</dt><dd>\($1.cut(64).html)</dd></div>" }.joined()
+        let cause = owner.path?.message.map { owner.path?.fault == true ? error($0.cut(300)) : note($0.cut(300).html) }
         let way = owner.isSelf ? "It is on this machine." : "A packet leaves to \(owner.nextHop)."
         return "<div class=\"result\"><p>\(state.icon(isSelf: owner.isSelf))<b>\(trace.address.html)</b> "
             + "belongs to <b>\(owner.node.cut(64).html)</b>, \(state.rawValue). \(way.html)</p>"
-            + "<dl>\(list)</dl>\(steps(trace))</div>"
+            + "<dl>\(list)</dl>\(cause ?? "")\(steps(trace))</div>"
     }
 
     static func error(_ message: String) -> String { "<p class=\"result bad\">\(message.html)</p>" }

@@ -16,7 +16,7 @@ struct Doctor: ParsableCommand {
         discussion: """
             Checks routes, addresses, container runtimes, network managers, the database and the kernel's entries, \
             probes every peer, and asks one peer to send packets to this machine's containers. If packets are lost, the \
-            kernel names the firewall rule that drops them. Takes about three seconds, or up to twelve if a peer is \
+            kernel names the firewall rule that drops them. Takes about three seconds, or up to twenty if a peer is \
             missing. Run it as root where feltd runs.
 
             --fix applies only safe fixes: kernel settings, and new files that keep other programs off Felt's devices.
@@ -105,7 +105,8 @@ struct Doctor: ParsableCommand {
             text += "\(Tone.faint.applied(to: "?"))      \(unknown.what.shown): \(unknown.reason.shown)\n"
         }
         let wrong = report.findings.count { $0.fixed != true }
-        let sum = wrong == 0 ? "nothing is wrong" : wrong == 1 ? "1 thing is wrong" : "\(wrong) things are wrong"
+        let calm = report.unknown.isEmpty ? "nothing is wrong" : "no fault found, but not everything could be checked"
+        let sum = wrong == 0 ? calm : wrong == 1 ? "1 thing is wrong" : "\(wrong) things are wrong"
         return text + "\(report.checks) checks: \(sum)\n"
     }
 }

@@ -129,7 +129,8 @@ enum Tone {
             case "suspect", "tentative", "isolated", "waiting": .doubtful
             case "unreachable", "banned", "missing", "stale", "differs", "revoked", "no": .bad
             case "left": .faint
-            default: state.hasPrefix("loses") ? .doubtful : .plain
+            case _ where state.hasPrefix("none ("): .bad
+            default: state.hasPrefix("loses") || state.hasPrefix("unproven") ? .doubtful : .plain
             }
     }
 

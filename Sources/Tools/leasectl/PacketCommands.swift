@@ -1,6 +1,7 @@
 internal import Addressing
 import ArgumentParser
 internal import ControlAPI
+internal import Diagnosis
 internal import Glibc
 internal import Inspection
 
@@ -96,6 +97,12 @@ struct Trace: ParsableCommand {
             facts.append(("", "expected: \(step.expected)", .plain))
             if let problem = step.problem { facts.append(("", "problem: \(problem)", .plain)) }
             if let remedy = step.remedy { facts.append(("", "do: \(remedy)", .plain)) }
+        }
+        if let path = trace.path {
+            facts.append(("Path", path.details, path.fault ? .bad : path.isProven ? .good : .doubtful))
+            if let fix = path.fix, path.cause != .skipped {
+                facts.append(("", "do: \(options.instance.qualified(fix))", .plain))
+            }
         }
         if let probe = trace.probe {
             let text = "\(probe.ok ? "ok" : "FAILED")  \(probe.target) \(probe.words)"

@@ -1,5 +1,6 @@
 import ArgumentParser
 internal import ControlAPI
+internal import Diagnosis
 internal import Glibc
 internal import Inspection
 internal import LeaseStore
@@ -61,6 +62,8 @@ struct List: ParsableCommand {
 
     static func table(_ leases: [LeaseInfo], isWide: Bool) -> Table {
         let isEncrypted = isWide && leases.contains { $0.wireGuard != nil }
+        let hasPaths = leases.contains { $0.path != nil }
+        let pathColumns: [Table.Column] = hasPaths ? ["MTU", "PROVEN", .state("PATH")] : []
         let rows = leases.map { lease in
             // The state of an owner that does not answer matters more than the class of its claim.
             let state =
@@ -72,15 +75,16 @@ struct List: ParsableCommand {
                     subnet, lease.node, state, lease.leaseClass.rawValue, lease.liveness.rawValue, lease.publicIP,
                     lease.backend, lease.vtepMAC ?? "-", age, lease.lastSeenSeconds.map(shortAge) ?? "-",
                     "\(lease.claimEpoch)", lease.nodeID,
-                ] + (isEncrypted ? encryption(lease.wireGuard) : []) : [subnet, lease.node, state, lease.publicIP, age]
+                ] + (isEncrypted ? encryption(lease.wireGuard) : []) + (hasPaths ? path(lease.path) : [])
+                : [subnet, lease.node, state, lease.publicIP, age]
         }
         return Table(
             columns: isWide
                 ? [
                     "SUBNET", "NODE", .state("STATE"), .state("CLASS"), .state("LIVENESS"), "ENDPOINT", "BACKEND",
                     "VTEPMAC", "AGE", "SEEN", "EPOCH", "NODEID",
-                ] + (isEncrypted ? ["WIREGUARD", "HANDSHAKE", "RECEIVED", "SENT"] : [])
-                // At most 80 characters with the blanks between.
+                ] + (isEncrypted ? ["WIREGUARD", "HANDSHAKE", "RECEIVED", "SENT"] : []) + pathColumns
+                    // At most 80 characters with the blanks between.
                 : [
                     .init("SUBNET", longest: 20), .init("NODE", longest: 20), .state("STATE", longest: 12),
                     .init("ENDPOINT", longest: 15), .init("AGE", longest: 5),
@@ -90,6 +94,12 @@ struct List: ParsableCommand {
 }
 
 extension List {
+    private static func path(_ path: PathInfo?) -> [String] {
+        guard let path else { return ["-", "-", "-"] }
+        let cause = path.cause.map { " (\($0))" } ?? ""
+        return [path.mtu.map { "\($0)" } ?? "-", path.provenSeconds.map(shortAge) ?? "-", path.words + cause]
+    }
+
     private static func encryption(_ peer: WireGuardPeerInfo?) -> [String] {
         guard let peer else { return ["-", "-", "-", "-"] }
         return [
@@ -141,15 +151,29 @@ struct Members: ParsableCommand {
 struct ShowStatus: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "status", abstract: "Show the state of this node.",
-        discussion: "Example: leasectl status -o json")
+        discussion: "Exits 5 if the node is not ready, or has no path to a live peer. Example: leasectl status -o json")
     @OptionGroup(visibility: .hidden) var options: GlobalOptions
 
     func run() throws {
         let status = try options.connect().call(ControlMethods.status)
         try options.print(status, names: [status.node]) { _ in options.text(Table(facts: facts(status))) }
-        if !status.ready || !status.dataplane.inSync || status.store.problem != nil {
+        if !status.ready || !status.dataplane.inSync || status.store.problem != nil
+            || status.paths?.faults.isEmpty == false
+        {
             throw ExitCode(Status.unhealthy)
         }
+    }
+
+    private func pathFacts(_ paths: PathSummary) -> [Table.Fact] {
+        guard !paths.words.isEmpty else { return [] }
+        let tone: Tone = !paths.faults.isEmpty ? .bad : paths[.unproven] + paths[.missing] > 0 ? .doubtful : .good
+        var facts: [Table.Fact] = [("Paths", paths.words, tone)]
+        for fault in paths.faults.prefix(8) {
+            facts.append(("No path", "\(fault.node): \(fault.path.message ?? "")", .bad))
+            if let fix = fault.path.fix { facts.append(("", "do: \(options.instance.qualified(fix))", .plain)) }
+        }
+        if paths.faults.count > 8 { facts.append(("", "see `leasectl list -o wide` for the others", .plain)) }
+        return facts
     }
 
     private func facts(_ status: StatusInfo) -> [Table.Fact] {
@@ -170,6 +194,7 @@ struct ShowStatus: ParsableCommand {
             ("Data plane", sync, plane.inSync ? .good : .bad),
             ("Store", "\(status.store.path), \(status.store.writes) writes", .plain),
         ]
+        facts += status.paths.map(pathFacts) ?? []
         if let unencrypted = plane.unencrypted {
             let text =
                 unencrypted == 0

@@ -11,7 +11,21 @@ extension PathReport {
 
     /// Whether the machine is up, but its VXLAN device does not answer through the tunnel. If the machine answers no
     /// ping either, a firewall may drop pings, and the tunnel may work.
-    var lacksTunnel: Bool { isExpected && answersTunnel == false && answers }
+    /// feltd's own probes need no pings.
+    var lacksTunnel: Bool {
+        if let verdict, verdict.fault { return verdict.cause == .blocked && tunnelAddress != nil }
+        return isExpected && answersTunnel == false && answers
+    }
+
+    /// The report without the results that feltd knows better, or that another machine than the peer has caused.
+    var withVerdict: PathReport {
+        var report = self
+        if isIndirect { (report.answers, report.gossip, report.vxlan) = (false, .silent, vxlan.map { _ in .silent }) }
+        if verdict?.isProven == true, verdict?.testing == false, tunnelAddress != nil {
+            (report.answersTunnel, report.answersLarge) = (true, nil)
+        }
+        return report
+    }
 
     /// Whether other nodes hear the peer, but this one does not.
     func isOneWay(members: Int) -> Bool {
@@ -118,15 +132,39 @@ enum PathChecks {
                     fix: "ssh \(path.address) systemctl restart feltd")
             }
             let target = path.tunnelAddress.map { "\($0)" } ?? "its device"
+            let loss = path.verdict.flatMap { $0.cause == .blocked ? $0.message : nil }.map { "; \($0)" } ?? ""
             return Finding(
                 "\(id)-blocked", subject: path.node,
                 what: "\(path.node) at \(path.address) is up, but \(target) does not answer through \(tunnel), "
                     + "UDP port \(path.vxlanPort)" + (path.vxlan == .forbidden ? " (a firewall refuses it)" : "")
-                    + place(.vxlan, facts),
+                    + loss + place(.vxlan, facts),
                 why: "The nodes know each other, and their containers do not reach each other.",
                 fix: remedy(.vxlan, path, facts))
         }
         return distinct(Array(findings))
+    }
+
+    /// The paths that feltd reports as failed, unless another check says more about them.
+    static func failed(_ facts: Facts) -> [Finding] {
+        let explained = Set(facts.paths.filter(\.lacksTunnel).map(\.nodeID))
+        let findings = facts.members.compactMap { member -> Finding? in
+            guard let path = member.path, path.fault, path.cause != .skipped, !explained.contains(member.nodeID) else {
+                return nil
+            }
+            return Finding(
+                path.cause == .nat ? "path-nat" : path.cause == .diverted ? "path-diverted" : "path-none",
+                subject: member.node, what: "no path to \(member.node): \(path.message ?? "")",
+                why: "The nodes know each other, and their containers do not reach each other.",
+                fix: path.fix ?? "leasectl status")
+        }
+        return Array(findings.prefix(mostNamed))
+    }
+
+    /// The paths that neither feltd's probes nor a ping have proven.
+    static func unproven(_ facts: Facts) -> [Facts.Unknown] {
+        let answered = Set(facts.paths.filter { $0.answersTunnel == true }.map(\.nodeID))
+        return facts.members.filter { $0.path?.kind == .unproven && !answered.contains($0.nodeID) }.prefix(mostNamed)
+            .map { Facts.Unknown(what: "the path to \($0.node)", reason: $0.path?.message ?? "") }
     }
 
     /// Peers that offer WireGuard, and that are reached without it.

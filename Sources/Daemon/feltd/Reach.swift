@@ -1,0 +1,57 @@
+internal import Addressing
+internal import ControlAPI
+internal import Inspection
+
+/// Which of the live peers this machine's containers reach, in the words of `feltd up`.
+struct Reach {
+    private var reached = 0
+    private var others: [(node: String, path: PathInfo)] = []
+
+    private static let mostNamed = 8
+
+    init(_ peers: [LeaseInfo]) {
+        var unansweredPings = 0
+        for peer in peers {
+            guard peer.backend != "alloc" else { continue }
+            let path = peer.path ?? PathInfo(.unproven, message: "it answers no ping")
+            let isPinged = path.kind == .unproven && unansweredPings < 3
+            if path.isProven || isPinged && Self.answersPing(peer) {
+                reached += 1
+            } else {
+                if isPinged { unansweredPings += 1 }
+                others.append((peer.node, path))
+            }
+        }
+    }
+
+    /// Nil unless there are peers, and nothing suggests that packets reach any of them.
+    var problem: String? {
+        guard reached == 0, !others.contains(where: { $0.path.cause == .filtered }), let (node, path) = others.first
+        else { return nil }
+        guard path.fault else {
+            return "\(node.shown) does not answer through the tunnel; is its UDP port open between the machines?"
+        }
+        return "no path to \(node): \(path.message ?? ""). Do: `\(path.fix ?? "")`.".shown
+    }
+
+    /// Continues the sentence that names this machine's subnet.
+    var clause: String {
+        let total = reached + others.count
+        let count = others.isEmpty ? "\(total)" : "\(reached) of \(total)"
+        return total == 0 ? "" : " and reaches \(count) other machine\(total == 1 ? "" : "s")"
+    }
+
+    /// A line for each peer that is not counted, each after a line break.
+    var exceptions: String {
+        others.prefix(Self.mostNamed).map { node, path in
+            "\nPath to \(node.shown): \(path.details.shown)." + (path.fix.map { "\n  Do: \($0.shown)" } ?? "")
+        }.joined()
+    }
+
+    /// A machine without containers answers only at its tunnel's address, and with host-gw only at its own.
+    private static func answersPing(_ peer: LeaseInfo) -> Bool {
+        guard let subnet = peer.block else { return false }
+        let own = peer.backend == "host-gw" ? try? IPv4Address(parsing: peer.publicIP) : nil
+        return [own ?? subnet.base, subnet.base.advanced(by: 1)].contains { EchoProbe.run(to: $0, limit: 0.5).ok }
+    }
+}

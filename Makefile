@@ -74,7 +74,7 @@ integration-test: test-deps build build-tests
 	$(call TESTS,^IntegrationTests)
 
 # The long proofs, which take hours. All of them run, even if one fails.
-DEEP = fresh-seeds wireguard-test former-release-test crash-test sim fuzz chaos cold-demo test-deb
+DEEP = fresh-seeds wireguard-test former-release-test path-matrix former-paths crash-test sim fuzz chaos cold-demo test-deb
 .PHONY: deep fresh-seeds
 deep:
 	@for target in $(DEEP); do $(MAKE) $$target MINUTES=20 || failed="$$failed $$target"; done; \
@@ -104,6 +104,22 @@ WITH_FORMER = FELT_FORMER_BIN_DIR=$(abspath $(FELT_FORMER_BIN_DIR))
 former-release-test: JOBS ?= 2
 former-release-test: test-deps build build-tests $(FELT_FORMER_BIN_DIR)/feltd
 	$(WITH_FORMER) Integration/with-wireguard $(call TESTS,^IntegrationTests[\w./]*Former)
+
+# Real daemons in many topologies, through many outages. ROWS selects topologies. .ci/run takes samples.
+MATRIX = Integration/PathMatrix/matrix.py --programs $(RELEASE)
+ROWS = '^(?!former)'
+.PHONY: path-matrix former-paths path-sample nat-sample
+path-matrix: test-deps build
+	Integration/with-wireguard $(MATRIX) $(ROWS) --seed $(SEED)
+
+former-paths: test-deps build $(FELT_FORMER_BIN_DIR)/feltd
+	Integration/with-wireguard $(MATRIX) ^former --former $(FELT_FORMER_BIN_DIR) --outages restart,upgrade,uplink
+
+path-sample: test-deps build
+	$(MATRIX) '^(vxlan|host-gw)' --outages uplink,renumbering,blackout --seconds 8 --jobs 7
+
+nat-sample: test-deps build
+	Integration/with-wireguard $(MATRIX) 'wg-(sites|cloud-relay)' --outages first-off,new-address --seconds 15
 
 .build/former/%/.build/debug/feltd: | deps
 	rm -rf .build/former/$*

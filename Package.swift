@@ -172,7 +172,9 @@ let package = Package(
                 "TestSupport",
             ],
             path: "Integration",
-            exclude: ["demo.py", "with-wireguard", "side-by-side", "FaultInjection", "Chaos", "PythonLab"]),
+            exclude: [
+                "demo.py", "with-wireguard", "side-by-side", "FaultInjection", "Chaos", "PythonLab", "PathMatrix",
+            ]),
     ],
     swiftLanguageModes: [.v6]
 )

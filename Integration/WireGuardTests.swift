@@ -187,7 +187,6 @@ import Testing
     @Test func `pods behind any two kinds of routers reach each other, by relay if necessary`() async throws {
         let lab = try Lab(nodes: 7)
         lab.configure { ($0.backend, $0.join) = (.wireGuard, [lab.nodes[0].address]) }
-        lab.nodes[0].options.extra = ["--relay-ports", "51900-51919"]
         let routers: [Lab.Router] = [.open, .open, .filtering, .filtering, .symmetric, .symmetric]
         for (node, router) in zip(lab.nodes.dropFirst(), routers) { try lab.putBehindNAT(node, router) }
         try await lab.nodes.bringUp()
@@ -206,7 +205,7 @@ import Testing
         for pair in pairs {
             let kinds = pair.map { routers[$0 - 1] }
             let isDirect = kinds.contains(.open) || kinds == [.filtering, .filtering]
-            let expected = isDirect ? "192.168.50.\(101 + pair[1]):" : "\(lab.nodes[0].address):519"
+            let expected = isDirect ? "192.168.50.\(101 + pair[1]):" : "127."
             var way = ""
             try await waitUntil("n\(pair[0] + 1) reaches n\(pair[1] + 1) at \(expected)", within: .seconds(60)) {
                 way = try self.way(from: lab.nodes[pair[0]], to: lab.nodes[pair[1]])
@@ -214,8 +213,7 @@ import Testing
             }
             print("\(kinds[0]) and \(kinds[1]): \(reached[pair] ?? .zero), \(isDirect ? "direct" : "relayed") (\(way))")
         }
-        // Longer than the routers remember a connection. A relayed pair that just looks for a direct way may lose a
-        // packet.
+        // Longer than the routers remember a connection.
         try await Task.sleep(for: .seconds(45))
         try await waitUntil("every pod still reaches every other", lab.pingMatrix()) { $0.isEmpty }
     }
@@ -225,7 +223,7 @@ import Testing
         let lab = try Lab(nodes: 4)
         let relay = lab.nodes[0]
         for node in lab.nodes { (node.options.backend, node.options.join) = (.wireGuard, [relay.address]) }
-        relay.options.extra = ["--relay-ports", "51900-51909"]
+        relay.options.extra = ["--no-relay", "--relay-ports", "51900-51909"]
         for node in lab.nodes[1...2] { try lab.putBehindNAT(node, .symmetric) }
         let nodes = Array(lab.nodes.prefix(3))
         try await nodes.bringUp()
@@ -268,7 +266,6 @@ import Testing
     @Test func `packets take the direct way again when there is one, and none is lost`() async throws {
         let lab = try Lab(nodes: 3)
         lab.configure { ($0.backend, $0.join) = (.wireGuard, [lab.nodes[0].address]) }
-        lab.nodes[0].options.extra = ["--relay-ports", "51900-51909"]
         let routers = try lab.nodes.dropFirst().map { try lab.putBehindNAT($0) }
         try routers[1].run(
             "nft",
@@ -279,7 +276,7 @@ import Testing
         try await lab.nodes.bringUp()
         let pods = try lab.nodes.map { try $0.addPod() }
         try await waitUntil("every pod reaches every other", lab.pingMatrix()) { $0.isEmpty }
-        #expect(try way(from: lab.nodes[2], to: lab.nodes[1]).hasPrefix("\(lab.nodes[0].address):519"))
+        #expect(try way(from: lab.nodes[2], to: lab.nodes[1]).hasPrefix("127."))
         let stream = try lab.stream(from: pods[1], to: pods[2])
         try await stream.flow()
         try routers[1].run("nft", "delete table ip cut")

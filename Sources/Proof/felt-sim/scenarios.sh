@@ -24,7 +24,9 @@ if [ "$size" = quick ]; then
     for scenario in idle joiner crash restart partition; do
         play --scenario "$scenario" --nodes 64 --seed 1 --loss 0.05 --nat 0.5
     done
+    for seed in 1 2 3 4; do play --scenario routers --nodes 10 --seed $seed --minutes 10 --loss 0.02; done
 else
+    for seed in $(seq 50) "$random"; do play --scenario routers --nodes 12 --seed "$seed" --minutes 30 --loss 0.02; done
     for scenario in $scenarios; do
         for seed in 1 2 "$random"; do
             play --scenario "$scenario" --nodes 64 --seed "$seed" --loss 0.05 --duplication 0.01 --minutes 2

@@ -1,0 +1,129 @@
+#!/usr/bin/env python3
+"""Runs real daemons in each topology through each outage, and prints the seconds until all containers connected again.
+
+After an outage, a TCP transfer of 1 MiB must arrive between all containers in both directions, and the watched pair must
+be on its best path. Where Felt cannot help, the transfer must fail, and doctor must name the cause.
+"""
+
+import argparse
+import base64
+import itertools
+import os
+import re
+import signal
+import sys
+import tempfile
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from pathlib import Path
+
+sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), "../PythonLab"))
+
+import outages
+from network import sweep
+from topologies import TOPOLOGIES, Topology
+from world import PAYLOAD, PREFIX, Machine, World, wait_for
+
+# Seconds. Longer than the pause between two searches.
+LIMIT = 100
+STOPPED = threading.Event()
+
+
+def transfer(one: Machine, other: Machine, payload: bytes) -> str:
+    return "" if one.sends_to(other, payload) else f"{len(payload)} bytes from {one.name} do not reach {other.name}"
+
+
+def judge(world: World, topology: Topology) -> str:
+    start = time.monotonic()
+    peer, last = world.machines[-2:]
+
+    def shows(kind: str) -> str:
+        paths = last.paths()
+        return "" if paths.get(peer.name) == kind else f"{last.name} shows {paths}, not {kind}"
+
+    def diagnosis() -> str:
+        findings = last.doctor()
+        return "" if topology.finding in findings else f"doctor finds {findings}"
+
+    if topology.finding:
+        wait_for(lambda: shows("none") or diagnosis(), LIMIT)
+        assert not last.sends_to(peer), "doctor reports a path that works"
+        return "doctor"
+    pairs = list(itertools.permutations(world.machines, 2))
+    for one, other in pairs:
+        wait_for(partial(transfer, one, other, b"x"), LIMIT)
+    seconds = time.monotonic() - start
+    for one, other in pairs:
+        wait_for(partial(transfer, one, other, PAYLOAD), LIMIT)
+    if topology.path:
+        wait_for(partial(shows, topology.path), LIMIT)
+    return f"{seconds:.1f}"
+
+
+def play(name: str, folder: Path, columns: dict[str, outages.Outage], options: argparse.Namespace) -> list[str]:
+    topology, cells = TOPOLOGIES[name], []
+    world = World(folder / name, topology.backend, options.programs, options.former)
+    try:
+        topology.build(world)
+        for machine in world.machines:
+            machine.start()
+            machine.add_container()
+        cells.append(judge(world, topology))
+        for outage in columns.values():
+            assert not STOPPED.is_set(), "interrupted"
+            outage(world, topology, options.seconds)
+            cells.append(judge(world, topology))
+    except (AssertionError, RuntimeError, OSError, ValueError) as error:
+        logs = [f"--- {log.parent.name}\n{log.read_text()[-3000:]}" for log in sorted(world.folder.glob("*/log"))]
+        print(f"{name}, after {['start', *columns][len(cells)]}: {error}", *logs, sep="\n", flush=True)
+        cells.append("FAILED")
+    finally:
+        world.remove()
+    return cells
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("rows", help=f"a regular expression for some of: {', '.join(TOPOLOGIES)}")
+    parser.add_argument("--outages", default="uplink,first-off,new-address,renumbering,restart,blackout,chaos")
+    parser.add_argument("--seconds", type=float, default=80, help="the length of an outage")
+    parser.add_argument("--programs", default=".build/release")
+    parser.add_argument("--former", default="", help="the folder with the programs of the former release")
+    parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--jobs", type=int, default=4)
+    options = parser.parse_args()
+    known = {
+        "uplink": outages.uplink,
+        "first-off": outages.first_off,
+        "new-address": outages.new_address,
+        "renumbering": outages.renumbering,
+        "restart": outages.restart,
+        "blackout": outages.blackout,
+        "upgrade": outages.upgrade,
+        "chaos": outages.chaos(options.seed),
+    }
+    names = [name for name in TOPOLOGIES if re.search(options.rows, name)]
+    if not names or set(options.outages.split(",")) - set(known):
+        parser.error(f"no such row or outage; the outages are {', '.join(known)}")
+    columns = {name: known[name] for name in options.outages.split(",")}
+    for number in (signal.SIGINT, signal.SIGTERM):
+        signal.signal(number, lambda *_: STOPPED.set())
+    sweep(PREFIX)
+    failed = 0
+    with tempfile.TemporaryDirectory(prefix=PREFIX) as folder, ThreadPoolExecutor(options.jobs) as pool:
+        key = Path(folder, "key")
+        key.touch(0o600)
+        key.write_bytes(base64.b64encode(os.urandom(32)))
+        print(f"{f'seed {options.seed}':20}", *(f"{name:>12}" for name in ["start", *columns]), flush=True)
+        rows = pool.map(lambda name: play(name, Path(folder), columns, options), names)
+        for name, cells in zip(names, rows, strict=True):
+            print(f"{name:20}", *(f"{cell:>12}" for cell in cells), flush=True)
+            failed += "FAILED" in cells
+    print(f"{len(names) - failed} passed, {failed} failed")
+    return 1 if failed else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

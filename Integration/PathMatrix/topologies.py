@@ -1,0 +1,118 @@
+"""The rows of the matrix. The last two machines are the pair that is watched, and outages hit the last one."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+
+from world import Machine, Router, World
+
+
+@dataclass
+class Topology:
+    backend: str
+    build: Callable[[World], None]
+    # The path that the pair must end up on.
+    path: str = ""
+    # If the pair can have no path: the finding with which doctor must fail.
+    finding: str = ""
+
+
+def lan(world: World) -> None:
+    router = Router(world, "filtering")
+    for host, name in enumerate(["first", "a", "b"], 10):
+        Machine(world, name, router=router, host=host)
+
+
+def public(world: World) -> None:
+    for name in ["first", "a", "b"]:
+        Machine(world, name)
+
+
+def homes(world: World, kind: str = "filtering", host: int = 20, flags: str = "", former: str = "") -> None:
+    for name, router, last in [("a", "filtering", 10), ("b", kind, host)]:
+        Machine(world, name, *flags.split(), router=Router(world, router), host=last, former=name == former)
+
+
+def sites(
+    world: World, kind: str = "filtering", host: int = 20, first: str = "", flags: str = "", former: str = ""
+) -> None:
+    Machine(world, "first", *first.split(), former=former == "first")
+    homes(world, kind, host, flags, former)
+
+
+def neighbours(world: World) -> None:
+    """Several machines behind one router want the same port (k3s-io/k3s#2701)."""
+    Machine(world, "first")
+    router = Router(world, "filtering")
+    Machine(world, "a", router=router)
+    Machine(world, "b", router=router, host=20)
+
+
+def cloud(world: World, kind: str = "filtering") -> None:
+    """The first machine does not know its public address (k3s-io/k3s#5717, alexellis/k3sup#136)."""
+    router = Router(world, "cloud", lan="10.0.0")
+    world.seed = router.address
+    Machine(world, "first", router=router)
+    homes(world, kind)
+
+
+def carrier(world: World) -> None:
+    """A home router behind the provider's."""
+    Machine(world, "first")
+    Machine(world, "a", router=Router(world, "filtering"))
+    Machine(world, "b", router=Router(world, "filtering", behind=Router(world, "symmetric", lan="100.64.0")))
+
+
+def narrow(world: World, build: Callable[[World], None]) -> None:
+    """PPPoE, at a provider that drops fragments and sends no ICMP."""
+    build(world)
+    last = world.machines[-1]
+    world.internet.nft("""table ip narrow {
+        chain c { type filter hook prerouting priority -450; ip frag-off & 0x3fff != 0 drop; }
+        chain f { type filter hook forward priority 0; }
+    }""")
+    for side in ("iifname", "oifname"):
+        world.internet.nft(f"add rule ip narrow f {side} {(last.router or last).port} ip length > 1492 drop")
+
+
+def blocked(world: World) -> None:
+    """A security group that opens only gossip's port."""
+    public(world)
+    rule = f"oifname {world.machines[-1].port} jump {{ udp dport 8473 accept; udp sport 8473 accept; drop; }}"
+    world.internet.nft(f"table ip group {{ chain c {{ type filter hook forward priority 0; {rule}; }}; }}")
+
+
+def diverted(world: World) -> None:
+    """A VPN's rule takes all of 10.0.0.0/8."""
+    public(world)
+    world.machines[-1].ip(
+        "link add vpn up type bridge", "route add 10.0.0.0/8 dev vpn table 52", "rule add priority 5270 lookup 52"
+    )
+
+
+PORTS = "--relay-ports 51900-51909"
+TOPOLOGIES = {
+    "vxlan-lan": Topology("vxlan", lan, "lan"),
+    "host-gw-lan": Topology("host-gw", lan, "lan"),
+    "vxlan-public": Topology("vxlan", public, "direct"),
+    "vxlan-pppoe": Topology("vxlan", partial(narrow, build=public), "direct"),
+    "vxlan-nat": Topology("vxlan", sites, finding="path-nat"),
+    "vxlan-blocked": Topology("vxlan", blocked, finding="vxlan-blocked"),
+    "vxlan-diverted": Topology("vxlan", diverted, finding="path-diverted"),
+    "wg-lan": Topology("wireguard", lan, "lan"),
+    "wg-sites": Topology("wireguard", sites, "direct"),
+    "wg-same-address": Topology("wireguard", partial(sites, host=10), "direct"),
+    "wg-neighbours": Topology("wireguard", neighbours, "lan"),
+    "wg-symmetric": Topology("wireguard", partial(sites, kind="symmetric"), "relayed"),
+    "wg-cloud": Topology("wireguard", cloud, "direct"),
+    "wg-cloud-relay": Topology("wireguard", partial(cloud, kind="symmetric"), "relayed"),
+    "wg-double-nat": Topology("wireguard", carrier, "relayed"),
+    "wg-own-port": Topology("wireguard", partial(sites, flags="--wireguard-port 51820"), "direct"),
+    "wg-pppoe": Topology("wireguard", partial(narrow, build=sites), "direct"),
+    "wg-pppoe-relay": Topology("wireguard", partial(narrow, build=partial(sites, kind="symmetric")), "relayed"),
+    "wg-no-relay": Topology("wireguard", partial(sites, kind="symmetric", first="--no-relay"), finding="path-none"),
+    "former-peer": Topology("wireguard", partial(sites, former="a")),
+    "former-first": Topology("wireguard", partial(sites, former="first"), "direct"),
+    "former-peer-ports": Topology("wireguard", partial(sites, kind="symmetric", first=PORTS, former="a")),
+    "former-first-ports": Topology("wireguard", partial(sites, kind="symmetric", first=PORTS, former="first")),
+}

@@ -1,0 +1,240 @@
+"""A small Internet in network namespaces: routers, LANs, and machines that run feltd and one container each."""
+
+import ctypes
+import hashlib
+import itertools
+import json
+import os
+import socket
+import subprocess
+import threading
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+from commands import run, try_run
+from felt import ask
+from network import CLONE_NEWNET, libc
+
+PREFIX = "feltpaths"
+NUMBERS = itertools.count()
+PAYLOAD = os.urandom(1 << 20)
+
+
+class Space:
+    """A network namespace."""
+
+    def __init__(self, world: "World") -> None:
+        self.world = world
+        self.space = f"{PREFIX}{os.getpid()}-{next(NUMBERS)}"
+        self.prefix = ["nsenter", f"--net=/run/netns/{self.space}"]
+        run("ip", "netns", "add", self.space)
+        world.spaces.append(self.space)
+        self.set("ipv4/ip_forward", 1)
+        self.set("ipv6/conf/default/disable_ipv6", 1)
+
+    def ip(self, *commands: str) -> None:
+        run("ip", "-n", self.space, "-batch", "-", text="\n".join(commands))
+
+    def nft(self, script: str) -> None:
+        run(*self.prefix, "nft", "-f", "-", text=script)
+
+    def set(self, setting: str, value: int) -> None:
+        self.inside(lambda: Path("/proc/sys/net", setting).write_text(str(value)))
+
+    def inside(self, make: Callable[[], Any]) -> Any:
+        with open("/proc/thread-self/ns/net") as home, open(f"/run/netns/{self.space}") as there:
+            if libc.setns(there.fileno(), CLONE_NEWNET) != 0:
+                raise OSError(ctypes.get_errno(), "setns")
+            try:
+                return make()
+            finally:
+                libc.setns(home.fileno(), CLONE_NEWNET)
+
+    def drop(self, hook: str, match: str) -> None:
+        """Drops packets before the kernel reassembles or tracks them, until `mend`."""
+        self.nft(f"table ip fault {{ chain {hook} {{ type filter hook {hook} priority -450; {match} drop; }}; }}")
+
+    def mend(self) -> None:
+        self.nft("add table ip fault; delete table ip fault")
+
+
+class Host(Space):
+    """Has a link `eth0` to a router's LAN, or to the Internet."""
+
+    def __init__(self, world: "World", router: "Router | None", host: int) -> None:
+        super().__init__(world)
+        self.router = router
+        self.upstream: Space = router or world.internet
+        self.port = f"p{next(NUMBERS)}"
+        self.network: str = router.lan if router else f"198.18.{len(world.spaces)}"
+        self.host = host
+        self.upstream.ip(
+            f"link add {self.port} up type veth peer name eth0 netns {self.space}",
+            f"link set {self.port} master lan" if router else f"addr add {self.network}.1/24 dev {self.port}",
+        )
+        self.configure()
+
+    @property
+    def address(self) -> str:
+        return f"{self.network}.{self.host}"
+
+    def configure(self) -> None:
+        self.ip(
+            "link set lo up",
+            "link set eth0 up",
+            "addr flush dev eth0",
+            f"addr add {self.address}/24 dev eth0",
+            f"route add default via {self.network}.1",
+        )
+
+
+class Router(Host):
+    """A filtering router keeps one port for all destinations; a symmetric one does not. Both admit only answers, forget
+    a mapping after 30 seconds and do not hairpin. A cloud's router passes everything to host 10."""
+
+    def __init__(self, world: "World", kind: str, lan: str = "192.168.1", behind: "Router | None" = None) -> None:
+        super().__init__(world, behind, 2)
+        self.lan = lan
+        self.ip("link add lan up type bridge", f"addr add {lan}.1/24 dev lan")
+        self.nft(f"""table ip nat {{
+            chain inward {{
+                type nat hook prerouting priority dstnat
+                {f"iifname eth0 dnat to {lan}.10" if kind == "cloud" else ""}
+            }}
+            chain outward {{
+                type nat hook postrouting priority srcnat
+                oifname eth0 masquerade {"fully-random" if kind == "symmetric" else ""}
+            }}
+            chain local {{ type filter hook input priority 0; ct state new drop; }}
+        }}""")
+        for name in ("udp_timeout", "udp_timeout_stream"):
+            self.set(f"netfilter/nf_conntrack_{name}", 30)
+
+
+class Machine(Host):
+    def __init__(
+        self, world: "World", name: str, *flags: str, router: Router | None = None, host: int = 10, former: bool = False
+    ) -> None:
+        super().__init__(world, router, host)
+        self.name, self.flags, self.is_former = name, flags, former
+        self.programs = world.former if former else world.programs
+        self.home = world.folder / name
+        self.home.mkdir(parents=True)
+        self.socket = str(self.home / "run/feltd.sock")
+        self.process: subprocess.Popen[bytes] | None = None
+        self.container = Space(world)
+        self.container_address = ""
+        world.machines.append(self)
+
+    def start(self) -> None:
+        world = self.world
+        joining = [] if self is world.machines[0] else ["--join", world.seed or world.machines[0].address]
+        words = [f"{self.programs}/feltd", "--name", self.name, "--backend", world.backend, *joining, *self.flags]
+        words += ["--key-file", str(world.key), "--state-dir", f"{self.home}/state", "--run-dir", f"{self.home}/run"]
+        words += ["--subnet-file", f"{self.home}/subnet.env", "--join-timeout", "60s" if joining else "3s"]
+        with open(self.home / "log", "ab") as log:
+            self.process = subprocess.Popen(self.prefix + words, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+
+    def kill(self) -> None:
+        if self.process:
+            self.process.kill()
+            self.process.wait()
+        self.process = None
+
+    def power_off(self) -> None:
+        self.kill()
+        self.ip("link set eth0 down")
+        for device in ("flannel.1", "flannel-wg"):
+            try_run("ip", "-n", self.space, "link", "del", device)
+        self.nft("flush ruleset")
+
+    def power_on(self) -> None:
+        self.configure()
+        self.start()
+
+    def add_container(self) -> None:
+        file = self.home / "subnet.env"
+        wait_for(lambda: "" if file.exists() else f"{self.name} has no subnet", 120)
+        lease = dict(line.split("=") for line in file.read_text().split())
+        network, mtu = lease["FLANNEL_SUBNET"].rsplit(".", 1)[0], lease["FLANNEL_MTU"]
+        self.container_address = f"{network}.2"
+        self.ip(
+            f"link add cni0 up mtu {mtu} type bridge",
+            f"addr add {network}.1/24 dev cni0",
+            f"link add pod up mtu {mtu} master cni0 type veth peer name eth0 mtu {mtu} netns {self.container.space}",
+        )
+        # Without segmentation offload, every link on the path sees packets of their real size.
+        self.container.ip(
+            "link set eth0 up gso_max_segs 1", f"addr add {network}.2/24 dev eth0", f"route add default via {network}.1"
+        )
+
+    def sends_to(self, peer: "Machine", payload: bytes = PAYLOAD) -> bool:
+        """Whether a TCP transfer to the peer's container arrives whole."""
+        received = hashlib.sha256()
+        with peer.container.inside(socket.socket) as listener, self.container.inside(socket.socket) as sender:
+            listener.bind((peer.container_address, 0))
+            listener.listen()
+            listener.settimeout(5)
+            sender.settimeout(0.9)
+
+            def receive() -> None:
+                try:
+                    with listener.accept()[0] as connection:
+                        connection.settimeout(5)
+                        while part := connection.recv(1 << 16):
+                            received.update(part)
+                except OSError:
+                    return  # The digest shows it.
+
+            receiver = threading.Thread(target=receive)
+            try:
+                sender.connect(listener.getsockname())
+                receiver.start()
+                sender.settimeout(60)
+                sender.sendall(payload)
+                sender.shutdown(socket.SHUT_WR)
+                receiver.join()
+            except OSError:
+                return False
+        return received.digest() == hashlib.sha256(payload).digest()
+
+    def paths(self) -> dict[str, str]:
+        """The kind of path that feltd shows for each peer."""
+        try:
+            return {row["node"]: row["path"]["kind"] for row in ask(self.socket, "list", timeout=20) if row.get("path")}
+        except (OSError, RuntimeError):
+            return {}  # It is starting.
+
+    def doctor(self) -> list[str]:
+        """The identifiers of doctor's findings. Empty if it succeeds."""
+        words = [f"{self.programs}/leasectl", "doctor", "--socket", self.socket, "-o", "json"]
+        ended = subprocess.run(self.prefix + words, capture_output=True, text=True, timeout=120, check=False)
+        return [finding["id"] for finding in json.loads(ended.stdout)["findings"]] if ended.returncode else []
+
+
+class World:
+    def __init__(self, folder: Path, backend: str, programs: str, former: str) -> None:
+        self.folder, self.backend, self.programs, self.former = folder, backend, programs, former
+        self.key = folder.parent / "key"
+        self.spaces: list[str] = []
+        self.machines: list[Machine] = []
+        # The address to join, if the first machine does not have it itself.
+        self.seed = ""
+        self.internet = Space(self)
+
+    def remove(self) -> None:
+        for machine in self.machines:
+            machine.kill()
+        for space in self.spaces:
+            try_run("ip", "netns", "delete", space)
+
+
+def wait_for(problem: Callable[[], str], seconds: float) -> None:
+    """Waits until there is no problem."""
+    deadline = time.monotonic() + seconds
+    while found := problem():
+        if time.monotonic() > deadline:
+            raise AssertionError(found)
+        time.sleep(0.2)

@@ -18,15 +18,15 @@ import Testing
         #expect(try JSONValue(encoding: [UInt64.max]).line == "[18446744073709551615]")
         #expect(try JSONValue(encoding: [1.0, 0.5, .infinity, .nan]).line == "[1,0.5,null,null]")
         #expect(
-            try JSONLine.decode(JSONValue.self, from: "18446744073709551615".utf8) == .number("18446744073709551615"))
+            try JSONValue(parsing: "18446744073709551615".utf8) == .number("18446744073709551615"))
     }
 
     @Test(arguments: 0..<200)
     func `any value is the same after encoding and decoding`(seed: UInt64) throws {
         var random = Seeded(state: seed)
         let tree = Self.tree(depth: 4, &random)
-        #expect(try JSONLine.decode(JSONValue.self, from: tree.line.utf8) == tree, "seed \(seed)")
-        #expect(try JSONLine.decode(JSONValue.self, from: tree.pretty.utf8) == tree, "seed \(seed)")
+        #expect(try JSONValue(parsing: tree.line.utf8) == tree, "seed \(seed)")
+        #expect(try JSONValue(parsing: tree.pretty.utf8) == tree, "seed \(seed)")
     }
 
     @Test(arguments: 0..<500)
@@ -50,7 +50,25 @@ import Testing
         #expect(throws: ControlError.self) { try ControlRequest(line: line) }
     }
 
-    /// Members are sorted, because decoding sorts them. Every number has only one way to be written.
+    @Test(arguments: [
+        ("{\r\n \"é\": 1 \"b\": 2}", "line 2, column 9"), ("[01]", "column 3"), ("[1.]", "digit"), ("[,]", "a value"),
+        (#"{"a": 1, "\u0061": 2}"#, #"column 10: the key "a" appears twice"#), (#""\ud83d""#, "surrogate"),
+        ("{} // x", "no comments"), ("\"a\nb\"", "closing quote"), ("[1", "the text ends"), ("1\0", "column 2"),
+        (String(repeating: "[", count: 65), "64 levels"),
+    ])
+    func `an error names the place and the problem`(text: String, words: String) {
+        let error = #expect(throws: JSONError.self) { try JSONValue(parsing: text.utf8) }
+        #expect(error?.description.contains(words) == true)
+    }
+
+    @Test func `keys keep their order, and the caller chooses what a repeated one means`() throws {
+        let text = ("\u{FEFF}" + #"{"b": 1, "a": "\ud83d\ude00", "b": 1.50,}"#).utf8
+        #expect(try JSONValue(parsing: text, repeatedKeys: .keepFirst).line == #"{"b":1,"a":"😀"}"#)
+        #expect(try JSONValue(parsing: text, repeatedKeys: .keepLast).line == #"{"b":1.50,"a":"😀"}"#)
+        #expect(throws: JSONError.self) { try JSONValue(parsing: "[1,2,3]".utf8, mostValues: 3) }
+    }
+
+    /// Every number has only one way to be written.
     private static func tree(depth: Int, _ random: inout Seeded) -> JSONValue {
         switch Int.random(in: 0..<(depth > 0 ? 6 : 4), using: &random) {
         case 0: return .null

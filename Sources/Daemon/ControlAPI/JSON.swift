@@ -8,7 +8,9 @@ package enum JSONLine {
     }
 
     package static func decode<Value: Decodable>(_: Value.Type, from line: some Collection<UInt8>) throws -> Value {
-        try JSONDecoder().decode(Value.self, from: Data(line))
+        // Foundation only binds what has passed the limits.
+        _ = try JSONValue(parsing: line, mostValues: ControlProtocol.longestAnswer / 16)
+        return try JSONDecoder().decode(Value.self, from: Data(line))
     }
 
     /// Says in one sentence why a text could not be decoded.
@@ -28,7 +30,7 @@ package enum JSONLine {
 }
 
 /// A JSON value of any shape. An object keeps the order of its members.
-package indirect enum JSONValue: Decodable, Hashable, Sendable {
+package enum JSONValue: Decodable, Hashable, Sendable {
     case null
     case bool(Bool)
     /// The number as JSON writes it, so that no integer loses digits.
@@ -70,6 +72,9 @@ package indirect enum JSONValue: Decodable, Hashable, Sendable {
             self = .object(members.sorted { $0.key < $1.key }.map { Member(key: $0.key, value: $0.value) })
         }
     }
+
+    /// Empty unless the value is an object.
+    package var members: [Member] { if case .object(let members) = self { members } else { [] } }
 
     /// A member of an object. Setting nil removes it.
     package subscript(key: String) -> JSONValue? {

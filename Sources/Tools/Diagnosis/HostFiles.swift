@@ -221,7 +221,7 @@ package struct HostFiles: Sendable {
     }
 
     private func json(_ path: String) -> JSONValue? {
-        text(path).flatMap { try? JSONLine.decode(JSONValue.self, from: $0.utf8) }
+        text(path).flatMap { try? JSONValue(parsing: $0.utf8, repeatedKeys: .keepLast) }
     }
 
     /// Parses a block, or an address with a length as in `bip`.

@@ -1,0 +1,101 @@
+internal import Glibc
+package import POSIX
+
+/// Reads the text files that users name. They may be pipes, and may have been saved on Windows.
+package enum InputFile {
+    static let byteOrderMark: [UInt8] = [0xEF, 0xBB, 0xBF]
+    /// Bytes of a file with keys or a token.
+    package static let longestSecret = 64 << 10
+    /// Seconds that a named pipe may be without a writer before it counts as empty.
+    private static let writerPatience = 5
+
+    /// The file as UTF-8 without a byte order mark.
+    /// - Parameters:
+    ///   - path: "-" is standard input.
+    ///   - isComplete: asked when the writer pauses for a second: whether to go on without the end of the file.
+    /// - Throws: EFBIG if the file is longer than `limit` bytes.
+    package static func read(
+        _ path: String, limit: Int = 1 << 20, isComplete: (String) -> Bool = { _ in false }
+    ) throws(SystemFailure) -> [UInt8] {
+        let isStandardInput = path == "-" || path == "/dev/stdin"
+        let number = try systemCall("open") {
+            Int(isStandardInput ? dup(STDIN_FILENO) : open(path, O_RDONLY | O_NONBLOCK | O_CLOEXEC))
+        }
+        var waited = pollfd(fd: Int32(number), events: Int16(POLLIN), revents: 0)
+        defer { close(waited.fd) }
+        var bytes: [UInt8] = []
+        var chunk = [UInt8](repeating: 0, count: 64 << 10)
+        var pauses = 0
+        while true {
+            if try systemCall("poll", { Int(poll(&waited, 1, 1_000)) }) == 0 {
+                if isComplete(String(decoding: bytes, as: UTF8.self)) { break }
+                pauses += 1
+                // poll(2) does not tell a slow writer from none. read(2) does.
+                if isStandardInput || pauses < writerPatience { continue }
+            }
+            let count = Glibc.read(waited.fd, &chunk, chunk.count)
+            if count == 0 { break }
+            if count < 0, errno == EAGAIN || errno == EINTR { continue }
+            guard count > 0 else { throw SystemFailure(call: "read", code: errno) }
+            guard bytes.count + count <= limit else { throw SystemFailure(call: "read", code: EFBIG) }
+            bytes += chunk[..<count]
+        }
+        return utf8(bytes)
+    }
+
+    package static func text(_ path: String, limit: Int = 1 << 20) throws(SystemFailure) -> String {
+        String(decoding: try read(path, limit: limit), as: UTF8.self)
+    }
+
+    /// The text of a file or pipe that only its owner may read, or of standard input. At a terminal a line ends it.
+    package static func secret(
+        _ path: String, isComplete: (String) -> Bool = { _ in false }
+    ) throws(SecretFileError) -> String {
+        if path != "-" {
+            guard let mode = pipeMode(path) else {
+                return String(decoding: utf8(try SecretFile(path: path, hasToBeOurs: false).read()), as: UTF8.self)
+            }
+            guard mode & 0o077 == 0 else { throw SecretFileError(path: path, .exposed(mode: mode)) }
+        }
+        let isTyped = path == "-" && isatty(STDIN_FILENO) == 1
+        do {
+            let bytes = try read(path, limit: longestSecret) { isTyped ? !$0.trimmed.isEmpty : isComplete($0) }
+            return String(decoding: bytes, as: UTF8.self)
+        } catch {
+            throw SecretFileError(
+                path: path == "-" ? "standard input" : path, error.code == EFBIG ? .tooLong : .system(error))
+        }
+    }
+
+    /// Whether the file can be read only once.
+    package static func isStream(_ path: String) -> Bool { path == "-" || pipeMode(path) != nil }
+
+    /// Why a file could not be read, and what to do.
+    package static func explain(_ failure: SystemFailure, limit: Int = 1 << 20) -> String {
+        let advice = failure.code == EFBIG ? "of at most \(limit >> 20) MiB" : "that exists and may be read"
+        return "cannot be read: \(failure.reason); name a file \(advice)"
+    }
+
+    private static func pipeMode(_ path: String) -> mode_t? {
+        var status = stat()
+        return stat(path, &status) == 0 && status.st_mode & S_IFMT == S_IFIFO ? status.st_mode & 0o777 : nil
+    }
+
+    /// Converts UTF-16, which PowerShell's `>` writes. Without a mark, the zero byte of an ASCII character shows it.
+    private static func utf8(_ bytes: [UInt8]) -> [UInt8] {
+        var bytes = bytes
+        if bytes.count >= 2, bytes.count.isMultiple(of: 2) {
+            let isLittleEndian = bytes.starts(with: [0xFF, 0xFE]) || bytes[1] == 0
+            let isBigEndian = bytes.starts(with: [0xFE, 0xFF]) || bytes[0] == 0
+            if isLittleEndian != isBigEndian {
+                let units = stride(from: 0, to: bytes.count, by: 2).map { index -> UInt16 in
+                    let unit = UInt16(bytes[index]) << 8 | UInt16(bytes[index + 1])
+                    return isLittleEndian ? unit.byteSwapped : unit
+                }
+                bytes = Array(String(decoding: units, as: UTF16.self).utf8)
+            }
+        }
+        if bytes.starts(with: byteOrderMark) { bytes.removeFirst(byteOrderMark.count) }
+        return bytes
+    }
+}

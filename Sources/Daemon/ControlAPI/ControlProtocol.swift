@@ -24,8 +24,10 @@ package enum ControlProtocol {
 /// handler in the daemon's registry, and a command.
 package struct ControlMethod<Parameters: Codable & Sendable, Result: Codable & Sendable>: Sendable {
     package let name: String
+    /// Properties of `Parameters` that mean nothing to this method.
+    let unused: [String]
 
-    package init(_ name: String) { self.name = name }
+    package init(_ name: String, without unused: String...) { (self.name, self.unused) = (name, unused) }
 }
 
 /// The methods of this release.
@@ -45,18 +47,19 @@ package enum ControlMethods {
     package static let testPaths = ControlMethod<NoParameters, [MemberInfo]>("testPaths")
     package static let token = ControlMethod<NoParameters, TokenInfo>("token")
     package static let keyList = ControlMethod<NoParameters, KeyRingInfo>("keyList")
+    // Operations. Each takes `dryRun`, and refuses parameters that it does not know.
     package static let keyAdd = ControlMethod<KeyAddition, KeyAddedInfo>("keyAdd")
     package static let keyUse = ControlMethod<KeyChoice, KeyRingInfo>("keyUse")
     package static let keyRemove = ControlMethod<KeyChoice, KeyRingInfo>("keyRemove")
-    // Operations. Each takes `dryRun`.
-    package static let nodeBan = ControlMethod<LeaseRequest, BanInfo>("nodeBan")
-    package static let reserve = ControlMethod<LeaseRequest, LeaseChange>("reserve")
-    package static let release = ControlMethod<LeaseRequest, LeaseChange>("release")
-    package static let revoke = ControlMethod<LeaseRequest, LeaseChange>("revoke")
-    package static let drain = ControlMethod<LeaseRequest, LeaseChange>("drain")
-    package static let leave = ControlMethod<LeaseRequest, LeaseChange>("leave")
-    package static let replaceNode = ControlMethod<LeaseRequest, LeaseChange>("replaceNode")
-    package static let forgetNode = ControlMethod<LeaseRequest, LeaseChange>("forgetNode")
+    package static let nodeBan = ControlMethod<LeaseRequest, BanInfo>("nodeBan", without: "subnet", "successor")
+    package static let reserve = ControlMethod<LeaseRequest, LeaseChange>("reserve", without: "successor")
+    package static let release = ControlMethod<LeaseRequest, LeaseChange>("release", without: "subnet", "successor")
+    package static let revoke = ControlMethod<LeaseRequest, LeaseChange>("revoke", without: "successor")
+    package static let drain = ControlMethod<LeaseRequest, LeaseChange>("drain", without: "subnet", "successor")
+    package static let leave = ControlMethod<LeaseRequest, LeaseChange>("leave", without: "subnet", "successor")
+    package static let replaceNode = ControlMethod<LeaseRequest, LeaseChange>("replaceNode", without: "subnet")
+    package static let forgetNode = ControlMethod<LeaseRequest, LeaseChange>(
+        "forgetNode", without: "subnet", "successor")
     package static let explain = ControlMethod<LeaseSelection, Explanation>("explain")
     package static let events = ControlMethod<EventSelection, [EventInfo]>("events")
     /// The control server itself answers it.
@@ -68,6 +71,8 @@ package enum ControlMethods {
         hello.name, version.name, list.name, get.name, members.name, status.name, watch.name, dataplane.name,
         explain.name, events.name, keyList.name,
     ]
+
+    static func mayChangeState(_ method: String) -> Bool { !forReaders.contains(method) && method != token.name }
 }
 
 package struct NoParameters: Codable, Hashable, Sendable {
@@ -105,10 +110,17 @@ package struct ControlError: Error, Codable, Hashable, Sendable, CustomStringCon
 }
 
 /// A request whose parameters have not been decoded yet.
-package struct ControlRequest: Decodable, Sendable {
+package struct ControlRequest: Sendable {
     package var id: Int64
     package var method: String
     package var params: JSONValue?
+    /// Keys beside the three above.
+    private var strayKeys: [String] = []
+
+    private struct Header: Decodable {
+        let id: Int64
+        let method: String
+    }
 
     init<Parameters: Encodable>(id: Int64, method: String, _ parameters: Parameters) throws {
         (self.id, self.method) = (id, method)
@@ -123,12 +135,26 @@ package struct ControlRequest: Decodable, Sendable {
     /// Parses one line.
     package init(line: some Collection<UInt8>) throws(ControlError) {
         do {
-            self = try JSONLine.decode(Self.self, from: line)
+            let (tree, header) = (try JSONValue(parsing: line), try JSONLine.decode(Header.self, from: line))
+            (id, method) = (header.id, header.method)
+            params = tree["params"] == .null ? nil : tree["params"]
+            strayKeys = tree.members.map(\.key).filter { !["id", "method", "params", "jsonrpc"].contains($0) }
         } catch {
             throw ControlError(
                 .badRequest,
                 "bad request: \(JSONLine.explain(error)); write {\"id\":1,\"method\":\"list\"} on one line")
         }
+    }
+
+    /// Throws if the request has a key that its method would ignore: it may be a misspelt `dryRun`.
+    fileprivate func checkKeys(of parameters: Any, without unused: [String]) throws(ControlError) {
+        let known = Mirror(reflecting: parameters).children.compactMap(\.label).filter { !unused.contains($0) }
+        let unknown = params?.members.first { !known.contains($0.key) && $0.value != .null }
+        guard let key = strayKeys.first ?? unknown?.key else { return }
+        throw ControlError(
+            .badRequest,
+            "\(quoted(method)) does not take \(quoted(key)) there, and has changed nothing; its \"params\" are "
+                + known.joined(separator: ", "))
     }
 
     /// Missing parameters are the same as {}.
@@ -183,7 +209,11 @@ package struct ControlRegistry: Sendable {
         _ body: @escaping @Sendable (Parameters) async throws -> Result
     ) {
         handlers[method.name] = { request in
-            ControlReply(try await body(try request.parameters(as: Parameters.self)))
+            let parameters = try request.parameters(as: Parameters.self)
+            if ControlMethods.mayChangeState(method.name) {
+                try request.checkKeys(of: parameters, without: method.unused)
+            }
+            return ControlReply(try await body(parameters))
         }
     }
 

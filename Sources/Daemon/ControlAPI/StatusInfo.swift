@@ -113,6 +113,8 @@ package struct StatusInfo: Codable, Hashable, Sendable {
     package var banned: [String]?
     /// Nil if there are none.
     package var incompatiblePeers: [IncompatiblePeer]?
+    /// Wrong settings with which only a machine that has state starts. Nil if there are none.
+    package var settingWarnings: [Note]?
     /// Counters by name.
     package var gossip: [String: UInt64]
 
@@ -121,8 +123,9 @@ package struct StatusInfo: Codable, Hashable, Sendable {
         peers: Peers, paths: PathSummary? = nil, pool: Pool, dataplane: Dataplane, store: Store,
         gossip: [String: UInt64] = [:],
         keys: KeyRingInfo? = nil, seeds: [String]? = nil, banned: [String]? = nil,
-        incompatiblePeers: [IncompatiblePeer]? = nil
+        incompatiblePeers: [IncompatiblePeer]? = nil, settingWarnings: [Note] = []
     ) {
+        self.settingWarnings = settingWarnings.isEmpty ? nil : settingWarnings
         (self.cluster, self.node, self.nodeID, self.ready) = (cluster, node, nodeID, ready)
         (self.lease, self.paths) = (lease, paths)
         (self.backend, self.state, self.peers, self.pool, self.dataplane) = (backend, state, peers, pool, dataplane)
@@ -197,6 +200,7 @@ package struct KeyRingInfo: Codable, Hashable, Sendable {
 /// The parameters of `keyAdd`: a key in base64. Nil makes a new one.
 package struct KeyAddition: Codable, Hashable, Sendable {
     package var key: String?
+    package var dryRun: Bool?
 
     package init(key: String? = nil) { self.key = key }
 }
@@ -217,6 +221,7 @@ package struct KeyChoice: Codable, Hashable, Sendable {
     package var id: String
     /// Even if a live node would lose the cluster.
     package var force: Bool?
+    package var dryRun: Bool?
 
     package init(id: String, force: Bool? = nil) {
         (self.id, self.force) = (id, force)

@@ -28,7 +28,7 @@ struct KeyOperations: Sendable {
         let key: ClusterKey
         if let text = addition.key {
             // The message must not contain the key.
-            guard let given = ClusterKey(base64: text) else {
+            guard let given = ClusterKey(base64: text.trimmed) else {
                 throw ControlError(
                     .badRequest,
                     "the key is not \(ClusterKey.length) bytes in base64; make one with: leasectl key add --generate")
@@ -37,25 +37,32 @@ struct KeyOperations: Sendable {
         } else {
             key = ClusterKey()
         }
-        let ring = try await change { try $0.add(key) }
+        let ring = try await change(dryRun: addition.dryRun) { try $0.add(key) }
         return KeyAddedInfo(id: "\(key.id)", key: addition.key == nil ? key.base64 : nil, ring: ring)
     }
 
     func use(_ choice: KeyChoice) async throws -> KeyRingInfo {
         let id = try KeyID(choice)
         if choice.force != true { try await list().checkSealing(with: id) }
-        return try await change { try $0.use(id) }
+        return try await change(dryRun: choice.dryRun) { try $0.use(id) }
     }
 
     func remove(_ choice: KeyChoice) async throws -> KeyRingInfo {
         let id = try KeyID(choice)
         if choice.force != true { try await list().checkRemoval(of: id) }
-        return try await change { try $0.remove(id) }
+        return try await change(dryRun: choice.dryRun) { try $0.remove(id) }
     }
 
-    private func change(_ change: @Sendable (inout KeyRingState) throws -> Void) async throws -> KeyRingInfo {
+    /// A dry run changes a copy of the ring, so it fails where the change would.
+    private func change(dryRun: Bool?, _ change: @Sendable (inout KeyRingState) throws -> Void) async throws
+        -> KeyRingInfo
+    {
         do {
-            try await daemon.changeKeys(change)
+            if dryRun != true {
+                try await daemon.changeKeys(change)
+            } else if var copy = await daemon.view.keyKeeper.state {
+                try change(&copy)
+            }
         } catch let error as KeyRingError {
             if case .unknown = error { throw ControlError(.notFound, error.description) }
             throw ControlError(.conflict, error.description)

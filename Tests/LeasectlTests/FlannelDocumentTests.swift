@@ -19,6 +19,7 @@ import Testing
     private static func base64(_ text: String) -> String { DocumentFile.base64(Array(text.utf8)) }
 
     static let forms = [
+        "\n  /coreos.com/network/config \t\n  \(config) \n\n  \(key) \n  \(lease.lowercased()) \n",
         "/coreos.com/network/config\n\(config)\n\(key)\n\(lease)\n",
         "/other/prefix/config\r\n{\r\n\"network\": \"10.5.0.0/16\",\r\n \"backend\": {\"type\": \"VXLAN\", \"vni\": 7}}\r\n"
             + "/other/prefix/subnets/10.5.52.0-24&fd00:12:13::-56\n\(lease)",
@@ -55,6 +56,29 @@ import Testing
         #expect(document.settings == settings && document.leases.map(\.subnet.description) == ["10.5.52.0/24"])
     }
 
+    @Test(arguments: ["vxlan", "host-gw", "wireguard", "alloc"])
+    func `every lease of the chosen network is kept, and every other key is named`(backend: String) throws {
+        let text = """
+            /a/config
+            {"Network": "10.5.0.0/16", "Colour": 1, "Backend": {"Type": "\(backend)"}}
+            /a/subnets/10.5.1.0-24
+            {"PublicIP": "192.0.2.1"}
+            /a/subnets/10.5.2.0-24
+            {"PublicIP": "192.0.2.2", "BackendType": "udp"}
+            /ab/config
+            anything
+            """
+        let document = try FlannelDocument(parsing: Array(text.utf8), file: "f", prefix: "/a/")
+        try withStore({ _ in }) { directory, _ in
+            let target = { try ImportTarget(database: directory + "/felt.db", document: "f") }
+            let plan = try ImportPlan(document, lease: nil, into: target())
+            try plan.carryOut(in: target())
+            let kept = try target().state.flannelLeases.map { "\($0.subnet)" }
+            #expect(kept == ["10.5.1.0/24", "10.5.2.0/24"])
+            for key in ["Colour", "/ab/config"] { #expect(plan.leftOut.contains { $0.contains(key) }) }
+        }
+    }
+
     struct Bad: Sendable, CustomTestStringConvertible {
         var text: String
         /// The words that the error must contain.
@@ -64,13 +88,21 @@ import Testing
 
     static let bad = [
         Bad(text: "", words: ["/coreos.com/network/config"]),
+        Bad(text: "/a/config\n{\"Network\":\"10.5.0.0/16\"}", words: ["Backend", "udp"]),
+        Bad(text: "/a/config\n\(config)\n/ab/config\n\(config)", words: ["2 networks", "--etcd-prefix /a"]),
+        Bad(text: "/a/config\n\(config)\n/a/sub", words: ["/a/sub", "cut off"]),
+        Bad(text: #"{"kind": "ConfigMap", "apiVersion": "v1"}"#, words: ["not a dump of etcd", "Kubernetes"]),
+        Bad(text: #"{"kvs": [], "more": true}"#, words: ["--limit"]),
+        Bad(text: String(repeating: "/k\n", count: 100_001), words: ["100000 keys"]),
         Bad(text: "hello\n", words: ["line 1", "etcdctl"]),
         Bad(text: "/a/config\nnot json\n", words: ["/a/config", "JSON"]),
         Bad(text: "/a/config\n{}\n", words: ["/a/config", "Network"]),
         Bad(text: "/a/config\n{\"Network\":\"10.5.0.0/99\"}\n", words: ["/a/config.Network", "10.5.0.0/99"]),
         Bad(text: "/a/config\n{\"Network\":7}\n", words: ["/a/config.Network", "text"]),
         Bad(text: "/a/config\n{\"Network\":\"10.5.0.0/16\",\"SubnetLen\":31}\n", words: ["SubnetLen", "30"]),
-        Bad(text: "/a/config\n{\"Network\":\"10.5.0.0/16\",\"SubnetLen\":17}\n", words: ["17", "/a/config"]),
+        Bad(
+            text: "/a/config\n{\"Network\":\"10.5.0.0/16\",\"SubnetLen\":17,\"Backend\":{\"Type\":\"alloc\"}}\n",
+            words: ["17", "/a/config"]),
         Bad(
             text: "/a/config\n{\"Network\":\"10.5.0.0/16\",\"Backend\":{\"Type\":\"udp\"}}\n",
             words: ["/a/config.Backend.Type", "vxlan"]),
@@ -80,8 +112,8 @@ import Testing
         Bad(text: "/a/config\n\(config)\n/a/subnets/10.6.52.0-24\n\(lease)\n", words: ["10.6.52.0-24", "/a/config"]),
         Bad(text: "/a/config\n\(config)\n/a/subnets/10.5.52.0-24\n{}\n", words: ["10.5.52.0-24", "PublicIP"]),
         Bad(
-            text: "/a/config\n\(config)\n/a/subnets/10.5.52.0-24\n\(lease)\n/b/subnets/10.5.52.0-24\n\(lease)\n",
-            words: ["/b/subnets/10.5.52.0-24", "twice"]),
+            text: "/a/config\n\(config)\n/a/subnets/10.5.52.0-24\n\(lease)\n/a/subnets/10.5.52.0-24\n\(lease)\n",
+            words: ["/a/subnets/10.5.52.0-24", "twice"]),
         Bad(
             text: "/a/config\n\(config)\n/a/subnets/10.5.52.0-24\n{\"Publ",
             words: ["10.5.52.0-24", "cut off", "etcdctl"]),

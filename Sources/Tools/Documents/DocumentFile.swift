@@ -40,19 +40,17 @@ package struct DocumentError: Error, Equatable, CustomStringConvertible {
 
 /// Reads and writes documents.
 package enum DocumentFile {
-    private static let longest = 64 << 20
+    private static let longest = 32 << 20
+    /// Keys of etcd, or elements of a list.
+    static let mostEntries = 100_000
 
     /// - Parameter path: "-" is standard input.
-    package static func read(_ path: String) throws -> [UInt8] {
+    package static func read(_ path: String, limit: Int? = nil) throws -> [UInt8] {
         do throws(SystemFailure) {
-            let bytes =
-                try path == "-"
-                ? Descriptor(owning: dup(STDIN_FILENO)).read(limit: longest + 1) : Files.read(path, limit: longest)
-            guard bytes.count <= longest else { throw SystemFailure(call: "read", code: EFBIG) }
-            return bytes
+            return try InputFile.read(path, limit: limit ?? longest)
         } catch {
             throw DocumentError(
-                path, "cannot be read: \(error.reason); name a file that exists and may be read",
+                path, InputFile.explain(error, limit: limit ?? longest),
                 kind: error.code == ENOENT ? .notFound : .malformed)
         }
     }
@@ -108,6 +106,9 @@ struct DocumentPlace {
     var elements: [DocumentPlace] {
         get throws {
             guard case .array(let elements) = value else { throw error("is not a list; write […]") }
+            guard elements.count <= DocumentFile.mostEntries else {
+                throw error("has more than \(DocumentFile.mostEntries) entries; export it again")
+            }
             return elements.enumerated().map {
                 DocumentPlace(file: file, name: "\(name)[\($0.offset)]", value: $0.element)
             }

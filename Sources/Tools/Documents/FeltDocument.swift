@@ -54,8 +54,10 @@ package struct FeltDocument {
     }
 
     package init(parsing bytes: [UInt8], file: String) throws {
-        guard let tree = try? JSONLine.decode(JSONValue.self, from: bytes) else {
-            throw DocumentError(file, "is not JSON; name a file that leasectl export wrote, or another --format")
+        let tree: JSONValue
+        do { tree = try JSONValue(parsing: bytes) } catch {
+            throw DocumentError(
+                file, "is not JSON: \(error); name a file that leasectl export wrote, or another --format")
         }
         let root = DocumentPlace(file: file, name: "", value: tree)
         let format = try root.required("format")

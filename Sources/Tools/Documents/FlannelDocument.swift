@@ -8,12 +8,15 @@ package struct FlannelDocument {
         package var key: String
         package var subnet: IPv4Block
         package var publicIP: IPv4Address
-        package var backend: String
         package var vtepMAC: MACAddress?
     }
 
     package var settings: NetworkSettings
     package var leases: [Lease] = []
+    /// The settings that each node has for itself, by the name of feltd's flag.
+    package var nodeSettings: [String: String] = [:]
+    /// A sentence for each key that Felt does not carry over.
+    package var leftOut: [String] = []
 
     package static let prefix = "/coreos.com/network"
 
@@ -45,58 +48,80 @@ package struct FlannelDocument {
         return [(key: "\(prefix)/config", value: config)] + rows.sorted { $0.key < $1.key }
     }
 
-    /// - Parameter bytes: an object of keys and values, or the output of `etcdctl get --prefix`, also with `-w json`.
-    package init(parsing bytes: [UInt8], file: String) throws {
-        let entries = try FlannelEntries(parsing: bytes, file: file).entries
-        guard let config = entries.first(where: { $0.name.hasSuffix("/config") }) else {
-            throw DocumentError(
-                file,
-                "has no key \(Self.prefix)/config; write what `etcdctl get --prefix \(Self.prefix)` prints into it")
+    /// - Parameters:
+    ///   - bytes: an object of keys and values, or the output of `etcdctl get --prefix`, also with `-w json`.
+    ///   - wanted: the prefix of the network's keys. Needed only if there are several networks.
+    package init(parsing bytes: [UInt8], file: String, prefix wanted: String? = nil) throws {
+        let dump = try EtcdDump(parsing: bytes, file: file)
+        let config = try dump.json(Self.configuration(in: dump, file: file, prefix: wanted))
+        let flannel: FlannelConfiguration
+        do { flannel = try FlannelConfiguration(config.value.members) } catch {
+            throw DocumentError(file, at: "\(config.name).\(error.key)", error.text)
         }
-        settings = try Self.settings(config)
-        for entry in entries where entry.name.contains("/subnets/") {
-            let lease = try Self.lease(entry)
-            guard settings.pool.slot(of: lease.subnet) != nil else {
-                throw entry.error("is not a subnet that \(config.name) hands out; correct one of the two")
+        var values = flannel.settings.mapValues(\.text)
+        guard let backend = values.removeValue(forKey: "backend").flatMap({ BackendKind(label: $0) }) else {
+            throw config.error(
+                "names no Backend.Type: without a Backend flannel uses udp, which Felt does not have; move flannel to "
+                    + "vxlan first")
+        }
+        do { settings = try Self.clusterSettings(backend, taking: &values) } catch { throw config.error("\(error)") }
+        nodeSettings = values
+        leftOut = (flannel.unsupported + flannel.leftOut).map { "leave out \($0.key): \($0.text)" }
+        try readLeases(of: config.name, in: dump)
+    }
+
+    private static func configuration(in dump: EtcdDump, file: String, prefix wanted: String?) throws -> EtcdDump.Entry
+    {
+        let key = wanted.map { $0 + ($0.hasSuffix("/") ? "config" : "/config") }
+        let found = dump.entries.filter { entry in key.map { entry.key == $0 } ?? entry.key.hasSuffix("/config") }
+        guard let first = found.first else {
+            throw DocumentError(file, "has no key \(key ?? prefix + "/config"); \(EtcdDump.advice)")
+        }
+        guard found.count > 1 else { return first }
+        let prefixes = Set(found.map { String($0.key.dropLast("/config".count)) }).sorted()
+        guard prefixes.count > 1 else { throw DocumentError(file, at: first.key, "is there twice; remove one") }
+        throw DocumentError(
+            file, "has \(prefixes.count) networks (\(prefixes.listed(8))); choose one with --etcd-prefix \(prefixes[0])"
+        )
+    }
+
+    /// Removes the values that it uses.
+    private static func clusterSettings(
+        _ backend: BackendKind, taking values: inout [String: String]
+    ) throws -> NetworkSettings {
+        let network = try IPv4Block(parsing: values.removeValue(forKey: "network") ?? "")
+        try network.checkRoutable()
+        let pool = try SubnetPool(
+            network: network, subnetLength: values.removeValue(forKey: "subnet-len").flatMap { Int($0) },
+            subnetMin: values.removeValue(forKey: "subnet-min").map { try IPv4Address(parsing: $0) },
+            subnetMax: values.removeValue(forKey: "subnet-max").map { try IPv4Address(parsing: $0) })
+        var settings = NetworkSettings(pool: pool, backend: backend)
+        settings.vni = values.removeValue(forKey: "vni").flatMap { UInt32($0) } ?? settings.vni
+        settings.vxlanPort = values.removeValue(forKey: "vxlan-port").flatMap { UInt16($0) } ?? settings.vxlanPort
+        settings.directRouting = values.removeValue(forKey: "direct-routing") == "true"
+        return settings
+    }
+
+    private mutating func readLeases(of config: String, in dump: EtcdDump) throws {
+        let folder = String(config.dropLast("config".count)) + "subnets/"
+        var keys: [IPv4Block: String] = [:]
+        for entry in dump.entries where entry.key != config {
+            // A file that is cut off may end in the first part of a lease's key.
+            guard entry.key.hasPrefix(folder) || entry.key == dump.entries.last?.key && folder.hasPrefix(entry.key)
+            else {
+                leftOut.append("leave out \(entry.key): it is not a lease of this network")
+                continue
             }
-            if let other = leases.first(where: { $0.subnet == lease.subnet }) {
-                throw entry.error("is there twice, also as \(other.key); remove one")
+            let place = try dump.json(entry)
+            let lease = try Self.lease(place)
+            guard settings.pool.slot(of: lease.subnet) != nil else {
+                throw place.error("is not a subnet that \(config) hands out; correct one of the two")
+            }
+            if let other = keys.updateValue(lease.key, forKey: lease.subnet) {
+                throw place.error("is there twice, also as \(other); remove one")
             }
             leases.append(lease)
         }
-    }
-
-    private static func settings(_ config: DocumentPlace) throws -> NetworkSettings {
-        guard let network = try config.member("Network", anyCase: true)?.parsed({ try IPv4Block(parsing: $0) }) else {
-            throw config.error("has no \"Network\"; add one such as \"Network\": \"10.244.0.0/16\"")
-        }
-        let address = { (key: String) in
-            try config.member(key, anyCase: true)?.parsed { try IPv4Address(parsing: $0) }
-        }
-        let pool: SubnetPool
-        do {
-            pool = try SubnetPool(
-                network: network,
-                subnetLength: try config.member("SubnetLen", anyCase: true)?.number(in: 1...30),
-                subnetMin: try address("SubnetMin"), subnetMax: try address("SubnetMax"))
-        } catch let error as SubnetPoolError {
-            throw config.error("\(error)")
-        }
-        var settings = NetworkSettings(pool: pool)
-        guard let backend = try config.member("Backend", anyCase: true) else { return settings }
-        if let type = try backend.member("Type", anyCase: true) {
-            guard let kind = BackendKind(label: try type.text) else {
-                throw type.error("is a backend that Felt does not have; it has vxlan, host-gw and alloc")
-            }
-            settings.backend = kind
-        }
-        if let vni = try backend.member("VNI", anyCase: true) { settings.vni = try vni.number(in: 1...16_777_215) }
-        // flannel's 0 means the kernel's default.
-        if let port = try backend.member("Port", anyCase: true), port.value != .number("0") {
-            settings.vxlanPort = try port.number(in: 1...65_535)
-        }
-        if let direct = try backend.member("DirectRouting", anyCase: true) { settings.directRouting = try direct.flag }
-        return settings
     }
 
     private static func lease(_ entry: DocumentPlace) throws -> Lease {
@@ -105,89 +130,17 @@ package struct FlannelDocument {
         guard let subnet = try? IPv4Block(parsing: name.replacing("-", with: "/")) else {
             throw entry.error("is not a subnet such as \(prefix)/subnets/10.5.52.0-24; correct the key")
         }
-        guard let place = try entry.member("PublicIP") else {
+        guard let place = try entry.member("PublicIP", anyCase: true) else {
             throw entry.error("has no \"PublicIP\"; remove the key or export it again")
         }
         let text = try place.text
         guard let publicIP = try? IPv4Address(parsing: text) else {
             throw place.error("\(quoted(text)) is not an IPv4 address; correct it, or remove the key")
         }
-        let vtepMAC = try entry.member("BackendData").flatMap { data in
-            try data.member("VtepMAC")?.parsed { try MACAddress(parsing: $0) }
+        let vtepMAC = try entry.member("BackendData", anyCase: true).flatMap { data in
+            try data.member("VtepMAC", anyCase: true)?.parsed { try MACAddress(parsing: $0) }
         }
         return Lease(
-            key: entry.name, subnet: subnet, publicIP: publicIP, backend: try entry.member("BackendType")?.text ?? "",
-            vtepMAC: vtepMAC)
-    }
-}
-
-/// Keys and values of etcd, in any of the three formats.
-private struct FlannelEntries {
-    private(set) var entries: [DocumentPlace] = []
-    private let file: String
-
-    init(parsing bytes: [UInt8], file: String) throws {
-        self.file = file
-        guard let text = String(validating: bytes, as: UTF8.self) else {
-            throw DocumentError(file, "is not UTF-8; write what `etcdctl get --prefix` prints into it")
-        }
-        let first = text.first { !$0.isWhitespace }
-        if first == "{" {
-            guard let tree = try? JSONLine.decode(JSONValue.self, from: bytes) else {
-                throw DocumentError(file, "is not whole JSON; \(Self.advice)")
-            }
-            try readObject(DocumentPlace(file: file, name: "", value: tree))
-        } else {
-            try readLines(text)
-        }
-    }
-
-    private mutating func add(_ key: String, _ value: String) throws {
-        guard let tree = try? JSONLine.decode(JSONValue.self, from: value.utf8) else {
-            let problem = value.contains { !$0.isWhitespace } ? "has a value that is not whole JSON" : "has no value"
-            throw DocumentError(file, at: key, "\(problem); \(Self.advice)")
-        }
-        entries.append(DocumentPlace(file: file, name: key, value: tree))
-    }
-
-    private static let advice =
-        "if the file is cut off, write what `etcdctl get --prefix \(FlannelDocument.prefix)` prints into it again"
-
-    /// `etcdctl get --prefix` prints a line with the key, then the value, which may have several lines.
-    private mutating func readLines(_ text: String) throws {
-        var key: Substring?
-        var value = ""
-        for (index, line) in text.split(omittingEmptySubsequences: false, whereSeparator: \.isNewline).enumerated() {
-            if line.hasPrefix("/") {
-                if let key { try add(String(key), value) }
-                (key, value) = (line, "")
-            } else if key != nil {
-                value += line + "\n"
-            } else if line.contains(where: { !$0.isWhitespace }) {
-                throw DocumentError(
-                    file, at: "line \(index + 1)",
-                    "is not a key of etcd; write what `etcdctl get --prefix \(FlannelDocument.prefix)` prints into it")
-            }
-        }
-        if let key { try add(String(key), value) }
-    }
-
-    private mutating func readObject(_ root: DocumentPlace) throws {
-        if let kvs = try root.member("kvs") {
-            // `etcdctl get --prefix -w json` prints both in base64.
-            for pair in try kvs.elements {
-                let key = String(decoding: try pair.required("key").bytes, as: UTF8.self)
-                try add(key, String(decoding: try pair.required("value").bytes, as: UTF8.self))
-            }
-            return
-        }
-        guard case .object(let members) = root.value else { return }
-        for member in members {
-            if case .string(let text) = member.value {
-                try add(member.key, text)
-            } else {
-                entries.append(DocumentPlace(file: file, name: member.key, value: member.value))
-            }
-        }
+            key: entry.name, subnet: subnet, publicIP: publicIP, vtepMAC: vtepMAC)
     }
 }

@@ -1,6 +1,8 @@
 package import Addressing
+internal import ControlAPI
 internal import LeaseLedger
 package import LeaseStore
+internal import POSIX
 
 /// The changes of an import, planned before anything is written.
 package struct ImportPlan {
@@ -11,6 +13,10 @@ package struct ImportPlan {
     private var own: OwnState?
     /// The leases of machines that still run flannel. Nil if the database has the same.
     private var flannelLeases: [FlannelLease]?
+    /// The file with the settings of this node. Nil if it stays as it is.
+    private var nodeSettings: [UInt8]?
+    /// One sentence for each part of the document that is not carried over.
+    package private(set) var leftOut: [String] = []
     /// One sentence for each change.
     package private(set) var lines: [String] = []
 
@@ -54,8 +60,13 @@ package struct ImportPlan {
     ) throws {
         clusterID = target.state.clusterID
         try importSettings(document.settings, target)
-        let others = document.leases.filter { $0.key != lease?.key && !addresses.contains($0.publicIP) }
-        keepLeases(others, document.settings, target)
+        try importNodeSettings(document.nodeSettings, target)
+        leftOut = document.leftOut
+        let others = document.leases.filter { $0.key != lease?.key }
+        for own in others where addresses.contains(own.publicIP) {
+            leftOut.append("leave out \(own.subnet): it is this machine's lease, and --settings-only gives it up")
+        }
+        keepLeases(others.filter { !addresses.contains($0.publicIP) }, document.settings, target)
         guard let lease else { return }
         try checkFree(lease, target)
         var own = target.state.own ?? OwnState(nodeID: OwnState.nobody)
@@ -89,15 +100,36 @@ package struct ImportPlan {
         // etcd still has the leases of machines that have moved to Felt. If such a lease differs from the node's
         // record, or the node is down, the lease is kept: feltd finds out whether another feltd runs there.
         let moved = Set(target.state.peers.filter { $0.lastHeard == nil }.compactMap { FlannelLease($0.record) })
-        // Like flannel, ignores leases of another backend.
-        let staying = leases.filter { lease in
-            lease.backend == settings.backend.label && (settings.backend != .vxlan || lease.vtepMAC != nil)
-        }.map { FlannelLease(subnet: $0.subnet, publicIP: $0.publicIP, vtepMAC: $0.vtepMAC) }
-            .filter { !moved.contains($0) }.sorted { $0.subnet < $1.subnet }
+        var staying: [FlannelLease] = []
+        for lease in leases.sorted(by: { $0.subnet < $1.subnet }) {
+            let kept = FlannelLease(subnet: lease.subnet, publicIP: lease.publicIP, vtepMAC: lease.vtepMAC)
+            guard !moved.contains(kept) else {
+                leftOut.append("leave out \(lease.subnet): \(lease.publicIP) has moved to Felt")
+                continue
+            }
+            // flannel gives the subnet to no other machine, whatever the lease's backend.
+            staying.append(kept)
+            if settings.backend == .wireGuard || settings.backend == .vxlan && lease.vtepMAC == nil {
+                leftOut.append(
+                    "leave out the route to \(lease.subnet): Felt has no tunnel to it until \(lease.publicIP) moves")
+            }
+        }
         guard staying != target.state.flannelLeases else { return }
         flannelLeases = staying
         for lease in staying { lines.append("keep \(lease.subnet) for \(lease.publicIP), which runs flannel") }
         if staying.isEmpty { lines.append("keep no subnet for flannel any more") }
+    }
+
+    private mutating func importNodeSettings(_ settings: [String: String], _ target: ImportTarget) throws {
+        let bytes = Array((try JSONValue(encoding: settings).pretty + "\n").utf8)
+        let present = try? Files.read(target.nodeSettings)
+        guard bytes != present, present != nil || !settings.isEmpty else { return }
+        nodeSettings = bytes
+        let flags = settings.map { "--\($0.key)=\($0.value)" }.sorted().joined(separator: " ")
+        lines.append(
+            settings.isEmpty
+                ? "forget the settings of an earlier import"
+                : "run feltd with \(flags); give the same to machines that join without an import")
     }
 
     private func checkFree(_ lease: FlannelDocument.Lease, _ target: ImportTarget) throws {
@@ -136,6 +168,11 @@ package struct ImportPlan {
         _ = try store.load()
         if settings != nil || clusterID != target.state.clusterID {
             try store.saveSettings(clusterID: clusterID, settings ?? target.state.settings, agreed: true)
+        }
+        if let nodeSettings {
+            do { try Files.write(nodeSettings, to: target.nodeSettings, mode: 0o644) } catch {
+                throw DocumentError(target.nodeSettings, "cannot be written: \(error.reason)")
+            }
         }
         if let own { try store.commitOwn(own) }
         if let flannelLeases { try store.saveFlannelLeases(flannelLeases) }
@@ -181,6 +218,8 @@ package struct ImportTarget {
             state = StoredState()
         }
     }
+
+    fileprivate var nodeSettings: String { "\(stateDirectory)/\(FlannelConfiguration.importedFile)" }
 
     package var stateDirectory: String {
         database.contains("/") ? String(database.dropLast(Self.name.utf8.count + 1)) : "."

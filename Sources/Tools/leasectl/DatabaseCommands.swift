@@ -192,6 +192,8 @@ struct ImportCommand: ParsableCommand {
             "flannel-etcd: the PublicIP of this machine's lease (default: any address of this machine).",
             valueName: "address"))
     var publicIP: String?
+    @Option(help: ArgumentHelp("flannel-etcd: the network to import, if the file has several.", valueName: "prefix"))
+    var etcdPrefix: String?
     @Flag(help: "flannel-etcd: this machine is new and has no lease.")
     var settingsOnly = false
     @Argument(help: ArgumentHelp("The document; - is standard input.", valueName: "file"))
@@ -207,7 +209,7 @@ struct ImportCommand: ParsableCommand {
             target = try ImportTarget(database: options.database, document: file)
             plan = try ImportPlan(document, into: target)
         case .flannelEtcd:
-            let document = try FlannelDocument(parsing: bytes, file: file)
+            let document = try FlannelDocument(parsing: bytes, file: file, prefix: etcdPrefix)
             let addresses = try ownAddresses()
             var lease = try settingsOnly ? nil : ownLease(in: document, addresses)
             // Flannel makes a new MAC address at each boot. The peers know the device's.
@@ -222,6 +224,7 @@ struct ImportCommand: ParsableCommand {
         }
         if !dryRun { try Progress.during("writing \(options.database)") { try plan.carryOut(in: target) } }
         for line in plan.lines { Console.print("\(dryRun ? "would " : "")\(line.shown)\n") }
+        for line in plan.leftOut { Console.note("\(dryRun ? "would " : "")\(line)") }
         if plan.lines.isEmpty { Console.print("nothing to do: the database has all of it\n") }
     }
 
@@ -242,11 +245,11 @@ struct ImportCommand: ParsableCommand {
         let found = document.leases.filter { own.contains($0.publicIP) }
         guard found.count <= 1 else {
             throw DocumentError(
-                file, at: found.map(\.key).joined(separator: ", "),
+                file, at: found.map(\.key).listed(8),
                 "are all leases of this machine's addresses; name one with --public-ip", kind: .conflict)
         }
         guard let lease = found.first else {
-            let list = { (addresses: [IPv4Address]) in addresses.map(\.description).joined(separator: ", ") }
+            let list = { (addresses: [IPv4Address]) in addresses.map(\.description).listed(16) }
             let known = document.leases.map(\.publicIP)
             throw DocumentError(
                 file,

@@ -1,0 +1,96 @@
+internal import ControlAPI
+
+/// Keys and values of etcd: the output of `etcdctl get --prefix`, also with `-w json`, or one JSON object.
+struct EtcdDump {
+    /// The value stays unparsed, because other programs' keys may hold anything.
+    typealias Entry = (key: String, value: ArraySlice<UInt8>)
+
+    private(set) var entries: [Entry] = []
+    private let file: String
+
+    static let advice = "write what `etcdctl get --prefix \(FlannelDocument.prefix)` prints into it"
+    private static let longestKey = 512
+    private static let longestValue = 64 << 10
+
+    init(parsing bytes: [UInt8], file: String) throws {
+        self.file = file
+        if bytes.first(where: { $0 > 0x20 }) == UInt8(ascii: "{") {
+            try readObject(bytes)
+        } else {
+            try readLines(bytes)
+        }
+    }
+
+    /// An entry's value, as flannel reads it.
+    func json(_ entry: Entry) throws -> DocumentPlace {
+        guard entry.value.count <= Self.longestValue else {
+            throw DocumentError(file, at: entry.key, "is longer than \(Self.longestValue) bytes; \(Self.advice)")
+        }
+        do {
+            let value = try JSONValue(parsing: entry.value, repeatedKeys: .keepLast)
+            return DocumentPlace(file: file, name: entry.key, value: value)
+        } catch {
+            let problem =
+                entry.value.contains { $0 > 0x20 } ? "has a value that is not JSON (\(error))" : "has no value"
+            throw DocumentError(file, at: entry.key, "\(problem); if the file is cut off, \(Self.advice) again")
+        }
+    }
+
+    private mutating func add(_ key: some Collection<UInt8>, _ value: ArraySlice<UInt8>) throws {
+        guard entries.count < DocumentFile.mostEntries else {
+            throw DocumentError(file, "has more than \(DocumentFile.mostEntries) keys; \(Self.advice)")
+        }
+        guard key.count <= Self.longestKey else {
+            throw DocumentError(file, "has a key of more than \(Self.longestKey) bytes; \(Self.advice)")
+        }
+        entries.append((String(decoding: key, as: UTF8.self).trimmed, value))
+    }
+
+    private var kubernetes: DocumentError {
+        DocumentError(file, "is from Kubernetes and not a dump of etcd; Kubernetes is not supported")
+    }
+
+    /// A line with the key, then the value, which may have several lines.
+    private mutating func readLines(_ bytes: [UInt8]) throws {
+        var rest = bytes[...]
+        while let start = rest.firstIndex(where: { $0 > 0x20 }) {
+            let line = bytes[start...].prefix { $0 != 0x0A && $0 != 0x0D }
+            rest = bytes[line.endIndex...]
+            if line.first == UInt8(ascii: "/") {
+                try add(line, [])
+            } else if let value = entries.last?.value {
+                entries[entries.count - 1].value = bytes[(value.isEmpty ? start : value.startIndex)..<line.endIndex]
+            } else if line.starts(with: "apiVersion:".utf8) {
+                throw kubernetes
+            } else if line.first != UInt8(ascii: "#") {
+                let number = bytes[..<start].count { $0 == 0x0A } + 1
+                throw DocumentError(file, at: "line \(number)", "is not a key of etcd; \(Self.advice)")
+            }
+        }
+    }
+
+    private mutating func readObject(_ bytes: [UInt8]) throws {
+        let tree: JSONValue
+        do { tree = try JSONValue(parsing: bytes) } catch {
+            throw DocumentError(file, "is not JSON: \(error); if the file is cut off, \(Self.advice) again")
+        }
+        guard tree["apiVersion"] == nil else { throw kubernetes }
+        guard tree["format"] != .string(DocumentFormat.felt.rawValue) else {
+            throw DocumentError(file, "is an export of Felt; import it with --format felt")
+        }
+        guard tree["more"] != .bool(true) else {
+            throw DocumentError(file, "has only some of the keys; run etcdctl without --limit")
+        }
+        if let pairs = try DocumentPlace(file: file, name: "", value: tree).member("kvs") {
+            // Both are in base64. An empty value is left out.
+            for pair in try pairs.elements {
+                try add(pair.required("key").bytes, ArraySlice(pair.member("value")?.bytes ?? []))
+            }
+            return
+        }
+        for member in tree.members {
+            let text = if case .string(let text) = member.value { text } else { member.value.line }
+            try add(member.key.utf8, ArraySlice(text.utf8))
+        }
+    }
+}

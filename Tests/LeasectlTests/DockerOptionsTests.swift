@@ -27,15 +27,19 @@ import Testing
 
     private static let bridge = #"DOCKER_OPT_BIP="--bip=10.244.7.1/24""# + "\n"
     private static let masquerade = #"DOCKER_OPT_IPMASQ="--ip-masq=false""# + "\n"
+    private static let byDocker = #"DOCKER_OPT_IPMASQ="--ip-masq=true""# + "\n"
     private static let mtu = #"DOCKER_OPT_MTU="--mtu=1450""# + "\n"
 
     @Test(arguments: [
-        ([], true, bridge + masquerade + mtu + "DOCKER_OPTS=\" --bip=10.244.7.1/24 --ip-masq=false --mtu=1450 \"\n"),
-        ([], false, bridge + mtu + "DOCKER_OPTS=\" --bip=10.244.7.1/24 --mtu=1450 \"\n"),
+        ([], true, bridge + masquerade + mtu + "DOCKER_OPTS=\" --bip=10.244.7.1/24 --ip-masq=false --mtu=1450\"\n"),
+        ([], false, bridge + byDocker + mtu + "DOCKER_OPTS=\" --bip=10.244.7.1/24 --ip-masq=true --mtu=1450\"\n"),
         (["-i"], true, bridge + masquerade + mtu),
-        (["-c"], false, "DOCKER_OPTS=\" --bip=10.244.7.1/24 --mtu=1450 \"\n"),
-        (["-c", "-k", "X_1"], false, "X_1=\" --bip=10.244.7.1/24 --mtu=1450 \"\n"),
-        (["-i", "-c"], false, bridge + mtu + "DOCKER_OPTS=\" --bip=10.244.7.1/24 --mtu=1450 \"\n"),
+        (["-c"], false, "DOCKER_OPTS=\" --bip=10.244.7.1/24 --ip-masq=true --mtu=1450\"\n"),
+        (["-c", "-k", "X_1"], false, "X_1=\" --bip=10.244.7.1/24 --ip-masq=true --mtu=1450\"\n"),
+        (
+            ["-i", "-c"], false,
+            bridge + byDocker + mtu + "DOCKER_OPTS=\" --bip=10.244.7.1/24 --ip-masq=true --mtu=1450\"\n"
+        ),
         (["-i", "-m"], true, bridge + mtu),
     ])
     func `the options mean the same as those of mk-docker-opts.sh`(
@@ -54,10 +58,17 @@ import Testing
         #expect(try LeasectlRun(["docker-opts", "-f", path] + letters).output.utf8.count == Int(status.st_size))
     }
 
+    @Test func `the file is read as a shell reads it, and without FLANNEL_IPMASQ dockerd decides`() throws {
+        let path = try file(
+            "\u{FEFF}FLANNEL_MTU=9\r\n  export FLANNEL_SUBNET='10.244.7.1/24' # ours\r\nFLANNEL_MTU=\"1450\" \r\n#FLANNEL_IPMASQ=true"
+        )
+        #expect(try LeasectlRun(["docker-opts", "-i", "-f", path]).output == Self.bridge + Self.mtu)
+    }
+
     @Test func `options that the variable already holds are kept at the front`() throws {
         let arguments = ["docker-opts", "-c", "-f", try lease(masqueraded: false)]
         let run = try LeasectlRun(arguments, environment: ["DOCKER_OPTS": "-H fd://"])
-        #expect(run.output == "DOCKER_OPTS=\"-H fd:// --bip=10.244.7.1/24 --mtu=1450 \"\n")
+        #expect(run.output == "DOCKER_OPTS=\"-H fd://  --bip=10.244.7.1/24 --ip-masq=true --mtu=1450\"\n")
         let hostile = try LeasectlRun(arguments, environment: ["DOCKER_OPTS": "\"; reboot"])
         #expect(hostile.status == 64 && hostile.output == "" && hostile.errors.contains("DOCKER_OPTS"))
     }

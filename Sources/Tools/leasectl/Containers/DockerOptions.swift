@@ -12,14 +12,16 @@ struct DockerOptions: Equatable {
     ///   - masquerading: whether to include --ip-masq.
     func environment(individual: Bool, combined: String?, former: String, masquerading: Bool) -> String {
         var options = [("DOCKER_OPT_BIP", "--bip=\(lease.gateway)/\(lease.subnet.prefixLength)")]
-        if lease.isMasqueraded, masquerading { options.append(("DOCKER_OPT_IPMASQ", "--ip-masq=false")) }
+        if masquerading, let byFelt = lease.masquerading {
+            options.append(("DOCKER_OPT_IPMASQ", "--ip-masq=\(!byFelt)"))
+        }
         if let mtu = lease.mtu { options.append(("DOCKER_OPT_MTU", "--mtu=\(mtu)")) }
         var text = ""
         if individual {
             for (name, value) in options { text += "\(name)=\"\(value)\"\n" }
         }
         if let combined {
-            text += "\(combined)=\"\(former) \(options.map { $0.1 + " " }.joined())\"\n"
+            text += "\(combined)=\"\(former.isEmpty ? "" : former + " ")\(options.map { " " + $0.1 }.joined())\"\n"
         }
         return text
     }

@@ -13,16 +13,13 @@ struct LeaseVariables: Equatable {
     /// Nil if the file does not say.
     let network: IPv4Block?
     let mtu: UInt32?
-    /// Whether feltd masquerades traffic that leaves the cluster's network.
-    let isMasqueraded: Bool
+    /// Whether feltd masquerades traffic that leaves the cluster's network. Nil if the file does not say.
+    let masquerading: Bool?
+    var isMasqueraded: Bool { masquerading == true }
 
     /// - Throws: `DocumentError` naming the key.
     init(subnetFile text: String, path: String) throws(DocumentError) {
-        var values: [Substring: Substring] = [:]
-        for line in text.split(separator: "\n") {
-            let parts = line.split(separator: "=", maxSplits: 1, omittingEmptySubsequences: false)
-            if parts.count == 2 { values[parts[0]] = parts[1] }
-        }
+        let values = EnvironmentFile.variables(in: text).filter { !$0.value.isEmpty }
         let parts = values["FLANNEL_SUBNET"]?.split(separator: "/", omittingEmptySubsequences: false) ?? []
         guard parts.count == 2, let address = try? IPv4Address(parsing: parts[0]), let length = Int(parts[1]),
             "\(length)" == parts[1], (1...32).contains(length),
@@ -40,10 +37,9 @@ struct LeaseVariables: Equatable {
         } else {
             mtu = nil
         }
-        switch values["FLANNEL_IPMASQ"] {
-        case "true": isMasqueraded = true
-        case "false", nil: isMasqueraded = false
-        default: throw DocumentError(path, at: "FLANNEL_IPMASQ", "must be true or false")
+        masquerading = values["FLANNEL_IPMASQ"].flatMap { try? Bool(parsing: $0) }
+        guard masquerading != nil || values["FLANNEL_IPMASQ"] == nil else {
+            throw DocumentError(path, at: "FLANNEL_IPMASQ", "must be true or false")
         }
     }
 
@@ -89,7 +85,7 @@ struct LeaseVariables: Equatable {
     static func read(_ path: String) throws -> LeaseVariables {
         do {
             return try LeaseVariables(
-                subnetFile: String(decoding: try DocumentFile.read(path), as: UTF8.self), path: path)
+                subnetFile: String(decoding: try DocumentFile.read(path, limit: 1 << 20), as: UTF8.self), path: path)
         } catch let error as DocumentError where error.kind == .notFound {
             throw DocumentError(
                 path, "does not exist: this machine holds no subnet yet; see leasectl status", kind: .notFound)

@@ -86,6 +86,9 @@ package struct NodeChoice: Hashable, Sendable {
     /// Nil if unknown because the daemon is down.
     package var isLive: Bool?
 
+    /// The word for the node on which a command runs.
+    package static let own = "self"
+
     package init(name: String, nodeID: String, isLive: Bool?) {
         (self.name, self.nodeID, self.isLive) = (name, nodeID, isLive)
     }
@@ -98,10 +101,11 @@ package struct NodeChoice: Hashable, Sendable {
     package static func pick(
         _ text: String, from nodes: some Sequence<NodeChoice>, prefersLive: Bool?
     ) throws(ControlError) -> NodeChoice? {
-        let wanted = text.lowercased()
+        let wanted = text.trimmed.lowercased()
         let nodes = Array(nodes)
         var found = nodes.filter { $0.name == text || $0.nodeID == wanted }
-        if found.isEmpty, text.utf8.count >= 8 { found = nodes.filter { $0.nodeID.hasPrefix(wanted) } }
+        if found.isEmpty { found = nodes.filter { $0.name.lowercased() == wanted } }
+        if found.isEmpty, wanted.utf8.count >= 8 { found = nodes.filter { $0.nodeID.hasPrefix(wanted) } }
         if found.count > 1, let prefersLive {
             let fitting = found.filter { $0.isLive == prefersLive }
             if fitting.count == 1 { found = fitting }
@@ -132,6 +136,7 @@ package struct LeaseSelection: Codable, Hashable, Sendable {
 
     /// Tells whether a person wrote a subnet, an address or a node. "10.244.1.0-24" is a subnet as flannel writes it.
     package init(parsing text: String) throws(ControlError) {
+        let text = text.trimmed
         let flannel = text.split(separator: "-", omittingEmptySubsequences: false)
         if text.contains("/") {
             do {
@@ -158,6 +163,9 @@ package struct LeaseSelection: Codable, Hashable, Sendable {
         case (let subnet?, nil, nil):
             found = leases.first { $0.subnet == subnet }
             problem = "nobody holds \(quoted(subnet))"
+        case (nil, NodeChoice.own?, nil):
+            found = leases.first(where: \.isSelf)
+            problem = "this node holds no lease"
         case (nil, let name?, nil):
             let nodes = leases.map { NodeChoice(name: $0.node, nodeID: $0.nodeID, isLive: $0.liveness.isLive) }
             let node = try NodeChoice.pick(name, from: Set(nodes), prefersLive: true)

@@ -42,6 +42,12 @@ struct KeyAdd: ParsableCommand {
             valueName: "key|-"))
     var key: String?
 
+    /// The first line that is neither empty nor a comment, so that a key file will do.
+    private static func keyOnStandardInput() throws -> String {
+        let lines = try InputFile.secret("-") { $0.trimmed.hasSuffix("=") }.split(whereSeparator: \.isNewline)
+        return lines.map(\.withoutComment.trimmed).first { !$0.isEmpty } ?? ""
+    }
+
     func validate() throws {
         if generate == (key != nil) { throw ValidationError("give either a key, - or --generate") }
     }
@@ -54,7 +60,7 @@ struct KeyAdd: ParsableCommand {
             return try KeyPlan(action: "add", key: nil, missing: ring.nodes.map(\.node)).show(plan, options)
         }
         let patience = Patience(options)
-        let given = key == "-" ? readLine(strippingNewline: true) ?? "" : key
+        let given = key == "-" ? try Self.keyOnStandardInput() : key
         var added = try options.connect().call(ControlMethods.keyAdd, KeyAddition(key: given))
         var late: (any Error)?
         if operation.wait {

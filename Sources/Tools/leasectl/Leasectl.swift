@@ -113,6 +113,9 @@ enum Status {
     }
 }
 
+/// Parses the value of an option that is a duration.
+func seconds(in text: String) throws -> Double { try Duration.parse(text) / .seconds(1) }
+
 /// The options of every command.
 struct GlobalOptions: ParsableArguments {
     @Option(
@@ -128,7 +131,9 @@ struct GlobalOptions: ParsableArguments {
         help: ArgumentHelp(
             "The database to read while the daemon is down (default: /var/lib/felt/felt.db).", valueName: "path"))
     var givenDatabase: String?
-    @Option(help: ArgumentHelp("Seconds to wait for an answer.", valueName: "seconds"))
+    @Option(
+        help: ArgumentHelp("How long to wait for an answer, such as 30s or 2m (default: 5s).", valueName: "duration"),
+        transform: seconds(in:))
     var timeout = 5.0
     @Option(
         name: [.customShort("o", allowingJoined: true), .customLong("output")],

@@ -228,13 +228,10 @@ struct Events: ParsableCommand {
     @OptionGroup(visibility: .hidden) var options: GlobalOptions
     @Flag(name: .shortAndLong, help: "Then show what happens to leases and members from now on.")
     var follow = false
-    @Option(help: ArgumentHelp("Only events that are no older, such as 90s, 15m, 2h or 3d.", valueName: "age"))
-    var since: String?
-
-    func validate() throws {
-        guard let since, Self.seconds(since) == nil else { return }
-        throw ValidationError("--since \(since.shown) is not an age; write 90s, 15m, 2h or 3d")
-    }
+    @Option(
+        help: ArgumentHelp("Only events that are no older, such as 90s, 15m, 2h or 3d.", valueName: "age"),
+        transform: seconds(in:))
+    var since: Double?
 
     func run() throws {
         guard follow else { return try Self.show(stored(), options) }
@@ -251,7 +248,7 @@ struct Events: ParsableCommand {
     }
 
     private func stored() throws -> [EventInfo] {
-        let selection = EventSelection(sinceSeconds: since.flatMap(Self.seconds))
+        let selection = EventSelection(sinceSeconds: since)
         return try options.read(ControlMethods.events, selection) { stored in
             var now = timespec()
             clock_gettime(CLOCK_BOOTTIME, &now)
@@ -281,16 +278,6 @@ struct Events: ParsableCommand {
             }
             return Table(columns: columns, rows: rows).text(headings: !options.noHeaders && !isStream)
         }
-    }
-
-    /// Parses a number and a unit. A number alone is seconds.
-    static func seconds(_ text: String) -> Double? {
-        let units: [Character: Double] = ["s": 1, "m": 60, "h": 3_600, "d": 86_400]
-        let unit = text.last.flatMap { units[$0] }
-        guard let number = Double(unit == nil ? text : String(text.dropLast())), number >= 0, number < 1e12 else {
-            return nil
-        }
-        return number * (unit ?? 1)
     }
 }
 

@@ -15,7 +15,7 @@ struct Top: ParsableCommand {
             Example: leasectl top --interval 5
             """)
     @OptionGroup(visibility: .hidden) var options: GlobalOptions
-    @Option(help: ArgumentHelp("Seconds between updates.", valueName: "seconds"))
+    @Option(help: ArgumentHelp("Time between updates (default: 1s).", valueName: "duration"), transform: seconds(in:))
     var interval = 1.0
     @Flag(help: "Print one screen and exit. Needs no terminal.")
     var once = false

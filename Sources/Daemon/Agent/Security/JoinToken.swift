@@ -1,4 +1,5 @@
 package import Addressing
+internal import ControlAPI
 internal import Crypto
 internal import LeaseLedger
 
@@ -62,12 +63,65 @@ package struct JoinToken: Hashable, Sendable {
     private static func checksum(_ body: [UInt8]) -> [UInt8] { Array(SHA256.hash(data: body).prefix(4)) }
 }
 
+/// Tokens in pasted text: wrapped by mail, quoted by chat, or inside the output of a command.
+extension JoinToken {
+    /// Characters of a token, from no seed to eight IPv6 seeds.
+    private static let lengths = 68...270
+    private static let mostCandidates = 64
+
+    /// The one token in a text. A token in a comment does not count.
+    package init(foundIn text: String) throws(JoinTokenError) {
+        let active = text.split(whereSeparator: \.isNewline).map(\.withoutComment).joined(separator: "\n")
+        let words = Self.tokenWords(in: active)
+        let tokens = Self.all(in: active)
+        guard let token = tokens.first else {
+            if let word = words.first { throw word.hasPrefix(Self.prefix) ? .damaged : .unknownKind }
+            throw Self.isMentioned(in: text) ? .commented : .missing
+        }
+        // A damaged token beside a whole one may be the one that was meant.
+        let whole = token.text
+        guard Set(tokens).count == 1, words.allSatisfy({ whole.hasPrefix($0) || $0.hasPrefix(whole) }) else {
+            throw .several
+        }
+        self = token
+    }
+
+    /// Whether the text has a token, whole or damaged.
+    static func isMentioned(in text: String) -> Bool { !tokenWords(in: text).isEmpty || !all(in: text).isEmpty }
+
+    /// The whole tokens in a text. Ignores characters that no token has; the checksum tells where a token ends.
+    static func all(in text: String) -> [JoinToken] {
+        let letters = Array(text.utf8.filter { Character(Unicode.Scalar($0)).isOfPlainName })
+        // The format's number makes the body begin with A.
+        let marker = Array((prefix + "A").utf8)
+        let starts = letters.indices.filter { letters[$0...].starts(with: marker) }
+        return starts.prefix(mostCandidates).compactMap { start -> JoinToken? in
+            for length in lengths where start + length <= letters.count {
+                let candidate = String(decoding: letters[start..<start + length], as: UTF8.self)
+                if let token = try? JoinToken(parsing: candidate) { return token }
+            }
+            return nil
+        }
+    }
+
+    /// The words that look like tokens. Unlike host names, tokens have capital letters.
+    private static func tokenWords(in text: String) -> [String] {
+        text.split { !$0.isOfPlainName }.map(String.init).filter { isToken($0) && $0.contains(where: \.isUppercase) }
+    }
+}
+
 package enum JoinTokenError: Error, Hashable, Sendable, CustomStringConvertible {
     case unknownKind
     case damaged
+    case missing
+    case commented
+    case several
 
     package var description: String {
         switch self {
+        case .missing: "it holds no token; copy all that `leasectl token` prints on a member"
+        case .commented: "it holds no token but one behind #, which does not count; remove the #"
+        case .several: "it holds more than one token; remove the others, or put # before them"
         case .unknownKind: "the token is of another kind or a later release; print one with: leasectl token"
         case .damaged: "the token is damaged (cut off when it was copied?); print it again with: leasectl token"
         }

@@ -1,6 +1,7 @@
 internal import Addressing
 internal import Agent
 internal import ControlAPI
+internal import Dispatch
 internal import Gossip
 internal import LeaseLedger
 internal import Netlink
@@ -39,10 +40,10 @@ enum FuzzTarget: String, CaseIterable {
         case .record: Self.record(bytes)
         case .keyring: Self.keyring(bytes)
         case .token:
-            if let token = try? JoinToken(parsing: String(decoding: bytes, as: UTF8.self)) {
+            if let token = try? JoinToken(foundIn: String(decoding: bytes, as: UTF8.self)) {
                 precondition((try? JoinToken(parsing: token.text)) == token)
             }
-        case .control: Self.control(bytes)
+        case .control: Self.onDaemonStack { for text in [bytes, Self.nested(bytes)] { Self.control(text) } }
         case .configuration:
             Scratch.withFile(bytes) { path in
                 _ = try? FeltdConfiguration(flags: [.config: [path]], environment: [:], hostName: "fuzz")
@@ -106,7 +107,28 @@ enum FuzzTarget: String, CaseIterable {
         }
     }
 
+    /// Runs on a thread like those of the control socket's clients. The fuzzer's own stack is much larger.
+    private static func onDaemonStack(_ body: @escaping @Sendable () -> Void) {
+        let done = DispatchSemaphore(value: 0)
+        Threads.start {
+            body()
+            done.signal()
+        }
+        done.wait()
+    }
+
+    /// A request with the input at the depth that its first byte gives. Mutations rarely keep brackets balanced.
+    private static func nested(_ bytes: [UInt8]) -> [UInt8] {
+        let pairs = Int(bytes.first ?? 0)
+        let opening = #"{"id":1,"method":"get","params":"# + String(repeating: #"{"a":["#, count: pairs)
+        let closing = String(repeating: "]}", count: pairs) + "}"
+        return Array(opening.utf8) + Array(bytes.dropFirst()) + Array(closing.utf8)
+    }
+
     private static func control(_ bytes: [UInt8]) {
+        if let value = try? JSONValue(parsing: bytes) {
+            precondition((try? JSONValue(parsing: value.line.utf8)) == value)
+        }
         guard let request = try? ControlRequest(line: bytes) else { return }
         if let selection = try? request.parameters(as: LeaseSelection.self) { _ = try? selection.pick(from: []) }
         _ = try? request.parameters(as: NoParameters.self)

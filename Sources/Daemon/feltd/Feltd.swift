@@ -13,7 +13,8 @@ internal import Logging
         usage: "feltd [<options>]\nfeltd up [<options>]",
         discussion: """
             Each flag can be given as an environment variable too: --state-dir is FELTD_STATE_DIR. Flags override the \
-            environment, which overrides --config, which overrides --net-conf.
+            environment, which overrides --config, which overrides --net-conf. Write durations as 90s, 15m, 2h or 3d, \
+            and turn a switch off with --ip-masq=false.
 
             As a service:      feltd up
             In the foreground: feltd
@@ -27,13 +28,20 @@ internal import Logging
         guard !CommandLine.arguments.isEmpty else {
             exit(withError: end(StartFailure("feltd cannot read its arguments: mount /proc"), .text))
         }
-        // The argument parser would take a fifth of the start's processor time. All other command lines go to it.
-        guard let flags = Setting.flags(in: CommandLine.arguments.dropFirst()) else { return await main(nil) }
-        do { try await run(settings(flags)) } catch { exit(withError: error) }
+        let words = Array(CommandLine.arguments.dropFirst())
+        guard !Arguments.asksForHelp(words) else { return await main(nil) }
+        do {
+            if words.first == "up" {
+                try await Up.run(Setting.flags(in: words.dropFirst()))
+            } else {
+                try await run(settings(Setting.flags(in: words)))
+            }
+        } catch let error as ConfigurationError {
+            exit(withError: end(StartFailure("\(error)", status: StartFailure.usage), .text))
+        } catch {
+            exit(withError: error)
+        }
     }
-
-    /// The parser accepts nothing that `main` has not handled.
-    func run() async throws { throw CleanExit.helpRequest(self) }
 
     static func settings(_ flags: [Setting: [String]]) throws -> FeltdConfiguration {
         let environment = ProcessInfo.processInfo.environment

@@ -19,12 +19,12 @@ struct Up: AsyncParsableCommand {
 
     @OptionGroup var arguments: Arguments
 
-    func run() async throws {
+    static func run(_ given: [Setting: [String]]) async throws {
         guard geteuid() == 0 else {
             throw Feltd.end(StartFailure("feltd up sets up a service: run it as root"), .text)
         }
         let files = ServiceFiles()
-        let given = try flags(besides: files)
+        try check(given, besides: files)
         let kept = files.presentSettings.map { [Setting.config: [$0]] } ?? [:]
         let settings = try Feltd.settings(given.merging(kept) { mine, _ in mine })
         let newcomer = Newcomer(settings)
@@ -77,16 +77,12 @@ struct Up: AsyncParsableCommand {
 }
 
 extension Up {
-    /// The flags behind `up`. Refuses settings that the service would ignore.
-    private func flags(besides files: ServiceFiles) throws -> [Setting: [String]] {
+    /// Refuses settings that the service would ignore.
+    private static func check(_ given: [Setting: [String]], besides files: ServiceFiles) throws {
         func refuse(_ reason: String) -> any Error {
             Feltd.end(StartFailure(reason, status: StartFailure.usage), .text)
         }
-        let words = CommandLine.arguments.dropFirst()
-        guard words.first == "up", let given = Setting.flags(in: words.dropFirst()) else {
-            throw refuse("write all flags behind `up`, and no value that begins with -")
-        }
-        guard SystemdService.isInstalled else { return given }
+        guard SystemdService.isInstalled else { return }
         guard given[.config] == nil else {
             throw refuse(
                 "--config: feltd up keeps the settings in \(files.settings); copy your file there, then run `feltd up`")
@@ -99,7 +95,6 @@ extension Up {
                 "\(setting.environmentName) in \(ServiceFiles.environment) overrides \(setting.flag): remove that line first"
             )
         }
-        return given
     }
 }
 
@@ -174,7 +169,9 @@ private struct Newcomer {
 
     private func greeting(_ status: StatusInfo, _ reach: Reach, token: String?) -> String {
         let join = token.map { "echo \($0) | sudo feltd up --join -" } ?? "sudo feltd up --insecure --join ADDRESS"
-        let notes = (status.dataplane.notes ?? []).map { "\nNote: \($0.subject) \($0.message)" }.joined()
+        let notes = ((status.settingWarnings ?? []) + (status.dataplane.notes ?? [])).map {
+            "\nNote: \($0.subject) \($0.message)"
+        }.joined()
         return """
             \(status.node) has the subnet \(status.lease ?? "none")\(reach.clause).\(reach.exceptions)\(notes)
 

@@ -21,7 +21,7 @@ package enum Diagnosis {
         one(KernelChecks.forwarding), KernelChecks.reversePath, one(KernelChecks.deviceMTU),
         one(BridgeChecks.cut),
         FirewallChecks.drops, FirewallChecks.lost,
-        KernelChecks.entries, DaemonChecks.refused, DaemonChecks.skipped,
+        KernelChecks.entries, DaemonChecks.refused, DaemonChecks.skipped, DaemonChecks.settings,
         one(ManagerChecks.udev), one(ManagerChecks.networkd), one(ManagerChecks.networkdRoutes),
         one(ManagerChecks.networkManager), one(ManagerChecks.dhcpcd),
         one(PathChecks.ownAddress), PathChecks.unreachable, PathChecks.gossip, PathChecks.vxlan, PathChecks.wireGuard,

@@ -26,11 +26,11 @@ import Testing
 
     @Test(arguments: [
         (#"{"netwrok": "10.0.0.0/8"}"#, "netwrok"), (#"{"Network": "10.0.0.0/8"}"#, "Network"),
-        (#"{"config": "x"}"#, "config"), (#"{"--vni": 1}"#, "--vni"), (#"{"vni": "1"}"#, "whole number"),
-        (#"{"vni": 1.5}"#, "whole number"), (#"{"vni": true}"#, "whole number"), (#"{"vni": null}"#, "vni"),
-        (#"{"vni": 16777216}"#, "16777215"), (#"{"vni": 1e30}"#, "whole number"), (#"{"name": 7}"#, "text"),
-        (#"{"insecure": "true"}"#, "true or false"), (#"{"insecure": 1}"#, "true or false"),
-        (#"{"join": []}"#, "list"), (#"{"join": [1]}"#, "list"), (#"{"join": [["a"]]}"#, "list"),
+        (#"{"config": "x"}"#, "config"), (#"{"--vni": 1}"#, "--vni"), (#"{"vni": "one"}"#, "whole number"),
+        (#"{"vni": 1.5}"#, "whole number"), (#"{"vni": true}"#, "whole number"),
+        (#"{"vni": 16777216}"#, "16777215"), (#"{"vni": 1e30}"#, "whole number"), (#"{"name": true}"#, "text"),
+        (#"{"insecure": "sure"}"#, "true nor false"), (#"{"insecure": [1]}"#, "true or false"),
+        (#"{"join": [1]}"#, "list"), (#"{"join": [["a"]]}"#, "list"),
         (#"{"network": ["10.0.0.0/8"]}"#, "text"), (#"{"name": {"a": 1}}"#, "text"), ("[]", "not a JSON object"),
         ("\"x\"", "not a JSON object"), ("{", "not JSON"), ("", "not JSON"), ("{} {}", "not JSON"),
         ("{\"name\": \"\u{FFFD}", "not JSON"), (String(repeating: "[", count: 5000), "not JSON"),
@@ -45,7 +45,7 @@ import Testing
         #expect(try refusal(config: try scratch.file("c.json", [0x7B, 0xFF, 0xFE, 0x7D])).contains("not JSON"))
     }
 
-    @Test func `a missing or endless file, a folder and a pipe are refused`() throws {
+    @Test func `a missing or endless file, a folder and a pipe without a writer are refused`() throws {
         #expect(try refusal(config: "\(scratch.path)/none").contains("No such file"))
         #expect(try refusal(config: scratch.path).contains("cannot be read"))
         #expect(try refusal(config: "/dev/zero").contains("File too large"))

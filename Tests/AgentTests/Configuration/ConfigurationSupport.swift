@@ -23,3 +23,17 @@ func refusal(
     #expect(!line.unicodeScalars.contains { $0.properties.generalCategory == .control }, sourceLocation: location)
     return line
 }
+
+extension Setting {
+    static let mtu: Setting = "mtu"
+    static let device: Setting = "device"
+    static let joinTimeout: Setting = "join-timeout"
+    static let name: Setting = "name"
+    static let iface: Setting = "iface"
+    static let ifaceRegex: Setting = "iface-regex"
+    static let ifaceCanReach: Setting = "iface-can-reach"
+    static let publicIP: Setting = "public-ip"
+    static let runDir: Setting = "run-dir"
+    static let ipMasq: Setting = "ip-masq"
+    static let logLevel: Setting = "log-level"
+}

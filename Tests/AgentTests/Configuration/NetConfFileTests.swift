@@ -49,12 +49,10 @@ import Testing
         (#""SubnetMin": "10.3.9.0", "SubnetMax": "10.3.3.0""#, ["SubnetMin", "10.3.9.0", "10.3.3.0"]),
         (#""SubnetMax": "10.4.0.0""#, ["SubnetMax", "10.3.0.0/16"]), (#""network": "10.4.0.0/16""#, ["twice"]),
         (#""EnableIPv6": true"#, ["EnableIPv6", "not supported yet"]), (#""EnableIPv6": 0"#, ["EnableIPv6"]),
-        (#""EnableIPv4": false"#, ["EnableIPv4"]), (#""EnableNFTables": 1"#, ["EnableNFTables", "wrong type"]),
-        (#""IPv6Network": "fd00::/48""#, ["IPv6Network", "not supported yet"]),
-        (#""IPv6SubnetLen": 64"#, ["IPv6SubnetLen", "not supported yet"]),
+        (#""EnableIPv4": false"#, ["EnableIPv4"]),
         (#""Backend": "vxlan""#, ["Backend", "object"]),
         (#""Backend": {"Type": "udp"}"#, ["Type", "udp", "host-gw"]),
-        (#""Backend": {"Type": "wireguard", "PSK": "x"}"#, ["PSK", "ListenPort"]),
+        (#""Backend": {"Type": "wireguard", "PSK": "x"}"#, ["PSK", "pre-shared"]),
         (#""Backend": {"Type": "vxlan", "VNID": 1}"#, ["VNID", "unknown key"]),
         (#""Backend": {"VNI": 0}"#, ["VNI", "16777215"]), (#""Backend": {"VNI": 16777216}"#, ["VNI", "16777215"]),
         (#""Backend": {"Port": 70000}"#, ["Port", "65535"]), (#""Backend": {"MTU": 100}"#, ["MTU", "576"]),
@@ -67,6 +65,18 @@ import Testing
         let path = try scratch.file("net-conf.json", #"{"Network": "10.3.0.0/16", \#(text)}"#)
         let line = try refusal([.netConf: [path]])
         for word in words + [path] { #expect(line.contains(word), "\(line)") }
+    }
+
+    @Test func `keys for IPv6, Windows and flannel's WireGuard are named as left out`() throws {
+        let configuration = try read(
+            """
+            {"Network": "10.42.7.0/16", "EnableIPv6": false, "IPv6Network": "::/0", "SubnetLen": 0, "SubnetMax": null,
+             "Backend": {"Type": "wireguard", "PersistentKeepaliveInterval": 25, "Mode": "separate", "Name": "v0"}}
+            """)
+        #expect(configuration.request.network?.description == "10.42.0.0/16" && configuration.request.named == 2)
+        for key in ["IPv6Network", "PersistentKeepaliveInterval", "Mode", "Name"] {
+            #expect(configuration.leftOut.contains { $0.contains(key) })
+        }
     }
 
     @Test func `a file without a network is refused`() throws {

@@ -1,9 +1,11 @@
 package import Addressing
+internal import ControlAPI
 package import LeaseLedger
 package import Logging
+internal import POSIX
 
 /// feltd's validated configuration. Each setting comes from the first source that has it: flag, environment, --config
-/// file, --net-conf file, default.
+/// file, --net-conf file, flannel's imported configuration, default.
 package struct FeltdConfiguration: Sendable {
     /// A value of --join.
     package enum JoinTarget: Hashable, Sendable {
@@ -27,6 +29,7 @@ package struct FeltdConfiguration: Sendable {
     /// The UDP ports through which this node passes on packets between nodes that cannot reach each other. Nil: it does
     /// not.
     package var relayPorts: ClosedRange<UInt16>?
+    package var relays = true
     package var device: String?
     package var mtu: UInt32?
     /// VXLAN's group policy extension. All nodes should agree on it.
@@ -56,6 +59,10 @@ package struct FeltdConfiguration: Sendable {
     package var masquerades = false
     /// Whether to add rules to other firewalls so that peers can reach this machine's containers.
     package var keepsRuntimeRules = true
+    /// Addresses outside the cluster that may reach containers.
+    package var allowedSources: [IPv4Block] = []
+    package var filtersTunnels = true
+    package var forwardsContainers = false
     /// The CNI configuration to keep up to date. Nil if there is none.
     package var cniConfiguration: String?
     /// The id of the group whose members may read over the control socket.
@@ -64,6 +71,11 @@ package struct FeltdConfiguration: Sendable {
     package var hooks: String?
     package var logLevel = Logger.Level.info
     package var logFormat = LogFormat.text
+    /// Wrong settings that an earlier release accepted. A new machine refuses them; an upgrade must not stop one that
+    /// has state.
+    package private(set) var warnings: [ConfigurationError] = []
+    /// A sentence for each key of --net-conf that has no effect.
+    package private(set) var leftOut: [String] = []
 
     /// - Parameters:
     ///   - flags: the settings from the command line. Switches are "true".
@@ -79,77 +91,54 @@ package struct FeltdConfiguration: Sendable {
             guard let setting = Setting.allCases.first(where: { $0.environmentName == key }) else {
                 throw ConfigurationError(key, "unknown environment variable of feltd; see feltd --help")
             }
-            if chosen[setting] == nil, !value.isEmpty { chosen[setting] = NamedValue(input: key, values: [value]) }
+            if chosen[setting] == nil, !value.trimmed.isEmpty {
+                chosen[setting] = NamedValue(input: key, values: [value])
+            }
         }
+        var objections: [ConfigurationError] = []
         if let config = chosen[.config] {
-            let path = try ConfigurationReader(named: config).path()
-            chosen.merge(try ConfigurationFile.config(path, named: config.input)) { mine, _ in mine }
+            let reader = ConfigurationReader(named: config)
+            chosen.merge(try ConfigurationFile(reader).settings()) { mine, _ in mine }
+            objections += reader.objections
         }
         if let netConf = chosen[.netConf] {
-            let path = try ConfigurationReader(named: netConf).path()
-            chosen.merge(try NetConfFile.settings(path, named: netConf.input)) { mine, _ in mine }
+            let reader = ConfigurationReader(named: netConf)
+            let flannel = try ConfigurationFile(reader).flannelSettings()
+            chosen.merge(flannel.settings) { mine, _ in mine }
+            leftOut = flannel.leftOut
+            objections += reader.objections
         }
         if let hostName, !hostName.isEmpty { name = hostName }
-        for setting in Setting.allCases {
-            guard let named = chosen[setting] else { continue }
-            try apply(setting, ConfigurationReader(named: named))
+        objections += try apply(chosen)
+        let imported = "\(stateDirectory)/\(FlannelConfiguration.importedFile)"
+        if Files.exists(imported) {
+            objections += try apply(ConfigurationFile(path: imported).settings().filter { chosen[$0.key] == nil })
         }
+        if let objection = objections.first, !hasState { throw objection }
+        warnings = objections
         try checkTogether(chosen)
     }
 
-    private mutating func apply(_ setting: Setting, _ reader: ConfigurationReader) throws(ConfigurationError) {
-        switch setting {
-        case .instance:
-            instance = try reader.instance()
-            stateDirectory = instance.stateDirectory
-            runDirectory = instance.runDirectory
-            subnetFile = instance.subnetFile
-        case .network: request.network = try reader.block()
-        case .subnetLen: request.subnetLength = Int(try reader.number(in: 1...30))
-        case .subnetMin: request.subnetMin = try reader.address()
-        case .subnetMax: request.subnetMax = try reader.address()
-        case .subnet: pinnedSubnet = try reader.block()
-        case .observer: isObserver = try reader.flag()
-        case .reclaimAfter: reclaimAfter = .seconds(try reader.number(in: 1...31_536_000))
-        case .config, .netConf: break
-        case .backend: request.backend = try reader.backend()
-        case .vni: request.vni = UInt32(try reader.number(in: 1...16_777_215))
-        case .wireguardPort:
-            wireGuardPort = UInt16(try reader.number(in: 1...65_535))
-            sharesPort = false
-        case .requireEncryption: requiresEncryption = try reader.flag()
-        case .relayPorts: relayPorts = try reader.ports()
-        case .vxlanPort: request.vxlanPort = UInt16(try reader.number(in: 1...65_535))
-        case .directRouting: request.directRouting = try reader.flag()
-        case .device: device = try reader.deviceName()
-        case .mtu: mtu = UInt32(try reader.mtu())
-        case .gbp: gbp = try reader.flag()
-        case .learning: learning = try reader.flag()
-        case .noUDPChecksum: udpChecksum = try !reader.flag()
-        case .blackhole: blackhole = try reader.flag()
-        case .ipForward: forwards = try reader.flag()
-        case .join: joins = try reader.joinTargets()
-        case .joinTimeout: joinTimeout = try reader.seconds()
-        case .name: name = try reader.name()
-        case .iface: interfaces = try reader.texts()
-        case .ifaceRegex: interfaceExpressions = try reader.expressions()
-        case .ifaceCanReach: canReach = try reader.address()
-        case .publicIP: publicIP = try reader.publicAddress()
-        case .bind: (bindAddress, bindPort) = try reader.bind(defaultPort: bindPort)
-        case .keyFile: keyFile = try reader.path()
-        case .discover: discovers = try reader.flag()
-        case .insecure: insecure = try reader.flag()
-        case .stateDir: stateDirectory = try reader.path()
-        case .runDir: runDirectory = try reader.path()
-        case .subnetFile: subnetFile = try reader.path()
-        case .ipMasq: masquerades = try reader.flag()
-        case .noRuntimeRules: keepsRuntimeRules = try !reader.flag()
-        case .cniConf: cniConfiguration = try reader.path()
-        case .hooks: hooks = try reader.path()
-        case .controlGroup: controlGroup = try reader.group()
-        case .logLevel: logLevel = try reader.logLevel()
-        case .logFormat: logFormat = try reader.logFormat()
+    /// - Returns: the readers' objections.
+    private mutating func apply(_ chosen: [Setting: NamedValue]) throws(ConfigurationError) -> [ConfigurationError] {
+        var objections: [ConfigurationError] = []
+        for row in Setting.table {
+            guard let named = chosen[row.setting] else { continue }
+            let reader = ConfigurationReader(named: named)
+            do { try row.apply(&self, reader) } catch { throw error as? ConfigurationError ?? reader.fail("\(error)") }
+            objections += reader.objections
         }
+        return objections
+    }
+
+    /// Whether feltd has run on this machine.
+    private var hasState: Bool { ["felt.db", "cluster"].contains { Files.exists("\(stateDirectory)/\($0)") } }
+
+    mutating func use(_ instance: Instance) {
+        self.instance = instance
+        stateDirectory = instance.stateDirectory
+        runDirectory = instance.runDirectory
+        subnetFile = instance.subnetFile
     }
 }
 

@@ -19,8 +19,8 @@ package struct ServiceFiles: Sendable {
     package static let environment = "/etc/default/feltd"
 
     package func isOverridden(_ setting: Setting) -> Bool {
-        let text = (try? Files.read(Self.environment)).map { String(decoding: $0, as: UTF8.self) } ?? ""
-        return text.split(separator: "\n").contains { $0.hasPrefix(setting.environmentName + "=") }
+        let variables = EnvironmentFile.variables(in: (try? InputFile.text(Self.environment)) ?? "")
+        return variables[setting.environmentName] != nil
     }
 
     /// Puts flags into the file of settings. Settings that no flag names stay.
@@ -30,13 +30,13 @@ package struct ServiceFiles: Sendable {
     ) throws(ConfigurationError) {
         var file = JSONValue.object(
             try presentSettings.map { path throws(ConfigurationError) in
-                try ConfigurationFile.object(path, named: "--config")
+                try ConfigurationFile(path: path).members
             } ?? [])
         do throws(SystemFailure) {
             try Files.makeDirectories(directory)
-            for setting in Setting.allCases where setting != .config {
-                guard let texts = flags[setting] else { continue }
-                file[setting.rawValue] = setting == .join ? try keep(joins) : setting.json(texts)
+            for row in Setting.table where row.setting != .config {
+                guard let texts = flags[row.setting] else { continue }
+                file[row.setting.rawValue] = row.setting == .join ? try keep(joins) : row.kind.json(texts)
             }
             try Files.write(Array((file.pretty + "\n").utf8), to: settings)
         } catch {
@@ -70,26 +70,17 @@ package struct ServiceFiles: Sendable {
     }
 }
 
-extension Setting {
+extension Setting.Kind {
     /// The value of a flag as the configuration file holds it. The service runs in another directory, so paths become
     /// absolute.
     fileprivate func json(_ texts: [String]) -> JSONValue {
         let text = texts.last ?? ""
-        switch kind {
-        case .flag: return .bool(text == "true")
-        case .number: return Int64(text).map(JSONValue.number) ?? .string(text)
-        case .seconds: return .number(Double(text).map { "\($0)" } ?? text)
-        case .list: return .array(texts.map(JSONValue.string))
-        case .text:
-            let isRelative = isPath && !text.hasPrefix("/")
-            return .string(isRelative ? "\(FileManager.default.currentDirectoryPath)/\(text)" : text)
-        }
-    }
-
-    private var isPath: Bool {
         switch self {
-        case .netConf, .keyFile, .stateDir, .runDir, .subnetFile, .cniConf, .hooks: true
-        default: false
+        case .flag: return .bool((try? Bool(parsing: text)) == true)
+        case .number, .duration: return Int64(text).map(JSONValue.number) ?? .string(text)
+        case .list: return .array(texts.map(JSONValue.string))
+        case .text: return .string(text)
+        case .path: return .string(text.hasPrefix("/") ? text : "\(FileManager.default.currentDirectoryPath)/\(text)")
         }
     }
 }

@@ -59,12 +59,13 @@ struct ClusterView: Sendable {
     /// Finds a node by "self", its name, its nodeID or the beginning of that.
     /// - Parameter prefersLive: see `NodeChoice.pick`.
     func node(_ text: String, prefersLive: Bool?) throws(ControlError) -> NodeID {
-        if text == "self" { return gossip.nodeID }
+        if text.trimmed == NodeChoice.own { return gossip.nodeID }
         return try ledger.table.node(called: text, isLive: gossip.isLive, prefersLive: prefersLive)
     }
 
     /// Finds a node to ban. One that is unknown here can be banned by its full nodeID.
     func nodeToBan(_ text: String) throws(ControlError) -> NodeID {
+        if text.trimmed == NodeChoice.own { return gossip.nodeID }
         let nodes = members.map { NodeChoice(name: $0.node, nodeID: $0.nodeID, isLive: $0.liveness.isLive) }
         let found = try NodeChoice.pick(text, from: nodes, prefersLive: nil)
         if let nodeID = NodeID(hexadecimal: found?.nodeID ?? text.lowercased()) { return nodeID }
@@ -227,7 +228,8 @@ struct ClusterView: Sendable {
                 path: context.storePath, writes: context.store.writes, problem: storeKeeper.problem,
                 writingSeconds: context.store.writingSeconds),
             gossip: counters, keys: keyRing, seeds: context.seeds.map { "\($0)" },
-            banned: ledger?.table.banned.keys.map { name(of: $0) }.sorted())
+            banned: ledger?.table.banned.keys.map { name(of: $0) }.sorted(),
+            settingWarnings: context.configuration.warnings.map { .init(subject: $0.input, message: $0.problem) })
     }
 
     private var dataplane: StatusInfo.Dataplane {

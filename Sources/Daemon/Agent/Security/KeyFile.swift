@@ -1,3 +1,4 @@
+internal import ControlAPI
 internal import Glibc
 package import POSIX
 
@@ -9,12 +10,22 @@ package struct KeyFile: Sendable {
 
     package init(path: String) { self.path = path }
 
-    package func read() throws(KeyFileError) -> KeyRing { try parse(text()) }
+    /// The keys, and the cluster that a comment names. Throws unless only the file's owner may read it.
+    package func load() throws(KeyFileError) -> (keys: KeyRing, clusterID: UInt64?) {
+        let text: String
+        do { text = try InputFile.secret(path) } catch { throw KeyFileError(path: path, problem: .file(error.problem)) }
+        return (try parse(text), Self.clusterID(in: text))
+    }
 
-    /// The cluster that a comment names.
-    package func clusterID() throws(KeyFileError) -> UInt64? {
-        for line in try text().split(whereSeparator: \.isNewline) where line.hasPrefix("#") {
-            let words = line.dropFirst().split(whereSeparator: \.isWhitespace)
+    /// The keys, for a running daemon, which cannot wait for a pipe.
+    package func read() throws(KeyFileError) -> KeyRing {
+        guard !InputFile.isStream(path) else { throw KeyFileError(path: path, problem: .file(.notAFile)) }
+        return try load().keys
+    }
+
+    private static func clusterID(in text: String) -> UInt64? {
+        for line in text.split(whereSeparator: \.isNewline) {
+            let words = line.drop { $0 != "#" }.lowercased().split { !$0.isOfPlainName }
             if words.count == 2, words[0] == "cluster", words[1].utf8.count == 16 {
                 return UInt64(words[1], radix: 16)
             }
@@ -22,21 +33,11 @@ package struct KeyFile: Sendable {
         return nil
     }
 
-    /// The file's text. Throws unless only its owner may read it.
-    func text() throws(KeyFileError) -> String {
-        do {
-            return String(decoding: try SecretFile(path: path, hasToBeOurs: false).read(), as: UTF8.self)
-        } catch {
-            throw KeyFileError(path: path, problem: .file(error.problem))
-        }
-    }
-
     func parse(_ text: String) throws(KeyFileError) -> KeyRing {
         var keys: [ClusterKey] = []
         for (index, line) in text.split(omittingEmptySubsequences: false, whereSeparator: \.isNewline).enumerated() {
-            let line = line.drop(while: \.isWhitespace)
-            let trimmed = String(line.reversed().drop(while: \.isWhitespace).reversed())
-            guard !trimmed.isEmpty, !trimmed.hasPrefix("#") else { continue }
+            let trimmed = line.trimmed.withoutComment.trimmed
+            guard !trimmed.isEmpty else { continue }
             guard let bytes = base64Decode(trimmed) else {
                 throw KeyFileError(path: path, problem: .notBase64(line: index + 1))
             }

@@ -28,6 +28,8 @@ package struct Launcher: Sendable {
         SignalWaiter.wait { signal in
             if signal == SIGHUP { reload.raise() } else { stop.raise() }
         }
+        for warning in configuration.warnings { log.warning("\(warning)", id: "setting-tolerated") }
+        for sentence in configuration.leftOut { log.notice(sentence, id: "setting-left-out") }
         try checkPrivileges()
         let (keys, keyFileCluster) = try readKeyFile()
         let control = ControlFeed()
@@ -91,8 +93,8 @@ package struct Launcher: Sendable {
     private func readKeyFile() throws(StartFailure) -> (KeyRing?, UInt64?) {
         guard let path = configuration.keyFile else { return (nil, nil) }
         do {
-            let file = KeyFile(path: path)
-            return (try file.read(), try file.clusterID())
+            let (keys, clusterID) = try KeyFile(path: path).load()
+            return (keys, clusterID)
         } catch {
             throw StartFailure("--key-file: \(error)", status: StartFailure.usage)
         }

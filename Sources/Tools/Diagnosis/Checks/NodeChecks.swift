@@ -31,6 +31,15 @@ enum DaemonChecks {
             fix: "journalctl -u feltd -p warning -n 20")
     }
 
+    static func settings(_ facts: Facts) -> [Finding] {
+        (facts.status?.settingWarnings ?? []).prefix(8).map { note in
+            Finding(
+                "setting-tolerated", subject: note.subject, what: "\(note.subject): \(note.message)",
+                why: "feltd starts only because it has run here before. A new machine would refuse this setting.",
+                fix: "systemctl restart feltd   # after correcting the setting")
+        }
+    }
+
     /// The node has seeds, and has never heard another node.
     static func alone(_ facts: Facts) -> Finding? {
         let seeds = facts.silentSeeds

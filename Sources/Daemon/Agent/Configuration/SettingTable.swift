@@ -1,0 +1,180 @@
+extension Setting {
+    /// Every setting of feltd. A row gives it a flag, an environment variable, a key in the file, help, completion and
+    /// its entry in the manual. Rows apply in this order, so a row can use the values of those above it.
+    package static let table: [Row] = [
+        Row(.config, .path("file"), "JSON file with the same names as the flags."),
+        Row(
+            .instance, .text("name"),
+            "Name of this network, if the machine has several. Its files, devices and rules carry the name."
+        ) { $0.use(try $1.instance()) },
+        Row(.stateDir, .path("directory"), "Where identity and leases are kept (default: /var/lib/felt).") {
+            $0.stateDirectory = try $1.path()
+        },
+        Row(.network, .text("cidr"), "The cluster's network (default: the cluster's, else 10.244.0.0/16).") {
+            $0.request.network = try $1.network()
+        },
+        Row(.subnetLen, .number("n"), "Prefix length of a node's subnet (default: 24).") {
+            $0.request.subnetLength = Int(try $1.number(in: 1...30))
+        },
+        Row(.subnetMin, .text("address"), "First subnet to lease (default: the second of the network).") {
+            $0.request.subnetMin = try $1.address()
+        },
+        Row(.subnetMax, .text("address"), "Last subnet to lease (default: the last of the network).") {
+            $0.request.subnetMax = try $1.address()
+        },
+        Row(.subnet, .text("cidr"), "Hold this subnet and no other.") { $0.pinnedSubnet = try $1.block() },
+        Row(.observer, .flag, "Only route to the other nodes; hold no subnet.") { $0.isObserver = try $1.flag() },
+        Row(
+            "reclaim-after", .duration,
+            "How long an owner must be absent before its subnet may go to a node without one (default: 60s)."
+        ) { $0.reclaimAfter = try $1.duration(seconds: 1...31_536_000) },
+        Row(.netConf, .path("file"), "Read flannel's net-conf.json."),
+        Row(
+            .backend, .text("type"),
+            "vxlan, host-gw, wireguard or alloc (default: the cluster's, else vxlan). Nodes with wireguard "
+                + "encrypt what they send each other, whatever the cluster's backend."
+        ) { $0.request.backend = try $1.backend() },
+        Row(.vni, .number("n"), "VXLAN network identifier (default: 1).") {
+            $0.request.vni = UInt32(try $1.number(in: 1...16_777_215))
+        },
+        Row(.vxlanPort, .number("port"), "UDP port of the VXLAN tunnel (default: 8472).") {
+            $0.request.vxlanPort = UInt16(try $1.number(in: 1...65_535))
+        },
+        Row(.directRouting, .flag, "Plain routes to peers that are on-link, VXLAN to the others.") {
+            $0.request.directRouting = try $1.flag()
+        },
+        Row(.wireguardPort, .number("port"), "UDP port of the WireGuard tunnel (default: that of gossip).") {
+            ($0.wireGuardPort, $0.sharesPort) = (UInt16(try $1.number(in: 1...65_535)), false)
+        },
+        Row(.requireEncryption, .flag, "Offer WireGuard, and send nothing to peers that do not.") {
+            $0.requiresEncryption = try $1.flag()
+        },
+        Row("no-relay", .flag, "Do not pass encrypted packets on between machines that cannot reach each other.") {
+            $0.relays = try !$1.flag()
+        },
+        Row(
+            .relayPorts, .text("first-last"),
+            "Pass encrypted packets on between nodes behind NAT that cannot reach each other, through these UDP"
+                + " ports."
+        ) { $0.relayPorts = try $1.ports() },
+        Row("device", .text("name"), "Name of the VXLAN device (default: flannel.<vni>).") {
+            $0.device = try $1.deviceName()
+        },
+        Row("mtu", .number("n"), "MTU of the pods (default: the largest that fits the interface).") {
+            $0.mtu = UInt32(try $1.mtu())
+        },
+        Row("gbp", .flag, "VXLAN's group policy extension; give it on all nodes.") { $0.gbp = try $1.flag() },
+        Row("learning", .flag, "Let the VXLAN device learn addresses from the packets it gets.") {
+            $0.learning = try $1.flag()
+        },
+        Row(
+            "no-udp-checksum", .flag,
+            "No UDP checksum on VXLAN packets: for kernels that compute it wrong in their offload."
+        ) { $0.udpChecksum = try !$1.flag() },
+        Row("blackhole", .flag, "Drop packets for unused addresses of this node's subnet.") {
+            $0.blackhole = try $1.flag()
+        },
+        Row("ip-forward", .flag, "Turn IPv4 forwarding on.") { $0.forwards = try $1.flag() },
+        Row(
+            .join, .list("host[:port]|file:path|-"),
+            "Nodes to join, or the token that `leasectl token` prints: in a file of mode 0600, or (-) on "
+                + "standard input. Repeatable."
+        ) { $0.joins = try $1.joinTargets(stateDirectory: $0.stateDirectory) },
+        Row("join-timeout", .duration, "How long to listen for a cluster before starting one (default: 3s).") {
+            $0.joinTimeout = try $1.duration(seconds: 0...3_600)
+        },
+        Row("name", .text("name"), "This node's name (default: the host name).") { $0.name = try $1.name() },
+        Row("iface", .list("name|address"), "Interface or address for traffic between nodes. Repeatable.") {
+            $0.interfaces = try $1.texts()
+        },
+        Row("iface-regex", .list("regex"), "Like --iface, by regular expression. Repeatable.") {
+            $0.interfaceExpressions = try $1.expressions()
+        },
+        Row("iface-can-reach", .text("address"), "The interface whose route reaches this address.") {
+            $0.canReach = try $1.address()
+        },
+        Row("public-ip", .text("address"), "The address at which peers reach this node.") {
+            $0.publicIP = try $1.publicAddress()
+        },
+        Row(.bind, .text("address[:port]"), "Where to listen for gossip (default: 0.0.0.0:8473).") {
+            ($0.bindAddress, $0.bindPort) = try $1.bind(defaultPort: $0.bindPort)
+        },
+        Row(.discover, .flag, "Find nodes with the same key on the local network, by multicast.") {
+            $0.discovers = try $1.flag()
+        },
+        Row(.keyFile, .path("file"), "Cluster keys, one of 32 bytes in base64 a line; mode 0600.") {
+            $0.keyFile = try $1.path()
+        },
+        Row(.insecure, .flag, "No cluster key: anyone who can reach the port can join.") {
+            $0.insecure = try $1.flag()
+        },
+        Row("run-dir", .path("directory"), "Where the control socket is (default: /run/felt).") {
+            $0.runDirectory = try $1.path()
+        },
+        Row(.subnetFile, .path("file"), "File for container runtimes (default: /run/flannel/subnet.env).") {
+            $0.subnetFile = try $1.path()
+        },
+        Row("ip-masq", .flag, "Masquerade traffic that leaves the cluster's network.") {
+            $0.masquerades = try $1.flag()
+        },
+        Row(
+            "no-runtime-rules", .flag,
+            "Add no rules to the firewalls of Docker, ufw and others, which may then block packets from peers."
+        ) { $0.keepsRuntimeRules = try !$1.flag() },
+        Row(
+            "allow-from", .list("cidr"),
+            "Let these addresses outside the cluster reach containers through a route of their own. Repeatable."
+        ) { $0.allowedSources = try $1.blocks() },
+        Row(
+            "no-tunnel-filter", .flag,
+            "Accept packets for containers from anyone, and pass on whatever comes out of a tunnel."
+        ) { $0.filtersTunnels = try !$1.flag() },
+        Row(
+            "forward-containers", .flag,
+            "While net.ipv4.ip_forward is 0, forward the containers' packets and no others."
+        ) { $0.forwardsContainers = try $1.flag() },
+        Row(.cniConf, .path("file"), "Keep a CNI configuration for container runtimes in this file.") {
+            $0.cniConfiguration = try $1.path()
+        },
+        Row(
+            "hooks", .path("directory"),
+            "Run the executables in this directory on each event, with its JSON on their standard input."
+        ) { $0.hooks = try $1.path() },
+        Row("control-group", .text("group"), "Let members of this group read over the control socket.") {
+            $0.controlGroup = try $1.group()
+        },
+        Row("log-level", .text("level"), "trace, debug, info, notice, warning, error or critical (default: info).") {
+            $0.logLevel = try $1.logLevel()
+        },
+        Row(.logFormat, .text("format"), "text or json (default: text).") { $0.logFormat = try $1.logFormat() },
+    ]
+}
+
+/// The settings that other code mentions.
+extension Setting {
+    package static let config: Setting = "config"
+    package static let instance: Setting = "instance"
+    package static let stateDir: Setting = "state-dir"
+    package static let network: Setting = "network"
+    package static let subnetLen: Setting = "subnet-len"
+    package static let subnetMin: Setting = "subnet-min"
+    package static let subnetMax: Setting = "subnet-max"
+    package static let subnet: Setting = "subnet"
+    package static let observer: Setting = "observer"
+    package static let netConf: Setting = "net-conf"
+    package static let backend: Setting = "backend"
+    package static let vni: Setting = "vni"
+    package static let vxlanPort: Setting = "vxlan-port"
+    package static let directRouting: Setting = "direct-routing"
+    package static let wireguardPort: Setting = "wireguard-port"
+    package static let requireEncryption: Setting = "require-encryption"
+    package static let relayPorts: Setting = "relay-ports"
+    package static let join: Setting = "join"
+    package static let bind: Setting = "bind"
+    package static let discover: Setting = "discover"
+    package static let keyFile: Setting = "key-file"
+    package static let insecure: Setting = "insecure"
+    package static let subnetFile: Setting = "subnet-file"
+    package static let cniConf: Setting = "cni-conf"
+    package static let logFormat: Setting = "log-format"
+}

@@ -142,7 +142,7 @@ extension Launcher {
             software: String(Self.release.prefix(NodeRecord.longestSoftware)), claim: own.claim,
             pin: own.record?.record.pin, security: security)
         record.isRelay = session.relay != nil
-        (record.provesPaths, record.relaysPackets) = (true, true)
+        (record.provesPaths, record.relaysPackets) = (true, configuration.relays)
         let former = own.record?.record
         record.isBehindNAT = former?.isBehindNAT == true && former?.publicIP == publicIP
         return record

@@ -101,6 +101,23 @@ import Testing
         #expect(error?.description.contains("--iface") == true)
     }
 
+    @Test(
+        arguments: [
+            (UnderlayRequest(), "192.168.60.1", "192.168.60.1"), (UnderlayRequest(), "192.168.50.9", "192.168.50.9"),
+            (UnderlayRequest(), "169.254.3.3", "192.168.50.1"), (UnderlayRequest(), "10.9.9.9", "192.168.50.1"),
+            (UnderlayRequest(interfaces: ["eth0"]), "192.168.50.9", "192.168.50.9"),
+            (UnderlayRequest(interfaces: ["eth0"]), "192.168.60.1", "192.168.50.1"),
+            (UnderlayRequest(interfaces: ["192.168.50.2"]), "192.168.50.9", "192.168.50.2"),
+            (UnderlayRequest(patterns: ["^eth"]), "192.168.50.9", "192.168.50.9"),
+        ] as [(UnderlayRequest, String, String)])
+    func `an address in use stays if the options allow it`(given: UnderlayRequest, kept: String, expected: String)
+        throws
+    {
+        var request = given
+        request.kept = try address(kept)
+        #expect(try "\(selected(request).address)" == expected)
+    }
+
     @Test func `a seed that is this machine leads to no other`() throws {
         try withUnderlay {
             let own = try address("192.168.50.1")

@@ -37,6 +37,8 @@ package struct UnderlayRequest: Hashable, Sendable {
     package var seeds: [IPv4Address]
     /// Names of the overlay's own tunnels that do not begin with `flannel`.
     package var ownDevices: [String]
+    /// The address by which peers know this machine. It stays while it exists and the other options allow it.
+    package var kept: IPv4Address?
 
     package init(
         interfaces: [String] = [], patterns: [String] = [], canReach: IPv4Address? = nil, publicIP: IPv4Address? = nil,
@@ -56,7 +58,7 @@ package struct UnderlayRequest: Hashable, Sendable {
         ["vxlan", "wireguard"].contains(link.kind) && (link.name.hasPrefix("flannel") || ownDevices.contains(link.name))
     }
 
-    fileprivate var isEmpty: Bool { interfaces.isEmpty && patterns.isEmpty && canReach == nil }
+    var isEmpty: Bool { interfaces.isEmpty && patterns.isEmpty && canReach == nil }
 
     /// The options as the operator gave them.
     fileprivate var text: String {
@@ -100,6 +102,7 @@ package enum UnderlaySelectionError: Error, Hashable, Sendable, CustomStringConv
 /// Selects the underlay as flannel does: --iface in order, then --iface-regex (addresses, then names), then
 /// --iface-can-reach. Without these options it is the interface that has --public-ip, or else the default route's. On
 /// an isolated site without a default route, it is the interface that leads to the seeds, or the only one.
+/// Unlike flannel, it prefers an address that is in use to the default route and to other addresses of its interface.
 package struct UnderlaySelector {
     let links: [Link]
     let addresses: [InterfaceAddress]
@@ -117,7 +120,7 @@ extension UnderlaySelector {
         return try selector.select(request)
     }
 
-    private init(reading request: UnderlayRequest) throws(NetlinkError) {
+    init(reading request: UnderlayRequest) throws(NetlinkError) {
         var socket = try NetlinkSocket()
         let links = try socket.links().filter { !request.isTunnelOfFelt($0) }
         let indices = Set(links.map(\.index))
@@ -138,17 +141,18 @@ extension UnderlaySelector {
     }
 
     func select(_ request: UnderlayRequest) throws(UnderlaySelectionError) -> Underlay {
-        if request.isEmpty { return try byDefault(publicIP: request.publicIP) }
+        let kept = try usable(request.kept)
+        if request.isEmpty { return try byDefault(publicIP: request.publicIP, kept: kept) }
         var withoutAddress: UnderlaySelectionError?
         for interface in request.interfaces {
             do throws(UnderlaySelectionError) {
-                if let found = try named(interface) { return found }
+                if let found = try named(interface, kept: kept) { return found }
             } catch {
                 withoutAddress = withoutAddress ?? error
             }
         }
         for pattern in request.patterns {
-            if let found = try matching(pattern) { return found }
+            if let found = try matching(pattern, kept: kept) { return found }
         }
         if let reached, let link = links.first(where: { $0.index == reached.interfaceIndex }) {
             return try underlay(link, at: reached.preferredSource)
@@ -156,8 +160,17 @@ extension UnderlaySelector {
         throw withoutAddress ?? .notFound(request: request, existing: existing)
     }
 
-    private func byDefault(publicIP: IPv4Address?) throws(UnderlaySelectionError) -> Underlay {
+    /// A lost carrier does not count: the address works again when the cable is back.
+    private func usable(_ address: IPv4Address?) throws(UnderlaySelectionError) -> Underlay? {
+        guard let entry = addresses.first(where: { $0.address == address }), entry.isGlobal,
+            let link = links.first(where: { $0.index == entry.interfaceIndex }), link.isUp
+        else { return nil }
+        return try underlay(link, at: address)
+    }
+
+    private func byDefault(publicIP: IPv4Address?, kept: Underlay?) throws(UnderlaySelectionError) -> Underlay {
         if let publicIP, let owner = try owner(of: publicIP) { return owner }
+        if let kept { return kept }
         guard let link = links.first(where: { $0.index == defaultInterface }) ?? onlyLink else {
             throw .noDefaultRoute(existing: existing)
         }
@@ -184,18 +197,21 @@ extension UnderlaySelector {
         return wired.count == 1 ? wired[0] : nil
     }
 
-    private func named(_ text: String) throws(UnderlaySelectionError) -> Underlay? {
+    private func named(_ text: String, kept: Underlay?) throws(UnderlaySelectionError) -> Underlay? {
         if let address = try? IPv4Address(parsing: text) { return try owner(of: address) }
+        if kept?.name == text { return kept }
         guard let link = links.first(where: { $0.name == text }) else { return nil }
         return try underlay(link)
     }
 
     /// The pattern is not anchored, like flannel's.
-    private func matching(_ pattern: String) throws(UnderlaySelectionError) -> Underlay? {
+    private func matching(_ pattern: String, kept: Underlay?) throws(UnderlaySelectionError) -> Underlay? {
         guard let expression = try? Regex(pattern) else { throw .badPattern(pattern) }
+        if kept?.address.description.firstMatch(of: expression) != nil { return kept }
         for entry in addresses where entry.address.description.firstMatch(of: expression) != nil {
             if let found = try owner(of: entry.address) { return found }
         }
+        if kept?.name.firstMatch(of: expression) != nil { return kept }
         for link in links where link.name.firstMatch(of: expression) != nil {
             if best(of: link) != nil { return try underlay(link) }
         }
@@ -210,7 +226,7 @@ extension UnderlaySelector {
     }
 
     /// - Parameter address: by default the link's best.
-    private func underlay(_ link: Link, at address: IPv4Address? = nil) throws(UnderlaySelectionError) -> Underlay {
+    func underlay(_ link: Link, at address: IPv4Address? = nil) throws(UnderlaySelectionError) -> Underlay {
         guard let address = address ?? best(of: link) else { throw .noAddress(interface: link.name) }
         let prefixLength = addresses.first { $0.address == address }?.prefixLength ?? 32
         return Underlay(
@@ -235,5 +251,7 @@ extension UnderlaySelector {
 
 extension InterfaceAddress {
     /// Addresses of scope link (RT_SCOPE_LINK, linux/rtnetlink.h) or narrower do not work beyond the link.
-    fileprivate var rank: Int { (address.isLinkLocal || scope >= 253 ? 2 : 0) + (isPermanent ? 0 : 1) }
+    var isGlobal: Bool { !address.isLinkLocal && scope < 253 }
+
+    fileprivate var rank: Int { (isGlobal ? 0 : 2) + (isPermanent ? 0 : 1) }
 }

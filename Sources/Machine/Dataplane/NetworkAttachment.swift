@@ -1,0 +1,118 @@
+package import Addressing
+internal import Netlink
+
+/// How this machine is attached to the networks around it.
+package struct NetworkAttachment: Hashable, Sendable {
+    package struct Address: Hashable, Sendable {
+        package var underlay: Underlay
+        package var hasCarrier: Bool
+        /// Whether the interface belongs to another VPN.
+        package var isTunnel: Bool
+        /// False for a further address in a LAN. Such an address often moves between machines, as with VRRP.
+        package var isStable: Bool
+        /// Whether the operator's choice of interfaces includes it.
+        package var isAllowed: Bool
+        /// Whether the operator's options let it become the underlay.
+        package var isSelectable: Bool
+    }
+
+    /// How the kernel sends to another machine.
+    package struct Exit: Hashable, Sendable {
+        package var source: IPv4Address
+        package var isOnLink: Bool
+
+        package init(source: IPv4Address, isOnLink: Bool) { (self.source, self.isOnLink) = (source, isOnLink) }
+    }
+
+    package var underlay: Underlay
+    /// The underlay's address first, and those of VPNs last. None of a container bridge or an overlay.
+    package var addresses: [Address]
+    /// By destination. Only routes that leave from a selectable address.
+    package var exits: [IPv4Address: Exit] = [:]
+
+    /// Whether another address could be the underlay.
+    package var hasChoice: Bool { addresses.dropFirst().contains(where: \.isSelectable) }
+}
+
+extension NetworkAttachment {
+    /// Reads this thread's namespace, and the routes to the destinations if there is a choice.
+    package init(_ request: UnderlayRequest, destinations: Set<IPv4Address>) throws(UnderlaySelectionError) {
+        let selector: UnderlaySelector
+        do { selector = try UnderlaySelector(reading: request) } catch { throw .netlink(error) }
+        self = try selector.attachment(request)
+        guard hasChoice else { return }
+        do throws(NetlinkError) {
+            var socket = try NetlinkSocket()
+            for destination in destinations {
+                guard let route = try socket.lookup(destination) else { continue }
+                exits[destination] = exit(of: route, to: destination)
+            }
+        } catch {
+            throw .netlink(error)
+        }
+    }
+
+    private func exit(of route: Route, to destination: IPv4Address) -> Exit? {
+        guard route.type == Route.unicast else { return nil }
+        let own = addresses.filter { $0.isSelectable && $0.hasCarrier }.map(\.underlay)
+            .filter { $0.interfaceIndex == route.interfaceIndex }
+        let nextHop = route.gateway?.v4 ?? destination
+        let source = own.first { $0.isOnLink(nextHop) } ?? own.first { $0.address == route.preferredSource }
+        return source.map { Exit(source: $0.address, isOnLink: $0.isOnLink(destination)) }
+    }
+}
+
+extension Underlay {
+    fileprivate func isOnLink(_ other: IPv4Address) -> Bool {
+        IPv4Block(containing: address, prefixLength: prefixLength)?.contains(other) == true
+    }
+}
+
+extension UnderlaySelector {
+    private static let mostAddresses = 64
+
+    func attachment(_ request: UnderlayRequest) throws(UnderlaySelectionError) -> NetworkAttachment {
+        let chosen = try select(request)
+        let byIndex = Dictionary(links.map { ($0.index, $0) }, uniquingKeysWith: { $1 })
+        let entries = addresses.filter { entry in
+            guard entry.address != chosen.address, entry.isGlobal, let link = byIndex[entry.interfaceIndex] else {
+                return false
+            }
+            return link.index == chosen.interfaceIndex || leadsOutside(link, at: entry)
+        }
+        let others = entries.prefix(Self.mostAddresses).compactMap { entry in
+            byIndex[entry.interfaceIndex].flatMap { try? underlay($0, at: entry.address) }
+        }
+        var found: [NetworkAttachment.Address] = []
+        for candidate in [chosen] + others {
+            let link = byIndex[candidate.interfaceIndex]
+            let isStable = !found.contains {
+                $0.underlay.interfaceIndex == candidate.interfaceIndex
+                    && (candidate.prefixLength == 32 || $0.underlay.isOnLink(candidate.address))
+            }
+            var keeping = request
+            keeping.kept = candidate.address
+            let isSelectable = candidate == chosen || isStable && (try? select(keeping)) == candidate
+            found.append(
+                NetworkAttachment.Address(
+                    underlay: candidate, hasCarrier: link?.hasCarrier == true,
+                    isTunnel: ["wireguard", "tun"].contains(link?.kind), isStable: isStable,
+                    isAllowed: request.isEmpty || isSelectable, isSelectable: isSelectable))
+        }
+        let rest = found.dropFirst()
+        return NetworkAttachment(
+            underlay: chosen, addresses: [found[0]] + rest.filter { !$0.isTunnel } + rest.filter(\.isTunnel))
+    }
+
+    /// Whether other machines may be behind the link, and not only containers, guests or an overlay.
+    private func leadsOutside(_ link: Link, at entry: InterfaceAddress) -> Bool {
+        guard link.isUp, !link.isLoopback else { return false }
+        let inner: [String?] = ["vxlan", "geneve", "ipip", "dummy"]
+        switch link.kind {
+        case "bridge":
+            return links.contains { $0.master == link.index && !(inner + ["veth", "tun"]).contains($0.kind) }
+        case "veth": return entry.prefixLength < 32
+        default: return !inner.contains(link.kind)
+        }
+    }
+}

@@ -84,6 +84,11 @@ extension Integration {
             try await lab.administrator.cure("peer-daemon-down", of: "n2")
             try peer.namespace.ip("link set eth0 down")
             try await waitUnreachable(node)
+            #expect(try !lab.administrator.find("peer-unreachable", of: "n2").fix.contains("forget"))
+            // Another peer answers, so this machine's own network is not the cause.
+            let third = try lab.addNode()
+            third.options.join = [node.address]
+            try await third.bringUp()
             try await lab.administrator.cure("peer-unreachable", of: "n2")
         }
 

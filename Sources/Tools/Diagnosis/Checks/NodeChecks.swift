@@ -49,7 +49,8 @@ enum DaemonChecks {
         return Finding(
             "seeds-silent",
             what: "no machine of --join has ever answered: \(seeds.prefix(3).joined(separator: ", "))",
-            why: "This node is a cluster of its own: "
+            why: (facts.status?.state == "joining"
+                ? "This node waits for its cluster: " : "This node is a cluster of its own: ")
                 + (drop.map { "\($0.chain) drops their packets, \($0.words)." }
                     ?? "no feltd there, a firewall blocks UDP, or the keys differ."),
             fix: drop.map { $0.remedy(facts) + FirewallDrop.reminder }

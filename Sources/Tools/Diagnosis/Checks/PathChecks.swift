@@ -77,12 +77,18 @@ enum PathChecks {
                     fix: "ip route   # restart the service that configures \(facts.underlay?.name ?? "the network")")
             ]
         }
+        // After a LAN is renumbered, each of its machines misses all others. A forgotten one would lose its subnet.
+        let isAlone = !facts.paths.contains(where: \.isLive)
         return silent.prefix(mostNamed).map { path in
             Finding(
                 "peer-unreachable", subject: path.node,
                 what: "\(path.node) at \(path.address) is \(path.liveness) and answers no ping",
-                why: "Its containers cannot be reached. The machine is off, or the network between is broken.",
-                fix: "leasectl node forget \(path.nodeID)   # if the machine is gone for good")
+                why:
+                    "Its containers cannot be reached. The machine is off or has a new address, or the network between "
+                    + "is broken.",
+                fix: isAlone
+                    ? "leasectl token   # if the machine is on, give this to `feltd up --join -` there; it keeps its subnet"
+                    : "leasectl node forget \(path.nodeID)   # if the machine is gone for good")
         }
     }
 

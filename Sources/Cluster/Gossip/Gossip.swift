@@ -119,7 +119,7 @@ package struct Gossip: Sendable {
     }
 
     private mutating func advance(_ now: Instant) {
-        if let settings = joiner.settingsAfterTimeout(now) { settle(settings, now) }
+        carryOut(joiner.checkTimeout(now), now)
         carryOut(joiner.advance(isSyncing: sync.isActive, now, using: &random), now)
         guard ledger != nil else { return }
         if let deadline = ledger?.nextDeadline, deadline <= now { feed(.tick, now) }
@@ -349,6 +349,7 @@ package struct Gossip: Sendable {
             switch effect {
             case .joinRequest(let endpoint): sendJoinRequest(to: Destination(endpoint))
             case .search: detect(.search, now)
+            case .waiting: effects.append(.event(.clusterSilent))
             case .resolveSeeds: effects.append(.resolveSeeds)
             case .settle(let settings): settle(settings, now)
             case .synchronised: if !isSynchronised { synchronised(now) }
@@ -451,8 +452,10 @@ package struct Gossip: Sendable {
     private mutating func receive(_ datagram: Datagram, from source: Destination, _ now: Instant) {
         let header = datagram.header
         guard ledger?.table.isBanned(header.sender) != true else { return refuseBanned(header.sender, at: source, now) }
+        if members[header.sender] == nil, !joiner.awaitsMember, Self.isRollCall(datagram.messages) { return }
         guard !isOutdated(header, at: source, now), admits(datagram, from: source, now) else { return }
         acknowledgeAgain(datagram, at: source)
+        if joiner.awaitsMember { answerFormerPeer(datagram, at: source, now) }
         for message in datagram.messages { receive(message, from: header.sender, at: source, now) }
         // A message may have banned this node or the sender.
         guard isRunning, ledger?.table.isBanned(header.sender) != true else { return }
@@ -647,6 +650,33 @@ package struct Gossip: Sendable {
 
     // MARK: Joining
 
+    /// The multicast with which this node looks for members that it misses. It tells them its present addresses. Nodes
+    /// that do not know this one ignore it, so two clusters with one key stay apart.
+    package var rollCall: [GossipMessage] { ownRecord.map { [.announcement, $0] } ?? [] }
+
+    private static func isRollCall(_ messages: [GossipMessage]) -> Bool {
+        messages.count > 1 && messages[0] == .announcement
+    }
+
+    /// A node that lost its database asks a peer that remembers it for the settings. The peer takes the request for a
+    /// replay until it carries a higher incarnation.
+    private mutating func answerFormerPeer(_ datagram: Datagram, at source: Destination, _ now: Instant) {
+        var signed: UInt64?
+        for message in datagram.messages {
+            switch message {
+            case .ping(_, nodeID, _):
+                if unknownPeers.mayAnswer(datagram.header.sender, at: now) { sendJoinRequest(to: source) }
+            case .record(let record, _, _, _) where record.nodeID == nodeID && configuration.verifyRecord(record):
+                signed = record.version.sequence
+            case .stale(let seen):
+                guard let signed, case let former = incarnation else { break }
+                detect(.higherIncarnationSeen(seen, signed: signed), now)
+                if incarnation > former { sendJoinRequest(to: source) }
+            default: break
+            }
+        }
+    }
+
     private mutating func sendJoinRequest(to destination: Destination) {
         let request = GossipMessage.joinRequest(joiner.offer, tableHash: tableHash)
         send([request, ownRecord].compactMap(\.self), to: destination, piggyback: false)
@@ -681,6 +711,8 @@ package struct Gossip: Sendable {
             }
             return true
         case .follow(let settings):
+            // However late the member answers, the node reads its table before it claims a subnet.
+            if joiner.awaitsMember { joinDeadline = now + configuration.joinTimeout }
             settle(settings, now)
             return true
         case .lead: return false

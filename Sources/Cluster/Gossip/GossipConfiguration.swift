@@ -34,6 +34,9 @@ package struct GossipConfiguration: Sendable {
     /// The tunnels that this node offers with these settings.
     package var tunnels: @Sendable (NetworkSettings) -> [BackendData]
     package var hasSeeds: Bool
+    /// The seeds from a token. They belong to one cluster, so it is enough to find one of them.
+    package var tokenSeeds: [Endpoint] = []
+    package var founding = Founding.freely
     package var joinTimeout: Duration
     package var randomSeed: UInt64
     package var timing = GossipTiming()
@@ -63,6 +66,16 @@ package struct GossipConfiguration: Sendable {
         self.joinTimeout = joinTimeout
         self.randomSeed = randomSeed
     }
+}
+
+/// Whether a node without stored network settings may choose them.
+package enum Founding: Sendable {
+    /// Together with other new nodes, or alone after the join timeout.
+    case freely
+    /// Only alone. The node has lost its database, so its cluster may have other settings than new nodes propose.
+    case afterTimeout
+    /// The node holds a token, so the cluster exists. It waits for a member.
+    case never
 }
 
 /// The protocol's times and numbers.

@@ -80,6 +80,8 @@ package enum GossipEffect: Sendable {
 package enum NodeEvent: Hashable, Sendable {
     case lease(LeaseEvent)
     case liveness(NodeID, Liveness)
+    /// No member has answered within the join timeout, and this node may not start a cluster.
+    case clusterSilent
     /// A peer uses other network settings. Nothing is exchanged with it.
     case foreignSettings(Endpoint)
     /// A peer uses an incompatible version of the protocol. Nothing is exchanged with it.

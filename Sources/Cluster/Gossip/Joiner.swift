@@ -15,6 +15,8 @@ struct Joiner: Sendable {
         /// This node starts a new cluster with these settings.
         case settle(NetworkSettings)
         case synchronised
+        /// No member has answered in time, and the node keeps waiting.
+        case waiting
     }
 
     /// What to do about the settings of another node.
@@ -23,7 +25,7 @@ struct Joiner: Sendable {
         case same(isNew: Bool)
         /// This node adopts the other's settings.
         case follow(NetworkSettings)
-        /// The other node adopts the settings of this one.
+        /// This node does not adopt the other's settings. The other may adopt those of this one.
         case lead
         /// The other node belongs to another cluster.
         case foreign
@@ -48,6 +50,10 @@ struct Joiner: Sendable {
 
     private let own: Endpoint
     private let hasSeeds: Bool
+    private let founding: Founding
+    private let tokenSeeds: [Endpoint]
+    /// Whether a member of the token's cluster has answered.
+    private var hasUsedToken = false
     private let timing: GossipTiming
     private let differences: @Sendable (NetworkSettings) -> [String]
     private(set) var offer: SettingsOffer
@@ -69,10 +75,14 @@ struct Joiner: Sendable {
         hasSeeds = configuration.hasSeeds
         timing = configuration.timing
         differences = configuration.differences
+        (founding, tokenSeeds) = (configuration.founding, configuration.tokenSeeds)
         offer = configuration.offer
     }
 
     var isSearching: Bool { search != nil }
+    /// Whether the node lacks the settings, and takes them only from a member.
+    var awaitsMember: Bool { !isSettled && founding != .freely }
+    private var mustWait: Bool { !isSettled && founding == .never }
 
     var nextDeadline: Instant? { [search?.nextAttempt, search?.until, nextSeedCheck].lazy.compactMap(\.self).min() }
 
@@ -109,22 +119,22 @@ struct Joiner: Sendable {
 
     func isSeed(_ endpoint: Endpoint) -> Bool { seeds.contains(endpoint) }
 
-    /// The settings for a new cluster, if no node has answered in time.
-    mutating func settingsAfterTimeout(_ now: Instant) -> NetworkSettings? {
-        guard let until = search?.until, until <= now else { return nil }
+    /// Starts a new cluster if no node has answered in time.
+    mutating func checkTimeout(_ now: Instant) -> [Effect] {
+        guard let until = search?.until, until <= now else { return [] }
         search?.until = nil
-        return offer.settings
+        return [mustWait ? .waiting : .settle(offer.settings)]
     }
 
     /// - Parameter isSyncing: this node is reading a peer's table, so seeds that have answered get no further request.
     mutating func advance(isSyncing: Bool, _ now: Instant, using random: inout SplitMix64) -> [Effect] {
         guard var search, let next = search.nextAttempt, next <= now else { return [] }
         search.attempts += 1
-        let wait = timing.joinRetry * (1 << min(search.attempts - 1, 7))
+        let wait = timing.joinRetry * (1 << min(search.attempts - 1, mustWait ? 6 : 7))
         search.nextAttempt = now + random.jittered(wait)
         self.search = search
         var effects = seeds.shuffled(using: &random).filter { seed in
-            seed != own && (!isSyncing || seedMembers[seed] == nil)
+            (seed != own || mustWait) && (!isSyncing || seedMembers[seed] == nil)
         }.map { Effect.joinRequest(to: $0) }
         if hasSeeds, search.attempts.isMultiple(of: 4) { effects.append(.resolveSeeds) }
         return effects + [.search]
@@ -148,7 +158,7 @@ struct Joiner: Sendable {
         seeds = endpoints
         seedMembers = seedMembers.filter { endpoints.contains($0.key) }
         guard hasStarted else { return [] }
-        if !endpoints.isEmpty, endpoints.allSatisfy({ $0 == own }), detector.members.isEmpty {
+        if !mustWait, !endpoints.isEmpty, endpoints.allSatisfy({ $0 == own }), detector.members.isEmpty {
             // This node is the only seed, so it is the first of its cluster.
             return (isSettled ? [] : [.settle(offer.settings)]) + [.synchronised]
         }
@@ -166,7 +176,10 @@ struct Joiner: Sendable {
     private mutating func unknownSeed(
         _ detector: FailureDetector, _ now: Instant, using random: inout SplitMix64
     ) -> Endpoint? {
-        seeds.filter { $0 != own && !isLiveMember(at: $0, detector, now) }.randomElement(using: &random)
+        if tokenSeeds.contains(where: { isLiveMember(at: $0, detector, now) }) { hasUsedToken = true }
+        let spent = hasUsedToken && detector.aliveCount > 0 ? tokenSeeds : []
+        return seeds.filter { $0 != own && !spent.contains($0) && !isLiveMember(at: $0, detector, now) }
+            .randomElement(using: &random)
     }
 
     private mutating func isLiveMember(at endpoint: Endpoint, _ detector: FailureDetector, _ now: Instant) -> Bool {
@@ -184,6 +197,11 @@ struct Joiner: Sendable {
     /// Decides between the offers of two nodes. Settings in use win; otherwise those with more explicitly chosen
     /// values, then those of the lower nodeID.
     mutating func agree(on theirs: SettingsOffer, from sender: NodeID, nodeID: NodeID) -> Agreement {
+        if awaitsMember {
+            guard theirs.agreed else { return .lead }
+            hasUsedToken = true
+            return follow(theirs)
+        }
         if theirs.settings.agrees(with: offer.settings) {
             let known = offer.settings
             if theirs.agreed || !offer.agreed { offer.settings.merge(unknownOf: theirs.settings) }
@@ -191,6 +209,10 @@ struct Joiner: Sendable {
         }
         if isSettled { return theirs.agreed ? .foreign : .lead }
         guard theirs.agreed || (theirs.named, nodeID) > (offer.named, sender) else { return .lead }
+        return follow(theirs)
+    }
+
+    private func follow(_ theirs: SettingsOffer) -> Agreement {
         let differences = differences(theirs.settings)
         return differences.isEmpty ? .follow(theirs.settings) : .contradicts(differences)
     }

@@ -55,7 +55,7 @@ extension SimulatedCluster {
         case .lease(.revoked(let subnet, by: .poolPressure)), .lease(.revoked(let subnet, by: .longAbsence)):
             judgeReclaim(of: subnet, from: index)
         case .lease, .foreignSettings, .protocolVersion, .commanded, .banned, .membersFull,
-            .tunnelAddressYielded:
+            .tunnelAddressYielded, .clusterSilent:
             break
         }
         spread.verdict(event, by: index, at: now)

@@ -90,6 +90,11 @@ struct PathTable: Sendable {
         case .own(let record, let overlay): followOwn(record, overlay: overlay, now)
         case .addresses(let addresses):
             if addresses != surroundings.addresses { planReview(now) }
+            // A peer that saw this node at a former address of its own did not see a router.
+            let lost = Set(surroundings.addresses.map(\.address)).subtracting(addresses.map(\.address))
+            for (node, found) in findings where found.seenAs?.address.v4.map(lost.contains) == true {
+                findings[node]?.seenAs = nil
+            }
             surroundings.addresses = addresses
         case .liveness(let node, let isLive): setLiveness(of: node, isLive: isLive, now)
         case .pinged(let node, let sequence): pinged(node, sequence, now)

@@ -53,6 +53,8 @@ package struct FeltdConfiguration: Sendable {
     package var insecure = false
     /// Whether to look for the cluster on the local network by multicast.
     package var discovers = false
+    /// False with --no-discover.
+    package var allowsMulticast = true
     package var stateDirectory = Instance.unnamed.stateDirectory
     package var runDirectory = Instance.unnamed.runDirectory
     package var subnetFile = Instance.unnamed.subnetFile
@@ -182,7 +184,11 @@ extension FeltdConfiguration {
                 chosen[.requireEncryption]?.input ?? Setting.requireEncryption.flag,
                 "contradicts --backend alloc, which makes no tunnels; leave one out")
         }
-        if discovers, let bindAddress, bindAddress != .v4(IPv4Address(bits: 0)) {
+        if discovers, !allowsMulticast {
+            throw ConfigurationError(
+                chosen[.discover]?.input ?? Setting.discover.flag, "contradicts --no-discover: leave one of them out")
+        }
+        if discovers, let bindAddress = boundAddress {
             throw ConfigurationError(
                 chosen[.discover]?.input ?? Setting.discover.flag,
                 "hears nothing on \(bindAddress) alone: multicast comes to 0.0.0.0; leave the address of --bind out")

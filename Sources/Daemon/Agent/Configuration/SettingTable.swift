@@ -102,6 +102,9 @@ extension Setting {
         Row(.discover, .flag, "Find nodes with the same key on the local network, by multicast.") {
             $0.discovers = try $1.flag()
         },
+        Row("no-discover", .flag, "Do not use multicast to look for missing peers on the local networks.") {
+            $0.allowsMulticast = try !$1.flag()
+        },
         Row(.keyFile, .path("file"), "Cluster keys, one of 32 bytes in base64 a line; mode 0600.") {
             $0.keyFile = try $1.path()
         },

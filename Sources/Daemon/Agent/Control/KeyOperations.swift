@@ -13,8 +13,7 @@ struct KeyOperations: Sendable {
         guard let key = view.keyKeeper.state?.ring.sealing else {
             throw ControlError(.conflict, "the cluster is not sealed (--insecure): there is no key to pass on")
         }
-        let endpoint = view.gossip.ledger?.own.endpoint ?? daemon.context.firstRecord.endpoint
-        return TokenInfo(token: JoinToken(key: key, clusterID: view.context.clusterID, seeds: [endpoint]).text)
+        return TokenInfo(token: JoinToken(key: key, clusterID: view.context.clusterID, seeds: view.tokenSeeds).text)
     }
 
     func list() async throws -> KeyRingInfo {

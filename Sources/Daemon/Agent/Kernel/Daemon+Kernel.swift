@@ -27,13 +27,8 @@ extension Daemon {
     private func carryOut(_ effect: Reconciler.Effect) {
         switch effect {
         case .reconcile(let findsForeignRoutes): reconcileNow(findsForeignRoutes: findsForeignRoutes)
-        case .selectUnderlay:
-            let worker = context.dataplane
-            Task { [weak self] in
-                let outcome = await worker.selectUnderlay()
-                await self?.feedReconciler(.underlaySelected(outcome))
-            }
-        case .useUnderlay(let underlay): use(underlay)
+        case .selectUnderlay: selectUnderlay()
+        case .useUnderlay(let underlay): logMove(to: underlay)
         case .keepRules(let plan):
             let worker = context.firewall
             Task { [weak self] in
@@ -76,15 +71,10 @@ extension Daemon {
         feedProber(.targetsMayDiffer)
     }
 
-    private func use(_ underlay: Underlay) {
+    private func logMove(to underlay: Underlay) {
         log.notice(
             "the underlay is now \(underlay.name) \(underlay.address)", id: "underlay-changed",
             ["interface": underlay.name, "address": "\(underlay.address)", "mtu": "\(underlay.mtu)"])
-        feedGossip(.addresses([LocalAddress(underlay.address, prefixLength: underlay.prefixLength)]))
-        guard let backend = gossip.ledger?.own.backend else { return }
-        let publicIP = context.publicIP ?? .v4(underlay.address)
-        let endpoint = Endpoint(address: publicIP, port: context.bindPort)
-        feedGossip(.ledger(.located(endpoint: endpoint, publicIP: publicIP, backend: backend)))
     }
 
     /// Checks whether something is attached to the node's own subnet, until something is. From then on the claim is

@@ -95,8 +95,13 @@ actor DataplaneWorker {
     /// Without a default route, the route to one of these machines selects the underlay.
     func prefer(wayTo peers: [IPv4Address]) { request.seeds += peers }
 
-    func selectUnderlay() -> Result<Underlay, UnderlaySelectionError> {
-        Result { () throws(UnderlaySelectionError) in try UnderlaySelector.select(request) }
+    /// - Parameter kept: the address by which peers know this machine. Nil if it is the same as before.
+    func attachment(
+        keeping kept: IPv4Address?, destinations: Set<IPv4Address> = []
+    ) -> Result<NetworkAttachment, UnderlaySelectionError> {
+        request.kept = kept ?? request.kept
+        return Result { () throws(UnderlaySelectionError) in try NetworkAttachment(request, destinations: destinations)
+        }
     }
 
     func attachedEndpoints(in subnet: IPv4Block, besides device: String) -> [String] {

@@ -51,6 +51,8 @@ struct Reconciler: Sendable {
         case leasePublished(IPv4Block?, problem: String?)
         /// Links, addresses or the default route have changed.
         case networkChanged
+        /// Peers may answer through another address than the underlay's.
+        case underlayDoubted
         case underlaySelected(Result<Underlay, UnderlaySelectionError>)
         /// Another program has changed the firewall.
         case rulesChanged
@@ -175,6 +177,7 @@ struct Reconciler: Sendable {
         case .networkChanged:
             searchContainers(situation)
             selectUnderlay()
+        case .underlayDoubted: selectUnderlay()
         case .underlaySelected(let outcome): selected(outcome, situation, now)
         case .rulesChanged: keepRules(situation, now)
         case .rulesKept(let outcome, let wanted): rulesKept(outcome, wanted, situation, now)

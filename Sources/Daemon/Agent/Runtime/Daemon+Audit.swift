@@ -7,6 +7,7 @@ extension Daemon {
     /// Checks for changes that make no notification, or whose notification was lost.
     func audit() {
         endFlannelLeases()
+        feedReconciler(.underlayDoubted)
         // nftables notifies about every change, iptables-legacy about none.
         let mayHaveMissedRules = reconciler.rulesProblem != nil || OtherFirewalls.hasLegacyTables
         feedReconciler(.audit(includingRules: mayHaveMissedRules))

@@ -30,7 +30,6 @@ actor Daemon {
 
     // Security
     private var keyKeeper: KeyKeeper
-    var discovery = DiscoveryState()
     /// Seeds whose names did not resolve at the last attempt.
     private var unresolvedSeeds: Set<HostPort> = []
 
@@ -39,6 +38,7 @@ actor Daemon {
     var isKernelFree = false
     var flannel: FlannelPeers
     var reconciler: Reconciler
+    var addresses: AddressState
     let frames: FrameRelay
     var pathMemory: PathMemory
     var prober: Prober
@@ -50,13 +50,17 @@ actor Daemon {
 
     nonisolated var unownedExecutor: UnownedSerialExecutor { context.transport.loop.asUnownedSerialExecutor() }
 
-    init(context: DaemonContext, gossip: Gossip, own: OwnState, underlay: Underlay, writeFailure: StoreError? = nil) {
+    init(
+        context: DaemonContext, gossip: Gossip, own: OwnState, attachment: NetworkAttachment,
+        writeFailure: StoreError? = nil
+    ) {
         self.context = context
         self.writeFailure = writeFailure
         self.gossip = gossip
         nodeID = gossip.nodeID
         storeKeeper = StoreKeeper(own: own, revocations: context.storedRevocations, absent: context.storedAbsences)
-        reconciler = Reconciler(underlay: underlay)
+        reconciler = Reconciler(underlay: attachment.underlay)
+        addresses = AddressState(attachment, context, knownAs: own.record?.record.endpoint)
         frames = FrameRelay(
             transport: context.transport, nodeID: gossip.nodeID, relays: context.firstRecord.relaysPackets)
         pathMemory = PathMemory(stored: context.storedPaths)
@@ -79,13 +83,11 @@ actor Daemon {
         if let writeFailure {
             awaitStore(writeFailure)
         } else {
-            feedGossip(
-                .addresses([LocalAddress(reconciler.underlay.address, prefixLength: reconciler.underlay.prefixLength)]))
             feedGossip(.start)
+            publishAddresses()
             startAudits()
         }
         startWatchdog()
-        startDiscovery()
         // Covers changes between the first read of the network and the start of the watch.
         feedReconciler(.networkChanged)
         var reason = DaemonEnd.stopped
@@ -128,6 +130,7 @@ actor Daemon {
     /// Handles datagrams that have been opened.
     private func receive(_ datagrams: [OpenedDatagram]) {
         let admitted = datagrams.filter(admits)
+        admitted.forEach(noteAddresses)
         advance(.datagrams(admitted.map { IncomingDatagram(bytes: $0.bytes, source: $0.source) }))
         for datagram in admitted { noteKey(of: datagram) }
         arm()
@@ -153,6 +156,7 @@ actor Daemon {
         if let due = prober.nextDeadline, due <= clock.now { feedProber(.tick) }
         if let due = keyKeeper.nextDeadline, due <= clock.now { feedKeyKeeper(.tick(live: liveKeyPeers)) }
         if let due = storeKeeper.nextDeadline, due <= clock.now { feedStoreKeeper(.tick) }
+        if let due = addresses.nextDeadline, due <= clock.now { tickAddresses() }
         feedGossip(.tick)
     }
 
@@ -181,7 +185,7 @@ actor Daemon {
     func arm() {
         let next = [
             gossip.nextDeadline, reconciler.nextDeadline, pathMemory.nextDeadline, keyKeeper.nextDeadline,
-            storeKeeper.nextDeadline, prober.nextDeadline,
+            storeKeeper.nextDeadline, prober.nextDeadline, addresses.nextDeadline,
         ].lazy.compactMap(\.self).min()
         context.transport.loop.wake(at: isStopping ? nil : next)
     }
@@ -196,6 +200,7 @@ extension Daemon {
         case .pathChanged(let node):
             pathChanged(to: node)
             feedProber(.retest(node))
+            reviewAddresses()
         case .resolveSeeds: resolveSeeds()
         case .commit(let commit):
             guard let ledger = gossip.ledger else { break }
@@ -212,6 +217,7 @@ extension Daemon {
         case .settled(let settings):
             settled(settings)
             showKeys()
+            publishAddresses()
         case .contradicted(let differences):
             finish(.failed(StartFailure.contradiction(differences)))
         case .takeNewIdentity:
@@ -316,9 +322,14 @@ extension Daemon {
         case .liveness(let nodeID, let liveness):
             notify(nodeID, liveness)
             feedProber(.targetsMayDiffer)
+            reviewAddresses()
             // If two nodes share a MAC address, the live one gets the route. A flannel lease ends when its machine is
             // live.
             if !flannel.leases.isEmpty || reconciler.report?.skipped.contains(where: \.isAClash) == true { reconcile() }
+        case .clusterSilent:
+            log.warning(
+                "no machine of the token's cluster answers; this node waits for the cluster's settings and has no subnet "
+                    + "until then", id: "join-waiting")
         case .foreignSettings(let endpoint):
             log.warning(
                 "\(endpoint) belongs to a cluster with other network settings; nothing is exchanged with it",

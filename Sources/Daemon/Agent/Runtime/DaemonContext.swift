@@ -41,7 +41,6 @@ struct DaemonContext: Sendable {
     let unverified: [NodeID: RecordVersion]
 
     var bindPort: UInt16 { configuration.bindPort }
-    var publicIP: AnyIPAddress? { configuration.publicIP }
     var masquerades: Bool { configuration.masquerades }
     var subnetFile: SubnetFile {
         SubnetFile(path: configuration.subnetFile, copy: configuration.runDirectory + "/subnet.env")

@@ -11,6 +11,7 @@ package struct JoinToken: Hashable, Sendable {
     package let clusterID: UInt64
     package let seeds: [Endpoint]
 
+    static let mostSeeds = 8
     private static let prefix = "felt1-"
     private static let format: UInt8 = 1
     private static let shortestBody = 20
@@ -18,7 +19,7 @@ package struct JoinToken: Hashable, Sendable {
     package init(key: ClusterKey, clusterID: UInt64, seeds: [Endpoint]) {
         self.key = key
         self.clusterID = clusterID
-        self.seeds = Array(seeds.prefix(8))
+        self.seeds = Array(seeds.prefix(Self.mostSeeds))
     }
 
     /// Whether a value of --join is meant as a token, perhaps a damaged one or one of a later release, and not as a

@@ -45,15 +45,15 @@ package struct Launcher: Sendable {
         }
         // Before the store is opened, so that a unit that restarts without an interface does not wear out the disk.
         let worker = DataplaneWorker(request: underlayRequest)
-        let underlay = try await awaitUnderlay(worker, control, stop)
-        guard let underlay else { return }
+        let attachment = try await awaitUnderlay(worker, control, stop)
+        guard let attachment else { return }
         control.wait(for: ControlProtocol.disk)
         let store = try await onAnotherThread { Result { () throws(StartFailure) in try openStore() } }.get()
         if let socketFailure { throw socketFailure }
         var session = Session(
             keys: keys, keyFileCluster: keyFileCluster, store: store.writer, worker: worker,
             firewall: FirewallWorker(instance: configuration.instance),
-            relay: configuration.relayPorts.map { PacketRelay(ports: $0) }, underlay: underlay, state: store.state,
+            relay: configuration.relayPorts.map { PacketRelay(ports: $0) }, attachment: attachment, state: store.state,
             writeFailure: store.problem)
         let socket = try bind()
         guard let loop = EventLoop(socket: socket) else { throw StartFailure("no file descriptors are left") }
@@ -66,7 +66,7 @@ package struct Launcher: Sendable {
             reload.onRaise { Task { await daemon.rereadKeyFile() } }
             let end = await daemon.run()
             // The machine may have moved to another network in the meantime.
-            session.underlay = await daemon.reconciler.underlay
+            session.attachment = await daemon.addresses.attachment
             switch end {
             case .stopped: return
             case .failed(let failure): throw failure
@@ -162,20 +162,28 @@ package struct Launcher: Sendable {
     /// node's first start, an interface that does not exist is more often misspelt than late.
     private func awaitUnderlay(
         _ worker: DataplaneWorker, _ control: ControlFeed, _ stop: StopSignal
-    ) async throws(StartFailure) -> Underlay? {
+    ) async throws(StartFailure) -> NetworkAttachment? {
         var hasSaid = false
         var knowsPeers = false
+        var kept: IPv4Address?
+        var hasRecalled = false
         while true {
-            switch await worker.selectUnderlay() {
-            case .success(let underlay):
+            switch await worker.attachment(keeping: kept) {
+            case .success(let attachment) where attachment.hasChoice && !hasRecalled:
+                hasRecalled = true
+                control.wait(for: ControlProtocol.disk)
+                kept = await storedUnderlay()
+            case .success(let attachment):
+                let underlay = attachment.underlay
                 log.info(
                     "the underlay is \(underlay.name) \(underlay.address)", id: "underlay",
                     ["interface": underlay.name, "address": "\(underlay.address)", "mtu": "\(underlay.mtu)"])
                 try checkMTU(underlay)
-                return underlay
+                return attachment
             case .failure(.noDefaultRoute) where !knowsPeers:
                 knowsPeers = true
                 control.wait(for: ControlProtocol.disk)
+                kept = await storedUnderlay()
                 await worker.prefer(wayTo: storedPeers() + resolvedSeeds())
             case .failure(let error):
                 guard error.isPassing else { throw StartFailure("\(error)") }
@@ -197,6 +205,17 @@ package struct Launcher: Sendable {
         get async {
             let database = LeaseStoreReader(stateDirectory: configuration.stateDirectory).path
             return await onAnotherThread { Files.exists(database) }
+        }
+    }
+
+    /// The address by which peers knew this node when it last ran. Nil if it had none.
+    private func storedUnderlay() async -> IPv4Address? {
+        let (reader, publicIP) = (
+            LeaseStoreReader(stateDirectory: configuration.stateDirectory), configuration.publicIP
+        )
+        return await onAnotherThread {
+            guard let state = try? reader.readAll(), !state.peers.isEmpty else { return nil }
+            return state.own?.record?.record.endpoints.first { $0.address != publicIP }?.address.v4
         }
     }
 

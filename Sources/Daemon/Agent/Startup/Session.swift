@@ -15,7 +15,7 @@ struct Session: Sendable {
     let worker: DataplaneWorker
     let firewall: FirewallWorker
     let relay: PacketRelay?
-    var underlay: Underlay
+    var attachment: NetworkAttachment
     var state: StoredState
     /// Why the store cannot be written now.
     var writeFailure: StoreError?
@@ -88,7 +88,7 @@ extension Launcher {
         // A joining node learns the cluster's settings later (`Daemon.settled`).
         if settings.agreed || seeds.isEmpty && !configuration.discovers {
             let conflict = await context.conflict(
-                of: settings.settings, isMember: settings.agreed, underlay: session.underlay)
+                of: settings.settings, isMember: settings.agreed, underlay: session.attachment.underlay)
             if let conflict {
                 throw conflict
             }
@@ -96,7 +96,8 @@ extension Launcher {
         await session.store.save(configuration.dataplaneOptions)
         let gossip = makeGossip(context, session, identity, settings, reserved: reserved)
         let daemon = Daemon(
-            context: context, gossip: gossip, own: own, underlay: session.underlay, writeFailure: session.writeFailure)
+            context: context, gossip: gossip, own: own, attachment: session.attachment,
+            writeFailure: session.writeFailure)
         control.serve(daemon)
         daemon.startThreads(requester: await session.worker.requester)
         return daemon
@@ -132,7 +133,7 @@ extension Launcher {
         _ identity: NodeIdentity, _ own: OwnState, _ session: Session, _ settings: NetworkSettings,
         _ vtepMAC: MACAddress, _ fingerprint: UInt64, sequence: UInt64, security: NodeSecurity?
     ) -> NodeRecord {
-        let publicIP = configuration.publicIP ?? .v4(session.underlay.address)
+        let publicIP = configuration.publicIP ?? .v4(session.attachment.underlay.address)
         var record = NodeRecord(
             nodeID: identity.nodeID, publicKey: identity.publicKey,
             version: RecordVersion(sequence: sequence, runNonce: 0), name: configuration.name,
@@ -141,6 +142,7 @@ extension Launcher {
             backend: settings.tunnels(vtepMAC: vtepMAC).first ?? .alloc,
             software: String(Self.release.prefix(NodeRecord.longestSoftware)), claim: own.claim,
             pin: own.record?.record.pin, security: security)
+        record.endpoints = OwnAddresses(session.attachment, configuration, overlay: settings.pool.network).endpoints
         record.isRelay = session.relay != nil
         (record.provesPaths, record.relaysPackets) = (true, configuration.relays)
         let former = own.record?.record
@@ -169,6 +171,12 @@ extension Launcher {
             NodeIdentity.verify(signature, of: bytes, by: publicKey, clusterID: clusterID)
         }
         gossipConfiguration.storedPaths = context.storedPaths
+        gossipConfiguration.founding = token != nil ? .never : session.hasLostDatabase ? .afterTimeout : .freely
+        if token != nil, !offer.agreed, let defaults = try? NetworkSettingsRequest().resolved() {
+            // No node of any release prefers this offer to its own.
+            gossipConfiguration.offer = SettingsOffer(settings: defaults, agreed: false, named: 0)
+        }
+        gossipConfiguration.tokenSeeds = token?.seeds ?? []
         gossipConfiguration.isObserver = configuration.isObserver
         gossipConfiguration.reclaimAfter = configuration.reclaimAfter
         gossipConfiguration.time = max(
@@ -284,9 +292,7 @@ extension Launcher {
         return KeyRingState(KeyRing(sealing: ClusterKey()))
     }
 
-    var token: JoinToken? {
-        configuration.joins.lazy.compactMap { if case .token(let token) = $0 { token } else { nil } }.first
-    }
+    private var token: JoinToken? { configuration.token }
 
     var seeds: [HostPort] {
         configuration.joins.flatMap { target -> [HostPort] in

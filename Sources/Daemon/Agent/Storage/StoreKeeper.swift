@@ -13,6 +13,8 @@ struct StoreKeeper: Sendable {
         case commit(OwnCommit, tenureSeconds: Int64, time: ClusterTime)
         /// The VXLAN device has another address.
         case vtepMAC(MACAddress)
+        /// The record that peers have. New addresses are published without a commit, but a restart needs them.
+        case published(SignedRecord)
         /// Nothing on this machine conflicts with the network, so the node may publish its records.
         case mayPublish
         case ownWritten(OwnState)
@@ -111,6 +113,12 @@ struct StoreKeeper: Sendable {
             own.hint = commit.hint
             own.tenureSeconds = UInt64(max(tenure, 0))
             own.clusterTime = time
+            changeOwn()
+        case .published(let signed):
+            // A node without a claim may never commit.
+            let isNew = own.record.map { $0.version < signed.version && $0.record.endpoints != signed.record.endpoints }
+            guard isNew ?? (signed.record.role == .observer) else { break }
+            (own.record, own.claim) = (signed, signed.claim)
             changeOwn()
         case .vtepMAC(let address):
             own.vtepMAC = address

@@ -129,7 +129,8 @@ final class Transport: Sendable {
             let plaintext = try sealer.open(datagram.bytes)
             rejections.withLock { $0.budget.opened(source, at: now) }
             return OpenedDatagram(
-                bytes: plaintext, source: datagram.source, key: DatagramSealer.keyID(of: datagram.bytes))
+                bytes: plaintext, source: datagram.source, key: DatagramSealer.keyID(of: datagram.bytes),
+                destination: datagram.destination)
         } catch {
             reject(datagram, error, now)
             return nil
@@ -178,4 +179,6 @@ struct OpenedDatagram: Hashable, Sendable {
     var source: Endpoint
     /// Meaningless in an insecure cluster.
     var key: KeyID
+    /// The address of this machine at which it arrived.
+    var destination: IPv4Address?
 }

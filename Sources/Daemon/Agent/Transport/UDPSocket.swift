@@ -292,7 +292,10 @@ extension UDPSocket {
     /// (SO_ATTACH_REUSEPORT_CBPF, socket(7)). Another feltd still finds the port taken: it binds without SO_REUSEPORT.
     func branch(at offset: Int, mask: UInt8) -> UDPSocket? {
         Self.set(descriptor, SOL_SOCKET, SO_REUSEPORT, 1)
-        let branch = try? UDPSocket(binding: localEndpoint) { Self.set($0, SOL_SOCKET, SO_REUSEPORT, 1) }
+        let branch = try? UDPSocket(binding: localEndpoint) {
+            Self.set($0, SOL_SOCKET, SO_REUSEPORT, 1)
+            Self.set($0, Int32(IPPROTO_IP), IP_MULTICAST_ALL, 0)
+        }
         // Each is a sock_filter (linux/filter.h): load a byte, jump if a bit is set, return the index of a socket.
         let instructions: [(code: UInt16, ifTrue: UInt8, ifFalse: UInt8, value: UInt32)] = [
             (0x30, 0, 0, UInt32(offset)), (0x45, 0, 1, UInt32(mask)), (0x06, 0, 0, 1), (0x06, 0, 0, 0),
@@ -323,31 +326,6 @@ package struct SocketError: Error, Hashable, Sendable, CustomStringConvertible {
         case EACCES: return "\(what): permission denied; use a port above 1023"
         default: return "\(what): \(errorText(code))"
         }
-    }
-}
-
-/// Multicast on one interface (ip(7)): datagrams to a group stay on the local network, TTL 1.
-extension UDPSocket {
-    /// Joins the group on this interface and sends to groups through it. Leaves the group on the former interface.
-    /// - Returns: the errno of the call that failed. 0 if none did.
-    func joinGroup(_ group: IPv4Address, interface index: Int32, leaving former: Int32?) -> Int32 {
-        let level = Int32(IPPROTO_IP)
-        if let former, former != index { _ = request(group, former, level, IP_DROP_MEMBERSHIP) }
-        let joined = request(group, index, level, IP_ADD_MEMBERSHIP)
-        guard joined == 0 || joined == EADDRINUSE else { return joined }
-        Self.set(descriptor, level, IP_MULTICAST_TTL, 1)
-        Self.set(descriptor, level, IP_MULTICAST_LOOP, 0)
-        // Deliver only groups that this socket has joined, not those that other programs on the machine have.
-        Self.set(descriptor, level, IP_MULTICAST_ALL, 0)
-        return request(group, index, level, IP_MULTICAST_IF)
-    }
-
-    private func request(_ group: IPv4Address, _ index: Int32, _ level: Int32, _ option: Int32) -> Int32 {
-        var request = ip_mreqn()
-        request.imr_multiaddr.s_addr = group.bits.bigEndian
-        request.imr_ifindex = index
-        let length = socklen_t(MemoryLayout<ip_mreqn>.size)
-        return setsockopt(descriptor, level, option, &request, length) == 0 ? 0 : errno
     }
 }
 

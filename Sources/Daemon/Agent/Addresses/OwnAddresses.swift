@@ -1,0 +1,88 @@
+internal import Addressing
+internal import Dataplane
+internal import Gossip
+internal import LeaseLedger
+
+/// What a node uses each address of its machine for.
+struct OwnAddresses: Equatable, Sendable {
+    /// For the node's record. The first is where peers send their containers' packets.
+    let endpoints: [Endpoint]
+    /// For the table of paths.
+    let local: [LocalAddress]
+    /// Where the node searches for peers.
+    let lans: [Underlay]
+    /// Whether the underlay may move to another address.
+    let hasChoice: Bool
+
+    /// A socket can join 20 groups (net.ipv4.igmp_max_memberships).
+    private static let mostLANs = 16
+
+    /// - Parameter overlay: the cluster's network, if it is known.
+    init(_ attachment: NetworkAttachment, _ configuration: FeltdConfiguration, overlay: IPv4Block?) {
+        let (underlay, bound) = (attachment.underlay, configuration.boundAddress)
+        let outer = attachment.addresses.filter {
+            $0.underlay == underlay || overlay?.contains($0.underlay.address) != true
+        }
+        let allowed = outer.filter { $0.isAllowed && (bound == nil || bound == .v4($0.underlay.address)) }
+        let stable = allowed.filter(\.isStable)
+        let first = configuration.publicIP ?? .v4(underlay.address)
+        let others = stable.map { AnyIPAddress.v4($0.underlay.address) }.filter { $0 != first }
+        endpoints = ([first] + others).prefix(NodeRecord.mostEndpoints).map {
+            Endpoint(address: $0, port: configuration.bindPort)
+        }
+        // A network that the operator has excluded ranks last, like another VPN.
+        local = outer.map {
+            LocalAddress(
+                $0.underlay.address, prefixLength: $0.underlay.prefixLength,
+                isTunnel: $0.underlay != underlay && ($0.isTunnel || !allowed.contains($0)))
+        }
+        lans = stable.filter { $0.hasCarrier && !$0.isTunnel && $0.underlay.prefixLength < 32 }
+            .prefix(Self.mostLANs).map(\.underlay)
+        hasChoice = attachment.hasChoice && bound == nil
+    }
+
+    func contains(_ address: IPv4Address) -> Bool { local.contains { $0.address == address } }
+}
+
+extension FeltdConfiguration {
+    /// The only address on which gossip listens. Nil if it listens on all.
+    var boundAddress: AnyIPAddress? { bindAddress == .v4(IPv4Address(bits: 0)) ? nil : bindAddress }
+
+    /// Whether the node searches its LANs for missing peers. Multicast does not reach a socket with an address.
+    var searchesLANs: Bool { allowsMulticast && !insecure && boundAddress == nil }
+
+    var token: JoinToken? {
+        joins.lazy.compactMap { if case .token(let token) = $0 { token } else { nil } }.first
+    }
+}
+
+extension ClusterView {
+    /// Where a new machine may reach the cluster.
+    var tokenSeeds: [Endpoint] {
+        let own = (gossip.ledger?.own ?? context.firstRecord).endpoints
+        let peers = (gossip.ledger?.table.all.map(\.record) ?? [])
+            .filter { $0.nodeID != gossip.nodeID && gossip.isLive($0.nodeID) }
+            .sorted { ($0.isBehindNAT ? 1 : 0, $0.nodeID) < ($1.isBehindNAT ? 1 : 0, $1.nodeID) }
+            .map { record -> [Endpoint] in
+                guard let proven = gossip.path(to: record.nodeID, at: now)?.lastDirect,
+                    !record.endpoints.contains(proven)
+                else { return record.endpoints }
+                return [proven] + record.endpoints
+            }
+        return JoinToken.seeds(own: own + gossip.observedEndpoints.prefix(1), peers: peers)
+    }
+}
+
+extension JoinToken {
+    /// This node's endpoints, then the first of each peer, then the second, as far as there is room.
+    /// Peers with a public address come first.
+    static func seeds(own: [Endpoint], peers: [[Endpoint]]) -> [Endpoint] {
+        func isPublic(_ peer: [Endpoint]) -> Bool { peer.first?.address.v4?.isPrivate == false }
+        let ranked = peers.filter(isPublic) + peers.filter { !isPublic($0) }
+        let theirs = (0...NodeRecord.mostEndpoints).flatMap { place in
+            ranked.compactMap { $0.dropFirst(place).first }
+        }
+        var seen: Set<Endpoint> = []
+        return Array((own + theirs).filter { $0.port != 0 && seen.insert($0).inserted }.prefix(mostSeeds))
+    }
+}

@@ -133,8 +133,9 @@ private struct Newcomer {
             let status = try client.call(ControlMethods.status)
             let leases = try client.call(ControlMethods.list)
             let peers = leases.filter { !$0.isSelf && $0.liveness == .alive }
-            if let own = leases.first(where: \.isSelf)?.publicIP, peers.isEmpty, joinsOnly(own) {
-                return .failure(StartFailure("the token is this machine's own: run the command on another machine."))
+            let invitation = Invitation(token: try? client.call(ControlMethods.token).token)
+            if peers.isEmpty, let problem = invitation.problem(joining: settings.joins, status) {
+                return .failure(StartFailure(problem))
             }
             if let missing = missing(status, peers) { return .failure(StartFailure(missing)) }
             if awaitsTests, let peer = peers.first(where: { $0.path?.cause == .testing }) {
@@ -142,19 +143,10 @@ private struct Newcomer {
             }
             let reach = Reach(peers)
             if let problem = reach.problem { return .failure(StartFailure(problem)) }
-            return .success(greeting(status, reach, token: try? client.call(ControlMethods.token).token))
+            return .success(greeting(status, reach, invitation))
         } catch {
             return .failure(StartFailure("\(error)."))
         }
-    }
-
-    /// Whether the tokens lead to no machine but this one.
-    private func joinsOnly(_ own: String) -> Bool {
-        !settings.joins.isEmpty
-            && settings.joins.allSatisfy { target in
-                guard case .token(let token) = target else { return false }
-                return token.seeds.allSatisfy { "\($0.address)" == own }
-            }
     }
 
     /// What keeps this machine's containers from reaching others. Nil if nothing does.
@@ -167,16 +159,14 @@ private struct Newcomer {
         return nil
     }
 
-    private func greeting(_ status: StatusInfo, _ reach: Reach, token: String?) -> String {
-        let join = token.map { "echo \($0) | sudo feltd up --join -" } ?? "sudo feltd up --insecure --join ADDRESS"
+    private func greeting(_ status: StatusInfo, _ reach: Reach, _ invitation: Invitation) -> String {
         let notes = ((status.settingWarnings ?? []) + (status.dataplane.notes ?? [])).map {
             "\nNote: \($0.subject) \($0.message)"
         }.joined()
         return """
             \(status.node) has the subnet \(status.lease ?? "none")\(reach.clause).\(reach.exceptions)\(notes)
 
-            To add a machine, run there (keep this line secret):
-              \(join)
+            \(invitation)
             To connect containers, see `leasectl network --help`.
             """
     }

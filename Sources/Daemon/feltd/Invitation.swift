@@ -1,0 +1,44 @@
+internal import Addressing
+internal import Agent
+internal import ControlAPI
+
+/// What `feltd up` says about tokens.
+struct Invitation: CustomStringConvertible {
+    /// This machine's token. Nil in an insecure cluster.
+    private let token: JoinToken?
+
+    init(token: String?) { self.token = token.flatMap { try? JoinToken(parsing: $0) } }
+
+    /// How to add the next machine.
+    var description: String {
+        guard let token else { return "To add a machine, run there:\n  sudo feltd up --insecure --join ADDRESS" }
+        let text = """
+            To add a machine, run there (keep this line secret):
+              echo \(token.text) | sudo feltd up --join -
+            The token leads to \(Self.list(token.seeds)).
+            """
+        guard token.seeds.allSatisfy({ $0.address.v4?.isPrivate == true }) else { return text }
+        return """
+            \(text)
+            It has only private addresses. If machines join over the Internet, first run here:
+              sudo feltd up --public-ip ADDRESS
+            """
+    }
+
+    /// Why the token in --join has led to no peer. Nil if there is none, or if the cause may lie elsewhere.
+    func problem(joining joins: [FeltdConfiguration.JoinTarget], _ status: StatusInfo) -> String? {
+        for case .token(let given) in joins {
+            if status.state == "joining" {
+                return "no machine of the cluster answers at \((status.seeds ?? []).joined(separator: ", ")); "
+                    + "open that UDP port, or add a member's address with --join ADDRESS."
+            }
+            // Machines in different networks may share some addresses.
+            if joins.count == 1, let token, Set(given.seeds).isSubset(of: token.seeds) {
+                return "the token is this machine's own: run the command on another machine."
+            }
+        }
+        return nil
+    }
+
+    private static func list(_ seeds: [Endpoint]) -> String { seeds.map(\.description).joined(separator: ", ") }
+}

@@ -22,6 +22,10 @@ struct Conformance: Sendable, CustomTestStringConvertible {
         let vpn = try BackgroundProcess(
             node.namespace.inside(["socat", "UDP-LISTEN:51820", "STDOUT"]), log: "\(node.folder)/vpn")
         try await waitUntil("the port is taken", node.namespace.run("ss", "-lnu").output) { $0.contains(":51820") }
+        if flags.contains("--iface") {
+            try node.namespace.ip(
+                "link add wan up type bridge", "addr add 192.0.2.1/24 dev wan", "route replace default dev wan")
+        }
         let untouched = try state(of: node)
         try await start(node, beside: peer)
         let pod = try peer.addPod()
@@ -105,7 +109,7 @@ extension Integration {
         @Test(arguments: [
             Conformance(backend: .vxlan, flags: ["--mtu", "1300"], role: .holder, device: "flannel.1"),
             Conformance(backend: .vxlan, flags: ["--direct-routing"], role: .released, device: "eth0"),
-            Conformance(backend: .hostGateway, role: .observer, device: "eth0"),
+            Conformance(backend: .hostGateway, flags: ["--iface", "eth0"], role: .observer, device: "eth0"),
         ])
         func `a node survives a stop, a second network, a restart, cleanup and a reboot`(_ node: Conformance)
             async throws

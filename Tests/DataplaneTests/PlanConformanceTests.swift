@@ -174,6 +174,9 @@ import Testing
         let running = try Node(setup, role)
         var stopped = running
         stopped.input.configuration.apply(DataplaneOptions())
+        // Only a holder is sure to have stored its record.
+        let recorded = setup.offersWireGuard && role == .member ? WireGuardOffer(publicKey: [], port: 8_473) : nil
+        stopped.input.configuration.restoreOffer(recorded, options: nil, devices: running.kernel.devices)
         let options = DataplaneOptions(
             leftBy: stopped.input.configuration, devices: running.kernel.devices, routes: running.kernel.routes,
             underlay: running.input.underlay)

@@ -1,6 +1,6 @@
 package import Addressing
 package import ControlAPI
-internal import Dataplane
+package import Dataplane
 internal import LeaseLedger
 package import LeaseStore
 internal import Netlink
@@ -72,6 +72,13 @@ package struct StoredCluster {
 
     // MARK: Data plane
 
+    /// Tells this network's devices and routes from others.
+    package func ownership(of instance: Instance) -> Ownership {
+        var offers = state.own?.record?.record.tunnels.map(\.kind) ?? []
+        if OptionsFile(besideDatabase: path).read()?.requiresEncryption != nil { offers.append(.wireGuard) }
+        return Ownership(instance: instance, settings: state.settings, offers: offers)
+    }
+
     /// What the kernel should hold.
     package func dataplane(of instance: Instance) throws -> DataplaneInfo {
         guard let settings = state.settings, let own = state.own else {
@@ -81,13 +88,15 @@ package struct StoredCluster {
         var configuration = DataplaneConfiguration(
             instance: instance, settings: settings, vtepMAC: own.vtepMAC ?? MACAddress(locallyAdministered: 0),
             ownSubnet: table.standingClaim(of: own.nodeID)?.claim.subnet)
-        configuration.wireGuard = record?.wireGuard.map { WireGuardOptions(privateKey: [], port: $0.port) }
+        let stored = OptionsFile(besideDatabase: path).read()
         let (kernel, driver) = (try KernelReader(), try DataplaneDriver(readingOnly: true))
-        let devices = try driver.devices(of: configuration.ownership)
+        let devices = try driver.devices(of: ownership(of: instance))
+        configuration.restoreOffer(record?.wireGuard, options: stored, devices: devices)
+        let request = UnderlayRequest(interfaces: stored?.interface.map { [$0] } ?? [], publicIP: record?.publicIP.v4)
         let underlay =
-            try underlay(of: devices, kernel) ?? UnderlaySelector.select(UnderlayRequest(publicIP: record?.publicIP.v4))
+            try underlay(of: devices, kernel) ?? UnderlaySelector.select(request)
         let options =
-            try OptionsFile(besideDatabase: path).read()
+            try stored
             ?? DataplaneOptions(
                 leftBy: configuration, devices: devices, routes: kernel.routes(into: settings.pool.network),
                 underlay: underlay)

@@ -5,6 +5,7 @@ internal import Dataplane
 internal import Diagnosis
 internal import Documents
 internal import Glibc
+internal import Inspection
 internal import LeaseLedger
 internal import LeaseStore
 internal import Netlink
@@ -140,10 +141,9 @@ struct Cleanup: ParsableCommand {
     }
 
     func run() throws {
-        let state = try? LeaseStoreReader(database: options.database).read().state
-        let settings = state?.settings
-        let offers = state?.own?.record?.record.tunnels.map(\.kind) ?? []
-        let ownership = Ownership(instance: options.instance, settings: settings, offers: offers)
+        let stored = try? StoredCluster(database: options.database)
+        let ownership = stored?.ownership(of: options.instance) ?? Ownership(instance: options.instance, settings: nil)
+        let settings = ownership.settings
         try checkNotRunning(settings?.pool.network)
         let driver = try DataplaneDriver()
         let found = try driver.leftovers(of: ownership)

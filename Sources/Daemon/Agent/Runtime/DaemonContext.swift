@@ -96,6 +96,10 @@ struct DaemonContext: Sendable {
 }
 
 extension FeltdConfiguration {
+    var choosesInterface: Bool {
+        !interfaces.isEmpty || !interfaceExpressions.isEmpty || canReach != nil || publicIP != nil
+    }
+
     var dataplaneOptions: DataplaneOptions {
         var options = DataplaneOptions()
         (options.device, options.mtu, options.blackhole) = (device, mtu, blackhole)

@@ -93,7 +93,9 @@ extension Launcher {
                 throw conflict
             }
         }
-        await session.store.save(configuration.dataplaneOptions)
+        var options = configuration.dataplaneOptions
+        if configuration.choosesInterface { options.interface = session.underlay.name }
+        await session.store.save(options)
         let gossip = makeGossip(context, session, identity, settings, reserved: reserved)
         let daemon = Daemon(
             context: context, gossip: gossip, own: own, attachment: session.attachment,

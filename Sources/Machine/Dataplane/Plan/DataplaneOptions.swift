@@ -1,9 +1,11 @@
 internal import Addressing
-internal import LeaseLedger
+package import LeaseLedger
 package import Netlink
 
 /// The operator's options that shape the plan, and that neither the cluster's settings nor the node's record tell.
 package struct DataplaneOptions: Codable, Hashable, Sendable {
+    /// The underlay's interface, if the operator chose it.
+    package var interface: String?
     package var device: String?
     package var mtu: UInt32?
     package var learning = false
@@ -32,6 +34,17 @@ package struct DataplaneOptions: Codable, Hashable, Sendable {
 }
 
 extension DataplaneConfiguration {
+    /// Sets whether a stopped node offers WireGuard. Its record alone does not tell: the stored record of a node without
+    /// a subnet may be outdated or missing.
+    /// - Parameter devices: the network's own.
+    package mutating func restoreOffer(_ recorded: WireGuardOffer?, options: DataplaneOptions?, devices: [Link]) {
+        let hasTraces = recorded != nil || devices.contains { $0.kind == WireGuardTunnel.deviceKind }
+        let isAsked = options.map { $0.requiresEncryption != nil } ?? hasTraces
+        let isOffered = settings.backend == .wireGuard || isAsked && changesKernel
+        // Without a record, gossip's usual port is the likeliest.
+        wireGuard = isOffered ? WireGuardOptions(privateKey: [], port: recorded?.port ?? 8_473) : nil
+    }
+
     package mutating func apply(_ options: DataplaneOptions) {
         (deviceName, mtu, blackhole) = (options.device ?? settings.deviceName, options.mtu, options.blackhole)
         (learning, gbp, udpChecksum) = (options.learning, options.gbp, options.udpChecksum)

@@ -79,9 +79,13 @@ package struct IPv6Address: IPAddress {
     package static var family: Int32 { AF_INET6 }
     package static let familyName = "IPv6"
 
-    package let bits: UInt128
+    /// Two halves, because debug builds of Swift 6.3 misalign values that contain a UInt128, and crash.
+    private let high: UInt64
+    private let low: UInt64
 
-    package init(bits: UInt128) { self.bits = bits }
+    package var bits: UInt128 { UInt128(high) << 64 | UInt128(low) }
+
+    package init(bits: UInt128) { (high, low) = (UInt64(bits >> 64), UInt64(truncatingIfNeeded: bits)) }
 
     package static func < (left: Self, right: Self) -> Bool { left.bits < right.bits }
 

@@ -94,7 +94,7 @@ extension Launcher {
             }
         }
         var options = configuration.dataplaneOptions
-        if configuration.choosesInterface { options.interface = session.underlay.name }
+        if configuration.choosesInterface { options.interface = session.attachment.underlay.name }
         await session.store.save(options)
         let gossip = makeGossip(context, session, identity, settings, reserved: reserved)
         let daemon = Daemon(

@@ -113,7 +113,14 @@ extension Integration {
             try away.stop()
             let third = try here.leasectl.addKey().id
             try here.leasectl.must("key", "use", third)
-            for id in [old, second] { try here.leasectl.must("key", "remove", id) }
+            #expect(try !here.leasectl.must("key", "remove", old).errors.contains("n3"))
+            let removal = (try here.leasectl.base + ["key", "remove", second]).joined(separator: " ")
+            let asked = try Command.run([
+                "sh", "-c", "echo n | script --quiet --return --command '\(removal)' /dev/null",
+            ])
+            #expect(asked.status == .exited(5) && asked.output.contains("Remove the key?"), "\(asked)")
+            let warning = try here.leasectl.must("key", "remove", second).errors
+            #expect(warning.contains(": n3;") && warning.contains("leasectl token"))
             // A node that still has an old key would admit it and pass the new one on.
             try await lab.waitKeys(Array(lab.nodes.prefix(2)), sealing: third, holding: [third])
             try away.start()

@@ -32,7 +32,10 @@ extension Integration {
             // It has the cluster's key and its own identity.
             try stolen.start()
             try await waitUntil("it has been told and says so", stolen.log) { $0.contains("member-banned") }
-            #expect(try stolen.leasectl.run("status").output.contains("banned"))
+            let status = try stolen.leasectl.run("status")
+            #expect(status.status == .exited(5) && status.output.contains("banned"), "\(status)")
+            #expect(try stolen.doctor().finding("node-banned") != nil)
+            #expect(other.log.contains("n3 is banned by n1") && stolen.log.contains("was revoked on n1"))
             // This node restarts while the other one that knows of the ban is down.
             try other.stop()
             try await node.restart()

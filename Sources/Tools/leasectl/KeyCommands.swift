@@ -1,6 +1,7 @@
 internal import Addressing
 import ArgumentParser
 internal import ControlAPI
+internal import Glibc
 
 /// Shows and rotates the cluster's keys while the cluster runs.
 struct Key: ParsableCommand {
@@ -119,6 +120,8 @@ struct KeyRemove: ParsableCommand {
             waits for these nodes first, and returns when no live node has the key any more. It exits with 124 if that \
             takes longer than --timeout.
 
+            Names the machines that are off and have no other key. On a terminal it asks first, unless --force is given.
+
             Example: leasectl key remove b53ae5d6 --wait
             """)
     @OptionGroup var operation: OperationOptions
@@ -128,6 +131,7 @@ struct KeyRemove: ParsableCommand {
 
     func run() throws {
         let (options, id) = (operation.options, id.lowercased())
+        try warnOfAbsentNodes(id, options)
         if operation.dryRun { return try KeyPlan.show("remove", id, "remove", options) }
         let patience = Patience(options)
         if operation.wait, !force {
@@ -143,6 +147,24 @@ struct KeyRemove: ParsableCommand {
             }
         }
         try options.print(ring)
+    }
+
+    private func warnOfAbsentNodes(_ id: String, _ options: GlobalOptions) throws {
+        let ring = try options.connect().call(ControlMethods.keyList)
+        // The daemon refuses the others.
+        guard id != ring.sealing, ring.keys.contains(where: { $0.id == id }) else { return }
+        let remaining = Set(ring.keys.map(\.id)).subtracting([id])
+        let absent = ring.nodes.filter { $0.liveness.isLive != true && remaining.isDisjoint(with: $0.keys) }
+        guard !absent.isEmpty else { return }
+        Console.note(
+            "off now, and locked out without key \(id): \(absent.map(\.node).joined(separator: ", ").shown); to let "
+                + "one back in, pass the output of `leasectl token` to `feltd up --join -` there")
+        guard !force, !operation.dryRun, [STDIN_FILENO, STDOUT_FILENO, STDERR_FILENO].allSatisfy({ isatty($0) == 1 })
+        else { return }
+        Console.complain("Remove the key? [y/N] ")
+        guard ["y", "yes"].contains(readLine()?.lowercased()) else {
+            throw ControlError(.conflict, "key \(id) stays; remove it when these machines are back")
+        }
     }
 }
 

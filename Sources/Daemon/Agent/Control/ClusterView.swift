@@ -215,7 +215,7 @@ struct ClusterView: Sendable {
         counters["datagramsOutdatedStranger"] = keyKeeper.outdatedUnknown
         return StatusInfo(
             cluster: context.clusterID.hexadecimal, node: name(of: gossip.nodeID), nodeID: gossip.nodeID.description,
-            ready: reconciler.isReady && holding.isSettled,
+            ready: reconciler.isReady && holding.isSettled && ledger?.isBanned != true,
             lease: ledger?.heldClaim?.subnet.description,
             backend: gossip.settings?.backend.label ?? "unsettled", state: state, peers: peers,
             paths: PathVerdicts(self).summary,
@@ -326,6 +326,30 @@ extension ClusterView {
     /// What the operator has to do after a change of subnet.
     private static let advice = ". Running containers keep their old addresses and are cut off: restart them"
 
+    /// The node that signed the latest such revocation.
+    private func issuer(against nodeID: NodeID, _ reason: SignedRevocation.Reason) -> NodeID? {
+        let all = gossip.ledger?.table.revocations.values.filter {
+            $0.revocation.nodeID == nodeID && $0.reason == reason
+        }
+        return all?.max { $0.revocation.claimEpoch < $1.revocation.claimEpoch }
+            .map { NodeIdentity.nodeID(of: $0.issuerKey) }
+    }
+
+    private func place(of issuer: NodeID?) -> String { issuer.map { " on \(name(of: $0))" } ?? "" }
+
+    func describeBan(of nodeID: NodeID) -> EventInfo {
+        let issuer = issuer(against: nodeID, .banned)
+        let by = issuer.map { " by \(name(of: $0)) (\($0.short))" } ?? ""
+        let message =
+            nodeID == gossip.nodeID
+            ? "this node is banned from the cluster\(by); all others ignore it. If that was a mistake, remove "
+                + "\(context.configuration.stateDirectory)/identity and start again with a token: it returns as a new node"
+            : "\(name(of: nodeID)) is banned\(by): its identity is refused and its claim revoked"
+        return EventInfo(
+            kind: .memberBanned, node: name(of: nodeID), nodeID: nodeID.description, message: message,
+            other: issuer.map(party))
+    }
+
     /// The event as watchers, the log and the journal show it, and its log level.
     func describe(_ event: LeaseEvent) -> (EventInfo, Logger.Level) {
         func theirs(
@@ -354,10 +378,9 @@ extension ClusterView {
                 + "claiming another\(Self.advice)"
             return (mine(.lost, subnet, message, other: winner, by: by), .warning)
         case .revoked(let subnet, let reason):
-            return (
-                mine(.revoked, subnet, "\(subnet) was revoked (\(reason.words)); claiming another\(Self.advice)"),
-                .warning
-            )
+            let issuer = issuer(against: gossip.nodeID, reason)
+            let message = "\(subnet) was revoked\(place(of: issuer)) (\(reason.words)); claiming another\(Self.advice)"
+            return (mine(.revoked, subnet, message, other: issuer), .warning)
         case .released(let subnet): return (mine(.released, subnet, "gave \(subnet) back"), .notice)
         case .moved(let old, let new):
             return (mine(.moved, new, "moved from \(old) to \(new); \(old) is given back\(Self.advice)"), .notice)
@@ -377,8 +400,9 @@ extension ClusterView {
         case .leaseRemoved(let nodeID, let subnet):
             return (theirs(.leaseRemoved, nodeID, subnet, "\(name(of: nodeID)) no longer holds \(subnet)"), .info)
         case .leaseRevoked(let nodeID, let subnet, let reason):
-            let message = "\(name(of: nodeID))'s claim on \(subnet) was revoked (\(reason.words))"
-            return (theirs(.leaseRevoked, nodeID, subnet, message), .notice)
+            let issuer = issuer(against: nodeID, reason)
+            let message = "\(name(of: nodeID))'s claim on \(subnet) was revoked\(place(of: issuer)) (\(reason.words))"
+            return (theirs(.leaseRevoked, nodeID, subnet, message, other: issuer.map(party)), .notice)
         case .conflict(let subnet, let winner, let loser, let by):
             let message =
                 "\(name(of: winner)) and \(name(of: loser)) both claim \(subnet); \(name(of: winner)) keeps it (decided "

@@ -401,17 +401,9 @@ extension Daemon {
     }
 
     private func notifyBanned(_ nodeID: NodeID) {
-        let label = name(of: nodeID)
-        let isSelf = nodeID == gossip.nodeID
-        let message =
-            isSelf
-            ? "this node is banned from the cluster; all others ignore it. If that was a mistake, remove "
-                + "\(context.configuration.stateDirectory)/identity and start again with a token: it returns as a new node"
-            : "\(label) is banned: its identity is refused and its claim revoked"
-        log.error(message, id: "member-banned", ["nodeID": nodeID.description])
-        context.publish(
-            EventInfo(
-                kind: .memberBanned, node: label, nodeID: nodeID.description, message: message))
+        let event = view.describeBan(of: nodeID)
+        log.error(event.message, id: "member-banned", ["nodeID": nodeID.description])
+        context.publish(event)
     }
 }
 

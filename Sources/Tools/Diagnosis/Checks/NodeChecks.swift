@@ -25,6 +25,13 @@ enum DaemonChecks {
 
     static func notReady(_ facts: Facts) -> Finding? {
         guard let status = facts.status, !status.ready else { return nil }
+        guard status.state != "banned" else {
+            let identity = "\(Files.parent(of: facts.store.path))/identity".asShellWord
+            return Finding(
+                "node-banned", subject: status.node, what: "this node is banned from the cluster",
+                why: "All other nodes ignore it and drop its packets. `leasectl events` names the node that banned it.",
+                fix: "rm \(identity) && feltd up --join -   # with a new token, if the ban was a mistake")
+        }
         return Finding(
             "not-ready", what: "feltd is not ready: \(status.state), lease \(status.lease ?? "none")",
             why: "Until it holds a lease and its data plane is ready, containers here cannot reach others.",

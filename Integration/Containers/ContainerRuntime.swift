@@ -111,13 +111,14 @@ final class ContainerRuntime {
 
     // MARK: Containers
 
-    func startContainer(_ name: String, network: String = "felt") throws {
+    func startContainer(_ name: String, network: String = "felt", options more: [String] = []) throws {
         switch kind {
         case .docker, .podman:
-            try mustRun(["run", "--detach", "--name", name, "--network", network, "busybox", "sleep", "3600"])
+            try mustRun(
+                ["run", "--detach", "--name", name, "--network", network] + more + ["busybox", "sleep", "3600"])
         case .lxd:
             let options = ["--storage", "default", "--network", "felt0", "--config", "security.privileged=true"]
-            try mustRun(["launch", "busybox", name] + options)
+            try mustRun(["launch", "busybox", name] + options + more)
         }
     }
 

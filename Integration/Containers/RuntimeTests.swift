@@ -84,6 +84,75 @@ extension Integration {
             }
         }
 
+        @Test(arguments: ContainerRuntime.Kind.allCases)
+        func `containers keep their addresses with another MTU, and their host parts in another subnet`(
+            kind: ContainerRuntime.Kind
+        ) async throws {
+            let node = try Lab(nodes: 1).nodes[0]
+            let runtime = try await ContainerRuntime(kind, on: node)
+            func fit(_ subnet: Int, mtu: Int) throws -> Command {
+                let lease = "NETWORK=10.244.0.0/16 SUBNET=10.244.\(subnet).1/24 MTU=\(mtu) IPMASQ=false"
+                try writeText(lease.split(separator: " ").map { "FLANNEL_\($0)\n" }.joined(), to: node.subnetFile)
+                return try runtime.fitNetwork()
+            }
+            try await runtime.start()
+            try runtime.install()
+            _ = try fit(7, mtu: 1_450)
+            let mac = "02:00:00:00:00:77"
+            if kind == .lxd {
+                for name in ["first", "fixed"] { try runtime.startContainer(name) }
+                try runtime.mustRun(["stop", "--force", "fixed"])
+                try runtime.mustRun([
+                    "config", "device", "set", "fixed", "eth0", "ipv4.address=10.244.7.77", "hwaddr=\(mac)",
+                ])
+                try runtime.mustRun(["start", "fixed"])
+                try runtime.mustRun(["project", "create", "shop", "--config", "features.images=false"])
+                try runtime.startContainer("till", options: ["--project", "shop"])
+            } else {
+                for name in ["first", "gap", "third"] { try runtime.startContainer(name) }
+                try runtime.startContainer("fixed", options: ["--ip", "10.244.7.77", "--mac-address", mac])
+                try runtime.startContainer("off", options: ["--ip", "10.244.7.88"])
+                try runtime.mustRun(["kill", "gap", "off"])
+            }
+            let names = ["first", "fixed"] + (kind == .lxd ? [] : ["third"])
+            var before: [String] = []
+            for name in names { before.append(try await runtime.address(of: name)) }
+            for subnet in [7, 9] {
+                let changed = try fit(subnet, mtu: 1_400)
+                if kind == .lxd {
+                    // These containers' init does not shut down when it is asked to.
+                    let advice = try #require(changed.errors.split(separator: "`").dropFirst().first)
+                    #expect(advice.contains("--project shop till"))
+                    try runtime.machine.mustRun([
+                        "sh", "-euc", String(advice).replacing("restart", with: "restart --force"),
+                    ])
+                }
+                for (name, address) in zip(names, before) {
+                    #expect(try await runtime.address(of: name) == address.replacing(".7.", with: ".\(subnet)."))
+                }
+                let links = try runtime.run(in: "fixed", ["ip", "link"]).output
+                #expect(links.contains(mac) && links.contains("mtu 1400"))
+            }
+            guard kind != .lxd else { return }
+            try runtime.mustRun(["start", "off"])
+            #expect(try await runtime.address(of: "off") == "10.244.9.88")
+        }
+
+        @Test(arguments: [(#"{"bridge": "none"}"#, ""), ("{}", "--bip=172.30.0.1/24")])
+        func `dockerd starts again after --compose, and its former file is kept`(file: String, option: String)
+            async throws
+        {
+            let node = try Lab(nodes: 1).nodes[0]
+            try await node.bringUp()
+            let docker = try await ContainerRuntime(.docker, on: node)
+            try docker.machine.mustRun(["sh", "-c", "mkdir -p /etc/docker; echo '\(file)' >/etc/docker/daemon.json"])
+            try await docker.start(script: "exec dockerd \(option)")
+            _ = try docker.fitNetwork(["--compose"])
+            try docker.stop()
+            try await docker.start(script: "exec dockerd \(option)")
+            #expect(try docker.machine.mustRun(["cat", "/etc/docker/daemon.json.before-felt"]).lines == [file])
+        }
+
         @Test func `Docker's default bridge uses the subnet with the options that leasectl prints`() async throws {
             let block = try #require(DocumentationBlock.labelled("docker").first)
             try await expectConnectedByDocker { docker in
@@ -154,6 +223,10 @@ extension Integration {
                     "for i in 1 2; do leasectl network docker >/run/$i 2>&1 & done; wait; cat /run/1 /run/2",
                 ])
                 #expect(both.output.contains(" made") && both.output.contains(" unchanged"), "\(both)")
+
+                try docker.mustRun(["network", "prune", "--force"])
+                #expect(try docker.cure("network-missing").output.contains(" made"))
+                #expect(try docker.finding("network-missing") == nil)
             }
         }
 

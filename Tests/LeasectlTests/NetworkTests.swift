@@ -161,9 +161,12 @@ import Testing
         #expect(try run(Array(file.dropFirst())).output.contains("changed"))
         #expect(read("daemon.json").contains(#""base": "10.244.9.0/24""#))
 
-        try write("{ broken", to: "daemon.json")
-        let refused = try run(file)
-        #expect(refused.status != 0 && refused.errors.contains("daemon.json"), "\(refused)")
-        #expect(read("daemon.json") == "{ broken")
+        #expect(read("daemon.json.before-felt").contains("10.77.0.0/16"))
+        for broken in ["{ broken", #"{"data-root": "/a", "data-root": "/b"}"#] {
+            try write(broken, to: "daemon.json")
+            let refused = try run(file)
+            #expect(refused.status != 0 && refused.errors.contains("daemon.json"), "\(refused)")
+            #expect(read("daemon.json") == broken)
+        }
     }
 }

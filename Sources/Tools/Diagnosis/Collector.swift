@@ -62,6 +62,12 @@ package struct Collector {
         readManagers(&facts)
         progress("checking \(facts.store.path)")
         readStore(&facts)
+        if facts.store.isReadable, let own = facts.ownSubnet,
+            !facts.addresses.contains(where: { own.contains($0.block) && $0.block.prefixLength < 32 }),
+            let made = MadeNetwork(beside: database), made.isMissing
+        {
+            facts.missingNetwork = made
+        }
         probePaths(wanted, &facts, progress)
         facts.unknown += PathChecks.unproven(facts)
         traceFirewall(&facts, progress)

@@ -19,7 +19,7 @@ package enum Diagnosis {
         one(ClusterChecks.unknownKey), one(ClusterChecks.fullTable), ClusterChecks.names, ClusterChecks.fingerprints,
         OverlapChecks.routes, OverlapChecks.addresses, OverlapChecks.pools,
         one(KernelChecks.forwarding), KernelChecks.reversePath, one(KernelChecks.deviceMTU),
-        one(BridgeChecks.cut),
+        one(BridgeChecks.cut), one(BridgeChecks.missingNetwork),
         FirewallChecks.drops, FirewallChecks.lost,
         KernelChecks.entries, DaemonChecks.refused, DaemonChecks.skipped, DaemonChecks.settings,
         one(ManagerChecks.udev), one(ManagerChecks.networkd), one(ManagerChecks.networkdRoutes),
@@ -144,6 +144,8 @@ package struct Facts: Sendable {
     var usesPlainRoutes = false
     /// The containers of this machine to which the kernel has no route.
     var cutContainers: [IPv4Address] = []
+    /// The network of `leasectl network`, if its runtime no longer has it.
+    var missingNetwork: MadeNetwork?
     /// Bridges with ports that are down or have no address.
     var idleBridges: [String] = []
     /// The effective rp_filter of each device.

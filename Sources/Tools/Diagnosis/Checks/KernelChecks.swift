@@ -61,6 +61,17 @@ enum KernelChecks {
 
 /// The bridge of this machine's containers.
 enum BridgeChecks {
+    static func missingNetwork(_ facts: Facts) -> Finding? {
+        guard let network = facts.missingNetwork else { return nil }
+        return Finding(
+            "network-missing", subject: network.name,
+            what: "\(network.runtime) has lost the network \(network.name) that leasectl made",
+            why: "Containers that use it cannot start. `network prune` removes it while none of them runs.",
+            fix:
+                "leasectl network \(network.runtime) --name \(network.name.asShellWord)   # if it is no longer wanted: "
+                + "rm \(MadeNetwork.path(beside: facts.store.path).asShellWord)")
+    }
+
     static func cut(_ facts: Facts) -> Finding? {
         guard let first = facts.cutContainers.first, let own = facts.ownSubnet else { return nil }
         let bridge = facts.idleBridges.count == 1 ? facts.idleBridges[0] : nil

@@ -10,15 +10,17 @@ struct DockerDefaults {
     /// Where the file is, if the path is a link.
     let place: String
     /// The file's present text. Nil if there is none.
-    let present: String?
+    let present: [UInt8]?
     let mode: mode_t
+    /// Where the file is kept as it was before the first change.
+    var copy: String { path + ".before-felt" }
 
     init(reading path: String) throws {
         (self.path, place) = (path, Files.resolved(path))
         do throws(SystemFailure) {
             let file = try Descriptor(opening: path, flags: O_RDONLY)
             let (status, bytes) = (try file.status(), try file.read(limit: 1 << 20))
-            (present, mode) = (String(decoding: bytes, as: UTF8.self), status.st_mode & 0o777)
+            (present, mode) = (bytes, status.st_mode & 0o777)
         } catch {
             guard error.isMissing else {
                 throw DocumentError(
@@ -38,13 +40,15 @@ struct DockerDefaults {
     }
 
     private var settings: JSONValue {
-        get throws {
-            guard let present, !present.allSatisfy(\.isWhitespace) else { return .object([:]) }
-            guard let found = try? JSONLine.decode(JSONValue.self, from: present.utf8), case .object = found else {
-                throw DocumentError(path, "is not a JSON object; correct it first")
-            }
-            return found
-        }
+        get throws { try parsed { try JSONValue(parsing: $0, repeatedKeys: .keepLast) } }
+    }
+
+    private func parsed(by parse: ([UInt8]) throws -> JSONValue) throws -> JSONValue {
+        guard let present, !present.allSatisfy({ $0 <= UInt8(ascii: " ") }) else { return .object([:]) }
+        let found: JSONValue
+        do { found = try parse(present) } catch { throw DocumentError(path, "\(error)") }
+        guard case .object = found else { throw DocumentError(path, "is not a JSON object; correct it first") }
+        return found
     }
 
     /// Room for eight networks, as long as each has room for six containers.
@@ -56,6 +60,27 @@ struct DockerDefaults {
             try !hasPool(in: lease.network ?? lease.subnet, length: lease.subnet.prefixLength)
         else { return nil }
         return pools.line
+    }
+
+    /// Throws if dockerd would not read the new file, or not start with it.
+    private func check(_ daemon: DockerCommandLine, for lease: LeaseVariables) throws {
+        if let other = daemon["--config-file"], other.hasPrefix("/"), Files.resolved(other) != place {
+            throw refusal("dockerd reads \(quoted(other)); name that file with --daemon-file")
+        }
+        for option in ["--default-address-pool", "--default-network-opt"] where daemon[option] != nil {
+            throw refusal("dockerd runs with \(option), and refuses a setting that is given twice; remove the option")
+        }
+        if let address = daemon["--bip"].flatMap(Self.address), lease.subnet.contains(address) {
+            throw refusal("dockerd's --bip gives \(lease.subnet) to docker0; restart it without that option")
+        }
+    }
+
+    private func refusal(_ reason: String) -> ControlError {
+        ControlError(.conflict, "\(path) is unchanged: \(reason)")
+    }
+
+    private static func address(in text: String) -> IPv4Address? {
+        try? IPv4Address(parsing: text.prefix { $0 != "/" })
     }
 
     /// The file's new text. Keeps all other settings.
@@ -71,13 +96,21 @@ struct DockerDefaults {
                 .conflict,
                 "\(lease.subnet) is too small for the networks of several projects; give feltd a --subnet-len up to 26")
         }
-        var settings = try settings
-        // docker0 must not use the lease, nor remember it from an earlier start.
+        // dockerd merges some values of a repeated key and replaces others, so such a file is refused.
+        var settings = try parsed { try JSONValue(parsing: $0) }
+        let daemon = DockerCommandLine()
+        try check(daemon, for: lease)
+        // docker0 must not use the lease, nor remember it from an earlier start. dockerd refuses an address for a
+        // bridge that the user names, and for "none".
+        let namesBridge = daemon["--bridge"] != nil || (settings["bridge"] ?? .string("")) != .string("")
         var bridge: IPv4Address?
-        if case .string(let text)? = settings["bip"] {
-            bridge = try? IPv4Address(parsing: text.prefix { $0 != "/" })
+        if case .string(let text)? = settings["bip"] { bridge = Self.address(in: text) }
+        if !namesBridge, daemon["--bip"] == nil, bridge.map({ lease.subnet.contains($0) }) ?? true {
+            guard bridge == nil || settings["fixed-cidr"] == nil && settings["default-gateway"] == nil else {
+                throw refusal("docker0 has to leave \(lease.subnet); remove fixed-cidr and default-gateway first")
+            }
+            settings["bip"] = .string(present ?? "172.17.0.1/16")
         }
-        if bridge.map({ lease.subnet.contains($0) }) ?? true { settings["bip"] = .string(present ?? "172.17.0.1/16") }
         settings["default-address-pools"] = .array([
             .object(["base": .string("\(lease.subnet)"), "size": .number(length)])
         ])
@@ -90,7 +123,6 @@ struct DockerDefaults {
             drivers["bridge"] = options
             settings["default-network-opts"] = drivers
         }
-        // Decoding sorts the keys, so the same settings always give the same text.
-        return try JSONLine.decode(JSONValue.self, from: Array(settings.pretty.utf8)).pretty + "\n"
+        return settings.pretty + "\n"
     }
 }

@@ -1,6 +1,7 @@
 internal import Addressing
 import ArgumentParser
 internal import ControlAPI
+internal import Diagnosis
 internal import Glibc
 internal import POSIX
 
@@ -10,7 +11,7 @@ struct NetworkCommand: ParsableCommand {
         discussion: """
             Makes a network `felt` (incus and lxd: `felt0`) from this machine's lease; containers on it are reached from all \
             nodes. Does nothing if it fits. After a change of the subnet it makes the network anew and moves the containers \
-            over; those of incus and lxd must be restarted, and are named.
+            over, with the same host parts; those of incus and lxd must be restarted, and are named.
 
             With --compose Docker gives each Compose project a network of the machine's subnet instead, without a change of \
             the project's file. It writes Docker's daemon.json; restart Docker then. Later runs need no --compose.
@@ -53,11 +54,12 @@ struct NetworkCommand: ParsableCommand {
         let usual = options.instance.name.map { "felt-\($0)" } ?? (runtime.isLikeDocker ? "felt" : "felt0")
         let network = RuntimeNetwork(runtime: runtime, name: name ?? usual, lease: lease)
         var result = Result(runtime: runtime.rawValue, network: network.name, subnet: "\(lease.subnet)")
-        let unconnected = RuntimeNetwork.Unconnected(
+        let unconnected = UnconnectedContainers(
             path: Files.parent(of: options.database) + "/unconnected-\(runtime.rawValue)-\(network.name)")
         // Left by an earlier run that failed.
         var containers = unconnected.containers
         var steps: [RuntimeNetwork.Step]
+        var (outdated, keepsSubnet): ([AttachedContainer], Bool) = ([], false)
         switch try network.presence() {
         case .fitting: steps = network.connecting(containers)
         case .none:
@@ -68,12 +70,14 @@ struct NetworkCommand: ParsableCommand {
         case .outdated(let present, let hasSubnet):
             if !hasSubnet { try lease.checkFree() }
             result.state = .changed
+            keepsSubnet = hasSubnet
             steps = network.moving(present, isFirewallOfNftables: try hasNftables())
             if runtime.isLikeDocker {
                 containers.removeAll { container in present.contains { $0.name == container.name } }
                 steps += network.connecting(containers)
                 containers += present
             } else {
+                outdated = present
                 result.toRestart = present.map(\.name)
             }
         }
@@ -88,7 +92,16 @@ struct NetworkCommand: ParsableCommand {
             network.removeLeftBridge()
             throw error
         }
-        try show(result)
+        MadeNetwork(runtime: runtime.rawValue, name: network.name).remember(beside: options.database)
+        let forgotten = steps.compactMap(\.container).filter {
+            result.moved.contains($0.name) && network.restoreMAC(of: $0)
+        }
+        try show(result, keepsSubnet: keepsSubnet, outdated: outdated)
+        if !forgotten.isEmpty {
+            Console.note(
+                "Docker gives \(forgotten.map(\.name).joined(separator: ", ")) another MAC address at the next start; "
+                    + "recreate containers that need their --mac-address")
+        }
         if !containers.isEmpty || !result.toRecreate.isEmpty { throw ExitCode(Status.unhealthy) }
     }
 
@@ -168,10 +181,14 @@ struct NetworkCommand: ParsableCommand {
             dockerBridge: try lease.otherAddress(of: LeaseVariables.dockerBridge))
         guard !dryRun else { return Console.print(text) }
         var result = Result(runtime: "docker", network: "every Compose project's", subnet: "\(lease.subnet)")
-        if text != file.present {
+        if Array(text.utf8) != file.present {
             // dockerd does not start if an interface covers its whole pool.
             try lease.checkFree(forNetworksOf: DockerDefaults.networkLength(in: lease.subnet))
             try Files.makeDirectories(Files.parent(of: file.place))
+            if let present = file.present, try !isForCompose(lease) || !Files.exists(file.copy) {
+                try Files.write(present, to: file.copy, mode: file.mode)
+                Console.note("kept a copy of \(daemonFile) as \(file.copy)")
+            }
             try Files.write(Array(text.utf8), to: file.place, mode: file.mode)
             result.state = .changed
             if let former = try file.otherPools(than: lease) {
@@ -181,20 +198,29 @@ struct NetworkCommand: ParsableCommand {
                 "wrote \(daemonFile); now `systemctl restart docker`, and `docker compose down && docker compose up -d`"
             )
         }
+        MadeNetwork.forget(beside: options.database)
         try show(result)
     }
 
-    private func show(_ result: Result) throws {
+    private func show(_ result: Result, keepsSubnet: Bool = false, outdated: [AttachedContainer] = []) throws {
         try options.print(result, names: [result.network]) { _ in
             options.text(
                 Table(
                     columns: ["RUNTIME", "NETWORK", "SUBNET", "STATE"],
                     rows: [[result.runtime, result.network, result.subnet, result.state.rawValue]]))
         }
-        if !result.moved.isEmpty { Console.note("new addresses for \(result.moved.joined(separator: ", "))") }
-        if !result.toRestart.isEmpty {
-            let names = result.toRestart.joined(separator: " ")
-            Console.note("these containers keep their old addresses until `\(runtime.program) restart \(names)`")
+        if !result.moved.isEmpty {
+            let names = result.moved.joined(separator: ", ")
+            Console.note(keepsSubnet ? "reconnected \(names) with the same addresses" : "new addresses for \(names)")
+        }
+        if !outdated.isEmpty {
+            let commands = Dictionary(grouping: outdated, by: \.projectOption).map { project, containers in
+                ([runtime.program, "restart"] + project + containers.map(\.name)).map(\.asShellWord)
+                    .joined(separator: " ")
+            }
+            Console.note(
+                "these containers keep their old \(keepsSubnet ? "MTU" : "addresses") until "
+                    + "`\(commands.sorted().joined(separator: "; "))`")
         }
         if !result.toRecreate.isEmpty {
             let names = result.toRecreate.joined(separator: ", ")

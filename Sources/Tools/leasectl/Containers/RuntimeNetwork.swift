@@ -56,6 +56,8 @@ struct RuntimeNetwork {
     let name: String
     let lease: LeaseVariables
 
+    typealias Container = AttachedContainer
+
     /// A command of the runtime.
     struct Step: Equatable {
         var arguments: [String]
@@ -83,40 +85,6 @@ struct RuntimeNetwork {
             var step = self
             step.isRetried = true
             return step
-        }
-    }
-
-    /// A container on the network, with the names by which others on the network find it.
-    struct Container: Equatable {
-        var name: String
-        var aliases: [String] = []
-    }
-
-    /// Containers that were taken off the former network and are not on the new one yet. The file survives a failure
-    /// between the two, so that the next run connects them.
-    struct Unconnected {
-        let path: String
-
-        var containers: [Container] {
-            let text = (try? Files.read(path)).map { String(decoding: $0, as: UTF8.self) } ?? ""
-            return text.split(separator: "\n").compactMap { line in
-                let words = line.split(separator: " ").map(String.init)
-                return words.first.map { Container(name: $0, aliases: Array(words.dropFirst())) }
-            }
-        }
-
-        func replace(with containers: [Container]) throws {
-            guard !containers.isEmpty else {
-                unlink(path)
-                return
-            }
-            let lines = containers.map { ([$0.name] + $0.aliases).joined(separator: " ") + "\n" }
-            do throws(SystemFailure) {
-                try Files.makeDirectories(Files.parent(of: path))
-                try Files.write(Array(lines.joined().utf8), to: path)
-            } catch {
-                throw ControlError(.failed, "\(path) cannot be written: \(error.reason); no container was moved")
-            }
         }
     }
 
@@ -194,22 +162,82 @@ struct RuntimeNetwork {
     }
 
     private func containers() throws -> [Container] {
-        guard runtime.isLikeDocker else {
-            // Lines such as "- /1.0/instances/web".
-            return try runtime.run(["network", "show", name]).split(separator: "\n")
-                .filter { $0.contains("/instances/") }
-                .compactMap { $0.split(separator: "/").last.map { Container(name: String($0)) } }
-        }
+        guard runtime.isLikeDocker else { return try instances() }
         let names = try runtime.run(["ps", "--all", "--filter", "network=\(name)", "--format", "{{.Names}}"])
-        return try names.split(separator: "\n").map { container in
-            let network = "(index .NetworkSettings.Networks \"\(name)\")"
-            let words = try runtime.run([
-                "inspect", "--format", "{{.Id}}{{range \(network).Aliases}} {{.}}{{end}}", String(container),
-            ]).split(whereSeparator: \.isWhitespace).map(String.init)
-            // The runtime adds the container's ID as an alias by itself.
-            let aliases = words.dropFirst().filter { words[0].hasPrefix($0) == false && $0 != container }
-            return Container(name: String(container), aliases: aliases)
+        return try names.split(separator: "\n").map { try container(String($0)) }
+    }
+
+    private func container(_ container: String) throws -> Container {
+        let format =
+            "{{.Id}}{{with index .NetworkSettings.Networks \"\(name)\"}}{{range .Aliases}} {{.}}{{end}}"
+            + " ip={{.IPAddress}} mac={{.MacAddress}}"
+            + (runtime == .docker
+                ? "{{with .IPAMConfig}} fixed={{.IPv4Address}}{{end}}{{end}}"
+                : "{{end}} --{{range .Config.CreateCommand}} {{.}}{{end}}")
+        let all = try runtime.run(["inspect", "--format", format, container]).split(whereSeparator: \.isWhitespace)
+        let words = all.prefix { $0 != "--" }
+        let asked = Container.addresses(inCommand: Array(all.dropFirst(words.count)), on: name)
+        // The runtime adds the container's ID as an alias by itself.
+        var found = Container(
+            name: container, words: asked + words.dropFirst().filter { !all[0].hasPrefix($0) && $0 != container })
+        // Docker does not know a MAC address that `restoreMAC` has set.
+        if runtime == .docker, let shown = link(of: found, "show"),
+            let mac = shown.drop(while: { $0 != "link/ether" }).dropFirst().first
+        {
+            found.mac = String(mac)
         }
+        return found
+    }
+
+    /// Runs `ip link` on a container's interface in this network.
+    /// - Returns: the words of its output. Nil if it fails, or the container does not run.
+    private func link(of container: Container, _ verb: String, _ more: String...) -> [Substring]? {
+        guard let address = container.address,
+            let answer = try? runtime.run(["inspect", "--format", "{{.State.Pid}}", container.name]),
+            let process = Int32(answer.prefix { !$0.isWhitespace }), process > 0
+        else { return nil }
+        func ip(_ words: [String]) -> [Substring]? {
+            let command = ["nsenter", "--target", "\(process)", "--net", "ip", "-oneline"] + words
+            guard let run = try? ChildProcess.run(command, limit: .seconds(5)), run.end == .exited(status: 0) else {
+                return nil
+            }
+            return run.output.split(separator: " ")
+        }
+        guard let device = ip(["address", "show", "to", "\(address)"])?.dropFirst().first else { return nil }
+        return ip(["link", verb, "dev", String(device)] + more)
+    }
+
+    private func instances() throws -> [Container] {
+        struct Instance: Decodable {
+            var name: String
+            var project: String?
+            var devices: [String: [String: String]]
+        }
+        // Lines such as "- /1.0/instances/web?project=shop".
+        let paths = try runtime.run(["network", "show", name]).split(whereSeparator: \.isWhitespace)
+        return try paths.filter { $0.hasPrefix("/1.0/instances/") }.map { path in
+            let instance = try JSONLine.decode(Instance.self, from: Array(runtime.run(["query", String(path)]).utf8))
+            let fixed = instance.devices.first { _, device in
+                (device["network"] ?? device["parent"]) == name && device["ipv4.address"] != nil
+            }
+            return Container(
+                name: instance.name, address: fixed?.value["ipv4.address"].flatMap { try? IPv4Address(parsing: $0) },
+                project: instance.project == "default" ? nil : instance.project, device: fixed?.key)
+        }
+    }
+
+    /// Gives a running container its former MAC address, for which `docker network connect` has no option.
+    /// - Returns: whether Docker has forgotten that address.
+    func restoreMAC(of former: Container) -> Bool {
+        // Before release 28, Docker derives the MAC address from the IP address unless the user chose one.
+        let derived = former.address.flatMap { MACAddress(bits: 0x0242 << 32 | UInt64($0.bits)) }?.description
+        guard runtime == .docker, let mac = former.mac, mac != derived,
+            let present = try? container(former.name), present.mac != mac
+        else { return false }
+        if let address = present.address, link(of: present, "set", "address", mac) != nil {
+            _ = try? ChildProcess.run(["ip", "neighbour", "flush", "to", "\(address)"], limit: .seconds(5))
+        }
+        return true
     }
 
     // MARK: Commands
@@ -240,7 +268,7 @@ struct RuntimeNetwork {
                 Step(
                     arguments: [
                         "unshare", "--net", program, "network", "create", "--subnet", base[1], "--gateway", base[0],
-                        "--label", "\(Self.labelName)=\(label)", "--opt", "mtu=\(base[2])", "--disable-dns", name,
+                        "--label", "\(Self.labelName)=\(label)", "--opt", "mtu=\(base[2])", name,
                     ])
             ]
         case .incus, .lxd:
@@ -258,22 +286,48 @@ struct RuntimeNetwork {
         ]
     }
 
-    /// The commands that give the network the present lease. Containers get new addresses while they run, if the
-    /// runtime supports that.
+    /// The commands that give the network the present lease. Containers keep the host parts of their addresses.
     func moving(_ containers: [Container], isFirewallOfNftables: Bool = false) -> [Step] {
         let program = runtime.program
-        guard runtime.isLikeDocker else { return [Step(arguments: [program, "network", "set", name] + settings)] }
+        guard runtime.isLikeDocker else {
+            var steps = [Step(arguments: [program, "network", "set", name] + settings)]
+            for container in containers {
+                guard let device = container.device, let address = container.address(in: lease),
+                    address != container.address
+                else { continue }
+                // A device cannot be changed while its address lies outside the network.
+                let (command, place) = (
+                    [program, "config", "device"], container.projectOption + [container.name, device]
+                )
+                steps.insert(Step(arguments: command + ["unset"] + place + ["ipv4.address"]), at: 0)
+                steps.append(Step(arguments: command + ["set"] + place + ["ipv4.address=\(address)"]))
+            }
+            return steps
+        }
         return containers.map { Step(arguments: [program, "network", "disconnect", "--force", name, $0.name]) }
             + [Step(arguments: [program, "network", "rm", name])]
             + making(isFirewallOfNftables: isFirewallOfNftables) + connecting(containers)
     }
 
-    /// The commands that put containers on the network.
+    /// The commands that put containers on the network, in the order of their addresses.
+    ///
+    /// An address that is asked for stays fixed, and its container cannot start while another one has it. Docker assigns
+    /// the lowest free address, so there is no need to ask for that one.
     func connecting(_ containers: [Container]) -> [Step] {
-        containers.map { container in
-            let aliases = container.aliases.flatMap { ["--alias", $0] }
+        var lowestFree = lease.gateway.advanced(by: 1)
+        let sorted = containers.sorted { ($0.address(in: lease)?.bits ?? .max) < ($1.address(in: lease)?.bits ?? .max) }
+        return sorted.map { container in
+            var options = container.aliases.flatMap { ["--alias", $0] }
+            if let address = container.address(in: lease) {
+                if runtime == .docker, !container.isFixed, address == lowestFree {
+                    lowestFree = address.advanced(by: 1)
+                } else {
+                    options += ["--ip", "\(address)"]
+                }
+            }
+            if runtime == .podman, let mac = container.mac { options += ["--mac-address", mac] }
             return Step(
-                arguments: [runtime.program, "network", "connect"] + aliases + [name, container.name],
+                arguments: [runtime.program, "network", "connect"] + options + [name, container.name],
                 container: container)
         }
     }

@@ -1,0 +1,38 @@
+internal import Glibc
+internal import POSIX
+
+/// The network that `leasectl network` has made. A file beside the database names it, so that doctor can miss it.
+package struct MadeNetwork: Equatable, Sendable {
+    let runtime: String
+    let name: String
+
+    package init(runtime: String, name: String) { (self.runtime, self.name) = (runtime, name) }
+
+    init?(beside database: String) {
+        let words = HostFiles().text(Self.path(beside: database))?.split(whereSeparator: \.isWhitespace) ?? []
+        guard words.count == 2, ["docker", "podman", "incus", "lxd"].contains(words[0]), !words[1].hasPrefix("-") else {
+            return nil
+        }
+        self.init(runtime: String(words[0]), name: String(words[1]))
+    }
+
+    static func path(beside database: String) -> String { Files.parent(of: database) + "/runtime-network" }
+
+    /// Does nothing for a user who may not write there.
+    package func remember(beside database: String) {
+        guard self != MadeNetwork(beside: database) else { return }
+        try? Files.write(Array("\(runtime) \(name)\n".utf8), to: Self.path(beside: database))
+    }
+
+    package static func forget(beside database: String) { unlink(path(beside: database)) }
+
+    /// Whether the runtime answers that it has no such network.
+    var isMissing: Bool {
+        let verb = runtime == "docker" || runtime == "podman" ? "inspect" : "show"
+        let command = [runtime == "lxd" ? "lxc" : runtime, "network", verb, name]
+        guard let run = try? ChildProcess.run(command, limit: .seconds(5)), run.end != .exited(status: 0) else {
+            return false
+        }
+        return ["not found", "no such network"].contains { run.output.lowercased().contains($0) }
+    }
+}

@@ -1,0 +1,94 @@
+internal import Addressing
+internal import ControlAPI
+internal import Glibc
+internal import POSIX
+
+/// A container on a runtime's network, with everything that it has to keep when the network is recreated.
+struct AttachedContainer: Equatable {
+    var name: String
+    /// The names by which others on the network find it.
+    var aliases: [String] = []
+    /// Nil for a stopped container that gets an address at its start.
+    var address: IPv4Address?
+    /// Whether the runtime gives it this address at every start.
+    var isFixed = false
+    var mac: String?
+    /// Incus and LXD: its project, unless that is the default one.
+    var project: String?
+    /// Incus and LXD: the device that has the fixed address.
+    var device: String?
+
+    var projectOption: [String] { project.map { ["--project", $0] } ?? [] }
+
+    /// Its address with the same host part in the lease's subnet. Nil if no container can have that.
+    func address(in lease: LeaseVariables) -> IPv4Address? {
+        guard let address else { return nil }
+        let subnet = lease.subnet
+        let moved = subnet.base.advanced(by: address.bits & (subnet.last.bits - subnet.base.bits))
+        return [subnet.base, lease.gateway, subnet.last].contains(moved) ? nil : moved
+    }
+}
+
+extension AttachedContainer {
+    /// - Parameter words: aliases, and `ip=`, `fixed=` or `mac=` with an address. Later addresses replace earlier ones.
+    init(name: String, words: [Substring]) {
+        self.name = name
+        for word in words {
+            let parts = word.split(separator: "=", maxSplits: 1, omittingEmptySubsequences: false)
+            switch (parts[0], parts.dropFirst().first) {
+            case ("ip", let text?), ("fixed", let text?):
+                guard let found = try? IPv4Address(parsing: text) else { continue }
+                (address, isFixed) = (found, parts[0] == "fixed")
+            case ("mac", let text?): if !text.isEmpty { mac = String(text) }
+            default: aliases.append(String(word))
+            }
+        }
+    }
+
+    /// The addresses that a `podman run` command asks for, as words. podman shows no others for a stopped container.
+    static func addresses(inCommand command: [Substring], on network: String) -> [Substring] {
+        let words = command.flatMap { $0.hasPrefix("--") ? $0.split(separator: "=", maxSplits: 1) : [$0] }
+        return zip(words, words.dropFirst()).flatMap { option, value -> [Substring] in
+            switch option {
+            case "--ip": return ["ip=\(value)"]
+            case "--mac-address": return ["mac=\(value)"]
+            case "--network", "--net":
+                guard value.hasPrefix("\(network):") else { return [] }
+                let options = value.dropFirst(network.count + 1).split(separator: ",")
+                return options.filter { $0.hasPrefix("ip=") || $0.hasPrefix("mac=") }
+            default: return []
+            }
+        }
+    }
+}
+
+/// Containers that were taken off the former network and are not on the new one yet. The file survives a failure
+/// between the two, so that the next run connects them.
+struct UnconnectedContainers {
+    let path: String
+
+    var containers: [AttachedContainer] {
+        let text = (try? Files.read(path)).map { String(decoding: $0, as: UTF8.self) } ?? ""
+        return text.split(separator: "\n").compactMap { line in
+            let words = line.split(separator: " ")
+            return words.first.map { AttachedContainer(name: String($0), words: Array(words.dropFirst())) }
+        }
+    }
+
+    func replace(with containers: [AttachedContainer]) throws {
+        guard !containers.isEmpty else {
+            unlink(path)
+            return
+        }
+        let lines = containers.map { container in
+            let addresses = [container.address.map { "fixed=\($0)" }, container.mac.map { "mac=\($0)" }]
+            return ([container.name] + container.aliases + addresses.compactMap(\.self)).joined(separator: " ") + "\n"
+        }
+        do throws(SystemFailure) {
+            try Files.makeDirectories(Files.parent(of: path))
+            try Files.write(Array(lines.joined().utf8), to: path)
+        } catch {
+            throw ControlError(.failed, "\(path) cannot be written: \(error.reason); no container was moved")
+        }
+    }
+}

@@ -91,6 +91,9 @@ package final class DataplaneDriver {
 
     private func evidence(_ input: PlanInput, _ devices: [BackendKind: Link]) throws(DataplaneError) -> KernelEvidence {
         var evidence = KernelEvidence()
+        let (network, own) = (input.configuration.settings.pool.network, input.configuration.ownSubnet)
+        evidence.lans = try kernel.withSocket { try LAN.all(overlapping: network, besides: own, &$0) }
+            .map(\.block).filter { $0.prefixLength > network.prefixLength }
         for tunnel in input.configuration.tunnels {
             try keepers[tunnel.kind]?.gather(&evidence, input, device: devices[tunnel.kind])
         }

@@ -80,7 +80,7 @@ package struct NetworkPlan: Hashable, Sendable {
         peers.reserveCapacity(ranks.count)
         for index in ranks.indices.sorted(by: { ranks[$0] < ranks[$1] }) {
             let lease = input.peers[index]
-            let obstacle = obstacle(to: lease) ?? holders[lease.subnet.base].map { .sameSubnet(as: $0) }
+            let obstacle = obstacle(to: lease, evidence) ?? holders[lease.subnet.base].map { .sameSubnet(as: $0) }
             let unserved: SkippedPeer.Reason = ingress.refusesCleartext ? .notEncrypted : .otherBackend(lease.backend)
             var peer = Peer(
                 nodeID: lease.nodeID, subnet: lease.subnet, prefixes: lease.prefixes,
@@ -96,7 +96,7 @@ package struct NetworkPlan: Hashable, Sendable {
     }
 
     /// Why no tunnel may lead to the lease. Nil if one may.
-    private func obstacle(to lease: PeerLease) -> SkippedPeer.Reason? {
+    private func obstacle(to lease: PeerLease, _ evidence: KernelEvidence) -> SkippedPeer.Reason? {
         let pool = configuration.settings.pool
         guard lease.offer(configuration.settings.backend) != nil else { return .otherBackend(lease.backend) }
         guard case .v4(let address) = lease.directAddress else { return .notIPv4(lease.directAddress) }
@@ -106,7 +106,8 @@ package struct NetworkPlan: Hashable, Sendable {
             return .notOfThePool
         }
         if configuration.ownSubnet?.overlaps(lease.subnet) == true { return .ownSubnet }
-        return underlay.lan(overlapping: lease.subnet).map { .underlay($0) }
+        let lan = underlay.lan(overlapping: lease.subnet) ?? evidence.lans.first { $0.overlaps(lease.subnet) }
+        return lan.map { .underlay($0) }
     }
 
     /// Asks the tunnels, the preferred one first.
@@ -142,6 +143,8 @@ package struct KernelEvidence: Hashable, Sendable {
     var onLink: Set<IPv4Address> = []
     /// The prefixes of the peers that have completed a handshake, by public key.
     var handshakes: [[UInt8]: Set<AnyIPBlock>] = [:]
+    /// This machine's LANs that are a part of the cluster's network.
+    var lans: [IPv4Block] = []
     /// Tunnels whose device the kernel refused to create.
     var unavailable: Set<BackendKind> = []
 }

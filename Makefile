@@ -74,7 +74,8 @@ integration-test: test-deps build build-tests
 	$(call TESTS,^IntegrationTests)
 
 # The long proofs, which take hours. All of them run, even if one fails.
-DEEP = fresh-seeds wireguard-test former-release-test path-matrix former-paths crash-test sim fuzz chaos cold-demo test-deb
+DEEP = fresh-seeds wireguard-test former-release-test path-matrix former-paths crash-test sim fuzz chaos cold-demo test-deb \
+    newer-firewalls-test
 .PHONY: deep fresh-seeds
 deep:
 	@for target in $(DEEP); do $(MAKE) $$target MINUTES=20 || failed="$$failed $$target"; done; \
@@ -131,6 +132,13 @@ nat-sample: test-deps build
 # conda-forge has both (micromamba).
 newest-runtimes-test: test-deps build build-tests runtimes
 	FELT_RUNTIMES=$(CURDIR)/.build/runtimes/bin $(call TESTS,NomadTests /RuntimeTests)
+
+# Who reaches what with every firewall and backend, with Docker and firewalld of a later Debian.
+SUITE = trixie
+.PHONY: newer-firewalls-test
+newer-firewalls-test: test-deps build build-tests
+	Integration/Containers/unpack-debian $(SUITE) .build/$(SUITE)
+	FELT_RUNTIMES=$(CURDIR)/.build/$(SUITE)/bin $(call TESTS,/AccessTests /FirewallTests /RuntimeTests)
 
 runtimes:
 	[ -x .build/runtimes/bin/nomad -a -x .build/runtimes/bin/podman ] || \

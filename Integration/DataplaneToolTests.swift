@@ -97,7 +97,7 @@ extension Integration {
             try node.stop()
             node.options.extra = []
             try await node.bringUp()
-            try await waitUntil("the rules are gone", rules()) { $0.isEmpty }
+            try await waitUntil("the rules are gone", rules()) { !$0.contains("masquerade") }
         }
 
         @Test func `the options of the data plane take effect, and a renamed device leaves no old one behind`()

@@ -62,8 +62,8 @@ extension Integration {
             #expect(tap.take().contains { $0.source == pods[0].address && $0.target == pods[1].address })
             // Otherwise the former subnet would be exempt on a node that does not hold it.
             try node.leasectl.must("release", "--force")
-            try await waitUntil("the rules are gone", node.namespace.attempt(["nft", "list", "tables"])) {
-                !$0.output.contains("felt")
+            try await waitUntil("the rules are gone", node.namespace.attempt(["nft", "list", "ruleset"])) {
+                !$0.output.contains("masquerade")
             }
         }
 

@@ -26,7 +26,9 @@ final class ContainerRuntime {
         case .podman: return
         case .docker:
             daemon = try machine.start(
-                ["sh", "-euc", script], environment: ["DOCKER_DRIVER": "vfs"], log: "\(folder)/log")
+                ["sh", "-euc", script],
+                environment: machine.node.options.environment.merging(["DOCKER_DRIVER": "vfs"]) { $1 },
+                log: "\(folder)/log")
         case .lxd:
             let script = "mkdir -p /var/log/lxd; echo $$ >/run/lxd.pid; exec lxd"
             daemon = try machine.start(["sh", "-c", script], log: "\(folder)/log")
@@ -141,6 +143,9 @@ final class ContainerRuntime {
             try network(of: container) + ["socat", "TCP-LISTEN:7000,fork,reuseaddr", "SYSTEM:echo $SOCAT_PEERADDR"],
             log: "\(folder)/callers")
     }
+
+    /// The arguments that run a program in a container's network.
+    func inside(_ container: String) throws -> [String] { machine.inside(try network(of: container)) }
 
     private func network(of container: String) throws -> [String] {
         let format = kind == .lxd ? ["info", container] : ["inspect", "--format", "PID: {{.State.Pid}}", container]

@@ -3,8 +3,6 @@ import Testing
 extension Integration {
     /// Firewalls with the default configuration of their packages, enabled.
     @Suite(.serialized) struct FirewallTests {
-        enum Firewall: CaseIterable { case ufw, firewalld }
-
         @Test(arguments: Firewall.allCases, Backend.allCases)
         func `peers reach containers behind a firewall's defaults, unless feltd is told to leave other rules alone`(
             firewall: Firewall, backend: Backend
@@ -18,9 +16,7 @@ extension Integration {
                 for node in lab.nodes {
                     let machine = try await Machine(node)
                     machines.append(machine)
-                    // feltd finds firewalld on this bus.
-                    let bus = "unix:path=\(node.folder)/bus"
-                    node.options.environment["DBUS_SYSTEM_BUS_ADDRESS"] = bus
+                    Firewall.prepare(machine)
                     try node.start()
                     try await node.waitReady()
                 }
@@ -28,7 +24,7 @@ extension Integration {
                 let pods = try lab.nodes.map { try $0.addPod() }
                 #expect(try lab.pingMatrix() == [])
                 var services: [BackgroundProcess] = []
-                for machine in machines { services += try await start(firewall, on: machine) }
+                for machine in machines { services += try await firewall.start(on: machine) }
                 // ufw accepts pings, and host-gw sends them as they are. Only TCP shows whether it drops packets.
                 let listeners = try pods.map { try $0.answerCallers(log: "\(lab.folder)/callers") }
                 try await waitUntil("the firewalls separate the containers") {
@@ -50,6 +46,13 @@ extension Integration {
                 if firewall == .firewalld { try expectGuarded(machines[0], from: lab.nodes[1]) }
                 if firewall == .ufw {
                     try machines[0].mustRun(["ufw", "default", "deny", "outgoing"])
+                    // Rules about other hosts leave the members' way open.
+                    for (verb, host, ports) in [("allow", 77, "8000:9000"), ("deny", 78, "8472")] {
+                        try machines[0].mustRun([
+                            "sh", "-c", "ufw \(verb) from 192.168.50.\(host) to any port \(ports) proto udp",
+                        ])
+                    }
+                    try await lab.nodes[0].restart()
                     try await expectConnected(pods)
                 }
                 if backend == .vxlan {
@@ -63,6 +66,10 @@ extension Integration {
                         let call = try pods[1].call(pods[0])
                         return call.lines.isEmpty ? nil : call.report
                     }
+                    let fix = try #require(lab.nodes[0].doctor().finding("vxlan-blocked")).fix
+                    #expect(fix.hasPrefix(port[0]), "the firewall's own command")
+                    try machines[0].mustRun(["sh", "-c", fix], environment: lab.nodes[0].options.environment)
+                    try await expectConnected(pods)
                 }
                 if firewall == .firewalld {
                     try lab.nodes[0].leasectl.must("move", "--force", "--wait")
@@ -121,39 +128,6 @@ extension Integration {
                     return ping.succeeded && call.lines == [from.address] ? nil : ping.report + call.report
                 }
             }
-        }
-
-        /// - Returns: the processes that must keep running for it.
-        private func start(_ firewall: Firewall, on machine: Machine) async throws -> [BackgroundProcess] {
-            guard firewall == .firewalld else {
-                try machine.mustRun(["ufw", "--force", "enable"])
-                return []
-            }
-            let node = machine.node
-            let configuration = "\(node.folder)/bus.conf"
-            try writeText(
-                """
-                <busconfig>
-                  <type>system</type>
-                  <listen>unix:path=\(node.folder)/bus</listen>
-                  <auth>EXTERNAL</auth>
-                  <policy context="default">
-                    <allow user="*"/><allow own="*"/><allow send_destination="*"/><allow receive_sender="*"/>
-                  </policy>
-                </busconfig>
-
-                """, to: configuration, mode: 0o644)
-            let environment = node.options.environment
-            let bus = try machine.start(
-                ["dbus-daemon", "--nofork", "--config-file=\(configuration)"], log: "\(node.folder)/bus.log")
-            try await waitUntil("the bus is there") { fileExists("\(node.folder)/bus") ? nil : bus.log }
-            let daemon = try machine.start(
-                ["firewalld", "--nofork", "--nopid"], environment: environment, log: "\(node.folder)/firewalld.log")
-            try await waitUntil("firewalld answers") {
-                let state = try machine.run(["firewall-cmd", "--state"], environment: environment)
-                return state.succeeded ? nil : state.report + daemon.log
-            }
-            return [bus, daemon]
         }
     }
 }

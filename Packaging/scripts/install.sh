@@ -22,6 +22,8 @@ program leasectl bin
 file Packaging/systemd/feltd.service /usr/lib/systemd/system/feltd.service
 file Packaging/systemd/feltd.service /usr/lib/systemd/system/feltd@.service
 file Packaging/systemd/feltd@.conf /usr/lib/systemd/system/feltd@.service.d/instance.conf
+file Packaging/systemd/hide-sockets.conf /usr/share/doc/felt/examples/hide-sockets.conf
+file Packaging/systemd/felt-guard.service /usr/lib/systemd/system/felt-guard.service
 file Packaging/systemd/felt-network@.service /usr/lib/systemd/system/felt-network@.service
 file Packaging/systemd/felt-network@.path /usr/lib/systemd/system/felt-network@.path
 if [ -x "$binaries/felt-web" ]; then
@@ -35,7 +37,6 @@ file Packaging/networkd/10-felt.network /usr/lib/systemd/network/10-felt.network
 file Packaging/networkd/10-felt.link /usr/lib/systemd/network/10-felt.link
 file Packaging/networkd/50-felt.conf /usr/lib/systemd/networkd.conf.d/50-felt.conf
 file Packaging/NetworkManager/felt.conf /usr/lib/NetworkManager/conf.d/felt.conf
-file Packaging/sysctl/60-felt.conf /usr/lib/sysctl.d/60-felt.conf
 file Packaging/sysusers/felt.conf /usr/lib/sysusers.d/felt.conf
 
 Packaging/scripts/manual.py "$binaries/leasectl" 1 "$release" Packaging/man/leasectl.roff | page leasectl.1

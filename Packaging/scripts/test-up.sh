@@ -91,7 +91,7 @@ install_on() { # machine, package
 
 echo "Making a Debian root"
 mirror=$(apt-cache policy libmnl0 | sed -n 's|^ *[0-9]* \(https*://[^ ]*\) .*|\1|p' | head -n 1)
-debootstrap --variant=minbase --include=systemd,systemd-sysv,dbus,iproute2,procps,podman,netavark \
+debootstrap --variant=minbase --include=systemd,systemd-sysv,dbus,iproute2,nftables,procps,podman,netavark \
     "$(. /etc/os-release && echo "$VERSION_CODENAME")" "$work/root" "$mirror" >"$work/log" 2>&1 || { tail "$work/log" >&2; exit 1; }
 ip netns add "$name-sw"
 ip -n "$name-sw" link add switch type bridge

@@ -166,14 +166,14 @@ import Testing
                 network: try IPv4Block(parsing: "10.244.0.0/16"), ownSubnet: try IPv4Block(parsing: "10.244.7.0/24"))
             for subnet in ["10.244.7.0/24", "10.244.7.0/24", "10.244.9.0/24"] {
                 rules.ownSubnet = try IPv4Block(parsing: subnet)
-                try shell("nft -f - <<'END'\n\(rules.script(for: "felt"))END")
+                try shell("nft -f - <<'END'\n\(rules.contents.script(for: "felt"))END")
                 let listed = try shell("nft list ruleset")
                 #expect(listed.contains("ip saddr \(subnet) ip daddr 10.244.0.0/16 return"))
                 #expect(
                     listed.contains("0x00004000") && listed.contains("224.0.0.0/4") && listed.contains("fully-random"))
                 #expect(listed.ranges(of: "table ip felt").count == 1)
             }
-            for _ in 0..<2 { try shell("nft -f - <<'END'\n\(TrafficRules.removal(of: "felt"))END") }
+            for _ in 0..<2 { try shell("nft -f - <<'END'\n\(TableContents.removal(of: "felt"))END") }
             #expect(try shell("nft list ruleset") == "")
         }
     }

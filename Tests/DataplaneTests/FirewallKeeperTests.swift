@@ -1,4 +1,6 @@
 import Addressing
+import LeaseLedger
+import Netlink
 import NetworkTestSupport
 import Testing
 
@@ -9,11 +11,15 @@ import Testing
         TrafficRules(network: try block("10.244.0.0/16"), ownSubnet: try block(subnet), keepsSources: true)
     }
 
+    private func remove(_ network: IPv4Block, of instance: Instance = .unnamed) throws -> Bool {
+        try !FirewallKeeper.clean(network, of: instance).isEmpty
+    }
+
     @Test(arguments: [
         "flush ruleset", "delete table ip felt", "flush table ip felt",
         "flush chain ip felt postrtg; flush chain ip felt sources",
         "add rule ip felt postrtg counter accept", "insert rule ip felt postrtg ip daddr 192.0.2.1 masquerade",
-        "add chain ip felt more", "flush chain ip felt postrtg",
+        "add chain ip felt more", "add table ip felt { flags dormant; }", "flush chain ip felt postrtg",
     ])
     func `changes of Felt's table are reverted, and other tables stay`(damage: String) throws {
         try inPrivateNamespace {
@@ -55,8 +61,8 @@ import Testing
             var moved = FirewallKeeper(instance: .unnamed)
             #expect(try moved.keep(try rules("10.244.7.0/24")))
             #expect(try shell("nft list table ip felt").contains("10.244.7.0/24"))
-            #expect(try moved.remove(for: try block("10.244.0.0/16")))
-            #expect(try !moved.remove(for: try block("10.244.0.0/16")))
+            #expect(try remove(try block("10.244.0.0/16")))
+            #expect(try !remove(try block("10.244.0.0/16")))
             #expect(try shell("nft list ruleset") == "")
         }
     }
@@ -78,11 +84,49 @@ import Testing
             }
             #expect(try shell("nft -a list ruleset") == before)
             // A network without rules has none to remove.
-            #expect(try !keepers[0].remove(for: try block("10.247.0.0/16")))
-            #expect(try keepers[0].remove(for: try block("10.244.0.0/16")))
+            #expect(try !remove(try block("10.247.0.0/16")))
+            #expect(try remove(try block("10.244.0.0/16")))
             #expect(try !keepers[1].keep(second) && !keepers[2].keep(third))
-            #expect(try keepers[1].remove(for: second.network) && keepers[2].remove(for: third.network))
+            #expect(try remove(second.network) && remove(third.network, of: shop))
             #expect(try shell("nft list ruleset") == "")
+        }
+    }
+
+    @Test func `a table without comments belongs to the network that its rules name`() throws {
+        try inPrivateNamespace {
+            try shell("nft 'table ip felt { chain forged { iifname eth0 ip saddr 10.244.7.0/24 drop; }; }'")
+            #expect(try !remove(block("10.245.0.0/16")) && remove(block("10.244.0.0/16")))
+        }
+    }
+
+    @Test func `the sets follow thousands of members, and keep unknown ones until the cluster is known`() throws {
+        try inPrivateNamespace {
+            let own = try configuration(.vxlan)
+            func ingress(_ count: UInt32) throws -> Ingress {
+                let nodeID = try #require(NodeID(hexadecimal: String(repeating: "a", count: 32)))
+                let addresses = (0..<count).map { AnyIPAddress.v4(IPv4Address(bits: 0xC612_0001 + $0)) }
+                return Ingress(own, members: addresses.map { .init(nodeID: nodeID, addresses: [$0], prefixes: []) })
+            }
+            func count() throws -> Int {
+                try shell("nft list set ip felt senders").split(separator: " ").count { $0 == "." } - 1
+            }
+            var rules = try rules()
+            rules.filter = PacketFilter(own, allowed: [try block("0.0.0.0/0"), try block("192.0.2.1/32")])
+            rules.interfaces.uplinks = ["a\"b"]
+            let (first, second) = (MemberSets(), MemberSets())
+            var keeper = FirewallKeeper(instance: .unnamed, members: first)
+            #expect(try keeper.keep(rules))
+            first.admit(try ingress(2_500), keepsUnknown: false)
+            #expect(try count() == 2_500 && !keeper.keep(rules))
+
+            keeper = FirewallKeeper(instance: .unnamed, members: second)
+            second.admit(try ingress(2), keepsUnknown: true)
+            rules.masquerades = false
+            #expect(try keeper.keep(rules) && count() == 2_500)
+            second.admit(try ingress(1), keepsUnknown: true)
+            #expect(try count() == 2_499)
+            second.admit(try ingress(1), keepsUnknown: false)
+            #expect(try count() == 1)
         }
     }
 

@@ -6,16 +6,18 @@ import Testing
 @Suite struct RuntimeRulesTests {
     @Test(
         arguments: [
-            ("ufw-user-input -p udp -m udp --dport 8472 -j DROP", true),
+            ("ufw-user-input -p udp -m udp --dport 8472 -j DROP", false),
             ("ufw-user-input -s 192.168.50.2/32 -p udp -m udp --dport 8472 -j ACCEPT", true),
-            ("INPUT -p udp -m multiport --dports 53,8000:9000 -j DROP", true),
-            ("INPUT -p udp -m udp --dport 8473 -j DROP", false), ("INPUT -p tcp -m tcp --dport 8472 -j DROP", false),
+            ("INPUT -s 192.168.50.2/32 -p udp -m multiport --dports 53,8000:9000 -j ACCEPT", false),
+            ("INPUT -s 192.168.50.2/32 -p udp -m multiport --dports 53,8472:8473 -j ACCEPT", true),
+            ("INPUT -p udp -m udp --dport 8473 -j ACCEPT", false),
+            ("INPUT -p tcp -m tcp --dport 8472 -j ACCEPT", false),
             ("DOCKER -d 172.17.0.2/32 ! -i docker0 -o docker0 -p udp -m udp --dport 8472 -j ACCEPT", false),
             (#"INPUT -i eth0 -p udp -m udp --dport 8472 -m comment --comment "felt-10.244.0.0/16" -j ACCEPT"#, false),
-            ("INPUT -p udp -m udp --dport", false), ("INPUT -p udp -m udp --dport 99999 -j DROP", false),
+            ("INPUT -p udp -m udp --dport", false), ("INPUT -p udp -m udp --dport 99999 -j ACCEPT", false),
             ("ufw-user-output -p udp -m udp --dport 8472 -j ACCEPT", false),
         ])
-    func `an administrator's rule for a UDP port is found`(rule: String, decides: Bool) {
+    func `an administrator's choice of the hosts that may use a UDP port is found`(rule: String, decides: Bool) {
         let tables = IPTables(
             saved: """
                 *filter
@@ -26,7 +28,7 @@ import Testing
                 -A \(rule)
                 COMMIT
                 """)
-        #expect(tables.decides(aboutPort: 8_472) == decides)
+        #expect(tables.admitsChosenHosts(to: 8_472, of: [8_473, 8_472]) == decides)
     }
 
     @Test func `Felt's rules stand after those of the administrator and before those of the firewall`() throws {
@@ -52,6 +54,11 @@ import Testing
             "FORWARD -j ufw-before-logging-forward", "FORWARD -j ufw-before-forward", "FORWARD -j ufw-reject-forward",
         ]
         #expect(try #require(script(ufw)).contains("-I FORWARD 3 "))
+    }
+
+    @Test(arguments: ["", "success\n", "trusted\n  devices: flannel.1\n"])
+    func `an answer of firewalld that is not understood is an error`(answer: String) {
+        #expect(throws: FirewallError.self) { try FirewalldZones(listing: answer) }
     }
 
     @Test func `the networks of Felt's rules are read from their comments`() throws {

@@ -187,11 +187,9 @@ private enum SystemdService {
 
     /// Starts the service with its present settings, now and at each boot. Returns while it starts.
     static func restart() throws(StartFailure) {
-        // A package manager has done the first three already; an unpacked archive has not. In a container the kernel's
-        // settings may be read-only: then feltd says what is missing.
+        // A package manager has done the first two already; an unpacked archive has not.
         try run("systemd-sysusers", "felt.conf")
         try run("systemctl", "daemon-reload")
-        _ = try? run("sysctl", "-q", "-p", "/usr/lib/sysctl.d/60-felt.conf")
         try run("systemctl", "enable", "--quiet", unit)
         // `restart --no-block` would leave the previous process running for a moment, and it would answer.
         try run("systemctl", "stop", unit)

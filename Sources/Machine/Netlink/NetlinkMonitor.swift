@@ -85,6 +85,7 @@ extension NetlinkMessage {
         else { return false }
         return switch type & 0xFF {
         case 15: false  // NFT_MSG_NEWGEN
+        case 12: false  // NFT_MSG_NEWSETELEM, at every join
         case 3: true  // NFT_MSG_NEWCHAIN
         // firewalld removes and adds rules of its own table when its settings change.
         case let kind where family == 1 && table == "firewalld": [2, 5, 8].contains(kind)

@@ -173,9 +173,10 @@ package struct NetlinkSocket: ~Copyable {
     /// - Parameters:
     ///   - type: RTM_GET…, or the number of a generic family.
     ///   - answer: the type of the answers. Nil for RTM_GET…: the kernel answers with RTM_NEW…, which is two less.
+    ///   - names: the attributes from number 1 on, by which nftables finds a table and an object in it.
     mutating func dump<Header: BitwiseCopyable, Element>(
         _ table: String, _ type: Int, _ header: Header, _ attribute: (type: Int, value: UInt32)?, answer: Int? = nil,
-        _ read: (NetlinkMessage) -> Element?
+        names: [String] = [], _ read: (NetlinkMessage) -> Element?
     ) throws(NetlinkError) -> [Element] {
         let operation = "read the \(table)"
         var elements: [Element] = []
@@ -183,6 +184,7 @@ package struct NetlinkSocket: ~Copyable {
             elements.removeAll(keepingCapacity: true)
             let sequence = appendRequest(type, flags: NLM_F_DUMP, header) { message in
                 if let attribute { message.put(attribute.type, attribute.value) }
+                for (index, name) in names.enumerated() { message.put(index + 1, bytes: Array(name.utf8) + [0]) }
             }
             var isConsistent = true
             var failure: (code: Int32, text: String?)?
@@ -296,6 +298,10 @@ package struct NetlinkSocket: ~Copyable {
         _ operation: String, _ type: Int, _ header: Header, _ attributes: (UnsafeMutablePointer<nlmsghdr>) -> Void
     ) throws(NetlinkError) {
         let sequence = appendRequest(type, flags: NLM_F_ACK, header, attributes)
+        try awaitAcknowledgement(operation, sequence)
+    }
+
+    private func awaitAcknowledgement(_ operation: String, _ sequence: UInt32) throws(NetlinkError) {
         var report: (code: Int32, text: String?) = (0, nil)
         try exchange(operation) { message in
             guard message.sequence == sequence, Int32(message.type) == NLMSG_ERROR else { return false }
@@ -303,6 +309,18 @@ package struct NetlinkSocket: ~Copyable {
             return true
         }
         if report.code != 0 { throw NetlinkError(operation: operation, code: report.code, kernelText: report.text) }
+    }
+
+    /// Like `change`, for nftables, which takes changes only between the two marks of a transaction.
+    mutating func transact(
+        _ operation: String, _ type: Int, _ header: nfgenmsg, _ attributes: (UnsafeMutablePointer<nlmsghdr>) -> Void
+    ) throws(NetlinkError) {
+        let mark = nfgenmsg(nfgen_family: 0, version: 0, res_id: UInt16(NFNL_SUBSYS_NFTABLES).bigEndian)
+        // NFNL_MSG_BATCH_BEGIN and NFNL_MSG_BATCH_END.
+        let sequence = appendRequest(Int(NLMSG_MIN_TYPE), flags: 0, mark) { _ in }
+        requests.append(type: type, flags: NLM_F_ACK, sequence: sequence, header: header, attributes: attributes)
+        requests.append(type: Int(NLMSG_MIN_TYPE) + 1, flags: 0, sequence: sequence, header: mark)
+        try awaitAcknowledgement(operation, sequence)
     }
 
     /// Makes one request the only one in the buffer.

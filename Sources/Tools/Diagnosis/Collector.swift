@@ -147,6 +147,8 @@ package struct Collector {
             HostFiles().text("/proc/sys/\(path)").flatMap { Int($0.prefix { $0.isNumber }) }
         }
         facts.forwards = setting("net/ipv4/ip_forward").map { $0 != 0 }
+        if let underlay, Forwarding(of: underlay.name) == .forContainers { facts.forwards = true }
+        if let network = facts.network { facts.dropped = DroppedPackets.all(in: network, of: instance) }
         for device in facts.devicesFound.map(\.name) + [facts.underlay?.name].compactMap(\.self) {
             guard let own = setting("net/ipv4/conf/\(device)/rp_filter") else { continue }
             facts.reversePath[device] = max(setting("net/ipv4/conf/all/rp_filter") ?? 0, own)

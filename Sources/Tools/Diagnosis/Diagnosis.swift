@@ -136,7 +136,7 @@ package struct Facts: Sendable {
     var paths: [PathReport] = []
     /// Kernel entries that are not as they should be.
     var differences: [RouteRow] = []
-    /// net.ipv4.ip_forward.
+    /// net.ipv4.ip_forward, or whether feltd forwards for the containers without it.
     var forwards: Bool?
     /// The address at which peers reach this machine and its prefix length, if no interface has it any more.
     var lostAddress: String?
@@ -162,6 +162,7 @@ package struct Facts: Sendable {
     var store = Store()
     /// /proc/net/snmp, by protocol and name: "Udp:InDatagrams".
     var packetCounters: [String: UInt64] = [:]
+    package internal(set) var dropped: [DroppedPackets] = []
     package internal(set) var unknown: [Unknown] = []
 
     private var ownPlace: HostPort? {

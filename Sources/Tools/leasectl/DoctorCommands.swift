@@ -56,6 +56,7 @@ struct Doctor: ParsableCommand {
         var checks = Diagnosis.checkCount
         var findings: [Finding]
         var unknown: [Facts.Unknown]
+        var dropped: [DroppedPackets]
     }
 
     func run() throws {
@@ -69,7 +70,7 @@ struct Doctor: ParsableCommand {
         var findings = Diagnosis.findings(of: facts).map { $0.of(options.instance) }
         if fix, !dryRun { findings = findings.map { fixed($0, files) } }
         let isOK = findings.allSatisfy { $0.fixed == true }
-        let report = Report(ok: isOK, findings: findings, unknown: facts.unknown)
+        let report = Report(ok: isOK, findings: findings, unknown: facts.unknown, dropped: facts.dropped)
         try options.print(report, lines: findings, names: findings.map(\.id)) { _ in text(report) }
         if !isOK { throw ExitCode(Status.unhealthy) }
     }
@@ -104,6 +105,10 @@ struct Doctor: ParsableCommand {
         }
         for unknown in report.unknown {
             text += "\(Tone.faint.applied(to: "?"))      \(unknown.what.shown): \(unknown.reason.shown)\n"
+        }
+        for drop in report.dropped {
+            text += "\(Tone.faint.applied(to: "NOTE"))   Felt has dropped \(drop.packets) of the packets \(drop.what)\n"
+            text += "       to let them pass: \(drop.fix)\n"
         }
         let wrong = report.findings.count { $0.fixed != true }
         let calm = report.unknown.isEmpty ? "nothing is wrong" : "no fault found, but not everything could be checked"
@@ -158,6 +163,7 @@ struct Cleanup: ParsableCommand {
                 let failures =
                     try forFlannel ? driver.handOverToFlannel(found).failures : driver.cleanup(ownership).failures
                 _ = try FirewallKeeper.clean(network, of: options.instance, devices: devices)
+                BootRules(stateDirectory: Files.parent(of: options.database)).remove()
                 if forFlannel { try releaseClaim() }
                 return failures
             }

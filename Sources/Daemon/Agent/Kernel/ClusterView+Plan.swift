@@ -38,6 +38,10 @@ extension ClusterView {
             masquerades: context.masquerades, runtimes: runtimes,
             keepsRuntimes: context.configuration.keepsRuntimeRules,
             sharedPort: dataplane.wireGuard?.sharing)
+        situation.firewall?.forwardsContainers = dataplane.forwardsContainers
+        situation.firewall?.filter = PacketFilter(
+            dataplane, admitsOnlyMembers: context.configuration.filtersTunnels,
+            allowed: context.configuration.allowedSources)
         return situation
     }
 
@@ -56,6 +60,7 @@ extension ClusterView {
         if case .vxlan(_, let address) = gossip.ledger?.own.backend { vtepMAC = address }
         var dataplane = context.dataplaneConfiguration(
             settings: settings, vtepMAC: vtepMAC, ownSubnet: gossip.ledger?.heldClaim?.subnet)
+        dataplane.forwardsContainers = context.configuration.forwardsContainers
         dataplane.flannelGateways = flannel.gateways
         if gossip.ledger?.own.isBehindNAT == true { dataplane.wireGuard?.keepalive = 25 }
         return dataplane

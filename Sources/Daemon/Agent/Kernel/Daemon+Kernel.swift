@@ -27,10 +27,13 @@ extension Daemon {
     private func carryOut(_ effect: Reconciler.Effect) {
         switch effect {
         case .reconcile(let findsForeignRoutes): reconcileNow(findsForeignRoutes: findsForeignRoutes)
-        case .selectUnderlay: selectUnderlay()
+        case .selectUnderlay:
+            checkInterfaces()
+            selectUnderlay()
         case .useUnderlay(let underlay): logMove(to: underlay)
         case .keepRules(let plan):
             let worker = context.firewall
+            if reconciler.report == nil, let input = view.planInput { worker.members.begin(with: input.ingress) }
             Task { [weak self] in
                 let outcome = await worker.keep(plan)
                 await self?.feedReconciler(.rulesKept(outcome, plan))
@@ -43,14 +46,19 @@ extension Daemon {
         }
     }
 
+    private func checkInterfaces() {
+        let worker = context.firewall
+        Task { [weak self] in if await worker.isOutdated() { await self?.feedReconciler(.rulesChanged) } }
+    }
+
     private func reconcileNow(findsForeignRoutes: Bool) {
         guard let input = view.planInput else { return }
         // Fail static: until a peer has sent its state, routes that an earlier instance left may be right.
         let keepsUnknown = !gossip.isSynchronised
-        let (worker, watch) = (context.dataplane, kernelWatch)
+        let (worker, watch, members) = (context.dataplane, kernelWatch, context.firewall.members)
         Task { [weak self] in
             let outcome = await worker.reconcile(
-                input, keepsUnknown: keepsUnknown,
+                input, members: members, keepsUnknown: keepsUnknown,
                 findsForeignRoutes: findsForeignRoutes)
             var mayHaveMissed = false
             if case .success(let report) = outcome {
@@ -64,6 +72,8 @@ extension Daemon {
 
     private func reconciled(_ outcome: Result<ReconcileReport, DataplaneError>, mayHaveMissed: Bool) {
         if case .success = outcome, reconciler.report == nil { verifyRestored() }
+        // A tunnel's device may be new, or another program may have changed ip_forward.
+        if context.configuration.forwardsContainers { checkInterfaces() }
         // Not earlier: the reconciliation recognises flannel's routes by the leases.
         if case .success = outcome { saveFlannelLeases() }
         feedReconciler(.reconciled(outcome, mayHaveMissed: mayHaveMissed))

@@ -17,10 +17,12 @@ actor DataplaneWorker {
     }
 
     func reconcile(
-        _ input: PlanInput, keepsUnknown: Bool, findsForeignRoutes: Bool
+        _ input: PlanInput, members: MemberSets, keepsUnknown: Bool, findsForeignRoutes: Bool
     ) -> Result<ReconcileReport, DataplaneError> {
         Result { () throws(DataplaneError) in
             let driver = try openedDriver()
+            // Before the routes, so that the answer to the first packet is let in.
+            members.admit(input.ingress, keepsUnknown: keepsUnknown)
             var report = try driver.reconcile(
                 input, keepsUnknown: keepsUnknown, findsForeignRoutes: findsForeignRoutes)
             report.changesEver = driver.changesSent
@@ -50,7 +52,10 @@ actor DataplaneWorker {
         let (former, bridge) = (machine.former, machine.bridge)
         guard configuration.changesKernel else { return nil }
         do {
-            if !machine.isMember { try configuration.checkNetwork(over: machine.underlay) }
+            if !machine.isMember {
+                try configuration.checkNetwork(over: machine.underlay)
+                try LAN.check(configuration.settings.pool, besides: machine.lease?.address)
+            }
             let driver = try openedDriver()
             let network = configuration.settings.pool.network
             try driver.claim(

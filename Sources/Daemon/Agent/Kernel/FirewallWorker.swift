@@ -8,10 +8,27 @@ internal import Synchronization
 actor FirewallWorker {
     private let executor = ThreadExecutor()
     private var keeper: FirewallKeeper
+    nonisolated let members: MemberSets
+    private let isCheckQueued = Atomic(false)
 
     nonisolated var unownedExecutor: UnownedSerialExecutor { executor.asUnownedSerialExecutor() }
 
-    init(instance: Instance) { keeper = FirewallKeeper(instance: instance) }
+    init(instance: Instance, stateDirectory: String) {
+        let members = MemberSets()
+        self.members = members
+        keeper = FirewallKeeper(
+            instance: instance, members: members, bootRules: BootRules(stateDirectory: stateDirectory))
+    }
+
+    /// Whether the machine's interfaces need other rules now. False if an earlier call is about to find that out.
+    nonisolated func isOutdated() async -> Bool {
+        isCheckQueued.exchange(true, ordering: .acquiringAndReleasing) ? false : await checkInterfaces()
+    }
+
+    private func checkInterfaces() -> Bool {
+        isCheckQueued.store(false, ordering: .releasing)
+        return keeper.isOutdated
+    }
 
     /// - Returns: whether anything was changed.
     func keep(_ plan: FirewallPlan) -> Result<Bool, FirewallError> {

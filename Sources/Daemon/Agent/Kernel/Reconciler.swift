@@ -236,11 +236,12 @@ struct Reconciler: Sendable {
         (isOutdated, findsForeignRoutes, isRepair) = (false, false, false)
     }
 
-    /// Whether the firewall's rules have to be tried first: WireGuard's first packet opens this site's router only for
-    /// the port that it leaves from.
+    /// Whether the firewall's rules have to be tried first.
     private func awaitsRules(_ situation: Situation) -> Bool {
-        report == nil && situation.firewall?.sharedPort != nil && keptRules == nil && rulesProblem == nil
+        report == nil && situation.firewall?.comesFirst == true && !hasTriedRules
     }
+
+    private var hasTriedRules: Bool { keptRules != nil || rulesProblem != nil }
 
     /// Repairs other programs' changes: at once while the budget lasts, later when it is spent.
     private mutating func repair(_ situation: Situation, _ now: Instant) {
@@ -324,7 +325,7 @@ struct Reconciler: Sendable {
 
     private mutating func becomeReady(_ situation: Situation) {
         guard !isReady, report?.failures.isEmpty == true else { return }
-        guard situation.holding.isSettled else { return }
+        guard situation.holding.isSettled, situation.firewall == nil || hasTriedRules else { return }
         if case .subnet(let subnet) = situation.holding, subnet != publishedSubnet { return }
         isReady = true
         effects.append(.ready)

@@ -207,6 +207,8 @@ extension Daemon {
             feedStoreKeeper(
                 .commit(commit, tenureSeconds: ledger.tenureSeconds(at: clock.now), time: ledger.time(at: clock.now)))
         case .peersChanged(let peers):
+            // The filter also follows members that own no subnet, and all of a member's addresses.
+            reconcile()
             peers.forEach(noteClaim)
             peers.forEach(routeFrames)
             feedKeyKeeper(.peersChanged(peers.compactMap { keyPeer($0) }))

@@ -14,12 +14,13 @@ package enum FirewallCommand {
     /// Runs a script atomically.
     package static func apply(_ script: String) throws(FirewallError) { _ = try run(["nft", "-f", "-"], script) }
 
-    /// A table of family ip as nft prints it, without counters. Nil if there is none.
-    package static func listing(of table: String) throws(FirewallError) -> String? {
+    /// A table of family ip. Nil if there is none.
+    static func listing(of table: String) throws(FirewallError) -> NFTListing? {
         guard hasTable(where: { $0.family == 2 && $0.name == table }) else { return nil }
         do {
-            return try run(["nft", "-s", "list", "table", "ip", table], "")
-        } catch .refused {
+            return try NFTListing.read(["table", "ip", table])
+        } catch .refused, .notUnderstood {
+            // It is gone, or damaged: nft 1.0.6 cannot print a dormant table. Either way it is written anew.
             return nil
         }
     }
@@ -45,11 +46,17 @@ package enum FirewallCommand {
 package enum FirewallError: Error, Hashable, Sendable, CustomStringConvertible {
     case notStarted(String, SystemFailure)
     case refused(String, String)
+    /// The command whose output has an unknown form.
+    case notUnderstood(String)
+    case failed(String)
 
     package var description: String {
         switch self {
         case .notStarted(let tool, let failure):
             "\(tool) cannot be started: \(failure.reason); install \(tool == "nft" ? "nftables" : tool)"
+        case .notUnderstood(let command):
+            "the output of `\(command)` is not understood; add the rules by hand and use --no-runtime-rules"
+        case .failed(let problem): problem
         case .refused(let tool, let words):
             "\(tool) refused the rules: \(words)"
                 + (words.contains("must be root")

@@ -1,4 +1,5 @@
 package import Addressing
+internal import Netlink
 
 /// The rules that this network needs in the machine's firewalls.
 package struct FirewallPlan: Hashable, Sendable {
@@ -9,6 +10,13 @@ package struct FirewallPlan: Hashable, Sendable {
     /// False with --no-runtime-rules.
     package var keepsRuntimes: Bool
     package var sharedPort: TrafficRules.SharedPort?
+    package var filter: PacketFilter?
+    /// --forward-containers.
+    package var forwardsContainers = false
+
+    /// Whether the rules have to be tried before the devices and routes. WireGuard's first packet opens this site's
+    /// router only for the port that it leaves from, and a route that is removed must not let cleartext out.
+    package var comesFirst: Bool { sharedPort != nil || filter?.ingress.refusesCleartext == true }
 
     package init(
         masquerades: Bool, runtimes: RuntimeRules, keepsRuntimes: Bool, sharedPort: TrafficRules.SharedPort? = nil
@@ -22,54 +30,87 @@ package struct FirewallPlan: Hashable, Sendable {
 
 /// Keeps the rules of a plan in place, and does not touch them if they are.
 ///
-/// The output of nft differs between releases. So later checks compare with what nft printed right after our rules were
-/// added. Create and use it on one thread; calls block until the tools have ended.
+/// Create and use it on one thread; calls block until the tools have ended.
 package struct FirewallKeeper {
     private let instance: Instance
-    private var kept: (rules: TrafficRules, table: String, listing: String)?
+    private let members: MemberSets
+    private var bootRules: BootRules?
+    private var firewalld = FirewalldKeeper()
+    /// What the last check began with.
+    private var checked: (plan: FirewallPlan, interfaces: Interfaces)?
     /// Whether unwanted rules of an earlier instance have been looked for.
     private var hasSwept = false
 
-    package init(instance: Instance) { self.instance = instance }
+    package init(instance: Instance, members: MemberSets = MemberSets(), bootRules: BootRules? = nil) {
+        (self.instance, self.members, self.bootRules) = (instance, members, bootRules)
+    }
+
+    /// Whether the machine's interfaces need other rules than at the last check. Starts no program.
+    package var isOutdated: Bool {
+        guard let (plan, interfaces) = checked else { return false }
+        return (try? Interfaces(for: plan, beside: Array(interfaces.networks.dropFirst()))) != interfaces
+    }
 
     /// Checks the rules and repairs those that differ from the plan.
     /// - Returns: whether anything was changed.
     package mutating func keep(_ plan: FirewallPlan) throws(FirewallError) -> Bool {
         var isChanged = false
         var problem: FirewallError?
-        var others: OtherFirewalls?
-        if plan.keepsRuntimes || !hasSwept { do { others = try .find() } catch { problem = error } }
-        // A problem with one of the two must not keep the other from working. Our own table comes first: it guards
-        // against packets that firewalld accepts afterwards.
-        do throws(FirewallError) {
-            if try keepTable(plan, beside: plan.keepsRuntimes ? others : nil) { isChanged = true }
-        } catch {
-            problem = error
-        }
-        do throws(FirewallError) {
-            if let others, plan.keepsRuntimes {
-                if try plan.runtimes.keep(among: others) { isChanged = true }
-            } else if let others, try !plan.runtimes.remove(among: others).isEmpty {
-                isChanged = true
+        /// A problem with one step must not keep the others from working.
+        @discardableResult func attempt(_ step: () throws -> Bool) -> Bool {
+            do {
+                if try step() { isChanged = true }
+                return true
+            } catch {
+                problem = problem ?? error as? FirewallError ?? .failed("\(error)")
+                return false
             }
-        } catch {
-            problem = error
+        }
+        let (others, interfaces) = (OtherFirewalls(), try self.interfaces(for: plan))
+        checked = (plan, interfaces)
+        var rules = TrafficRules(
+            network: plan.network, ownSubnet: plan.runtimes.ownSubnet, masquerades: plan.masquerades,
+            guardedInterface: plan.keepsRuntimes && others.hasFirewalld ? plan.runtimes.underlay : nil,
+            sharedPort: plan.sharedPort, filter: plan.filter, interfaces: interfaces)
+        attempt {
+            rules.keepsSources = try plan.keepsRuntimes && others.masquerade()
+            return false
+        }
+        // Our own table comes first: it guards against what the other steps let in.
+        var isGuarded = attempt { try keep(rules) }
+        if !isGuarded, case .refused = problem, plan.filter?.admitsOnlyMembers == true {
+            // An old nft or a small kernel may lack something that only the filter needs.
+            rules.filter?.admitsOnlyMembers = false
+            isGuarded = attempt { try keep(rules) }
+        }
+        if isGuarded {
+            attempt {
+                for name in interfaces.closed { try Forwarding.forContainers.set(on: name) }
+                checked?.interfaces.closed = []
+                return !interfaces.closed.isEmpty
+            }
+        }
+        if plan.keepsRuntimes {
+            if others.usesTables {
+                attempt { try plan.runtimes.keepTables(behind: isGuarded ? rules : nil, on: interfaces) }
+            }
+            if others.hasFirewalld { attempt { try firewalld.keep(plan.runtimes) } }
+        } else if !hasSwept {
+            hasSwept = attempt { try !plan.runtimes.remove(among: others).isEmpty }
         }
         if let problem { throw problem }
-        hasSwept = true
         return isChanged
     }
 
-    /// Keeps our own table in place if the plan needs one.
-    /// - Returns: whether anything was changed.
-    private mutating func keepTable(_ plan: FirewallPlan, beside others: OtherFirewalls?) throws(FirewallError) -> Bool
-    {
-        let rules = TrafficRules(
-            network: plan.network, ownSubnet: plan.runtimes.ownSubnet, masquerades: plan.masquerades,
-            keepsSources: others?.masquerades == true,
-            guardedInterface: others?.hasFirewalld == true ? plan.runtimes.underlay : nil, sharedPort: plan.sharedPort)
-        guard !rules.isEmpty else { return kept != nil || !hasSwept ? try remove(for: plan.network) : false }
-        return try keep(rules)
+    private func interfaces(for plan: FirewallPlan) throws(FirewallError) -> Interfaces {
+        var others: [IPv4Block] = []
+        // One network's chain must not take another one's packets for transit.
+        if !Forwarding.isOnForAll {
+            others = RulesTable.names.compactMap { try? FirewallCommand.listing(of: $0)?.network }
+        }
+        do { return try Interfaces(for: plan, beside: others.filter { !$0.overlaps(plan.network) }.sorted()) } catch {
+            throw .failed("\(error)")
+        }
     }
 
     /// Removes a network's rules from the machine's firewalls. For a network that no running feltd serves.
@@ -81,7 +122,7 @@ package struct FirewallKeeper {
     package static func clean(
         _ network: IPv4Block?, of instance: Instance, devices: [String] = [], dryRun: Bool = false
     ) throws(FirewallError) -> [String] {
-        let others = try OtherFirewalls.find()
+        let others = OtherFirewalls()
         var networks = Set([network].compactMap(\.self))
         if network == nil, others.usesTables { networks = try IPTables.read().networks }
         var found: [String] = []
@@ -98,7 +139,9 @@ package struct FirewallKeeper {
         do {
             let table = try RulesTable.own(of: instance, in: network)
             guard table.listing != nil else { return nil }
-            if !dryRun { try FirewallCommand.apply(TrafficRules.removal(of: table.name)) }
+            guard !dryRun else { return table.name }
+            if RulesTable.names == [table.name] { for name in Forwarding.opened { try Forwarding.off.set(on: name) } }
+            try FirewallCommand.apply(TableContents.removal(of: table.name))
             return table.name
         } catch {
             // Without nft there can be no table.
@@ -109,69 +152,54 @@ package struct FirewallKeeper {
 
     /// Keeps our own table in place.
     mutating func keep(_ rules: TrafficRules) throws(FirewallError) -> Bool {
-        if let kept, kept.rules == rules, try FirewallCommand.listing(of: kept.table) == kept.listing { return false }
-        kept = nil
         let table = try RulesTable.own(of: instance, in: rules.network)
-        if let listing = table.listing, rules.isShown(as: listing, table: table.name) {
-            kept = (rules, table.name, listing)
-            return false
+        let (contents, sets) = (rules.contents, rules.filter?.sets ?? [])
+        let isChanged = table.listing.map(contents.matches) != true
+        if isChanged {
+            try FirewallCommand.apply(contents.script(for: table.name) + members.script(for: sets, in: table.name))
+            // The flows end by themselves on a kernel that cannot list them.
+            if rules.masquerades, let subnet = rules.ownSubnet, var socket = try? FirewallSocket() {
+                try? socket.forgetUnansweredFlows(from: subnet, leaving: rules.network)
+            }
         }
-        try FirewallCommand.apply(rules.script(for: table.name))
-        let put = RulesTable(name: table.name, listing: try FirewallCommand.listing(of: table.name))
-        // Another program may have removed rules since, and another network that found the table free at the same time
-        // may have replaced it. The next check then repairs the rules or picks another name.
-        if let listing = put.listing, rules.count(in: listing) == rules.count(in: rules.text(of: table.name)),
-            !put.isOfAnother(than: rules.network)
-        {
-            kept = (rules, table.name, listing)
+        do { try members.keep(sets, in: table.name) } catch { throw .failed("\(error)") }
+        var boot = ""
+        if let filter = rules.filter, filter.ingress.refusesCleartext {
+            let interfaces = Interfaces(uplinks: rules.interfaces.uplinks, overlaps: rules.interfaces.overlaps)
+            boot = TrafficRules(network: rules.network, filter: filter, interfaces: interfaces).contents.script(
+                for: table.name)
         }
-        return true
+        try bootRules?.keep(boot)
+        return isChanged
     }
 
-    /// Removes our own table.
-    /// - Returns: whether there was one.
-    mutating func remove(for network: IPv4Block) throws(FirewallError) -> Bool {
-        kept = nil
-        return try Self.removeTable(of: instance, in: network) != nil
+    /// The packets that a network's table has dropped since it was written.
+    package static func drops(
+        in network: IPv4Block, of instance: Instance
+    ) throws(FirewallError) -> [PacketFilter.Drop: UInt64] {
+        let counters = try RulesTable.own(of: instance, in: network).listing?.counters ?? []
+        return counters.reduce(into: [:]) { drops, counter in
+            if let reason = PacketFilter.Drop(rawValue: counter.name) { drops[reason] = counter.packets }
+        }
     }
 }
 
 /// The nftables table of one network.
-package struct RulesTable: Hashable, Sendable {
-    package var name: String
-    /// The output of nft. Nil if there is no table.
-    package var listing: String?
+private struct RulesTable {
+    var name: String
+    /// Nil if there is no table.
+    var listing: NFTListing?
 
-    /// The instance's table. If another unnamed network has taken that, a table with this network's name.
-    package static func own(of instance: Instance, in network: IPv4Block?) throws(FirewallError) -> RulesTable {
+    /// The tables of all Felt networks.
+    static var names: [String] { ((try? FirewallTable.all()) ?? []).filter(\.isFelts).map(\.name) }
+
+    /// The instance's table. If another unnamed network has taken that, a table with this network's name. A table
+    /// without rules belongs to nobody.
+    static func own(of instance: Instance, in network: IPv4Block?) throws(FirewallError) -> RulesTable {
         let common = RulesTable(name: instance.table, listing: try FirewallCommand.listing(of: instance.table))
         guard instance == .unnamed, let network else { return common }
         let name = "\(instance.table)-\(network.base)-\(network.prefixLength)"
         if let listing = try FirewallCommand.listing(of: name) { return RulesTable(name: name, listing: listing) }
-        return common.isOfAnother(than: network) ? RulesTable(name: name, listing: nil) : common
-    }
-
-    /// Some of our rules name the network. A table without rules belongs to nobody.
-    fileprivate func isOfAnother(than network: IPv4Block) -> Bool {
-        guard let listing else { return false }
-        let hasRules = listing.contains("ip saddr ") || listing.contains("udp sport ")
-        return hasRules && !listing.contains(" \(network) ")
-    }
-}
-
-extension TrafficRules {
-    /// The number of rules in the output of nft, whose format differs between releases.
-    fileprivate func count(in listing: String) -> Int {
-        listing.split(separator: "\n").map { $0.drop(while: \.isWhitespace) }
-            .count { !$0.isEmpty && !$0.hasPrefix("type ") && !$0.hasSuffix("{") && !$0.hasPrefix("}") }
-    }
-
-    /// Whether the output of nft has exactly these rules. May return false for a table that is right.
-    fileprivate func isShown(as listing: String, table: String) -> Bool {
-        func lines(_ text: String) -> [String] {
-            text.split(separator: "\n")
-                .map { $0.split(whereSeparator: \.isWhitespace).joined(separator: " ") }.filter { !$0.isEmpty }
-        }
-        return lines(listing) == lines(text(of: table))
+        return common.listing?.network?.overlaps(network) == false ? RulesTable(name: name, listing: nil) : common
     }
 }

@@ -19,6 +19,8 @@ package struct TrafficRules: Hashable, Sendable {
     package var guardedInterface: String?
     /// Nil if WireGuard has a port of its own, or is not used.
     package var sharedPort: SharedPort?
+    var filter: PacketFilter?
+    var interfaces = Interfaces()
 
     /// Gossip and WireGuard use one UDP port towards peers, so that a router needs one mapping for both, and a firewall
     /// one rule. Bytes 2 to 4 are zero in WireGuard's packets, and never in gossip's. Other
@@ -31,63 +33,74 @@ package struct TrafficRules: Hashable, Sendable {
         package init(_ port: UInt16, wireGuard: UInt16) { (self.port, self.wireGuard) = (port, wireGuard) }
     }
 
-    var isEmpty: Bool { !text(of: "").contains("chain") }
+    private typealias Chain = TableContents.Chain
 
-    /// The input for `nft -f -`. It replaces an existing table.
-    func script(for table: String) -> String { Self.removal(of: table) + "\n" + text(of: table) }
-
-    /// In the format in which nft prints it.
-    func text(of table: String) -> String {
-        var text = "table ip \(table) {\n"
-        if keepsSources, let ownSubnet {
-            text += """
-                    chain sources {
-                        type nat hook postrouting priority srcnat - 1; policy accept;
-                        ip saddr \(ownSubnet) ip daddr \(network) ip daddr != \(ownSubnet) snat to ip saddr
-                    }
-
-                """
-        }
-        if let guardedInterface, let ownSubnet {
-            text += """
-                    chain forged {
-                        type filter hook prerouting priority raw; policy accept;
-                        iifname "\(guardedInterface)" ip saddr \(ownSubnet) drop
-                    }
-
-                """
-        }
-        if let sharedPort {
-            text += """
-                    chain wireguard_in {
-                        type filter hook input priority security; policy accept;
-                        udp dport \(sharedPort.port) @th,72,24 0x0 udp dport set \(sharedPort.wireGuard)
-                    }
-
-                    chain wireguard_out {
-                        type filter hook output priority raw; policy accept;
-                        udp sport \(sharedPort.wireGuard) udp sport set \(sharedPort.port) comment "for \(network) only"
-                    }
-
-                """
-        }
-        if masquerades, let ownSubnet {
-            text += """
-                    chain postrtg {
-                        type nat hook postrouting priority srcnat; policy accept;
-                        meta mark & 0x00004000 == 0x00004000 return
-                        ip saddr \(ownSubnet) ip daddr \(network) return
-                        ip saddr \(network) ip daddr \(ownSubnet) return
-                        ip saddr != \(network) ip daddr \(ownSubnet) return
-                        ip saddr \(network) ip daddr != 224.0.0.0/4 masquerade fully-random
-                        ip saddr != \(network) ip daddr \(network) masquerade fully-random
-                    }
-
-                """
-        }
-        return text + "}\n"
+    var contents: TableContents {
+        let counters = PacketFilter.Drop.allCases.map { "counter \($0.rawValue) { }" }
+        return TableContents(
+            network: network, declarations: counters + (filter?.sets ?? []).map(\.declaration),
+            chains: translation + sharing + besideFirewalld + transit + (filter?.chains(on: interfaces) ?? []))
     }
 
-    /// The script that removes the table. It adds the table first, because deleting a missing one is an error.
-    package static func removal(of table: String) -> String { "add table ip \(table)\ndelete table ip \(table)\n" }
+    private var translation: [Chain] {
+        guard let ownSubnet else { return [] }
+        let sources = Chain(
+            name: "sources", hook: "nat hook postrouting priority srcnat - 1",
+            rules: ["ip saddr \(ownSubnet) ip daddr \(network) ip daddr != \(ownSubnet) snat to ip saddr"])
+        let masquerade = Chain(
+            name: "postrtg", hook: "nat hook postrouting priority srcnat",
+            rules: [
+                "meta mark & 0x00004000 == 0x00004000 return",
+                "ip saddr \(ownSubnet) ip daddr \(network) return",
+                "ip saddr \(network) ip daddr \(ownSubnet) return",
+                "ip saddr != \(network) ip daddr \(ownSubnet) return",
+                "ip saddr \(network) ip daddr != 224.0.0.0/4 masquerade fully-random",
+                "ip saddr != \(network) ip daddr \(network) masquerade fully-random",
+            ])
+        return (keepsSources ? [sources] : []) + (masquerades ? [masquerade] : [])
+    }
+
+    /// On the loopback interface, feltd and the device exchange relayed packets by their own ports.
+    private var sharing: [Chain] {
+        guard let (port, device) = sharedPort.map({ ($0.port, $0.wireGuard) }) else { return [] }
+        return [
+            Chain(
+                name: "wireguard_in", hook: "filter hook input priority security",
+                rules: ["udp dport \(port) @th,72,24 0x0 iifname != \"lo\" udp dport set \(device)"]),
+            Chain(
+                name: "wireguard_out", hook: "filter hook output priority raw",
+                rules: ["udp sport \(device) oifname != \"lo\" udp sport set \(port)"]),
+        ]
+    }
+
+    private var besideFirewalld: [Chain] {
+        guard let underlay = guardedInterface?.asInterface, let ownSubnet else { return [] }
+        let forged = Chain(
+            name: "forged", hook: "filter hook prerouting priority raw",
+            rules: ["iifname \(underlay) ip saddr \(ownSubnet) drop"])
+        guard let filter, filter.admitsOnlyMembers, filter.ingress.acceptsPlainRoutes else { return [forged] }
+        // With plain routes firewalld trusts all containers, and would pass their packets on to any network.
+        let onward = "iifname \(underlay) ip saddr \(network) ip daddr != \(network) ct direction original"
+        let rules = ["ct status dnat accept"] + interfaces.uplinks.map { "oifname \($0.asInterface) accept" }
+        return [
+            forged,
+            Chain(
+                name: "onward", hook: "filter hook forward priority filter - 10",
+                rules: rules + ["\(onward) \(PacketFilter.Drop.misdirected.verdict)"]),
+        ]
+    }
+
+    /// Keeps the interfaces that forward only for Felt from making the machine a router. See `Forwarding`.
+    private var transit: [Chain] {
+        guard !interfaces.guarded.isEmpty else { return [] }
+        var rules = interfaces.networks.map { "ip daddr \($0) accept" } + ["ct direction reply accept"]
+        for name in interfaces.guarded {
+            let from = "iifname \(name.asInterface)"
+            // With br_netfilter, the frames within a bridge pass this hook.
+            if interfaces.guardedBridges.contains(name) { rules.append("\(from) oifname \(name.asInterface) accept") }
+            if !interfaces.exits.contains(name) { rules += interfaces.networks.map { "\(from) ip saddr \($0) accept" } }
+            rules.append("\(from) \(PacketFilter.Drop.transit.verdict)")
+        }
+        return [Chain(name: "routing", hook: "filter hook forward priority filter - 10", rules: rules)]
+    }
 }

@@ -4,7 +4,7 @@ internal import LeaseLedger
 internal import POSIX
 
 /// A number below /proc/sys/net in the network namespace of this thread.
-private struct KernelSetting {
+struct KernelSetting {
     /// As sysctl(8) names it, with slashes: "ipv4/ip_forward".
     let name: String
 
@@ -50,6 +50,8 @@ struct ForwardingSettings {
 
     /// - Returns: the settings that still stop packets.
     func apply() -> [DataplaneNote] {
+        // Then the firewall turns forwarding on, once its rules are in place.
+        if configuration.forwardsContainers, !Forwarding.isOnForAll { return reversePathNotes() }
         let global = note("ipv4/ip_forward", effect: "no pod reaches another machine")
         let forwarding =
             global.map { [$0] }
@@ -63,7 +65,8 @@ struct ForwardingSettings {
         let subject = "net.\(name.replacing("/", with: "."))"
         guard configuration.forwards else {
             return DataplaneNote(
-                subject: subject, message: "is 0: \(effect); set it to 1, or start feltd with --ip-forward")
+                subject: subject,
+                message: "is 0: \(effect); start feltd with --forward-containers, or with --ip-forward on a router")
         }
         do {
             try setting.set(1)

@@ -17,6 +17,8 @@ package struct DataplaneConfiguration: Hashable, Sendable {
     package var blackhole: Bool
     /// Turns IPv4 forwarding on. If false, it is only checked.
     package var forwards: Bool
+    /// Whether the firewall makes the interfaces forward the containers' packets. See `Forwarding`.
+    package var forwardsContainers = false
     package var vtepMAC: MACAddress
     /// Nil if this node does not offer WireGuard.
     package var wireGuard: WireGuardOptions?

@@ -8,7 +8,8 @@ enum KernelChecks {
         guard facts.forwards == false, facts.backend != "alloc" else { return nil }
         return Finding(
             "ip-forward", what: "net.ipv4.ip_forward is 0",
-            why: "The kernel drops packets for containers instead of forwarding them.",
+            why: "The kernel drops packets for containers instead of forwarding them. This setting makes the machine "
+                + "a router; feltd --forward-containers forwards only the containers' packets.",
             remedy: .setting(path: "net/ipv4/ip_forward", value: "1"))
     }
 

@@ -273,6 +273,24 @@ extension FirewallDrop {
             case .gossip: port(facts.gossipPort)
             case .vxlan: port(facts.blockedTunnelPort)
             }
+        let number = (traffic == .gossip ? facts.gossipPort : facts.blockedTunnelPort).map { "\($0)" } ?? "PORT"
+        let isForwarded = traffic == .toContainers || traffic == .fromContainers
+        // These programs rewrite their own chains.
+        if chain.hasPrefix("ip felt ") || chain.hasPrefix("ip felt-") {
+            return
+                "leasectl list -o wide   # a sender with another address needs feltd --allow-from or --no-tunnel-filter"
+        } else if chain.hasPrefix("inet firewalld ") {
+            guard !isForwarded else { return "firewall-cmd --zone=trusted --add-source=\(network)" }
+            let zone =
+                "firewall-cmd --get-zone-of-interface=\((facts.underlay?.name ?? "eth0").asShellWord) 2>/dev/null"
+            return "firewall-cmd --zone=\"$(\(zone))\" "
+                + "--add-rich-rule='rule priority=-1 port port=\(number) protocol=udp accept'"
+        } else if chain.hasPrefix("ip filter ufw-") {
+            return isForwarded
+                ? "ufw route prepend allow from \(network) to \(network)"
+                : "ufw prepend allow \(chain.hasSuffix("output") ? "out" : "in") on "
+                    + "\((facts.underlay?.name ?? "eth0").asShellWord) to any port \(number) proto udp"
+        }
         // iptables writes the names of its own chains, and mostly those of users, in capitals.
         let isTables =
             parts.count == 3 && parts[0] == "ip" && !parts[2].contains { $0.isLowercase }
@@ -280,6 +298,7 @@ extension FirewallDrop {
         guard isLegacy || isTables else { return "nft insert rule \(chain) \(nft) accept" }
         let program = isLegacy ? "iptables-legacy" : "iptables"
         let table = parts[1] == "filter" ? "" : " -t \(parts[1])"
-        return "\(program)\(table) -I \(parts[2]) \(tables) -j ACCEPT"
+        let place = table.isEmpty && parts[2].hasPrefix("DOCKER") ? "DOCKER-USER" : parts[2]
+        return "\(program)\(table) -I \(place) \(tables) -j ACCEPT"
     }
 }

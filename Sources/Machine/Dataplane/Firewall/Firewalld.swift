@@ -1,0 +1,93 @@
+internal import Addressing
+
+/// firewalld's zones, as `firewall-cmd --list-all-zones` prints them.
+struct FirewalldZones {
+    struct Zone {
+        var interfaces: [String] = []
+        var sources: [IPv4Block] = []
+        /// Only Felt's.
+        var richRules: [String] = []
+    }
+
+    /// Marks our rich rules: no other program uses this priority. They count after the administrator's, and before the
+    /// zone's default.
+    private static let mark = "priority=\"8473\""
+
+    private var zones: [String: Zone] = [:]
+    private var trusted: Zone { zones["trusted"] ?? Zone() }
+
+    init(listing: String) throws(FirewallError) {
+        var name = ""
+        for line in listing.split(separator: "\n") {
+            let words = line.split(whereSeparator: \.isWhitespace).map(String.init)
+            if line.first?.isWhitespace == false {
+                name = words[0]
+            } else if words.first == "interfaces:" {
+                zones[name, default: Zone()].interfaces = Array(words.dropFirst())
+            } else if words.first == "sources:" {
+                zones[name, default: Zone()].sources = words.compactMap { try? IPv4Block(parsing: $0) }
+            } else if words.contains(Self.mark) {
+                zones[name, default: Zone()].richRules.append(words.joined(separator: " "))
+            }
+        }
+        guard zones["trusted"] != nil else { throw .notUnderstood("firewall-cmd --list-all-zones") }
+    }
+
+    static func read() throws(FirewallError) -> FirewalldZones {
+        try FirewalldZones(listing: FirewallCommand.run(["firewall-cmd", "--list-all-zones"]))
+    }
+
+    /// The arguments of firewall-cmd that add the missing settings.
+    ///
+    /// The tunnels' devices join the zone `trusted`, and so do this node's containers. Peers that send without a tunnel
+    /// are known only by their containers' addresses.
+    func changes(for rules: RuntimeRules) throws(FirewallError) -> [[String]] {
+        var changes = rules.devices.filter { !trusted.interfaces.contains($0) }.map { "--change-interface=\($0)" }
+        let source = rules.usesPlainRoutes ? rules.network : rules.ownSubnet
+        if let source, !trusted.sources.contains(source) { changes.append("--add-source=\(source)") }
+        // Subnets that this node held before.
+        let former = trusted.sources.filter {
+            rules.network.contains($0) && $0 != source && $0.prefixLength == rules.ownSubnet?.prefixLength
+        }
+        changes += former.map { "--remove-source=\($0)" }
+        let zone = try zone(of: rules.underlay)
+        let ports = rules.ports.map { "rule \(Self.mark) family=\"ipv4\" port port=\"\($0)\" protocol=\"udp\" accept" }
+            .filter { zones[zone]?.richRules.contains($0) != true }.map { "--add-rich-rule=\($0)" }
+        return (ports.isEmpty ? [] : [["--zone=\(zone)"] + ports]) + changes.map { ["--zone=trusted", $0] }
+    }
+
+    /// Our settings, as firewall-cmd's options name them.
+    func settings(of rules: RuntimeRules) -> [(zone: String, setting: String)] {
+        let own =
+            trusted.interfaces.filter(rules.devices.contains).map { "interface=\($0)" }
+            + trusted.sources.filter { rules.network.contains($0) }.map { "source=\($0)" }
+        let rich = zones.sorted { $0.key < $1.key }.flatMap { name, zone in
+            zone.richRules.map { (zone: name, setting: "rich-rule=\($0)") }
+        }
+        return rich + own.map { (zone: "trusted", setting: $0) }
+    }
+
+    private func zone(of interface: String) throws(FirewallError) -> String {
+        if let zone = zones.first(where: { $0.value.interfaces.contains(interface) }) { return zone.key }
+        let name = String(try FirewallCommand.run(["firewall-cmd", "--get-default-zone"]).prefix { !$0.isWhitespace })
+        guard zones[name] != nil else { throw .notUnderstood("firewall-cmd --get-default-zone") }
+        return name
+    }
+}
+
+/// Keeps a network's settings in firewalld, which forgets them when it is reloaded.
+struct FirewalldKeeper {
+    /// What was last found in place, and firewalld's table at that time. firewall-cmd takes half a second, so it is asked
+    /// again only if one of them has changed.
+    private var kept: (rules: RuntimeRules, table: String)?
+
+    /// - Returns: whether anything was changed.
+    mutating func keep(_ rules: RuntimeRules) throws(FirewallError) -> Bool {
+        let table = try? FirewallCommand.run(["nft", "--json", "--terse", "list", "table", "inet", "firewalld"])
+        if let kept, kept.rules == rules, kept.table == table { return false }
+        let changes = try FirewalldZones.read().changes(for: rules)
+        kept = changes.isEmpty ? table.map { (rules, $0) } : nil
+        for change in changes { _ = try FirewallCommand.run(["firewall-cmd"] + change) }
+        return !changes.isEmpty
+    }
+}

@@ -1,0 +1,39 @@
+internal import Netlink
+internal import POSIX
+
+/// The other firewalls that the machine has now.
+package struct OtherFirewalls: Hashable, Sendable {
+    /// Whether the machine uses iptables, either its nftables variant or the legacy one.
+    var usesTables: Bool
+    var hasFirewalld: Bool
+    private var hasTables: Bool
+
+    /// Asks the kernel, and needs no nft.
+    init() {
+        let tables = ((try? FirewallTable.all()) ?? []).filter { !$0.isFelts }
+        usesTables = Self.hasLegacyTables || tables.contains { $0.family == 2 && ["filter", "raw"].contains($0.name) }
+        hasFirewalld = tables.contains { $0.family == 1 && $0.name == "firewalld" }
+        hasTables = !tables.isEmpty
+    }
+
+    /// Whether another program changes the source addresses of connections.
+    func masquerade() throws(FirewallError) -> Bool {
+        if Self.legacyTables.contains("nat") { return true }
+        guard hasTables else { return false }
+        return try NFTListing.read(["chains"]).chains.contains {
+            $0.type == "nat" && $0.hook == "postrouting" && !$0.table.hasPrefix("felt")
+        }
+    }
+
+    /// Whether iptables-legacy has tables. Changes to them cause no notification.
+    package static var hasLegacyTables: Bool { !legacyTables.isEmpty }
+
+    private static var legacyTables: [String] {
+        let names = (try? Files.read("/proc/thread-self/net/ip_tables_names")) ?? []
+        return String(decoding: names, as: UTF8.self).split(separator: "\n").map(String.init)
+    }
+}
+
+extension FirewallTable {
+    var isFelts: Bool { family == 2 && (name == "felt" || name.hasPrefix("felt-")) }
+}

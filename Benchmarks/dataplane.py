@@ -298,19 +298,21 @@ class Bench:
     # Throughput
 
     def measure_throughput(self, backend):
-        """Runs iperf3 in turns between two machines that Felt has set up, and two that were set up with ip."""
-        samples = {"made by Felt": [], "made by hand with ip": []}
-        with Network(4) as network:
-            for node in (1, 2):
+        """Runs iperf3 in turns between pairs of machines: set up by Felt, with ip, and by Felt without its filter."""
+        samples = {"made by Felt": [], "made by hand with ip": [], "with --no-tunnel-filter": []}
+        with Network(6) as network:
+            for node, other in ((1, 2), (2, 1), (5, 6), (6, 5)):
                 self.started.append(subprocess.Popen(
                     ["ip", "netns", "exec", network.space(node), self.options.feltd, "--insecure", "--backend", backend,
-                     "--join", f"{network.address(1)},{network.address(2)}", "--name", f"n{node}", "--state-dir",
+                     *(["--no-tunnel-filter"] if node > 2 else []),
+                     "--join", f"{network.address(node)},{network.address(other)}", "--name", f"n{node}", "--state-dir",
                      f"{self.folder}/{backend}-{node}", "--run-dir", f"{self.folder}/{backend}-{node}", "--subnet-file",
                      f"{self.folder}/{backend}-{node}/subnet.env"], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL))
             felt = [self.await_member(network, node, backend) for node in (1, 2)]
+            unfiltered = [self.await_member(network, node, backend) for node in (5, 6)]
             hand = [self.set_up_by_hand(network, node, backend) for node in (3, 4)]
             for _ in range(self.options.rounds):
-                for nodes, addresses, rates in zip(((1, 2), (3, 4)), (felt, hand), samples.values()):
+                for nodes, addresses, rates in zip(((1, 2), (3, 4), (5, 6)), (felt, hand, unfiltered), samples.values()):
                     server = subprocess.Popen(["ip", "netns", "exec", network.space(nodes[1]), "iperf3", "-s", "-1"],
                                               stdout=subprocess.DEVNULL)
                     time.sleep(0.3)
@@ -320,8 +322,10 @@ class Bench:
                     server.wait()
             processes.stop(self.started)
         print(f"\niperf3 between two machines, {backend}")
-        felt, hand = (self.report(f"{backend}: {name}", rates, unit="Gbit/s") for name, rates in samples.items())
+        felt, hand, unfiltered = (
+            self.report(f"{backend}: {name}", rates, unit="Gbit/s") for name, rates in samples.items())
         self.report(f"{backend}: by hand / by Felt", [hand / felt], 1.1, "")
+        self.report(f"{backend}: without / with the filter", [unfiltered / felt], 1.03, "")
 
     def await_member(self, network, node, backend):
         """Waits for the node's subnet and its route to the other node. Gives the node an address of the subnet."""

@@ -47,6 +47,13 @@ class Flannel(Felt):
                 "--iface=eth0", *self.flags]
 
 
+class Unfiltered(Felt):
+    """Shows what the filter adds to a join."""
+
+    def words(self, node: int) -> list[str]:
+        return [*super().words(node), "--no-tunnel-filter"]
+
+
 class Machine:
     """A node's pod, which only lacks an address, and the kernel's notifications of new routes."""
 
@@ -181,6 +188,7 @@ def main():
     parser.add_argument("--json", help="file for all samples")
     options = parser.parse_args()
     systems = {"Felt": lambda network, folder: Felt(network, folder, os.path.abspath(options.feltd))}
+    systems["Felt without its filter"] = lambda network, folder: Unfiltered(network, folder, os.path.abspath(options.feltd))
     if shutil.which("flanneld") and shutil.which("etcd"):
         systems["flannel"] = lambda network, folder: Flannel(network, folder, "--ip-masq")
         systems["flannel without masquerading"] = Flannel

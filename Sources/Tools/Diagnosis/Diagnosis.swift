@@ -17,6 +17,7 @@ package enum Diagnosis {
         one(StoreChecks.unreadable), one(StoreChecks.damaged), one(StoreChecks.unwritable), one(StoreChecks.slow),
         one(StoreChecks.busy),
         one(ClusterChecks.unknownKey), one(ClusterChecks.fullTable), ClusterChecks.names, ClusterChecks.fingerprints,
+        ClusterChecks.gossipVersions,
         OverlapChecks.routes, OverlapChecks.addresses, OverlapChecks.pools,
         one(KernelChecks.forwarding), KernelChecks.reversePath, one(KernelChecks.deviceMTU),
         one(BridgeChecks.cut), one(BridgeChecks.missingNetwork),

@@ -229,6 +229,7 @@ struct ClusterView: Sendable {
                 writingSeconds: context.store.writingSeconds),
             gossip: counters, keys: keyRing, seeds: context.seeds.map { "\($0)" },
             banned: ledger?.table.banned.keys.map { name(of: $0) }.sorted(),
+            incompatiblePeers: context.transport.incompatiblePeers.recent(at: now),
             settingWarnings: context.configuration.warnings.map { .init(subject: $0.input, message: $0.problem) })
     }
 

@@ -16,6 +16,7 @@ final class Transport: Sendable {
     /// The address of this machine to which each peer sends. A router admits answers only from there, and the kernel may
     /// choose another one.
     private let replySources = Mutex<[Endpoint: IPv4Address]>([:])
+    private let incompatible = Mutex(IncompatiblePeers())
     private let log: Logger
     private let clock = BootClock()
     /// The pause between two log lines about datagrams that do not open.
@@ -128,6 +129,7 @@ final class Transport: Sendable {
             guard rejections.withLock({ $0.budget.mayTry(source, at: now) }) else { throw .limited }
             let plaintext = try sealer.open(datagram.bytes)
             rejections.withLock { $0.budget.opened(source, at: now) }
+            incompatible.withLock { $0.observe(plaintext, from: datagram.source, at: now) }
             return OpenedDatagram(
                 bytes: plaintext, source: datagram.source, key: DatagramSealer.keyID(of: datagram.bytes),
                 destination: datagram.destination)
@@ -169,6 +171,8 @@ final class Transport: Sendable {
         counters["datagramsRejected"] = rejected.values.reduce(0, +)
         return counters
     }
+
+    var incompatiblePeers: IncompatiblePeers { incompatible.withLock { $0 } }
 
     func stop() { loop.attach(nil) }
 }

@@ -33,6 +33,19 @@ enum ClusterChecks {
             fix: older.map { "ssh \($0.asShellWord) apt-get install --only-upgrade felt" }.joined(separator: "; "))
     }
 
+    static func gossipVersions(_ facts: Facts) -> [Finding] {
+        (facts.status?.incompatiblePeers ?? []).map { peer in
+            let name = facts.members.first { $0.host == peer.address && $0.liveness != .alive }?.node
+            let older = peer.gossipVersion < peer.ownGossipVersion ? "ssh \(peer.address.asShellWord) " : ""
+            return Finding(
+                "gossip-version", subject: name ?? peer.address,
+                what: "\(name ?? "the machine") at \(peer.address) uses gossip version \(peer.gossipVersion), "
+                    + "and this node version \(peer.ownGossipVersion)",
+                why: "Neither node learns of the other's changes until the older release is upgraded.",
+                fix: "\(older)apt-get install --only-upgrade felt")
+        }
+    }
+
     // MARK: Machines that were copied from one image
 
     static func names(_ facts: Facts) -> [Finding] {

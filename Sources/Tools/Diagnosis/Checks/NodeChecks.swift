@@ -59,7 +59,7 @@ enum DaemonChecks {
             why: (facts.status?.state == "joining"
                 ? "This node waits for its cluster: " : "This node is a cluster of its own: ")
                 + (drop.map { "\($0.chain) drops their packets, \($0.words)." }
-                    ?? "no feltd there, a firewall blocks UDP, or the keys differ."),
+                    ?? "no feltd there, a firewall blocks UDP, or the keys or gossip versions differ."),
             fix: drop.map { $0.remedy(facts) + FirewallDrop.reminder }
                 ?? "ssh \(host.asShellWord) leasectl doctor --from \(facts.ownAddress)")
     }

@@ -95,7 +95,9 @@ enum PathChecks {
     static func gossip(_ facts: Facts) -> [Finding] {
         // Nobody knows who is alive while our own daemon is down.
         guard facts.isRunning else { return [] }
+        let incompatible = facts.status?.incompatiblePeers?.map(\.address) ?? []
         let findings = facts.paths.filter { $0.isExpected && $0.gossip == .closed || $0.lacksGossip }
+            .filter { $0.gossip == .closed || !incompatible.contains("\($0.gossipAddress)") }
             .prefix(mostNamed).map { path in
                 if path.gossip == .closed {
                     return Finding(

@@ -1,0 +1,74 @@
+internal import Glibc
+import Testing
+
+extension Binaries {
+    /// A program of the former release. `make former-release-test` builds it, and runs the suites with Former in their
+    /// names.
+    static func former(_ name: String) throws -> String {
+        guard let folder = getenv("FELT_FORMER_BIN_DIR") else {
+            throw LabError("run `make former-release-test`, or set FELT_FORMER_BIN_DIR to a former release's programs")
+        }
+        return "\(String(cString: folder))/\(name)"
+    }
+}
+
+/// Real programs of a former release in one cluster with the new ones.
+@Suite(.serialized, .timeLimit(.minutes(15)), LabScope()) struct FormerReleaseTests {
+    @Test(arguments: [Backend.vxlan, .hostGateway])
+    func `a mixed cluster is upgraded in place without losing a packet`(backend: Backend) async throws {
+        try await upgradeUnderTraffic(mixedCluster(backend.rawValue))
+    }
+
+    @Test func `an encrypted mixed cluster is upgraded in place without losing a packet`() async throws {
+        try await upgradeUnderTraffic(mixedCluster(Backend.wireGuard.rawValue))
+    }
+
+    @Test func `a mixed cluster without a data plane keeps its leases through the upgrade`() async throws {
+        try await upgrade(mixedCluster("alloc")) {}
+    }
+
+    /// The former release on n1 founds the cluster. The new one on n2 joins with n1's token, and the former one on n3
+    /// with n2's.
+    private func mixedCluster(_ backend: String) async throws -> Lab {
+        let lab = try Lab(nodes: 3)
+        var token: [String] = []
+        for node in lab.nodes {
+            node.options = DaemonOptions(backend: nil, join: token, extra: ["--backend", backend])
+            if node.index != 2 { node.program = try Binaries.former("feltd") }
+            try await node.bringUp()
+            token = try node.leasectl.must("token").lines
+        }
+        return lab
+    }
+
+    private func upgradeUnderTraffic(_ lab: Lab) async throws {
+        let pods = try lab.nodes.map { try $0.addPod() }
+        try await waitUntil("every pod reaches every other", lab.pingMatrix()) { $0.isEmpty }
+        let streams = try [(0, 1), (1, 2), (2, 0)].map { try lab.stream(from: pods[$0], to: pods[$1]) }
+        try await upgrade(lab) { for stream in streams { try await stream.flow() } }
+        for stream in streams { try await stream.finishWithoutLoss() }
+    }
+
+    /// Upgrades one node after the other. Before and after each, `check` runs, and leasectl of both releases must list
+    /// the same live owners on every node.
+    private func upgrade(_ lab: Lab, check: () async throws -> Void) async throws {
+        let owners = try lab.nodes.map { try $0.leasectl.status() }.map { "\($0.nodeID) \($0.lease ?? "") alive" }
+        let programs = [try Binaries.former("leasectl"), try Binaries.path("leasectl")]
+        while true {
+            for node in lab.nodes {
+                for program in programs {
+                    try await waitUntil("\(program) lists all leases on \(node.name)") {
+                        let list = try Command.run([program, "--socket", node.leasectl.socket, "-o", "json", "list"])
+                        let leases: [Lease] = try node.leasectl.decode(list)
+                        let found = leases.map { "\($0.nodeID) \($0.subnet) \($0.liveness)" }
+                        return difference("leases", expected: owners, observed: found)
+                    }
+                }
+            }
+            try await check()
+            guard let next = lab.nodes.first(where: { $0.program != nil }) else { return }
+            next.program = nil
+            try await next.restart()
+        }
+    }
+}

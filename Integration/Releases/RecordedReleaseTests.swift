@@ -1,0 +1,26 @@
+import Testing
+
+extension Integration {
+    /// Runs the programs on what released commits have left in Tests/Recorded.
+    @Suite(.serialized) struct RecordedReleaseTests {
+        private static let folder = "\(DocumentationPage.packageFolder)/Tests/Recorded"
+        private static let releases = folderNames(folder).filter { fileExists("\(folder)/\($0)/state") }
+
+        private func check(_ part: String, of release: String) throws -> Command {
+            let folder = Self.folder
+            return try Command.run(
+                ["\(folder)/release.py", "check", part, Binaries.folder, "\(folder)/\(release)"], limit: .seconds(240))
+        }
+
+        @Test(arguments: releases) func `everything that a release stored opens whole`(release: String) throws {
+            let run = try check("state", of: release)
+            #expect(run.succeeded, "\(run)")
+        }
+
+        @Test(arguments: releases)
+        func `no command, flag, setting, JSON key, metric or route of a release is gone`(release: String) throws {
+            let run = try check("interface", of: release)
+            #expect(run.succeeded, "\(run)")
+        }
+    }
+}

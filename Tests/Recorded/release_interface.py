@@ -1,0 +1,144 @@
+"""What other programs can rely on, one line each, as the running programs show it. The list may only grow."""
+
+import http.client
+import json
+import re
+import subprocess
+import time
+
+from commands import run
+from felt import ask
+from release_lab import wait_until
+
+COMMANDS = [
+    "list", "list n2", "get n2", "members", "status", "events", "explain n2", "routes", "trace n2", "ping n2",
+    "doctor", "token", "version", "key list", "db check", "export", "reserve --dry-run self any", "release --dry-run --force",
+    "leave --dry-run --force", "revoke --dry-run --force n2", "node ban --dry-run n2", "key add --generate --dry-run",
+]
+METHODS = ["hello", "list", "members", "status", "token", "keyList"]
+ROUTES = [
+    "/", "/felt.css", "/felt.js", "/felt.svg", "/favicon.ico", "/healthz", "/readyz", "/metrics", "/stream",
+    "/trace?address=10.244.2.1", "/api/status", "/api/leases", "/api/members", "/api/events",
+    "/api/trace?address=10.244.2.1",
+]
+TYPES = {bool: "boolean", int: "number", float: "number", str: "string", list: "array", dict: "object"}
+
+
+def commands(command, parent=()):
+    for name in [command["commandName"], *command.get("aliases", [])]:
+        path = (*parent, name)
+        yield f"command {' '.join(path)}"
+        for argument in command.get("arguments", []):
+            for spelling in argument.get("names", []):
+                dashes = "--" if spelling["kind"] == "long" else "-"
+                yield f"{argument['kind']} {' '.join(path)} {dashes}{spelling['name']}"
+        for inner in command.get("subcommands", []):
+            yield from commands(inner, path)
+
+
+def settings(lab, names):
+    def is_known(name):
+        # No setting takes an object, so feltd refuses the file either way.
+        file = lab.folder / "settings.json"
+        file.write_text(json.dumps({name: {}}))
+        command = lab.on(3, lab.programs / "feltd", "--config", file, "--state-dir", lab.state(3))
+        return b"unknown" not in subprocess.run(command, capture_output=True, timeout=30, check=False).stderr
+
+    assert not is_known("no-such-setting"), 'feltd no longer calls a wrong key of --config "unknown"'
+    return {f"setting {name}" for name in names if is_known(name)}
+
+
+def keys(place, value):
+    """The path and type of each value. A null has no type."""
+    yield place if value is None else f"{place}: {TYPES[type(value)]}"
+    if isinstance(value, dict):
+        for key, inner in value.items():
+            yield from keys(f"{place}.{key}", inner)
+    elif isinstance(value, list):
+        for inner in value:
+            yield from keys(f"{place}[]", inner)
+
+
+def answers(lab):
+    for command in COMMANDS:
+        try:
+            yield from keys(f"json leasectl {command} $", lab.json(1, *command.split()))
+        except (RuntimeError, ValueError) as error:
+            # Not every release has every command.
+            print(f"no JSON from {command}: {error}")
+    socket = str(lab.socket(1))
+    yield from (f"method {name}" for name in ask(socket, "hello", timeout=30)["methods"])
+    for method in METHODS:
+        yield from keys(f"json socket {method} $", ask(socket, method, timeout=30))
+    yield from (f"subnet.env {name}" for name in re.findall(r"(?m)^(\w+)=", (lab.folder / "subnet1.env").read_text()))
+
+
+def get(lab, route):
+    connection = http.client.HTTPConnection("localhost")
+    connection.sock = lab.connect(1, 8474)
+    connection.sock.settimeout(30)
+    connection.request("GET", route)
+    return connection.getresponse()
+
+
+def routes(lab):
+    for route in ROUTES:
+        with get(lab, route) as response:
+            if response.status != 200:
+                continue
+            yield f"route {route} {response.headers.get_content_type()}"
+            if route.startswith("/api/"):
+                yield from keys(f"json {route} $", json.load(response))
+            elif route == "/metrics":
+                text = response.read().decode()
+                yield from (f"metric {typed}" for typed in re.findall(r"(?m)^# TYPE (.*)", text))
+                for name, labels in re.findall(r"(?m)^(\w+)\{(.*)\}", text):
+                    yield from (f"label {name} {label}" for label in re.findall(r'(\w+)="', labels))
+
+
+def observe(lab, has_web):
+    lines = set()
+    for program in ["feltd", "leasectl"] + ["felt-web"] * has_web:
+        lines.update(commands(json.loads(run(str(lab.programs / program), "--experimental-dump-help"))["command"]))
+    lines |= settings(lab, re.findall(r"(?m)^\w+ feltd --(.*)", "\n".join(lines)))
+    lab.start(1, "--network", "10.244.0.0/16", "--subnet", "10.244.1.0/24")
+    lab.start(2, "--join", lab.leasectl(1, "token").strip(), "--subnet", "10.244.2.0/24")
+    for node in (1, 2):
+        lab.wire(node, f"10.244.{node}.0/24")
+    wait_until("n1 has probed n2", lambda: any(member.get("rttMilliseconds") for member in lab.json(1, "members")))
+    wait_until("n1 has stored n2", lambda: lab.json(1, "db", "check")["records"] == 2)
+    if has_web:
+        lab.spawn(1, "felt-web", "--socket", lab.socket(1))
+        wait_until("felt-web is ready", lambda: get(lab, "/readyz").status == 200)
+        lines.update(routes(lab))
+    # So that doctor has a finding.
+    run(*lab.on(1, "sysctl", "-qw", "net.ipv4.ip_forward=0"))
+    return lines | set(answers(lab))
+
+
+def recorded(folder):
+    return set((folder / "interface").read_text().splitlines())
+
+
+def record(lab, folder):
+    """Leaves out the lines that other records have already."""
+    others = [recorded(file.parent) for file in folder.parent.glob("*/interface") if file.parent != folder]
+    lines = observe(lab, has_web=(lab.programs / "felt-web").exists()).difference(*others)
+    folder.mkdir(exist_ok=True)
+    (folder / "interface").write_text("".join(f"{line}\n" for line in sorted(lines)))
+
+
+def missing(wanted, lines):
+    """A key that was null may have any type. `preferred` is empty if a random identity prefers its pinned subnet."""
+    untyped = {line.split(": ")[0] for line in lines}
+    return {line for line in wanted - lines - untyped if ".preferred[]" not in line}
+
+
+def check(lab, folder):
+    lines = observe(lab, has_web=True)
+    deadline = time.monotonic() + 60
+    # Some keys appear only once feltd has noticed something.
+    while (gone := missing(recorded(folder), lines)) and time.monotonic() < deadline:
+        time.sleep(2)
+        lines.update(answers(lab), routes(lab))
+    assert not gone, f"{folder.name} had these, and programs may rely on them:\n" + "\n".join(sorted(gone))

@@ -1,0 +1,84 @@
+"""Four machines that look the same to feltd on every host, so that a recorded identity is at home on them."""
+
+import json
+import subprocess
+import time
+
+from commands import run
+from field import Field
+
+# `ip netns exec` makes these mounts private.
+MACHINE = """
+    [ ! -e /etc/machine-id ] || mount --bind /dev/null /etc/machine-id
+    for firmware in /sys/class/dmi /sys/firmware; do [ ! -d $firmware ] || mount -t tmpfs none $firmware; done
+    exec "$@"
+"""
+
+
+def wait_until(what, condition):
+    deadline, problem = time.monotonic() + 60, None
+    while time.monotonic() < deadline:
+        try:
+            if condition():
+                return
+        except (OSError, RuntimeError) as error:
+            problem = error
+        time.sleep(0.2)
+    raise TimeoutError(f"waited a minute until {what}") from problem
+
+
+class Lab(Field):
+    def __init__(self, folder, programs):
+        super().__init__(4)
+        self.folder, self.programs, self.running = folder, programs, {}
+
+    def __exit__(self, failure, *_):
+        for process in self.running.values():
+            process.kill()
+            process.wait()
+        if failure:
+            for log in sorted(self.folder.glob("*.log")):
+                print(f"===== {log.name}\n{run('tail', '-n', '30', str(log))}")
+        super().__exit__()
+
+    def state(self, node):
+        return self.folder / f"state{node}"
+
+    def socket(self, node):
+        return self.folder / f"run{node}/feltd.sock"
+
+    def on(self, node, *words):
+        return ["ip", "netns", "exec", self.space(node), "sh", "-ec", MACHINE, "-", *map(str, words)]
+
+    def spawn(self, node, program, *words):
+        with open(self.folder / f"{program}{node}.log", "ab") as log:
+            command = self.on(node, self.programs / program, *words)
+            self.running[node, program] = subprocess.Popen(command, stdout=log, stderr=log)
+
+    def start(self, node, *words):
+        self.spawn(node, "feltd", "--name", f"n{node}", "--state-dir", self.state(node),
+                   "--run-dir", self.socket(node).parent, "--subnet-file", self.folder / f"subnet{node}.env", *words)
+        wait_until(f"n{node} is ready", lambda: self.socket(node).exists() and self.json(node, "status")["ready"])
+
+    def start_cluster(self, count, *settings):
+        self.start(1, *settings)
+        token = self.leasectl(1, "token").strip()
+        for node in range(2, count + 1):
+            self.start(node, "--join", token)
+        wait_until("n1 knows all leases", lambda: len(self.json(1, "list")) == count)
+
+    def stop(self, node):
+        self.running[node, "feltd"].terminate()
+        self.running[node, "feltd"].wait(60)
+
+    def leasectl(self, node, *words, statuses=(0,)):
+        places = ["--socket", self.socket(node), "--database", self.state(node) / "felt.db"]
+        command = self.on(node, self.programs / "leasectl", *words, *places)
+        ended = subprocess.run(command, capture_output=True, encoding="utf-8", timeout=90, check=False)
+        if ended.returncode not in statuses:
+            raise RuntimeError(f"leasectl {words}: exit status {ended.returncode}\n{ended.stdout}{ended.stderr}")
+        return ended.stdout
+
+    def json(self, node, *words):
+        """Status 5 reports a fault, and the output is complete."""
+        return json.loads(self.leasectl(node, *words, "-o", "json", statuses=(0, 5)))

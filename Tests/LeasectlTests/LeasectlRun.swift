@@ -2,7 +2,7 @@ import Glibc
 import POSIX
 import Testing
 
-/// A run of the leasectl that was built with the tests.
+/// A run of leasectl.
 struct LeasectlRun {
     var status: Int32
     var output: String
@@ -21,15 +21,18 @@ struct LeasectlRun {
             environment: environment.merging(["PATH": "/usr/bin:/bin", "SHELL": "/bin/sh"]) { mine, _ in mine })
     }
 
-    /// The program is in the same folder as the tests.
-    static let program: String = {
+    /// `make test` names the release build, which starts much faster.
+    static let program = getenv("FELT_BIN_DIR").map { String(cString: $0) + "/leasectl" } ?? debugProgram
+
+    /// The program in the same folder as the tests. It checks the declarations of all commands when it starts.
+    static let debugProgram: String = {
         var path = [CChar](repeating: 0, count: Int(PATH_MAX))
         let length = max(readlink("/proc/self/exe", &path, path.count - 1), 0)
         let tests = String(decoding: path[..<length].map { UInt8(bitPattern: $0) }, as: UTF8.self)
         return (tests.lastIndex(of: "/").map { String(tests[...$0]) } ?? "") + "leasectl"
     }()
 
-    private init(
+    init(
         program: String, _ arguments: [String], environment: [String: String], output: Int32? = nil
     ) throws {
         var files: [Int32] = []

@@ -89,9 +89,12 @@ import Testing
         #expect(try run("status").output.hasPrefix("Node        alpha (01234567)\n"))
         #expect(try run("token").output == "felt1-secret\n")
         #expect(try run("token", "-o", "json").output == "{\n  \"token\": \"felt1-secret\"\n}\n")
-        #expect(try run("version").output == "leasectl \(ControlProtocol.release)\nfeltd 9.9.9\n")
+        let debug = try LeasectlRun(program: LeasectlRun.debugProgram, ["--version"], environment: [:])
+        #expect(debug.output == ControlProtocol.release + "\n")
+        let release = try LeasectlRun(["--version"]).output.dropLast()
+        #expect(try run("version").output == "leasectl \(release)\nfeltd 9.9.9\n")
         let json = try run("version", "-o", "json").output
-        #expect(json.contains(#""leasectl": "\#(ControlProtocol.release)""#) && json.contains(#""feltd": "9.9.9""#))
+        #expect(json.contains(#""leasectl": "\#(release)""#) && json.contains(#""feltd": "9.9.9""#))
     }
 
     @Test(arguments: [

@@ -25,7 +25,7 @@ import Testing
         #expect(
             settings.pool.subnetMin.description == "10.3.1.0" && settings.pool.subnetMax.description == "10.3.255.0")
         #expect(settings.backend == .vxlan && settings.vni == 4096 && settings.vxlanPort == 4789)
-        #expect(settings.directRouting && configuration.mtu == 1400)
+        #expect(settings.directRouting && configuration.mtu == 1350)
         #expect(configuration.gbp && !configuration.learning && configuration.udpChecksum)
     }
 
@@ -65,6 +65,11 @@ import Testing
         let path = try scratch.file("net-conf.json", #"{"Network": "10.3.0.0/16", \#(text)}"#)
         let line = try refusal([.netConf: [path]])
         for word in words + [path] { #expect(line.contains(word), "\(line)") }
+    }
+
+    @Test(arguments: [("vxlan", 8950), ("wireguard", 8920), ("host-gw", nil)] as [(String, UInt32?)])
+    func `containers get the MTU that they get under flannel`(type: String, mtu: UInt32?) throws {
+        #expect(try read(#"{"Network": "10.3.0.0/16", "Backend": {"MTU": 9000, "Type": "\#(type)"}}"#).mtu == mtu)
     }
 
     @Test func `keys for IPv6, Windows and flannel's WireGuard are named as left out`() throws {

@@ -58,11 +58,6 @@ struct ConfigurationFile {
                 NamedValue(input: place($0), values: [$0.text])
             }
         }
-        // A lower MTU would cost running containers their addresses.
-        let backend = members.first { $0.key.lowercased() == "backend" }?.value.members ?? []
-        if let mtu = backend.first(where: { $0.key.lowercased() == "mtu" })?.value.wholeNumber, mtu != 0 {
-            settings["mtu"] = NamedValue(input: "\(input), MTU", values: ["\(mtu)"])
-        }
         return (settings, flannel.leftOut.map { "\(place($0)) is left out: \($0.text)" })
     }
 }

@@ -1,6 +1,7 @@
 import Addressing
 import ControlAPI
 import Glibc
+import POSIX
 import Testing
 
 @testable import Agent
@@ -86,8 +87,7 @@ import Testing
             network: try IPv4Block(parsing: "10.5.0.0/16"), subnet: try IPv4Block(parsing: "10.5.72.0/24"), mtu: 1450,
             masquerades: true)
         try CNIFile(path: "\(scratch.path)/net.d/10-felt.conflist").write(contents)
-        let members = JSONValue.object(
-            try ConfigurationFile.object("\(scratch.path)/net.d/10-felt.conflist", named: "test"))
+        let members = try JSONValue(parsing: Files.read("\(scratch.path)/net.d/10-felt.conflist"))
         guard case .array(let plugins) = members["plugins"], let bridge = plugins.first, let ipam = bridge["ipam"]
         else {
             Issue.record("\(members)")

@@ -80,7 +80,7 @@ final class Browser {
         while true {
             if let end = input.firstIndex(of: 0) {
                 defer { input.removeFirst(end + 1) }
-                return try JSONLine.decode(JSONValue.self, from: input[..<end])
+                return try JSONValue(parsing: input[..<end])
             }
             guard ContinuousClock.now < deadline, process.status == nil else {
                 throw LabError("the browser does not answer\n\(process.log.suffix(2_000))")

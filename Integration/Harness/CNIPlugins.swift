@@ -40,7 +40,7 @@ struct CNIPlugins {
     }
 
     private func configuration() throws -> List {
-        let tree = try JSONDecoder().decode(JSONValue.self, from: Data(readText(path).utf8))
+        let tree = try JSONValue(parsing: readText(path).utf8)
         guard let version = tree["cniVersion"], let name = tree["name"], case .array(let plugins)? = tree["plugins"],
             !plugins.isEmpty
         else { throw LabError("\(path) is no CNI configuration list") }
@@ -72,6 +72,6 @@ struct CNIPlugins {
             ])
         guard run.succeeded else { throw LabError("\(type) \(command) of \(namespace): \(run)") }
         guard !run.lines.isEmpty else { return nil }
-        return try JSONDecoder().decode(JSONValue.self, from: Data(run.output.utf8))
+        return try JSONValue(parsing: run.output.utf8)
     }
 }

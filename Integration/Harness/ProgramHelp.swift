@@ -8,7 +8,7 @@ struct ProgramHelp {
 
     init(of name: String) throws {
         let dump = try Command.mustRun([try Binaries.path(name), "--experimental-dump-help"])
-        let tree = try JSONDecoder().decode(JSONValue.self, from: Data(dump.output.utf8))
+        let tree = try JSONValue(parsing: dump.output.utf8)
         guard let top = tree["command"] else { throw LabError("\(name) does not describe itself: \(dump)") }
         self.name = name
         self.top = top

@@ -10,7 +10,7 @@ import Testing
         let package = #filePath.split(separator: "/").dropLast(3).joined(separator: "/")
         let text = String(
             decoding: try Data(contentsOf: URL(filePath: "/\(package)/Packaging/grafana/felt.json")), as: UTF8.self)
-        _ = try JSONLine.decode(JSONValue.self, from: text.utf8)
+        _ = try JSONValue(parsing: text.utf8)
         var snapshot = Sample.snapshot(size: 12)
         // All counters of this release's feltd. The sample has only some.
         for name in ["suspicions", "datagramsMalformed", "recordsForged", "datagramsOtherCluster"] {

@@ -30,7 +30,7 @@ package enum JSONLine {
 }
 
 /// A JSON value of any shape. An object keeps the order of its members.
-package enum JSONValue: Decodable, Hashable, Sendable {
+package enum JSONValue: Hashable, Sendable {
     case null
     case bool(Bool)
     /// The number as JSON writes it, so that no integer loses digits.
@@ -48,29 +48,6 @@ package enum JSONValue: Decodable, Hashable, Sendable {
 
     package static func object(_ members: KeyValuePairs<String, JSONValue>) -> JSONValue {
         .object(members.map { Member(key: $0.key, value: $0.value) })
-    }
-
-    /// The decoder does not reveal the order of an object's members, so they are sorted by key.
-    package init(from decoder: any Decoder) throws {
-        let container = try decoder.singleValueContainer()
-        if container.decodeNil() {
-            self = .null
-        } else if let value = try? container.decode(String.self) {
-            self = .string(value)
-        } else if let value = try? container.decode(Bool.self) {
-            self = .bool(value)
-        } else if let value = try? container.decode(Int64.self) {
-            self = .number(value)
-        } else if let value = try? container.decode(UInt64.self) {
-            self = .number(value)
-        } else if let value = try? container.decode(Double.self) {
-            self = .number("\(value)")
-        } else if let elements = try? container.decode([JSONValue].self) {
-            self = .array(elements)
-        } else {
-            let members = try container.decode([String: JSONValue].self)
-            self = .object(members.sorted { $0.key < $1.key }.map { Member(key: $0.key, value: $0.value) })
-        }
     }
 
     /// Empty unless the value is an object.

@@ -52,10 +52,12 @@ extension Integration {
             let file = "\(node.folder)/token"
             try writeText("# " + node.leasectl.must("token").output, to: file, mode: 0o600)
             node.options.join = ["file:\(file)"]
+            try writeText(" # cluster 00000000000000ab\n" + readText(lab.keyFile), to: lab.keyFile, mode: 0o600)
             try await node.restart()
             let after = try node.leasectl.status()
             #expect(after.cluster == before.cluster && after.lease == before.lease)
-            #expect(try node.leasectl.run("doctor", "-o", "name").output.contains("setting-tolerated"))
+            let findings = try node.doctor().findings.filter { $0.id == "setting-tolerated" }
+            #expect(findings.map(\.subject) == ["--join", "--key-file"])
             try node.stop()
             try node.wipe()
             #expect(try node.runFeltd().status == .exited(64))

@@ -75,7 +75,7 @@ package struct FeltdConfiguration: Sendable {
     package var logFormat = LogFormat.text
     /// Wrong settings that an earlier release accepted. A new machine refuses them; an upgrade must not stop one that
     /// has state.
-    package private(set) var warnings: [ConfigurationError] = []
+    package var warnings: [ConfigurationError] = []
     /// A sentence for each key of --net-conf that has no effect.
     package private(set) var leftOut: [String] = []
 

@@ -63,7 +63,8 @@ extension Launcher {
         let sharesPort = configuration.sharesPort && FirewallCommand.isAvailable
         let hiddenPort = sharesPort ? await session.worker.hiddenWireGuardPort(configuration, settings.settings) : nil
         let context = DaemonContext(
-            configuration: configuration, log: log, clusterID: clusterID, keyRing: keyRing, keySealing: keySealing,
+            configuration: warningOfKeyFile(naming: session.keyFileCluster, in: clusterID), log: log,
+            clusterID: clusterID, keyRing: keyRing, keySealing: keySealing,
             seeds: seeds, vtepMAC: vtepMAC, wireGuardKey: WireGuardKey(identity: identity),
             hiddenWireGuardPort: hiddenPort,
             firstRecord: firstRecord(
@@ -103,6 +104,20 @@ extension Launcher {
         control.serve(daemon)
         daemon.startThreads(requester: await session.worker.requester)
         return daemon
+    }
+
+    /// The configuration, with a warning if the key file would put new machines into another cluster. Earlier releases
+    /// overlooked an indented `# cluster`.
+    private func warningOfKeyFile(naming named: UInt64?, in clusterID: UInt64) -> FeltdConfiguration {
+        guard let named, named != clusterID else { return configuration }
+        let warning = ConfigurationError(
+            Setting.keyFile.flag,
+            "names cluster \(named.hexadecimal), but this node stays in its own; write `# cluster \(clusterID.hexadecimal)`"
+        )
+        log.warning("\(warning)", id: "setting-tolerated")
+        var warned = configuration
+        warned.warnings.append(warning)
+        return warned
     }
 
     /// The agreed settings from the store. If there are none, those that the operator asks for.

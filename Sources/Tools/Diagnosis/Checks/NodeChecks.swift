@@ -42,7 +42,7 @@ enum DaemonChecks {
         (facts.status?.settingWarnings ?? []).prefix(8).map { note in
             Finding(
                 "setting-tolerated", subject: note.subject, what: "\(note.subject): \(note.message)",
-                why: "feltd starts only because it has run here before. A new machine would refuse this setting.",
+                why: "feltd runs as it did before, but a new machine cannot join with this setting.",
                 fix: "systemctl restart feltd   # after correcting the setting")
         }
     }

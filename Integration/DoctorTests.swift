@@ -343,10 +343,10 @@ extension Integration {
                 "sh", "-c",
                 "cd \(folder)/Integration; cat Doctor*Tests.swift StoreFaults/*.swift WireGuardTests.swift",
             ]).output
-            let page = try readText("\(folder)/Documentation/doctor.md")
+            let page = try readText("\(folder)/Documentation/reference/findings.md")
             for id in ids {
                 #expect(tests.contains("\"\(id)\""), "no test sees \(id)")
-                #expect(page.contains("`\(id)`"), "doctor.md does not have \(id)")
+                #expect(page.contains("`\(id)`"), "findings.md does not have \(id)")
             }
         }
     }

@@ -57,14 +57,10 @@ extension Integration {
             #expect(seen > 100, "the documentation was not read")
         }
 
-        /// Except for the pages on the simulator, the benchmarks, the chaos tests and scale, which describe tools of
-        /// their own.
         @Test func `every option and environment variable that a page names on its own exists`() throws {
             let options = try ["feltd", "leasectl", "felt-web"].map(ProgramHelp.init(of:)).map(\.allOptions)
             let known = options.reduce(into: Set<String>()) { $0.formUnion($1) }
-            for page in try DocumentationPage.all()
-            where !["simulation", "benchmarks", "chaos", "scale"].map({ "Documentation/\($0).md" }).contains(page.name)
-            {
+            for page in try DocumentationPage.all() {
                 for (line, text) in page.code {
                     let named = text.hasPrefix("--") ? text.prefix { $0 == "-" || $0.isLetter } : ""
                     #expect(named.isEmpty || known.contains(String(named)), "\(page.name):\(line): \(named)")
@@ -77,27 +73,11 @@ extension Integration {
             }
         }
 
-        @Test func `the page of log identifiers lists all identifiers in the sources, and no others`() throws {
-            let folder = DocumentationPage.packageFolder
-            // An event's kind is also its log identifier. `watching` is sent to watchers only.
-            let pattern = #"(\bid: |\bEventKind\(rawValue: )"[a-z][a-zA-Z-]+""#
-            let found = try Command.mustRun(["grep", "-rhoE", pattern, "\(folder)/Sources", "--include=*.swift"])
-            let expected = Set(found.lines.compactMap { $0.split(separator: "\"").dropFirst().first.map(String.init) })
-                .subtracting(["watching"])
-            #expect(expected.count > 60, "the sources were not read")
-            let page = try readText("\(folder)/Documentation/log-identifiers.md")
-            let listed = page.split(separator: "\n").filter { $0.hasPrefix("| `") }
-                .compactMap { $0.split(separator: "`").dropFirst().first.map(String.init) }
-            #expect(Set(listed).count == listed.count, "one is listed twice")
-            #expect(difference("identifiers", expected: expected, observed: Set(listed)) == nil)
-        }
-
-        @Test func `the index links to every page, and every link between pages has a target`() throws {
+        @Test func `the README links to every page, and every link between pages has a target`() throws {
             let pages = try DocumentationPage.all()
-            let index = try #require(pages.first { $0.name == "Documentation/README.md" })
-            for page in pages where page.name.hasPrefix("Documentation/") && page.name != index.name {
-                let file = page.name.dropFirst("Documentation/".count)
-                #expect(index.lines.contains { $0.contains("](\(file))") }, "\(file) is not in the index")
+            let linked = PageLink.all(in: try DocumentationPage(name: "README.md")).map(\.target)
+            for page in pages where page.name != "README.md" {
+                #expect(linked.contains(page.name), "the README does not link to \(page.name)")
             }
             for page in pages {
                 for link in PageLink.all(in: page) where !link.leads(in: pages) {

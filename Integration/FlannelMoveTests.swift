@@ -16,7 +16,7 @@ extension Integration {
             try node.namespace.attempt(["sh", "-c", Self.entries]).output
         }
 
-        /// The runnable blocks of Documentation/moving-from-flannel.md, by label.
+        /// The runnable blocks of Documentation/guide/moving-from-flannel.md, by label.
         enum Step: String, CaseIterable {
             case importing = "flannel import"
             case leases = "flannel leases"

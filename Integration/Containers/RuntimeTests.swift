@@ -2,7 +2,7 @@ internal import Addressing
 import Testing
 
 extension Integration {
-    /// Debian's podman, Docker and systemd-nspawn on two nodes, set up by the commands in Documentation/containers.md.
+    /// Debian's podman, Docker and systemd-nspawn on two nodes, set up as in Documentation/guide/containers.md.
     /// The images are one static program, made here.
     @Suite(.serialized) struct RuntimeTests {
         private func machines(_ lab: Lab, _ more: [String] = []) async throws -> [Machine] {

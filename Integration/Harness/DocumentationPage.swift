@@ -1,18 +1,44 @@
 /// A page of the documentation as it is in the package's folder.
 struct DocumentationPage: Sendable {
-    /// The path relative to the package's folder: README.md, Documentation/leases.md.
+    /// The path relative to the package's folder: README.md, Documentation/internals/leases.md.
     let name: String
     let lines: [String]
 
     static var packageFolder: String { "/" + #filePath.split(separator: "/").dropLast(3).joined(separator: "/") }
 
+    init(name: String) throws {
+        self.name = name
+        let text = try readText("\(Self.packageFolder)/\(name)")
+        lines = text.split(separator: "\n", omittingEmptySubsequences: false).map(String.init)
+    }
+
+    /// - Parameter topic: for example "guide/install".
+    init(topic: String) throws { try self.init(name: "Documentation/\(topic).md") }
+
     static func all() throws -> [DocumentationPage] {
-        let pages = folderNames("\(packageFolder)/Documentation").filter { $0.hasSuffix(".md") }
+        let pages = ["", "/guide", "/reference", "/internals"].flatMap { part in
+            folderNames("\(packageFolder)/Documentation\(part)").filter { $0.hasSuffix(".md") }
+                .map { "Documentation\(part)/\($0)" }
+        }
         guard !pages.isEmpty else { throw LabError("\(packageFolder)/Documentation holds no pages") }
-        return try (["README.md", "CONTRIBUTING.md"] + pages.map { "Documentation/\($0)" }).map { name in
-            let text = try readText("\(packageFolder)/\(name)")
-            return DocumentationPage(
-                name: name, lines: text.split(separator: "\n", omittingEmptySubsequences: false).map(String.init))
+        return try (["README.md", "CHANGELOG.md", "CONTRIBUTING.md"] + pages).map(DocumentationPage.init(name:))
+    }
+
+    /// The cells of the tables in a section, or on the whole page, without the tables' headers.
+    func rows(under heading: String? = nil) -> [[String]] {
+        var section = lines[...]
+        if let heading { section = lines.drop { $0 != "## \(heading)" }.dropFirst().prefix { !$0.hasPrefix("## ") } }
+        let tables = section.split { !$0.hasPrefix("|") }
+        return tables.flatMap { $0.dropFirst(2) }.map { row in
+            row.split(separator: "|").map { String($0.dropFirst().dropLast()) }
+        }
+    }
+
+    /// The texts in `backticks` in the first column of those tables.
+    func terms(under heading: String? = nil) -> [String] {
+        rows(under: heading).flatMap { row -> [String] in
+            let parts = row[0].split(separator: "`", omittingEmptySubsequences: false)
+            return stride(from: 1, to: parts.count, by: 2).map { String(parts[$0]) }
         }
     }
 

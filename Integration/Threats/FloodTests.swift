@@ -4,7 +4,7 @@ internal import LeaseLedger
 import Testing
 
 extension Integration {
-    /// What Documentation/threat-model.md says about an outsider who sends at full speed.
+    /// What Documentation/internals/threat-model.md says about an outsider who sends at full speed.
     @Suite(.serialized) struct FloodTests {
         @Test func `a flood of forgeries with the right key's id is limited, and members stay alive`() async throws {
             let lab = try await Lab.cluster(nodes: 2)

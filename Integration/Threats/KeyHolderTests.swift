@@ -3,7 +3,7 @@ internal import LeaseLedger
 import Testing
 
 extension Integration {
-    /// What Documentation/threat-model.md says about an attacker who has the cluster's key, with real processes.
+    /// What Documentation/internals/threat-model.md says about an attacker who has the cluster's key.
     @Suite(.serialized) struct KeyHolderTests {
         @Test func `an endless stream of made-up members is bounded and reported, and a real node still joins`()
             async throws

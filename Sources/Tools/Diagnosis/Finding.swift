@@ -13,7 +13,7 @@ extension String {
 
 /// A fault of this machine or of its connections. The keys are those of `leasectl doctor -o json`.
 package struct Finding: Encodable, Sendable {
-    /// Stable, for scripts. Documentation/doctor.md lists all of them.
+    /// Stable, for scripts. Documentation/reference/findings.md lists all of them.
     package let id: String
     /// The node, device, file or address at fault.
     package let subject: String?

@@ -80,6 +80,13 @@ struct PathProber: ~Copyable {
             }
         }
         exchange(pings, atLeast: Self.settle)
+        // A kernel sends each machine one ICMP error a second, and feltd's own datagrams compete for it.
+        let doubtful = reports.indices.filter { reports[$0].isInDoubt && answered.contains(sequence($0, .small)) }
+        let repeated = doubtful.prefix(8).flatMap { [ports[$0].gossip, ports[$0].vxlan] }.compactMap(\.self)
+        for _ in 0..<60 where repeated.contains(where: { $0.answer == .silent }) {
+            for port in repeated where port.answer == .silent { port.send() }
+            usleep(50_000)
+        }
         for (index, port) in ports.enumerated() {
             reports[index].gossip = port.gossip?.answer ?? .silent
             if let vxlan = port.vxlan { reports[index].vxlan = vxlan.answer }
@@ -146,6 +153,8 @@ struct PathProber: ~Copyable {
 /// Sends an empty datagram to a UDP port. An open port ignores it, a closed one causes an ICMP error.
 private final class PortProbe {
     private let socket: Descriptor
+    /// The error, which the kernel reports only once.
+    private var code: Int32 = 0
 
     /// Nil for port 0.
     init?(_ address: IPv4Address, _ port: UInt16) {
@@ -154,13 +163,17 @@ private final class PortProbe {
         let number = Glibc.socket(AF_INET, type, 0)
         guard number >= 0 else { return nil }
         socket = Descriptor(owning: number)
-        if address.withSocketAddress(port: port, { connect(number, $0, $1) }) == 0 { _ = send(number, nil, 0, 0) }
+        if address.withSocketAddress(port: port, { connect(number, $0, $1) }) == 0 { send() }
+    }
+
+    func send() {
+        if Glibc.send(socket.number, nil, 0, 0) < 0, errno == ECONNREFUSED { code = ECONNREFUSED }
     }
 
     var answer: PathReport.Port {
-        var code: Int32 = 0
         var length = socklen_t(MemoryLayout<Int32>.size)
-        guard getsockopt(socket.number, SOL_SOCKET, SO_ERROR, &code, &length) == 0, code != 0 else { return .silent }
+        if code == 0 { getsockopt(socket.number, SOL_SOCKET, SO_ERROR, &code, &length) }
+        guard code != 0 else { return .silent }
         return code == ECONNREFUSED ? .closed : .forbidden
     }
 }

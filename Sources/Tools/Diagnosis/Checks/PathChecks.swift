@@ -6,6 +6,9 @@ extension PathReport {
 
     var isExpected: Bool { liveness != .left && liveness != .banned }
 
+    /// Whether feltd runs here and misses the peer's answers.
+    var isInDoubt: Bool { verdict.map { !isIndirect && (!isLive || $0.cause == .testing) } ?? false }
+
     /// Whether the machine is up, but no gossip comes from it.
     var lacksGossip: Bool { isExpected && gossip != .closed && !isLive && answers }
 

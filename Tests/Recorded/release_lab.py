@@ -58,7 +58,12 @@ class Lab(Field):
     def start(self, node, *words):
         self.spawn(node, "feltd", "--name", f"n{node}", "--state-dir", self.state(node),
                    "--run-dir", self.socket(node).parent, "--subnet-file", self.folder / f"subnet{node}.env", *words)
-        wait_until(f"n{node} is ready", lambda: self.socket(node).exists() and self.json(node, "status")["ready"])
+        wait_until(f"n{node} is ready", lambda: self.is_ready(node))
+
+    def is_ready(self, node):
+        status = self.running[node, "feltd"].poll()
+        assert status is None, f"feltd of n{node} has ended with status {status}"
+        return self.socket(node).exists() and self.json(node, "status")["ready"]
 
     def start_cluster(self, count, *settings):
         self.start(1, *settings)

@@ -339,10 +339,8 @@ extension Integration {
             let ids = Set(found.lines.map { $0.replacing("\"", with: "") })
                 .subtracting(["iptables-legacy", "fixed-cidr", "default-address-pools"])
             #expect(ids.count > 30, "the sources were not read")
-            let tests = try Command.mustRun([
-                "sh", "-c",
-                "cd \(folder)/Integration; cat Doctor*Tests.swift StoreFaults/*.swift WireGuardTests.swift",
-            ]).output
+            let tests = try Command.mustRun(["grep", "-rhoE", pattern, "\(folder)/Integration", "--include=*.swift"])
+                .output
             let page = try readText("\(folder)/Documentation/reference/findings.md")
             for id in ids {
                 #expect(tests.contains("\"\(id)\""), "no test sees \(id)")

@@ -42,6 +42,8 @@ package struct PathInfo: Codable, Hashable, Sendable {
     package var testing = false
     /// The name of the node that relays.
     package var via: String?
+    /// The name of the node that relays gossip, if the containers' packets need none.
+    package var gossipVia: String?
     /// The address to which the packets leave: the peer's, its router's or the relay's.
     package var nextHop: String?
     /// The age of the proof.

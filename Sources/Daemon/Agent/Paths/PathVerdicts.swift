@@ -121,6 +121,7 @@ private struct Pair {
             ? status.rank == .lan : nextHop?.v4.flatMap { lan?.contains($0) } == true
         var info = PathInfo(relay != nil ? .relayed : isNear ? .lan : .direct)
         (info.via, info.provenSeconds) = (relay.map(view.name), (view.now - time).inSeconds)
+        if !followsGossip { info.gossipVia = status.path.relay.map(view.name) }
         return info
     }
 

@@ -33,7 +33,7 @@ extension PathReport {
     /// Whether other nodes hear the peer, but this one does not.
     func isOneWay(members: Int) -> Bool {
         // A node probes one member a second, in turn.
-        isLive && (heardSeconds.map { $0 > 20 + 3 * Double(members) } ?? false)
+        isLive && (verdict?.gossipVia != nil || (heardSeconds ?? 0) > 20 + 3 * Double(members))
     }
 }
 
@@ -192,11 +192,14 @@ enum PathChecks {
 
     static func oneWay(_ facts: Facts) -> [Finding] {
         facts.paths.filter { $0.isOneWay(members: facts.members.count) }.prefix(mostNamed).map { path in
-            Finding(
+            let silence =
+                path.verdict?.gossipVia.map { "exchanges gossip with it only through \($0)" }
+                ?? "has not heard it for \(Int(path.heardSeconds ?? 0)) s"
+            return Finding(
                 "one-way", subject: path.node,
-                what: "others hear \(path.node), but this node has not heard it for \(Int(path.heardSeconds ?? 0)) s"
+                what: "others hear \(path.node), but this node \(silence)"
                     + place(.gossip, facts),
-                why: "Packets from \(path.address) are lost, so connections work in one direction only.",
+                why: "Packets from or to \(path.address) are lost, so the two nodes depend on a third.",
                 fix: remedy(.gossip, path, facts))
         }
     }

@@ -72,14 +72,17 @@ struct ClusterView: Sendable {
         throw ControlError(.notFound, "there is no node \(quoted(text)); see: leasectl members")
     }
 
-    var members: [MemberInfo] {
+    var members: [MemberInfo] { members(with: nil) }
+    var membersWithPaths: [MemberInfo] { members(with: PathVerdicts(self)) }
+
+    private func members(with verdicts: PathVerdicts?) -> [MemberInfo] {
         guard let table = gossip.ledger?.table else { return [] }
         let banned = table.banned.keys.map { nodeID in
             MemberInfo(
                 node: name(of: nodeID), nodeID: nodeID.description, address: "-", liveness: .banned,
                 incarnation: 0, version: "-")
         }
-        let (own, known, verdicts) = (gossip.nodeID, gossip.members, PathVerdicts(self))
+        let (own, known) = (gossip.nodeID, gossip.members)
         let members = table.all.filter { !table.isForgotten($0.nodeID) }.map { record in
             let isSelf = record.nodeID == own
             let member = known[record.nodeID]
@@ -88,7 +91,7 @@ struct ClusterView: Sendable {
                 address: record.record.endpoint.description, liveness: isSelf ? .alive : Self.liveness(member),
                 incarnation: isSelf ? gossip.incarnation : member?.incarnation ?? 0,
                 rttMilliseconds: isSelf ? nil : member?.roundTripTime?.inMilliseconds, version: record.record.software)
-            info.path = verdicts.path(to: record.nodeID)
+            info.path = verdicts?.path(to: record.nodeID)
             return info
         }
         return (members + banned).sorted { ($0.node, $0.nodeID) < ($1.node, $1.nodeID) }

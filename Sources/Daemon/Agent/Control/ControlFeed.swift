@@ -19,7 +19,7 @@ struct ControlHandlers: Sendable {
         var registry = ControlRegistry()
         registry.on(ControlMethods.list) { await self.leases() }
         registry.on(ControlMethods.get) { selection in try selection.pick(from: await self.leases()) }
-        registry.on(ControlMethods.members) { await daemon.view.members }
+        registry.on(ControlMethods.members) { await daemon.view.membersWithPaths }
         registry.on(ControlMethods.status) { await daemon.view.status }
         registry.on(ControlMethods.explain) { try await daemon.view.explain($0) }
         registry.on(ControlMethods.events) { try await events($0) }
@@ -73,7 +73,7 @@ struct ControlHandlers: Sendable {
 
     private func testPaths() async -> [MemberInfo] {
         await daemon.feedProber(.retest(nil))
-        return await daemon.view.members
+        return await daemon.view.membersWithPaths
     }
 
     private static let mostTestPackets = 64

@@ -4,22 +4,21 @@ internal import Glibc
 import TestSupport
 import Testing
 
+/// Drops the packets that match an nft condition on their way into a node.
+private func drop(_ condition: String, on node: Node) throws {
+    try node.namespace.run(
+        "nft", "table inet broken { chain i { type filter hook input priority 0; \(condition) drop; }; }")
+}
+
+private func waitUnreachable(_ node: Node) async throws {
+    try await waitUntil("\(node.name) sees its peer unreachable", node.leasectl.members()) {
+        $0.contains { $0.liveness == "unreachable" }
+    }
+}
+
 extension Integration {
-    /// doctor tells faults on the path to a peer apart: machine, gossip port, VXLAN port, MTU, one direction only. It
-    /// also reports faults of the cluster.
+    /// doctor finds what stops the tunnel to a live peer.
     @Suite(.serialized) struct DoctorPathTests {
-        /// Drops the packets that match an nft condition on their way into a node.
-        private func drop(_ condition: String, on node: Node) throws {
-            try node.namespace.run(
-                "nft", "table inet broken { chain i { type filter hook input priority 0; \(condition) drop; }; }")
-        }
-
-        private func waitUnreachable(_ node: Node) async throws {
-            try await waitUntil("\(node.name) sees its peer unreachable", node.leasectl.members()) {
-                $0.contains { $0.liveness == "unreachable" }
-            }
-        }
-
         @Test func `a VXLAN port that is blocked, and one without a listener`() async throws {
             let lab = try await Lab.cluster(nodes: 2)
             // What this machine itself does not accept is not at fault.
@@ -65,6 +64,10 @@ extension Integration {
             try await waitUntil("doctor finds nothing", lab.nodes[0].doctor()) { $0.ids.isEmpty }
         }
 
+    }
+
+    /// doctor finds out why a peer is not heard, or only in part.
+    @Suite(.serialized) struct DoctorGossipTests {
         @Test func `a machine that has lost its address is told so, and does not blame its peers`() async throws {
             let lab = try await Lab.cluster(nodes: 2)
             let node = lab.nodes[0]
@@ -146,6 +149,10 @@ extension Integration {
             try await lab.administrator.carryOut(finding.fix, on: peer)
         }
 
+    }
+
+    /// doctor reports faults of the cluster and of the database.
+    @Suite(.serialized) struct DoctorClusterTests {
         /// A pool of a /24, with that many subnets between two of its addresses.
         private func pool(_ options: inout DaemonOptions, length: Int, _ first: Int, _ last: Int) {
             options.network = "10.244.0.0/24"

@@ -139,7 +139,7 @@ extension Integration {
             // Flannel gives the machine a new tunnel address each time, and once another subnet.
             for (address, number) in [("0a", 94), ("0b", 78)] {
                 if other.daemon != nil { try other.stop() }
-                try other.namespace.shell("ip link del flannel.1; ip link del cni0 || true")
+                try other.namespace.shell("ip link del flannel.1; nft flush ruleset; ip link del cni0 || true")
                 try etcd.write(.vxlan, [(node, 89), (other, number)])
                 try writeText(try readText(etcd.file).replacing("db:02", with: "db:\(address)"), to: etcd.file)
                 let flanneld = try await Flanneld(on: other, etcd: etcd)

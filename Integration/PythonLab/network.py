@@ -87,7 +87,8 @@ class Network:
         # IPv6 would add traffic to the measurement.
         for name in self.made:
             run("nsenter", f"--net=/run/netns/{name}", "sysctl", "-qw", "net.ipv6.conf.all.disable_ipv6=1",
-                "net.ipv6.conf.default.disable_ipv6=1", "net.ipv4.ip_forward=1")
+                "net.ipv6.conf.default.disable_ipv6=1", "net.ipv4.ip_forward=1",
+                "net.ipv4.conf.all.promote_secondaries=1")
         run("ip", "-n", self.switch, "-batch", "-", text="\n".join(switch))
         for node in self.nodes:
             run("ip", "-n", self.space(node), "-batch", "-", text="\n".join([
@@ -122,15 +123,17 @@ class Network:
             raise OSError(ctypes.get_errno(), "setns")
 
     def move(self, node, to_second):
-        """Makes the second address the node's preferred one, or the first again, with a single netlink message: an
-        address with a lifetime is less preferred than a permanent one. Both keep working."""
+        """Replaces the node's first address by the second, or the other way round. A local route keeps the former
+        address working, so that no packet is lost."""
         if node not in self.consoles:
             # This process already runs, so that its start is not measured.
             self.consoles[node] = subprocess.Popen(
                 ["ip", "-n", self.space(node), "-batch", "-"], stdin=subprocess.PIPE, text=True, bufsize=1)
         (self.moved.add if to_second else self.moved.discard)(node)
-        life = "valid_lft 86400 preferred_lft 86400" if to_second else "valid_lft forever preferred_lft forever"
-        self.consoles[node].stdin.write(f"addr change {self.address(node)}/16 dev eth0 {life}\n")
+        first, second = self.address(node), self.second_address(node)
+        old, new = (first, second) if to_second else (second, first)
+        self.consoles[node].stdin.write(
+            f"route replace local {old} dev lo metric 1\naddr replace {new}/16 dev eth0\naddr del {old}/16 dev eth0\n")
 
     def cut(self):
         """Cuts the network in half. Carriers stay up, and packets between the halves are dropped silently."""

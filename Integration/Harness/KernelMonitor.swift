@@ -31,8 +31,10 @@ final class KernelMonitor {
     func changes(device: String = "flannel.1") async throws -> [String] {
         try await waitUntil("ip monitor has caught up") { try mark() }
         return trimmedLines(process.log).filter {
-            // The kernel itself gives the device a link-local address a second or two after it is up.
+            // The kernel itself gives the device a link-local address a second or two after it is up, and later
+            // forgets the multicast neighbours of that time.
             ($0.contains(device) || $0.contains("proto 70")) && !$0.contains("fe80::") && !$0.contains("ff00::")
+                && !$0.contains("ff02::")
         }
     }
 }

@@ -70,6 +70,17 @@ import Testing
         #expect(throws: SocketError.self) { try UDPSocket(binding: main.localEndpoint) }
     }
 
+    @Test(arguments: [true, false]) func `frames and probes share gossip's port in either order`(framesFirst: Bool)
+        throws
+    {
+        let main = try UDPSocket(binding: Endpoint(address: .unspecified, port: 0))
+        let overlay = Endpoint(address: .v4(IPv4Address(bits: 0x7F00_0002)), port: main.localEndpoint.port)
+        var frames = framesFirst ? main.branch(at: 3, mask: 2) : nil
+        let probes = ProbeSocket(binding: overlay, beside: main)
+        if !framesFirst { frames = main.branch(at: 3, mask: 2) }
+        #expect(frames != nil && probes != nil)
+    }
+
     @Test func `a router that keeps changing its ports causes few writes`() {
         var (memory, writes) = (PathMemory(stored: [:]), 0)
         for step in 1...4_320 {

@@ -16,6 +16,8 @@ final class ProbeSocket: Sendable {
     init?(binding endpoint: Endpoint, beside gossip: UDPSocket) {
         let number = socket(AF_INET, Int32(SOCK_DGRAM.rawValue | SOCK_CLOEXEC.rawValue), 0)
         guard number >= 0 else { return nil }
+        // The socket for frames has the same port, and may be opened before or after this one.
+        UDPSocket.set(number, SOL_SOCKET, SO_REUSEPORT, 1)
         // Only for this moment, so that no other program can share the port.
         for shared in [number, gossip.descriptor] { UDPSocket.set(shared, SOL_SOCKET, SO_REUSEADDR, 1) }
         let isBound = SocketAddress(endpoint).withPointer { bind(number, $0, $1) } == 0

@@ -170,8 +170,12 @@ extension Integration {
             let node = lab.nodes[0]
             // A label may not be empty (RFC 1035 §2.3.1), so this causes no DNS query.
             let nobody = "nobody..example"
-            lab.configure { $0.join.append(nobody) }
+            lab.configure()
             try await lab.nodes.bringUp()
+            // Only a machine that has state starts with such a name.
+            try node.stop()
+            node.options.join.append(nobody)
+            try await node.bringUp()
             try await waitUntil("the seed is said to be unknown", node.log) {
                 $0.contains("seed-unresolved: no address is found for \(nobody)")
             }

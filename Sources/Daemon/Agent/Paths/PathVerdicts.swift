@@ -160,9 +160,10 @@ private struct Pair {
         let tunnel = plan.tunnels.first { $0.kind == route.tunnel }
         let packets = tunnel.flatMap { tunnel in tunnel.port.map { "\(tunnel.title) packets (UDP port \($0))" } }
         let loss = side.map { "do not arrive at \(name($0))" } ?? "are lost in both directions"
+        let hint = packets == nil ? "; a network that checks source addresses, as clouds do, needs --backend vxlan" : ""
         let other = side == .there ? own : peer
         return missing(
-            .blocked, side, "gossip passes, but \(packets ?? "packets with containers' addresses") \(loss)",
+            .blocked, side, "gossip passes, but \(packets ?? "packets with containers' addresses") \(loss)\(hint)",
             fix: command("leasectl doctor --from \(other.publicIP)", on: side ?? .here))
     }
 

@@ -133,7 +133,7 @@ class Machine(Host):
         joining = [] if self is world.machines[0] else ["--join", world.seed or world.machines[0].address]
         words = [f"{self.programs}/feltd", "--name", self.name, "--backend", world.backend, *joining, *self.flags]
         words += ["--key-file", str(world.key), "--state-dir", f"{self.home}/state", "--run-dir", f"{self.home}/run"]
-        words += ["--subnet-file", f"{self.home}/subnet.env", "--join-timeout", "60s" if joining else "3s"]
+        words += ["--subnet-file", f"{self.home}/subnet.env", "--join-timeout", "60" if joining else "3"]
         with open(self.home / "log", "ab") as log:
             self.process = subprocess.Popen(self.prefix + words, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 

@@ -125,7 +125,9 @@ import Testing
         try await waitUntil("the two encrypt") { try pods[0].ping(pods[1], limit: 1).succeeded ? nil : "no answer" }
         #expect(try !pods[0].ping(pods[2], limit: 1).succeeded)
         #expect(try !pods[2].ping(pods[0], limit: 1).succeeded)
-        #expect(try lab.nodes[0].leasectl.must("status").output.contains("offers no encryption"))
+        try await waitUntil("status fails for the peer without a path", lab.nodes[0].leasectl.run("status")) {
+            $0.status == .exited(5) && $0.output.contains("offers no encryption")
+        }
         #expect(try !KernelState.hasDevice("flannel.1", in: lab.nodes[0].namespace))
     }
 

@@ -22,6 +22,9 @@ extension Integration {
             try await waitUntil("the peer knows the stable addresses", peer.tokenAddresses()) {
                 $0 == [peer.address, node.address, "172.20.0.1", "10.64.0.15"]
             }
+            // Peers are stored in batches. A machine that has none chooses its address anew.
+            let query = ["sqlite3", "-readonly", "\(node.stateFolder)/felt.db", "SELECT count(*) FROM peers"]
+            try await waitUntil("the peer is on the disk", Command.run(query).lines) { $0 == ["1"] }
             try await node.restart(SIGKILL)
             try await stream.flow()
             try await stream.finishWithoutLoss()

@@ -13,7 +13,7 @@ extension Integration {
                 print(client.makefile().readline())
                 """
             let request = #"{"id":1,"method":"\#(method)",\#(rest)}"#
-            let run = try Command.mustRun(["python3", "-c", client, "\(node.runFolder)/feltd.sock", request])
+            let run = try node.namespace.run("python3", "-c", client, "\(node.runFolder)/feltd.sock", request)
             return try JSONValue(parsing: run.output.utf8)
         }
 

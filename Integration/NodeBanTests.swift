@@ -35,7 +35,10 @@ extension Integration {
             let status = try stolen.leasectl.run("status")
             #expect(status.status == .exited(5) && status.output.contains("banned"), "\(status)")
             #expect(try stolen.doctor().finding("node-banned") != nil)
-            #expect(other.log.contains("n3 is banned by n1") && stolen.log.contains("was revoked on n1"))
+            #expect(other.log.contains("n3 is banned by n1"))
+            // It may have been killed before it stored its peers' names.
+            let issuer = try node.leasectl.status().nodeID.prefix(8)
+            #expect(stolen.log.contains("was revoked on n1") || stolen.log.contains("was revoked on \(issuer)"))
             // This node restarts while the other one that knows of the ban is down.
             try other.stop()
             try await node.restart()

@@ -268,8 +268,8 @@ struct RuntimeNetwork {
                 Step(
                     arguments: [
                         "unshare", "--net", program, "network", "create", "--subnet", base[1], "--gateway", base[0],
-                        "--label", "\(Self.labelName)=\(label)", "--opt", "mtu=\(base[2])", name,
-                    ])
+                        "--label", "\(Self.labelName)=\(label)", "--opt", "mtu=\(base[2])",
+                    ] + (lacksNameServer ? ["--disable-dns"] : []) + [name])
             ]
         case .incus, .lxd:
             return [
@@ -277,6 +277,13 @@ struct RuntimeNetwork {
                     arguments: [program, "network", "create", name] + settings + ["ipv6.address=none"])
             ]
         }
+    }
+
+    /// Without aardvark-dns, podman 5 cannot disconnect a container from a network that has DNS. Releases that lack
+    /// this field can.
+    private var lacksNameServer: Bool {
+        let answer = try? runtime.run(["info", "--format", "dns=[{{.Host.NetworkBackendInfo.DNS.Path}}]"])
+        return answer?.contains("dns=[]") == true
     }
 
     private var settings: [String] {

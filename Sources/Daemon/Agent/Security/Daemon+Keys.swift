@@ -1,0 +1,157 @@
+internal import Addressing
+internal import ControlAPI
+internal import Gossip
+internal import LeaseLedger
+internal import Logging
+
+/// Carries out the effects of the `KeyKeeper`.
+extension Daemon {
+    func feedKeyKeeper(_ input: KeyKeeper.Input) {
+        for effect in keyKeeper.handle(input, at: clock.now) { carryOut(effect) }
+        arm()
+    }
+
+    private func carryOut(_ effect: KeyKeeper.Effect) {
+        switch effect {
+        case .save(let ring): Task { [weak self] in try? await self?.save(ring) }
+        case .use(let ring):
+            context.transport.use(ring.ring)
+            let held = ring.ids.map(\.description).joined(separator: ", ")
+            let message = "key \(ring.sealingID) seals; this node holds \(held)"
+            log.notice(message, id: "keys-changed")
+            publish(.keysChanged, message: message)
+            showKeys()
+        case .pass(let ring, let peer, let key): pass(ring, to: peer, under: key)
+        case .notify(.received(let sender)):
+            log.notice("\(name(of: sender)) has passed on a change of the cluster's keys", id: "keys-received")
+        case .notify(.refused(let sender)):
+            log.warning(
+                "\(name(of: sender)) sent more keys than a ring can hold; they are ignored", id: "keys-unreadable")
+        }
+    }
+
+    private func save(_ ring: KeyRingFile) async throws {
+        do {
+            try await context.store.saveKeyRing(
+                ring.encoded, at: KeyRingFile.path(in: context.configuration.stateDirectory))
+            feedKeyKeeper(.saved(ring))
+        } catch {
+            feedKeyKeeper(.saveFailed)
+            feedStoreKeeper(.failed(problem: "\(error)"))
+            throw error
+        }
+    }
+
+    private func saveChange(_ ring: KeyRingFile) async throws {
+        do {
+            try await save(ring)
+        } catch {
+            keyKeeper.undo(ring)
+            throw error
+        }
+    }
+
+    private func pass(_ ring: KeyRingState, to peer: KeyKeeper.Peer, under key: KeyID) {
+        for piece in ring.pieces {
+            let (recipient, clusterID) = (peer.security.agreementKey, context.clusterID)
+            guard let sealed = KeyRingSealing.seal(piece, to: recipient, clusterID: clusterID) else { return }
+            // The endpoint is either the one in the peer's record, or the source of its datagram.
+            let isPublished = peer.endpoint == gossip.members[peer.nodeID]?.endpoint
+            advance(
+                isPublished
+                    ? .deliver([.keyRing(sealed)], to: peer.nodeID) : .carry([.keyRing(sealed)], to: peer.endpoint),
+                sealingWith: key)
+        }
+    }
+
+    /// Publishes in the node's record which keys it holds.
+    func showKeys() {
+        guard let state = keyKeeper.state, let sealing = context.keySealing else { return }
+        feedGossip(.ledger(.secured(sealing.shown(holding: state))))
+    }
+
+    // MARK: From peers
+
+    func admits(_ datagram: OpenedDatagram) -> Bool {
+        let isAdmitted = keyKeeper.admits(datagram.key, isKnown: isFromKnownNode(datagram))
+        if !isAdmitted {
+            log.warning(
+                "\(datagram.source) is unknown and seals with key \(datagram.key), which is being retired: ignored. "
+                    + "A new node needs a new token", id: "key-outdated-stranger")
+        }
+        return isAdmitted
+    }
+
+    private func isFromKnownNode(_ datagram: OpenedDatagram) -> Bool {
+        guard let sender = DatagramHeader.sender(of: datagram.bytes), let table = gossip.ledger?.table else {
+            return false
+        }
+        return table[sender] != nil || table.isBanned(sender)
+    }
+
+    /// Sends the ring to a peer that seals with an outdated key.
+    func noteKey(of datagram: OpenedDatagram) {
+        guard keyKeeper.state?.isOutdated(datagram.key) == true, let sender = DatagramHeader.sender(of: datagram.bytes),
+            !DatagramHeader.isForwarded(datagram.bytes), let peer = keyPeer(sender, at: datagram.source)
+        else { return }
+        feedKeyKeeper(.heard(peer, key: datagram.key))
+    }
+
+    func mergeKeys(_ sealed: [UInt8], from sender: NodeID) {
+        guard keyKeeper.state != nil, let ring = context.keySealing?.open(sealed, clusterID: context.clusterID),
+            let theirs = try? KeyRingState(encoded: ring)
+        else {
+            log.warning("the keys that \(name(of: sender)) sent cannot be read", id: "keys-unreadable")
+            return
+        }
+        feedKeyKeeper(.received(theirs, from: sender))
+    }
+
+    /// Nil for this node, for a banned node, and for a node whose release publishes no keys.
+    func keyPeer(_ nodeID: NodeID, at endpoint: Endpoint? = nil) -> KeyKeeper.Peer? {
+        guard nodeID != gossip.nodeID, let table = gossip.ledger?.table, !table.isBanned(nodeID),
+            let security = table[nodeID]?.record.security,
+            let endpoint = endpoint ?? gossip.members[nodeID]?.endpoint
+        else { return nil }
+        return KeyKeeper.Peer(nodeID: nodeID, endpoint: endpoint, security: security)
+    }
+
+    var liveKeyPeers: [KeyKeeper.Peer] { gossip.ledger?.live.all.keys.compactMap { keyPeer($0) } ?? [] }
+
+    // MARK: From the operator
+
+    /// Changes the ring, and gives the peers a moment to receive it.
+    func changeKeys(_ change: @Sendable (inout KeyRingState) throws -> Void) async throws {
+        guard let ring = try keyKeeper.change({ try change(&$0.state) }) else { return }
+        try await saveChange(ring)
+        let deadline = clock.now + .seconds(3)
+        while liveKeyPeers.contains(where: keyKeeper.lacksKeys), clock.now < deadline {
+            try? await Task.sleep(for: .milliseconds(50))
+        }
+    }
+
+    /// SIGHUP: applies changes in --key-file, as a start does.
+    func rereadKeyFile() async {
+        guard let path = context.configuration.keyFile else { return }
+        do {
+            let list = try KeyFile(path: path).read()
+            var removed: [KeyID] = []
+            let ring = keyKeeper.change { file in
+                let digest = KeyRingFile.digest(of: list)
+                guard file.fileDigest != digest else { return }
+                file.fileDigest = digest
+                removed = file.state.follow(list)
+            }
+            for id in removed {
+                log.warning(
+                    "key \(id) of --key-file was removed from the cluster and is not used; take it out of the file",
+                    id: "key-file-outdated")
+            }
+            guard let ring else { return }
+            try await saveChange(ring)
+            log.notice("read --key-file again", id: "key-file-read")
+        } catch {
+            log.error("--key-file: \(error); the keys stay as they were", id: "key-file-unreadable")
+        }
+    }
+}

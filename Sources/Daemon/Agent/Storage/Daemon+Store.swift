@@ -1,0 +1,124 @@
+internal import ControlAPI
+internal import Gossip
+internal import LeaseLedger
+internal import LeaseStore
+internal import Logging
+
+/// Carries out the effects of the `StoreKeeper`.
+extension Daemon {
+    func feedStoreKeeper(_ input: StoreKeeper.Input) {
+        for effect in storeKeeper.handle(input, at: clock.now) { carryOut(effect) }
+        arm()
+    }
+
+    private func carryOut(_ effect: StoreKeeper.Effect) {
+        switch effect {
+        case .writeOwn(let own):
+            let writer = context.store
+            Task { [weak self] in
+                do {
+                    try await writer.commitOwn(own)
+                    await self?.feedStoreKeeper(.ownWritten(own))
+                } catch {
+                    await self?.feedStoreKeeper(.ownNotWritten(problem: "\(error)"))
+                }
+            }
+        case .write(let batch): Task { [weak self] in await self?.write(batch) }
+        case .committed(let version): feedGossip(.ledger(.committed(version)))
+        case .fails(let problem):
+            log.error("the store fails: \(problem); routing goes on", id: "store-problem")
+            publish(.storeProblem, message: problem)
+        case .recovered: log.notice("the store works again", id: "store-recovered")
+        }
+    }
+
+    func write(_ batch: StoreKeeper.Batch) async {
+        let table = gossip.ledger?.table
+        let peers = batch.peers.sorted().filter { $0 != gossip.nodeID }
+        let rows = peers.compactMap { nodeID in
+            (table?[nodeID] ?? table?.bannedRecords[nodeID]).map { record in
+                StoredPeer(
+                    record: record, incarnation: gossip.members[nodeID]?.incarnation ?? 0,
+                    lastHeard: gossip.ledger?.lastHeard(nodeID))
+            }
+        }
+        // Evicted members. Banned ones stay, for their names.
+        let gone = peers.filter { table?[$0] == nil && table?.isBanned($0) != true }
+        do {
+            let wasBehind = try await context.store.catchUp()
+            try await context.store.writePeers(rows, removing: gone)
+            try await context.store.append(batch.events)
+            try await context.store.writeRevocations(
+                batch.revocations.map { StoredRevocation($0) }, removing: batch.superseded)
+            let absent = rows.lazy.filter { $0.lastHeard != nil }.map(\.record.nodeID)
+            feedStoreKeeper(.written(batch, absent: Set(absent), provesDisk: wasBehind || !batch.isEmpty))
+        } catch {
+            feedStoreKeeper(.notWritten(batch, problem: "\(error)"))
+        }
+    }
+}
+
+/// Starting on a disk that accepts no writes.
+extension Daemon {
+    /// A node publishes nothing before its sequence numbers are on the disk. Until then it sends nothing, answers the
+    /// control socket, leaves the kernel as an earlier instance left it, and retries. Once the disk accepts the
+    /// numbers, the node starts again with what the store holds.
+    func awaitStore(_ problem: StoreError) {
+        feedStoreKeeper(.failed(problem: "\(problem)"))
+        let (writer, nodeID) = (context.store, gossip.nodeID)
+        Task { [weak self] in
+            while true {
+                do { try await Task.sleep(for: .seconds(1)) } catch { return }
+                do {
+                    let state = try await writer.reserve(for: nodeID)
+                    await self?.storeRecovered(state)
+                    return
+                } catch {
+                    guard let self else { return }
+                    await self.feedStoreKeeper(.failed(problem: "\(error)"))
+                }
+            }
+        }
+    }
+
+    private func storeRecovered(_ state: StoredState) {
+        log.notice("the store works again; starting with what it holds", id: "store-recovered")
+        finish(.storeRecovered(state))
+    }
+}
+
+/// Records were verified before they were stored, but the disk may have changed them since. Their signatures are
+/// verified again, though only after the start, which must not wait for thousands of them.
+extension Daemon {
+    private static var recordsAtOnce: Int { 64 }
+
+    nonisolated func verifyRestored() {
+        let clusterID = context.clusterID
+        Task.detached(priority: .background) { [weak self] in
+            var rest = await self?.restoredRecords ?? []
+            while !rest.isEmpty {
+                let damaged = rest.suffix(Self.recordsAtOnce).filter { !NodeIdentity.verify($0, clusterID: clusterID) }
+                rest.removeLast(min(rest.count, Self.recordsAtOnce))
+                if !damaged.isEmpty { await self?.discard(damaged) }
+                await Task.yield()
+            }
+        }
+    }
+
+    /// Peers' records that are unchanged since they were read from the store. Newer ones were verified on arrival.
+    private var restoredRecords: [SignedRecord] {
+        guard let table = gossip.ledger?.table else { return [] }
+        return context.unverified.compactMap { nodeID, version in
+            table[nodeID].flatMap { $0.version == version ? $0 : nil }
+        }
+    }
+
+    private func discard(_ records: [SignedRecord]) {
+        for record in records {
+            log.warning(
+                "the stored record of \(name(of: record.nodeID)) is damaged and was dropped; peers have an intact copy",
+                id: "stored-record-damaged", ["nodeID": "\(record.nodeID)"])
+        }
+        feedGossip(.ledger(.discarded(records)))
+    }
+}

@@ -55,7 +55,7 @@ package struct UnderlayRequest: Hashable, Sendable {
     /// Whether the link is a tunnel of this or of another Felt network. It is never chosen, though a pattern may match
     /// its address.
     fileprivate func isTunnelOfFelt(_ link: Link) -> Bool {
-        ["vxlan", "wireguard"].contains(link.kind) && (link.name.hasPrefix("flannel") || ownDevices.contains(link.name))
+        Tunnels.kind(of: link) != nil && (link.name.hasPrefix("flannel") || ownDevices.contains(link.name))
     }
 
     var isEmpty: Bool { interfaces.isEmpty && patterns.isEmpty && canReach == nil }

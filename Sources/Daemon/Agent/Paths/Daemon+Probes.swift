@@ -124,7 +124,7 @@ extension Daemon {
 
 extension NetworkPlan {
     /// With host-gw a machine's only address in the overlay may be that of its containers' bridge.
-    var probesBridges: Bool { configuration.settings.backend == .hostGateway }
+    var probesBridges: Bool { configuration.lacksCommonDevice }
 
     fileprivate func probeAddress(in subnet: IPv4Block) -> IPv4Address {
         subnet.base.advanced(by: probesBridges ? 1 : 0)

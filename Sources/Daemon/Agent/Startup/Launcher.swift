@@ -252,7 +252,7 @@ package struct Launcher: Sendable {
         } catch {
             throw StartFailure("\(error)", status: StartFailure.usage)
         }
-        if settings.backend == .hostGateway, let publicIP = configuration.publicIP, publicIP != .v4(underlay.address) {
+        if plan.lacksCommonDevice, let publicIP = configuration.publicIP, publicIP != .v4(underlay.address) {
             throw StartFailure(
                 "--public-ip \(publicIP) is not the address of \(underlay.name) (\(underlay.address)): host-gw routes by "
                     + "the interface's own address; leave --public-ip out or use vxlan", status: StartFailure.usage)

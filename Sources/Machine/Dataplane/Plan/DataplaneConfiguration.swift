@@ -60,6 +60,10 @@ package struct DataplaneConfiguration: Hashable, Sendable {
 
     package var ownership: Ownership { Ownership(instance: instance, settings: settings, offers: tunnels.map(\.kind)) }
 
+    /// Whether the cluster's backend sends packets as they are. Then peers route to a machine's own address, and no
+    /// device has the base address of its subnet.
+    package var lacksCommonDevice: Bool { Tunnels.all.contains { $0.kind == settings.backend && $0.deviceKind == nil } }
+
     /// Whether plain routes may be wanted, so that it matters which peers are on-link.
     package var usesPlainRoutes: Bool { tunnels.contains { $0.device == nil } }
 }

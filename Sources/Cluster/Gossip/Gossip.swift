@@ -454,6 +454,9 @@ package struct Gossip: Sendable {
         guard ledger?.table.isBanned(header.sender) != true else { return refuseBanned(header.sender, at: source, now) }
         if members[header.sender] == nil, !joiner.awaitsMember, Self.isRollCall(datagram.messages) { return }
         guard !isOutdated(header, at: source, now), admits(datagram, from: source, now) else { return }
+        if members[header.sender] != nil, Self.isRollCall(datagram.messages) {
+            return answerRollCall(datagram, at: source, now)
+        }
         acknowledgeAgain(datagram, at: source)
         if joiner.awaitsMember { answerFormerPeer(datagram, at: source, now) }
         for message in datagram.messages { receive(message, from: header.sender, at: source, now) }
@@ -656,6 +659,17 @@ package struct Gossip: Sendable {
 
     private static func isRollCall(_ messages: [GossipMessage]) -> Bool {
         messages.count > 1 && messages[0] == .announcement
+    }
+
+    /// Takes the sender's addresses, and tries them. The multicast is no sign of life: it also passes between subnets
+    /// of one switch that have no route to each other.
+    private mutating func answerRollCall(_ datagram: Datagram, at source: Destination, _ now: Instant) {
+        let sender = datagram.header.sender
+        for case .record(let record, let liveness, _, _) in datagram.messages where record.nodeID == sender {
+            merge(record, liveness, 0, lastHeard: 0, from: sender, now)
+        }
+        receive(.announcement, from: sender, at: source, now)
+        route(.heard(sender, from: source), now)
     }
 
     /// A node that lost its database asks a peer that remembers it for the settings. The peer takes the request for a

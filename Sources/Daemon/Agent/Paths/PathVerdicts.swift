@@ -103,7 +103,8 @@ private struct Pair {
         case .diverted(let side):
             let rule = "ip rule add pref 1 to \(plan.configuration.settings.pool.network) lookup main"
             return missing(
-                .diverted, side, "a routing rule on \(name(side)), such as a VPN's, takes the containers' packets",
+                .diverted, side,
+                "a routing rule or blackhole on \(name(side)), such as a VPN's, takes the containers' packets",
                 fix: command(rule, on: side) + "   # and at each boot")
         case .blocked(let side): return translation ?? lackOfPath ?? blocked(route, side)
         }

@@ -64,7 +64,7 @@ let package = Package(
             name: "Netlink", dependencies: ["Addressing", "CNetlink", "CLinux", "POSIX"],
             path: "Sources/Machine/Netlink"),
         .target(
-            name: "Dataplane", dependencies: ["Addressing", "LeaseLedger", "Netlink", "POSIX"],
+            name: "Dataplane", dependencies: ["Addressing", "LeaseLedger", "DataPath", "Netlink", "POSIX"],
             path: "Sources/Machine/Dataplane"),
 
         // Daemon: the event loop that connects the two, and its socket for clients.

@@ -10,17 +10,21 @@ package struct Probe: Hashable, Sendable {
     package var size = Probe.leastSize
     /// The MTU of the sender's route to the receiver. 0 if it has none of its own.
     package var limit = 0
+    /// The route that question and answer must take. Nil for the one that containers' packets take.
+    package var lane: Lane?
 
     private static let magic = Array("path".utf8)
     /// IPv4 and UDP.
     private static let headers = 28
     static let leastSize = headers + 33
 
-    package func answer(by node: NodeID) -> Probe { Probe(sender: node, number: number, isAnswer: true, size: size) }
+    package func answer(by node: NodeID) -> Probe {
+        Probe(sender: node, number: number, isAnswer: true, size: size, lane: lane)
+    }
 
     package var bytes: [UInt8] {
         var writer = ByteWriter()
-        writer.raw(Self.magic + [isAnswer ? 1 : 0])
+        writer.raw(Self.magic + [(lane?.rawValue ?? 0) << 1 | (isAnswer ? 1 : 0)])
         writer.nodeID(sender)
         writer.integer(number)
         writer.integer(UInt16(clamping: size))
@@ -34,11 +38,13 @@ extension Probe {
     package init?(_ bytes: [UInt8]) {
         guard bytes.starts(with: Self.magic) else { return nil }
         var reader = ByteReader(bytes.dropFirst(Self.magic.count))
-        guard let kind = try? reader.integer(UInt8.self), kind <= 1, let sender = try? reader.nodeID(),
+        guard let kind = try? reader.integer(UInt8.self), kind <= 5, let sender = try? reader.nodeID(),
             let number = try? reader.integer(UInt64.self), let size = try? reader.integer(UInt16.self),
             let limit = try? reader.integer(UInt16.self)
         else { return nil }
-        self.init(sender: sender, number: number, isAnswer: kind == 1, size: Int(size), limit: Int(limit))
+        self.init(
+            sender: sender, number: number, isAnswer: kind & 1 == 1, size: Int(size), limit: Int(limit),
+            lane: Lane(rawValue: kind >> 1))
     }
 }
 

@@ -61,12 +61,15 @@ package struct DataplaneInfo: Codable, Hashable, Sendable {
         package var mtu: UInt32?
         /// The address on the underlay to which the packets go. Nil if unknown.
         package var nextHop: String?
+        /// The type of service of the probes for which the route exists. Nil for other routes.
+        package var tos: UInt8?
 
         package init(
-            subnet: String, via: String?, device: String?, metric: UInt32, mtu: UInt32? = nil, nextHop: String? = nil
+            subnet: String, via: String?, device: String?, metric: UInt32, mtu: UInt32? = nil, nextHop: String? = nil,
+            tos: UInt8? = nil
         ) {
             (self.subnet, self.via, self.device, self.metric) = (subnet, via, device, metric)
-            (self.mtu, self.nextHop) = (mtu, nextHop)
+            (self.mtu, self.nextHop, self.tos) = (mtu, nextHop, tos)
         }
     }
 
@@ -191,7 +194,8 @@ package struct DataplaneInfo: Codable, Hashable, Sendable {
 
     package func text(_ route: Route) -> String {
         guard let device = route.device else { return "blackhole \(route.subnet) metric \(route.metric)" }
-        let text = route.subnet + (route.via.map { " via \($0)" } ?? "") + " dev \(device)"
+        let mark = route.tos.map { " tos 0x\($0.hexadecimal)" } ?? ""
+        let text = route.subnet + mark + (route.via.map { " via \($0)" } ?? "") + " dev \(device)"
         let limit = route.mtu.map { " mtu \($0)" } ?? ""
         let isOnLink = route.via != nil && device != underlay.name
         return text + (route.metric != 0 ? " metric \(route.metric)" : "") + (isOnLink ? " onlink" : "") + limit

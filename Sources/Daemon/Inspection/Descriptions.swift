@@ -33,6 +33,10 @@ extension DataplaneInfo {
         for peer in plan.peers {
             guard case .success(let path) = peer.path else { continue }
             for prefix in peer.prefixes { paths[prefix] = path }
+            // A route for probes.
+            if let host = AnyIPBlock(containing: .v4(peer.subnet.base), prefixLength: 32) {
+                paths[host] = peer.standby.last
+            }
         }
         routes = desired.routes.filter { isAsked($0.destination) }.map { route in
             let path = paths[route.destination]
@@ -40,7 +44,8 @@ extension DataplaneInfo {
                 subnet: "\(route.destination)", via: route.gateway?.description,
                 device: path.map { path in plan.tunnels.first { $0.kind == path.tunnel }?.device ?? underlay.name },
                 metric: route.metric, mtu: route.mtu,
-                nextHop: path?.address?.v4?.isLoopback == true ? nil : path?.address?.description)
+                nextHop: path?.address?.v4?.isLoopback == true ? nil : path?.address?.description,
+                tos: route.typeOfService == 0 ? nil : route.typeOfService)
         }
         let asked = desired.neighbours.filter { subnet?.contains($0.address) ?? true }
         neighbours = asked.compactMap { entry in entry.mac.map { Neighbour(address: entry.address, mac: $0) } }

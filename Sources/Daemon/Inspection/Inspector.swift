@@ -386,6 +386,7 @@ final class KernelReader {
     func text(_ route: Route) -> String {
         var text = route.type == Route.blackhole ? "blackhole " : ""
         text += route.destination.prefixLength == 0 ? "default" : "\(route.destination)"
+        if route.typeOfService != 0 { text += " tos 0x\(route.typeOfService.hexadecimal)" }
         if let gateway = route.gateway { text += " via \(gateway)" }
         if route.interfaceIndex != 0 { text += " dev \(name(of: route.interfaceIndex))" }
         if route.table != Route.mainTable { text += " table \(route.table == 255 ? "local" : "\(route.table)")" }

@@ -104,7 +104,7 @@ package struct StoredCluster {
         let paths = PathsFile(besideDatabase: path).read()
         var input = PlanInput(
             configuration, underlay: underlay, table: table, own: own.nodeID,
-            flannel: state.flannelLeases.map { PeerLease($0, settings) },
+            flannel: state.flannelLeases.map { PeerLease($0, settings) }, plainRoutes: PathEnd.plainRoutes(),
             path: { peer in
                 var path = paths[peer.nodeID].map { ProvenPath(gossipAt: $0, to: peer, over: underlay) }
                 path?.isCurrent = false

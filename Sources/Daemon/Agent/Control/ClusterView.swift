@@ -27,6 +27,7 @@ struct ClusterView: Sendable {
     /// When this node first saw each peer's present claim, with the claim's epoch.
     let claimsKnown: [NodeID: (epoch: UInt64, since: Instant)]
     let prober: Prober
+    let routeTrial: RouteTrial
     let now: Instant
 
     // MARK: Nodes

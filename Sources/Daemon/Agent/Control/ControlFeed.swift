@@ -73,6 +73,7 @@ struct ControlHandlers: Sendable {
 
     private func testPaths() async -> [MemberInfo] {
         await daemon.feedProber(.retest(nil))
+        await daemon.feedRouteTrial(.retest(nil))
         return await daemon.view.membersWithPaths
     }
 

@@ -1,7 +1,9 @@
 internal import Addressing
 internal import ControlAPI
+internal import DataPath
 internal import Dataplane
 internal import Gossip
+internal import Inspection
 internal import LeaseLedger
 internal import LeaseStore
 internal import Logging

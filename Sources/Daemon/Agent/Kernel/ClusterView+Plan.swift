@@ -13,7 +13,7 @@ extension ClusterView {
         let members = gossip.members
         var input = PlanInput(
             dataplane(settings), underlay: reconciler.underlay, table: gossip.ledger?.table ?? RecordTable(),
-            own: gossip.nodeID, flannel: flannel.leases.map { PeerLease($0, settings) },
+            own: gossip.nodeID, flannel: flannel.leases.map { PeerLease($0, settings) }, plainRoutes: routeTrial.states,
             isLive: { members[$0]?.liveness.isLive == true }, path: provenPath)
         input.routeMTUs = prober.routeMTUs
         return input

@@ -18,10 +18,13 @@ extension Daemon {
         switch effect {
         case .readTargets:
             guard let plan = reconciler.report?.plan else { return }
+            tryRoutes(of: plan)
             feedProber(.targets(targets(of: plan), routed: Set(plan.peers.map(\.subnet))))
         case .send(let probe, let endpoint): probeSocket?.send(probe, to: endpoint)
         case .ask(let node): Task { [weak self] in await self?.compareEnds(with: node) }
-        case .doubt(let node): feedGossip(.doubtPath(node))
+        case .doubt(let node):
+            feedGossip(.doubtPath(node))
+            feedRouteTrial(.retest(node))
         case .changed(let node):
             guard let path = PathVerdicts(view).path(to: node) else { return }
             let message = "the path to \(name(of: node)) is now \(path.details)"
@@ -79,9 +82,9 @@ extension Daemon {
             // Answers go only to members.
             let isInSubnet = record.claimants.contains { $0.claim.subnet.contains(address) }
             guard isInSubnet || record.publicIPs.contains(source.address) else { return }
-            probeSocket?.send(probe.answer(by: nodeID), to: source)
+            send(probe.answer(by: nodeID), to: probe.sender, at: source)
         }
-        feedProber(.received(probe))
+        if probe.lane == nil { feedProber(.received(probe)) } else { feedRouteTrial(.received(probe)) }
     }
 
     // MARK: Reports

@@ -37,6 +37,8 @@ final class ProbeSocket: Sendable {
 
     func send(_ probe: Probe, to endpoint: Endpoint) {
         let (bytes, number) = (probe.bytes, descriptor.number)
+        if let lane = probe.lane { UDPSocket.set(number, Int32(IPPROTO_IP), IP_TOS, Int32(lane.typeOfService)) }
+        defer { if probe.lane != nil { UDPSocket.set(number, Int32(IPPROTO_IP), IP_TOS, 0) } }
         let isRefused = SocketAddress(endpoint).withPointer {
             sendto(number, bytes, bytes.count, Int32(MSG_DONTWAIT | MSG_NOSIGNAL), $0, $1) < 0 && errno == EPERM
         }

@@ -42,6 +42,7 @@ actor Daemon {
     let frames: FrameRelay
     var pathMemory: PathMemory
     var prober: Prober
+    var routeTrial: RouteTrial
     var probeSocket: ProbeSocket?
 
     private(set) var isStopping = false
@@ -65,6 +66,7 @@ actor Daemon {
             transport: context.transport, nodeID: gossip.nodeID, relays: context.firstRecord.relaysPackets)
         pathMemory = PathMemory(stored: context.storedPaths)
         prober = Prober(nodeID: gossip.nodeID, routeMTUs: PathEnd.routeMTUs(), seed: .random(in: .min ... .max))
+        routeTrial = RouteTrial(nodeID: gossip.nodeID, states: PathEnd.plainRoutes(), seed: .random(in: .min ... .max))
         log = context.log
         keyKeeper = KeyKeeper(file: context.keyRing, randomSeed: .random(in: .min ... .max))
         flannel = FlannelPeers(context.flannelLeases)
@@ -76,7 +78,7 @@ actor Daemon {
         ClusterView(
             context: context, gossip: gossip, keyKeeper: keyKeeper, storeKeeper: storeKeeper,
             reconciler: reconciler, frames: frames, flannel: flannel, isKernelFree: isKernelFree,
-            claimsKnown: claimsKnown, prober: prober, now: clock.now)
+            claimsKnown: claimsKnown, prober: prober, routeTrial: routeTrial, now: clock.now)
     }
 
     func run() async -> DaemonEnd {
@@ -154,6 +156,7 @@ actor Daemon {
         if let due = reconciler.nextDeadline, due <= clock.now { feedReconciler(.tick) }
         if let due = pathMemory.nextDeadline, due <= clock.now { storePaths() }
         if let due = prober.nextDeadline, due <= clock.now { feedProber(.tick) }
+        if let due = routeTrial.nextDeadline, due <= clock.now { feedRouteTrial(.tick) }
         if let due = keyKeeper.nextDeadline, due <= clock.now { feedKeyKeeper(.tick(live: liveKeyPeers)) }
         if let due = storeKeeper.nextDeadline, due <= clock.now { feedStoreKeeper(.tick) }
         if let due = addresses.nextDeadline, due <= clock.now { tickAddresses() }
@@ -185,7 +188,7 @@ actor Daemon {
     func arm() {
         let next = [
             gossip.nextDeadline, reconciler.nextDeadline, pathMemory.nextDeadline, keyKeeper.nextDeadline,
-            storeKeeper.nextDeadline, prober.nextDeadline, addresses.nextDeadline,
+            storeKeeper.nextDeadline, prober.nextDeadline, routeTrial.nextDeadline, addresses.nextDeadline,
         ].lazy.compactMap(\.self).min()
         context.transport.loop.wake(at: isStopping ? nil : next)
     }

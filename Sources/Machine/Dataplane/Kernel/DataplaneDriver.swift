@@ -54,7 +54,7 @@ package final class DataplaneDriver {
         }
         report.devices = devices.mapValues(\.index)
         let tunnels = configuration.tunnels
-        if devices.count > 1 { for device in devices.values { acceptAnyReturnPath(on: device.name) } }
+        if tunnels.count > 1 { for device in devices.values { acceptAnyReturnPath(on: device.name) } }
         report.notes += ForwardingSettings(
             configuration: configuration, underlay: input.underlay, bridge: try bridge(of: configuration)
         ).apply()
@@ -208,7 +208,7 @@ package final class DataplaneDriver {
         var others: [KernelChange] = []
         for change in leftovers {
             switch change {
-            case .removeRoute(let route) where route.gateway != nil: routes.append(route)
+            case .removeRoute(let route) where route.gateway != nil && route.typeOfService == 0: routes.append(route)
             case .deleteLink(let index, let name):
                 others.append(.configureLink(index: index, name: name, settings: LinkSettings(alias: "")))
             default: others.append(change)

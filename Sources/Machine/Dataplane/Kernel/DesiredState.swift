@@ -1,4 +1,5 @@
 package import Addressing
+internal import DataPath
 package import LeaseLedger
 package import Netlink
 
@@ -43,8 +44,12 @@ package struct DesiredState: Hashable, Sendable {
 }
 
 extension NetworkPlan {
+    /// Visits the paths that need a route: for containers' packets, or for probes.
     func forEachPrefix(through tunnel: BackendKind, _ body: (AnyIPBlock, Path) -> Void) {
         for peer in peers {
+            for path in peer.standby where path.tunnel == tunnel && path.lane != nil {
+                body(AnyIPBlock(peer.subnet), path)
+            }
             guard case .success(let path) = peer.path, path.tunnel == tunnel else { continue }
             for prefix in peer.prefixes { body(prefix, path) }
         }
@@ -58,7 +63,11 @@ extension NetworkPlan {
         // IPv6 routes have no scope, and their default metric is 1024 (IP6_RT_PRIO_USER).
         if gateway == nil, prefix.v4 != nil { route.scope = Route.linkScope }
         route.metric = prefix.v4.map(metric) ?? 1_024
-        if path.mtu < mtu(of: path.tunnel) { route.limit(toMTU: path.mtu) }
+        if path.isStandby, let lane = path.lane, let host = AnyIPBlock(containing: prefix.base, prefixLength: 32) {
+            (route.destination, route.typeOfService) = (host, lane.typeOfService)
+        } else if path.mtu < mtu(of: path.tunnel) {
+            route.limit(toMTU: path.mtu)
+        }
         return route
     }
 

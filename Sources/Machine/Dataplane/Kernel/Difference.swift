@@ -184,7 +184,7 @@ extension DesiredState {
         let macs = Set(forwarding.map(\.mac))
         return changes.filter { change in
             switch change {
-            case .removeRoute(let route): subnets.contains(route.destination)
+            case .removeRoute(let route): subnets.contains(route.destination) || route.typeOfService != 0
             case .removeNeighbour(let neighbour): addresses.contains(neighbour.address)
             case .removeForwarding(let entry): macs.contains(entry.mac)
             default: true

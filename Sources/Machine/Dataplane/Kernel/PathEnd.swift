@@ -1,4 +1,5 @@
 package import Addressing
+package import DataPath
 package import Netlink
 internal import POSIX
 
@@ -39,6 +40,18 @@ package struct PathEnd: Sendable {
         let routes = (try? socket?.routes(routeProtocol: DesiredState.routeProtocol) { $0.advertisedMSS != nil }) ?? []
         return routes.reduce(into: [:]) { mtus, route in
             if let subnet = route.destination.v4 { mtus[subnet] = route.mtu }
+        }
+    }
+
+    /// What feltd's routes say of the plain route to each subnet: a route for probes takes the lane that is not in use.
+    package static func plainRoutes() -> [IPv4Block: PlainRouteState] {
+        var socket = try? NetlinkSocket()
+        let routes = (try? socket?.routes(routeProtocol: DesiredState.routeProtocol) { $0.gateway != nil }) ?? []
+        let tried = Set(routes.filter { $0.typeOfService != 0 }.map(\.destination.base))
+        return routes.reduce(into: [:]) { states, route in
+            guard route.typeOfService == 0, let subnet = route.destination.v4 else { return }
+            let isTried = tried.contains(route.destination.base)
+            states[subnet] = route.isOnLink ? (isTried ? .unproven : nil) : (isTried ? .doubted : .works)
         }
     }
 }

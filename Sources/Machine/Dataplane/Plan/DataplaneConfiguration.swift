@@ -1,4 +1,5 @@
 package import Addressing
+package import DataPath
 package import LeaseLedger
 
 /// Everything that decides how this node's kernel should look, apart from its peers and its underlay.
@@ -63,6 +64,11 @@ package struct DataplaneConfiguration: Hashable, Sendable {
     /// Whether the cluster's backend sends packets as they are. Then peers route to a machine's own address, and no
     /// device has the base address of its subnet.
     package var lacksCommonDevice: Bool { Tunnels.all.contains { $0.kind == settings.backend && $0.deviceKind == nil } }
+
+    /// Whether probes decide between plain routes and a tunnel. They need an address in the overlay.
+    package var triesPlainRoutes: Bool { ownSubnet != nil && settings.backend == .vxlan && settings.directRouting }
+
+    package var firstPlainRouteState: PlainRouteState { .works }
 
     /// Whether plain routes may be wanted, so that it matters which peers are on-link.
     package var usesPlainRoutes: Bool { tunnels.contains { $0.device == nil } }

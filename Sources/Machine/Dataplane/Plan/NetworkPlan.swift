@@ -1,4 +1,5 @@
 package import Addressing
+package import DataPath
 package import LeaseLedger
 package import Netlink
 
@@ -14,6 +15,13 @@ package struct NetworkPlan: Hashable, Sendable {
         package var path: Result<Path, SkippedPeer.Reason>
         /// A better path that is being set up. It replaces `path` once it works.
         package var pending: Path?
+        /// Paths that are kept ready. They carry only probes, and what the peer sends.
+        package var standby: [Path] = []
+
+        /// The path that a lane's probes take. Nil if there is none.
+        package func path(on lane: Lane) -> Path? {
+            standby.first { $0.lane == lane } ?? (try? path.get()).flatMap { $0.lane == lane ? $0 : nil }
+        }
     }
 
     package struct Path: Hashable, Sendable {
@@ -29,7 +37,9 @@ package struct NetworkPlan: Hashable, Sendable {
         package let isProven: Bool
         /// The peer's end of the tunnel.
         let offer: BackendData
+        let lane: Lane?
         var measuredMTU: UInt32?
+        var isStandby = false
 
         /// The largest packet of a container, in bytes.
         package var mtu: UInt32 { min(widestMTU, measuredMTU ?? .max) }
@@ -90,6 +100,8 @@ package struct NetworkPlan: Hashable, Sendable {
                 holders[lease.subnet.base] = lease.nodeID
                 path.measuredMTU = input.routeMTUs[lease.subnet]
                 peer.path = .success(path)
+            } else {
+                peer.standby = []
             }
             peers.append(peer)
         }
@@ -114,26 +126,32 @@ package struct NetworkPlan: Hashable, Sendable {
     private func choosePath(
         of peer: inout Peer, _ lease: PeerLease, among tunnels: inout [any Tunnel], _ evidence: KernelEvidence
     ) {
+        var isDoubted = false
         for index in tunnels.indices.reversed() {
+            let traits = tunnels[index].traits
             switch tunnels[index].reach(lease, from: underlay, evidence) {
-            case .notOffered: continue
+            case .usable(let end) where isDoubted: return peer.standby.append(path(to: end, traits, isStandby: true))
+            case _ where isDoubted, .notOffered: continue
             case .unusable(let reason): peer.path = .failure(reason)
             case .refused(let reason): return peer.path = .failure(reason)
+            case .standby(let end): peer.standby.append(path(to: end, traits, isStandby: true))
+            case .doubted(let end): (peer.path, isDoubted) = (.success(path(to: end, traits)), true)
             // The last tunnel is used untried: there is no other path to lose.
-            case .untried(let end) where index > 0: peer.pending = peer.pending ?? path(to: end, tunnels[index].traits)
-            case .untried(let end), .usable(let end): return peer.path = .success(path(to: end, tunnels[index].traits))
+            case .untried(let end) where index > 0: peer.pending = peer.pending ?? path(to: end, traits)
+            case .untried(let end), .usable(let end): return peer.path = .success(path(to: end, traits))
             }
         }
     }
 
-    private func path(to end: RemoteEnd, _ tunnel: TunnelTraits) -> Path {
+    private func path(to end: RemoteEnd, _ tunnel: TunnelTraits, isStandby: Bool = false) -> Path {
         let carried = end.proof?.mtu.map {
             max($0, DataplaneConfiguration.leastMTU + tunnel.overhead) - tunnel.overhead
         }
         return Path(
             tunnel: tunnel.kind, address: end.address, port: end.port,
             widestMTU: min(mtu(of: tunnel.kind), carried ?? .max),
-            isEncrypted: tunnel.isEncrypted, isProven: end.proof?.isCurrent == true, offer: end.offer)
+            isEncrypted: tunnel.isEncrypted, isProven: end.proof?.isCurrent == true, offer: end.offer,
+            lane: tunnel.lane, isStandby: isStandby)
     }
 }
 

@@ -1,4 +1,5 @@
 package import Addressing
+package import DataPath
 package import LeaseLedger
 internal import Netlink
 
@@ -23,7 +24,8 @@ package struct PlanInput: Hashable, Sendable {
     ///   - path: the proven path to a node, if there is one.
     package init(
         _ configuration: DataplaneConfiguration, underlay: Underlay, table: RecordTable, own: NodeID,
-        flannel: [PeerLease] = [], isLive: (NodeID) -> Bool = { _ in true },
+        flannel: [PeerLease] = [], plainRoutes: [IPv4Block: PlainRouteState] = [:],
+        isLive: (NodeID) -> Bool = { _ in true },
         path: (NodeRecord) -> ProvenPath? = { _ in nil }
     ) {
         self.init(configuration, underlay: underlay, peers: flannel.filter { !$0.offers.isEmpty })
@@ -35,10 +37,12 @@ package struct PlanInput: Hashable, Sendable {
             let leases = Set(record.claimants.map(\.claim.subnet)).sorted()
                 .filter { !held.contains($0) && table.destination(of: $0)?.nodeID == record.nodeID }
                 .map { subnet in
-                    PeerLease(
+                    var lease = PeerLease(
                         nodeID: record.nodeID, subnet: subnet,
                         publicIP: record.publicIPs.first { $0.v4 != nil } ?? record.publicIP, offers: record.tunnels,
                         path: proven, isLive: isLive(record.nodeID))
+                    if record.provesPaths { lease.plainRoute = plainRoutes[subnet] }
+                    return lease
                 }
             peers += leases
             if leases.isEmpty, record.role == .departed || table.isForgotten(record.nodeID) { continue }
@@ -66,6 +70,8 @@ package struct PeerLease: Hashable, Sendable {
     package var path: ProvenPath?
     /// Whether the node is alive, as far as known. Of two nodes with one MAC address, the live one gets the packets.
     package var isLive: Bool
+    /// Nil if probes have shown nothing.
+    var plainRoute: PlainRouteState?
 
     package init(
         nodeID: NodeID, subnet: IPv4Block, publicIP: AnyIPAddress, offers: [BackendData], path: ProvenPath? = nil,

@@ -1,4 +1,5 @@
 internal import Addressing
+internal import DataPath
 internal import LeaseLedger
 internal import Netlink
 
@@ -7,16 +8,19 @@ struct PlainRoutes: Tunnel {
     static let kind = BackendKind.hostGateway
     static let deviceKind: String? = nil
 
-    let traits = TunnelTraits(kind: Self.kind, title: "plain routes", steps: [.arp])
-    private let settings: NetworkSettings
+    let traits = TunnelTraits(kind: Self.kind, title: "plain routes", steps: [.arp], lane: .plain)
+    private let configuration: DataplaneConfiguration
+    private var settings: NetworkSettings { configuration.settings }
 
     static func makeKeeper(_ kernel: KernelSession) -> any TunnelKeeper { Keeper(kernel) }
 
     init?(_ configuration: DataplaneConfiguration) {
-        settings = configuration.settings
-        guard settings.backend == .hostGateway || settings.backend == .vxlan && settings.directRouting else {
-            return nil
-        }
+        self.configuration = configuration
+        guard servesAllPeers else { return nil }
+    }
+
+    private var servesAllPeers: Bool {
+        settings.backend == .hostGateway || settings.backend == .vxlan && settings.directRouting
     }
 
     func reach(_ peer: PeerLease, from underlay: Underlay, _ evidence: KernelEvidence) -> Reach {
@@ -24,7 +28,12 @@ struct PlainRoutes: Tunnel {
         guard address != underlay.address else { return .unusable(.ownAddress(address)) }
         if case .vxlan(let vni, _) = offer, vni != settings.vni { return .unusable(.otherVNI(vni)) }
         guard evidence.onLink.contains(address) else { return .unusable(.notOnLink(address)) }
-        return .usable(RemoteEnd(offer: offer, address: .v4(address), proof: peer.directPath))
+        let end = RemoteEnd(offer: offer, address: .v4(address), proof: peer.directPath)
+        return switch configuration.triesPlainRoutes ? peer.plainRoute ?? configuration.firstPlainRouteState : .works {
+        case .works: .usable(end)
+        case .doubted: .doubted(end)
+        case .unproven: .standby(end)
+        }
     }
 
     func addEntries(of plan: NetworkPlan, device: Int32, to state: inout DesiredState) {

@@ -1,4 +1,5 @@
 internal import Addressing
+package import DataPath
 package import LeaseLedger
 internal import Netlink
 
@@ -83,6 +84,8 @@ package struct TunnelTraits: Hashable, Sendable {
     package var overhead: UInt32 = 0
     package var isEncrypted = false
     package var steps: [Step] = []
+    /// Nil unless probes can choose between this tunnel and another one.
+    package var lane: Lane?
 
     /// Whether Felt fills the neighbour table of the device.
     var hasNeighbours: Bool { steps.contains(.neighbour) }
@@ -93,6 +96,10 @@ enum Reach {
     case usable(RemoteEnd)
     /// It is not known to work yet. The next tunnel carries the packets meanwhile.
     case untried(RemoteEnd)
+    /// It is kept ready, and the next tunnel carries the packets.
+    case standby(RemoteEnd)
+    /// It carries the packets, and the next tunnel is kept ready.
+    case doubted(RemoteEnd)
     /// The peer lacks this tunnel.
     case notOffered
     /// The next tunnel may work.

@@ -1,4 +1,5 @@
 internal import Addressing
+internal import DataPath
 internal import LeaseLedger
 internal import Netlink
 
@@ -27,7 +28,7 @@ struct VXLANTunnel: Tunnel {
         // The headers (RFC 7348 §5): Ethernet 14, VXLAN 8, UDP 8, IPv4 20.
         traits = TunnelTraits(
             kind: Self.kind, title: "VXLAN", device: configuration.deviceName, port: settings.vxlanPort,
-            vni: settings.vni, overhead: 50, steps: [.neighbour, .fdb])
+            vni: settings.vni, overhead: 50, steps: [.neighbour, .fdb], lane: .tunnel)
     }
 
     func device(over underlay: Underlay) throws(DataplaneError) -> DesiredDevice {

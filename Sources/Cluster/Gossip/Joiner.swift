@@ -205,6 +205,7 @@ struct Joiner: Sendable {
         if theirs.settings.agrees(with: offer.settings) {
             let known = offer.settings
             if theirs.agreed || !offer.agreed { offer.settings.merge(unknownOf: theirs.settings) }
+            if !offer.agreed, theirs.settings.isAutomatic { offer.settings.isAutomatic = true }
             return .same(isNew: offer.settings != known)
         }
         if isSettled { return theirs.agreed ? .foreign : .lead }
@@ -214,7 +215,9 @@ struct Joiner: Sendable {
 
     private func follow(_ theirs: SettingsOffer) -> Agreement {
         let differences = differences(theirs.settings)
-        return differences.isEmpty ? .follow(theirs.settings) : .contradicts(differences)
+        var settings = theirs.settings
+        if offer.settings.isAutomatic { settings.isAutomatic = true }
+        return differences.isEmpty ? .follow(settings) : .contradicts(differences)
     }
 
     /// A peer answers a join request, from the seed's address or from another one.

@@ -14,6 +14,9 @@ package struct BackendKind: OpenValue {
     /// Encrypted. In a cluster with another backend, pairs of nodes that offer it use it between them.
     package static let wireGuard = BackendKind(rawValue: 4)
 
+    /// No tunnel, and never a cluster's backend. In a record it marks a node with --backend auto.
+    package static let automatic = BackendKind(rawValue: 5)
+
     package static let names: [UInt8: String] = [1: "vxlan", 2: "host-gw", 3: "alloc", 4: "wireguard"]
 }
 
@@ -28,6 +31,8 @@ package struct NetworkSettings: Hashable, Sendable {
     package var vxlanPort: UInt16
     /// Uses plain routes to peers on the same LAN, and VXLAN to the others.
     package var directRouting: Bool
+    /// --backend auto, on top of VXLAN. Members need not agree on it: a joiner inherits it, and no member changes.
+    package var isAutomatic = false
     /// Fields of later releases, by tag. They are stored and sent unchanged.
     package private(set) var unknown: [UInt8: [UInt8]] = [:]
 
@@ -59,10 +64,10 @@ package struct NetworkSettings: Hashable, Sendable {
         }
     }
 
-    /// Whether both agree in all fields that this release knows.
+    /// Whether both agree in all fields that members must share.
     package func agrees(with other: NetworkSettings) -> Bool {
         var same = other
-        same.unknown = unknown
+        (same.unknown, same.isAutomatic) = (unknown, isAutomatic)
         return self == same
     }
 
@@ -77,11 +82,11 @@ package struct NetworkSettings: Hashable, Sendable {
 /// keeps those that it does not know. The values of known tags never change their format.
 ///
 ///     1 pool: network 4, its length 1, subnet length 1, first subnet 4, last subnet 4 · 2 backend 1 · 3 VNI 4 ·
-///     4 VXLAN port 2 · 5 direct routing 1
+///     4 VXLAN port 2 · 5 direct routing 1 · 6 auto: empty
 extension NetworkSettings {
     private enum Tag: UInt8 {
         case pool = 1
-        case backend, vni, vxlanPort, directRouting
+        case backend, vni, vxlanPort, directRouting, automatic
     }
 
     /// The longest encoding that is accepted. Together with the longest record it fits one datagram.
@@ -99,6 +104,7 @@ extension NetworkSettings {
         writer.field(Tag.vni.rawValue) { $0.integer(vni) }
         writer.field(Tag.vxlanPort.rawValue) { $0.integer(vxlanPort) }
         writer.field(Tag.directRouting.rawValue) { $0.integer(UInt8(directRouting ? 1 : 0)) }
+        if isAutomatic { writer.field(Tag.automatic.rawValue) { _ in } }
         for (tag, value) in unknown.sorted(by: { $0.key < $1.key }) { writer.field(tag) { $0.raw(value) } }
         return writer.bytes
     }
@@ -129,6 +135,7 @@ extension NetworkSettings {
             pool: pool, backend: BackendKind(rawValue: try backend.integer()), vni: try vni.integer(),
             vxlanPort: try port.integer(), directRouting: try direct.integer(UInt8.self) != 0)
         guard (1..<1 << 24).contains(self.vni), vxlanPort != 0 else { throw .valueOutOfRange }
+        isAutomatic = fields.removeValue(forKey: Tag.automatic.rawValue) != nil
         unknown = fields
     }
 }

@@ -9,6 +9,11 @@ package enum BackendData: Hashable, Sendable {
     /// From a later release. This one cannot use it.
     case other(BackendKind, [UInt8])
 
+    /// The mark of a node with --backend auto. Earlier releases take it for a tunnel that they lack.
+    package static func automatic(requiresEncryption: Bool) -> BackendData {
+        .other(.automatic, [requiresEncryption ? 1 : 0])
+    }
+
     package var kind: BackendKind {
         switch self {
         case .vxlan: .vxlan

@@ -5,7 +5,7 @@ internal import Addressing
 ///     format 1 · nodeID 16 · public key 32 · sequence 8 · run nonce 8
 ///     1 name 1+n · 2 software 1+n · 3 role 1 · 4 fingerprint 8 · 5 endpoint: family 1, address 4|16, port 2 ·
 ///     6 public IP: family 1, address 4|16 · 7 tunnel: backend 1, data [VXLAN: VNI 4, VTEP MAC 6;
-///     WireGuard: public key 32, port 2] ·
+///     WireGuard: public key 32, port 2; auto: requires encryption 1] ·
 ///     8 claim: subnet 5, class 1, tenure 1, epoch 8 · 9 next claim · 10 pin: subnet 5 ·
 ///     11 security: X25519 key 32, ids of cluster keys 4 each · 12 the node is a relay: empty ·
 ///     13 the node is behind NAT: empty · 14 the node proves paths: flags 1 (1: it relays packets)

@@ -50,6 +50,9 @@ package struct PathInfo: Codable, Hashable, Sendable {
     package var provenSeconds: Double?
     /// The largest packet of a container, in bytes.
     package var mtu: UInt32?
+    /// What carries the packets: vxlan, wireguard, or host-gw for a plain route.
+    package var tunnel: String?
+    package var encrypted: Bool?
     package var cause: Cause?
     /// The machine at fault: here or there. Nil if unknown.
     package var side: String?
@@ -70,8 +73,9 @@ package struct PathInfo: Codable, Hashable, Sendable {
     /// `words`, with the proof or the cause.
     package var details: String {
         if let message { return "\(words): \(message)" }
+        let secrecy = encrypted.map { $0 ? ", encrypted" : ", unencrypted" } ?? ""
         return words + (provenSeconds.map { ", proven \($0.decimal(0)) s ago" } ?? "")
-            + (mtu.map { ", MTU \($0)" } ?? "")
+            + (mtu.map { ", MTU \($0)" } ?? "") + secrecy
     }
 }
 

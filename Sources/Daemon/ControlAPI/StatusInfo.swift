@@ -55,6 +55,10 @@ package struct StatusInfo: Codable, Hashable, Sendable {
         package var notes: [Note]?
         /// How many subnets of peers are reached without encryption. Nil if this node does not offer WireGuard.
         package var unencrypted: Int?
+        /// Which traffic is encrypted, in words. Nil if the node carries none, and from an older daemon.
+        package var encryption: String?
+        /// Whether the node chooses a tunnel for each peer (--backend auto).
+        package var automatic: Bool?
 
         package init(
             inSync: Bool, desired: Int, changes: Int? = nil, lastRepairSeconds: Double? = nil, failures: [Note] = [],

@@ -75,7 +75,9 @@ package struct StoredCluster {
     /// Tells this network's devices and routes from others.
     package func ownership(of instance: Instance) -> Ownership {
         var offers = state.own?.record?.record.tunnels.map(\.kind) ?? []
-        if OptionsFile(besideDatabase: path).read()?.requiresEncryption != nil { offers.append(.wireGuard) }
+        if OptionsFile(besideDatabase: path).read()?.requiresEncryption != nil || state.settings?.isAutomatic == true {
+            offers.append(.wireGuard)
+        }
         return Ownership(instance: instance, settings: state.settings, offers: offers)
     }
 

@@ -163,8 +163,9 @@ private struct Newcomer {
         let notes = ((status.settingWarnings ?? []) + (status.dataplane.notes ?? [])).map {
             "\nNote: \($0.subject) \($0.message)"
         }.joined()
+        let encryption = status.dataplane.encryption.map { "\nEncryption: \($0)." } ?? ""
         return """
-            \(status.node) has the subnet \(status.lease ?? "none")\(reach.clause).\(reach.exceptions)\(notes)
+            \(status.node) has the subnet \(status.lease ?? "none")\(reach.clause).\(reach.exceptions)\(encryption)\(notes)
 
             \(invitation)
             To connect containers, see `leasectl network --help`.

@@ -50,6 +50,7 @@ package struct FeltDocument {
             "subnetMin": .string("\(pool.subnetMin)"), "subnetMax": .string("\(pool.subnetMax)"),
             "backend": .string(settings.backend.label), "vni": .number(settings.vni),
             "vxlanPort": .number(settings.vxlanPort), "directRouting": .bool(settings.directRouting),
+            "automatic": .bool(settings.isAutomatic),
         ])
     }
 
@@ -94,10 +95,12 @@ package struct FeltDocument {
         } catch let error as SubnetPoolError {
             throw place.error("\(error)")
         }
-        return NetworkSettings(
+        var settings = NetworkSettings(
             pool: pool, backend: kind, vni: try place.required("vni").number(in: 1...16_777_215),
             vxlanPort: try place.required("vxlanPort").number(in: 1...65_535),
             directRouting: try place.required("directRouting").flag)
+        settings.isAutomatic = try place.member("automatic")?.flag ?? false
+        return settings
     }
 
     private static func peer(_ place: DocumentPlace, _ clusterID: UInt64) throws -> StoredPeer {

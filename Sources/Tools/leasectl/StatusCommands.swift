@@ -63,7 +63,7 @@ struct List: ParsableCommand {
     static func table(_ leases: [LeaseInfo], isWide: Bool) -> Table {
         let isEncrypted = isWide && leases.contains { $0.wireGuard != nil }
         let hasPaths = leases.contains { $0.path != nil }
-        let pathColumns: [Table.Column] = hasPaths ? ["MTU", "PROVEN", .state("PATH")] : []
+        let pathColumns: [Table.Column] = hasPaths ? ["TUNNEL", "TRAFFIC", "MTU", "PROVEN", .state("PATH")] : []
         let rows = leases.map { lease in
             // The state of an owner that does not answer matters more than the class of its claim.
             let state =
@@ -95,9 +95,13 @@ struct List: ParsableCommand {
 
 extension List {
     private static func path(_ path: PathInfo?) -> [String] {
-        guard let path else { return ["-", "-", "-"] }
+        guard let path else { return ["-", "-", "-", "-", "-"] }
         let cause = path.cause.map { " (\($0))" } ?? ""
-        return [path.mtu.map { "\($0)" } ?? "-", path.provenSeconds.map(shortAge) ?? "-", path.words + cause]
+        let traffic = path.encrypted.map { $0 ? "encrypted" : "unencrypted" } ?? "-"
+        return [
+            path.tunnel ?? "-", traffic, path.mtu.map { "\($0)" } ?? "-", path.provenSeconds.map(shortAge) ?? "-",
+            path.words + cause,
+        ]
     }
 
     private static func encryption(_ peer: WireGuardPeerInfo?) -> [String] {
@@ -185,7 +189,8 @@ struct ShowStatus: ParsableCommand {
         var facts: [Table.Fact] = [
             ("Node", "\(status.node) (\(status.nodeID.prefix(8)))", .plain), ("Cluster", status.cluster, .plain),
             ("State", state, status.ready ? Tone(state: status.state) : .bad),
-            ("Lease", status.lease ?? "none", .plain), ("Backend", status.backend, .plain),
+            ("Lease", status.lease ?? "none", .plain),
+            ("Backend", plane.automatic == true ? "auto" : status.backend, .plain),
             ("Peers", counts, peers.unreachable > 0 ? .bad : peers.suspect > 0 ? .doubtful : .good),
             (
                 "Pool", "\(pool.used) of \(pool.total) subnets used, \(pool.free) free",
@@ -195,7 +200,9 @@ struct ShowStatus: ParsableCommand {
             ("Store", "\(status.store.path), \(status.store.writes) writes", .plain),
         ]
         facts += status.paths.map(pathFacts) ?? []
-        if let unencrypted = plane.unencrypted {
+        if plane.automatic == true, let text = plane.encryption {
+            facts.append(("Encryption", text, .plain))
+        } else if let unencrypted = plane.unencrypted {
             let text =
                 unencrypted == 0
                 ? "all traffic to peers" : "\(unencrypted) peer\(unencrypted == 1 ? " is" : "s are") reached without it"

@@ -134,7 +134,7 @@ final class ConfigurationReader {
     func backend() throws(ConfigurationError) -> BackendKind {
         let text = try text()
         guard let kind = BackendKind(label: text), kind.isKnown else {
-            throw fail("\(quoted(text)) is not a backend; write vxlan, host-gw, wireguard or alloc")
+            throw fail("\(quoted(text)) is not a backend; write auto, vxlan, host-gw, wireguard or alloc")
         }
         return kind
     }

@@ -1,5 +1,6 @@
 package import Addressing
 internal import ControlAPI
+internal import Dataplane
 package import LeaseLedger
 package import Logging
 internal import POSIX
@@ -200,6 +201,7 @@ extension FeltdConfiguration {
     package func offersWireGuard(in settings: NetworkSettings) -> Bool {
         let isWanted = [settings.backend, request.backend].contains(.wireGuard) || requiresEncryption
         return isWanted && settings.backend != .alloc
+            || dataplaneOptions.isAutomatic(in: settings) && WireGuardOptions.isSupported
     }
 
     /// Throws if the operator's pin is not one of the cluster's subnets. A joining node calls this once it knows them.

@@ -8,6 +8,8 @@ package struct NetworkSettingsRequest: Hashable, Sendable {
     package var subnetMin: IPv4Address?
     package var subnetMax: IPv4Address?
     package var backend: BackendKind?
+    /// --backend auto. `backend` is VXLAN then.
+    package var isAutomatic = false
     package var vni: UInt32?
     package var vxlanPort: UInt16?
     package var directRouting: Bool?
@@ -27,11 +29,13 @@ package struct NetworkSettingsRequest: Hashable, Sendable {
     package func resolved() throws(SubnetPoolError) -> NetworkSettings {
         let fallback = IPv4Block(base: IPv4Address(bits: 0x0AF4_0000), prefixLength: 16)
         guard let network = network ?? fallback else { preconditionFailure("10.244.0.0/16 is a network") }
-        return NetworkSettings(
+        var settings = NetworkSettings(
             pool: try SubnetPool(
                 network: network, subnetLength: subnetLength, subnetMin: subnetMin, subnetMax: subnetMax),
             backend: backend ?? .vxlan, vni: vni ?? 1, vxlanPort: vxlanPort ?? 8472,
             directRouting: directRouting ?? false)
+        settings.isAutomatic = isAutomatic
+        return settings
     }
 
     /// Describes each named setting that differs from the cluster's, with both values.
@@ -40,12 +44,13 @@ package struct NetworkSettingsRequest: Hashable, Sendable {
             guard let mine, mine != theirs else { return nil }
             return "\(setting.flag) is \(mine) here and \(theirs) in the cluster"
         }
+        let label = isAutomatic && settings.backend != backend ? "auto" : backend?.label
         return [
             line(.network, network, settings.pool.network), line(.subnetLen, subnetLength, settings.pool.subnetLength),
             line(.subnetMin, subnetMin, settings.pool.subnetMin), line(.subnetMax, subnetMax, settings.pool.subnetMax),
             // Nodes can offer WireGuard besides the cluster's backend.
             line(
-                .backend, backend == .wireGuard && settings.backend != .alloc ? nil : backend?.label,
+                .backend, backend == .wireGuard && settings.backend != .alloc ? nil : label,
                 settings.backend.label), line(.vni, vni, settings.vni),
             line(.vxlanPort, vxlanPort, settings.vxlanPort),
             line(.directRouting, directRouting, settings.directRouting),

@@ -1,3 +1,5 @@
+internal import LeaseLedger
+
 extension Setting {
     /// Every setting of feltd. A row gives it a flag, an environment variable, a key in the file, help, completion and
     /// its entry in the manual. Rows apply in this order, so a row can use the values of those above it.
@@ -31,16 +33,20 @@ extension Setting {
         Row(.netConf, .path("file"), "Read flannel's net-conf.json."),
         Row(
             .backend, .text("type"),
-            "vxlan, host-gw, wireguard or alloc (default: the cluster's, else vxlan). Nodes with wireguard "
-                + "encrypt what they send each other, whatever the cluster's backend."
-        ) { $0.request.backend = try $1.backend() },
+            "auto, vxlan, host-gw, wireguard or alloc (default: the cluster's, else vxlan). auto uses plain routes or "
+                + "VXLAN within a private LAN, and WireGuard beyond it. Nodes with wireguard encrypt what they send each "
+                + "other, whatever the cluster's backend."
+        ) {
+            $0.request.isAutomatic = try $1.text() == "auto"
+            $0.request.backend = $0.request.isAutomatic ? .vxlan : try $1.backend()
+        },
         Row(.vni, .number("n"), "VXLAN network identifier (default: 1).") {
             $0.request.vni = UInt32(try $1.number(in: 1...16_777_215))
         },
         Row(.vxlanPort, .number("port"), "UDP port of the VXLAN tunnel (default: 8472).") {
             $0.request.vxlanPort = UInt16(try $1.number(in: 1...65_535))
         },
-        Row(.directRouting, .flag, "Plain routes to peers that are on-link, VXLAN to the others.") {
+        Row(.directRouting, .flag, "Plain routes to on-link peers where they work, VXLAN otherwise.") {
             $0.request.directRouting = try $1.flag()
         },
         Row(.wireguardPort, .number("port"), "UDP port of the WireGuard tunnel (default: that of gossip).") {

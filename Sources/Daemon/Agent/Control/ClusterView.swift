@@ -249,7 +249,7 @@ struct ClusterView: Sendable {
         if let problem = reconciler.problem {
             failures.append(StatusInfo.Note(subject: "dataplane", message: problem))
         }
-        return StatusInfo.Dataplane(
+        var info = StatusInfo.Dataplane(
             inSync: report != nil && failures.isEmpty && !reconciler.isOutdated, desired: report?.desiredCount ?? 0,
             changes: report?.changesEver ?? 0, lastRepairSeconds: reconciler.lastRepair.map { (now - $0).inSeconds },
             failures: failures,
@@ -258,6 +258,8 @@ struct ClusterView: Sendable {
             },
             notes: (report?.notes ?? []).map { StatusInfo.Note(subject: $0.subject, message: $0.message) },
             unencrypted: report?.plan?.unencryptedCount)
+        (info.encryption, info.automatic) = (report?.plan?.encryption, report?.plan?.configuration.isAutomatic)
+        return info
     }
 
     /// One word for what the node is doing.

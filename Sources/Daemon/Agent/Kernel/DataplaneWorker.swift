@@ -73,6 +73,7 @@ actor DataplaneWorker {
             }
             if let bridge { try driver.checkBridge(bridge, for: [network] + [former].compactMap(\.self)) }
             try driver.checkConflicts(configuration, underlay: machine.underlay)
+            try driver.raiseFence(configuration)
             return nil
         } catch {
             return error.isConflict ? error : nil

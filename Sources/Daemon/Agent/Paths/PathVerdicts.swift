@@ -38,6 +38,7 @@ struct PathVerdicts {
             planned: planned[node]?.first { $0.subnet == subnet }?.path)
         var info = view.gossip.isLive(node) ? pair.verdict : .down
         (info.nextHop, info.mtu) = (pair.nextHop?.description, pair.route?.mtu)
+        (info.tunnel, info.encrypted) = (pair.route?.tunnel.label, pair.route?.isEncrypted)
         info.testing = view.prober.isTesting(node)
         info.fault = info.kind == .missing && record.provesPaths && view.gossip.members[node]?.liveness == .alive
         return info
@@ -82,6 +83,11 @@ private struct Pair {
 
     var verdict: PathInfo {
         if case .failure(let reason) = planned {
+            if case .cannotEncrypt(let isHere) = reason {
+                let side: PathSide = isHere ? .here : .there
+                let fix = command("modprobe wireguard", on: side) + "   # Linux 5.6 or later; then restart feltd"
+                return missing(.skipped, side, "it gets no route: \(reason)", fix: fix)
+            }
             if reason != .notEncrypted, let translation { return translation }
             return missing(.skipped, nil, "it gets no route: \(reason)", fix: "leasectl trace \(peer.nodeID)")
         }

@@ -79,11 +79,13 @@ struct DaemonContext: Sendable {
     /// The tunnels in this node's record.
     func tunnels(_ settings: NetworkSettings) -> [BackendData] {
         let port = wireGuard(in: settings)?.publicPort
-        return settings.tunnels(
+        let mark = BackendData.automatic(requiresEncryption: configuration.requiresEncryption)
+        let tunnels = settings.tunnels(
             vtepMAC: vtepMAC,
             wireGuard: wireGuardKey.flatMap { key in
                 port.map { WireGuardOffer(publicKey: key.publicKey, port: $0) }
             })
+        return configuration.dataplaneOptions.isAutomatic(in: settings) ? tunnels + [mark] : tunnels
     }
 
     /// Nil if this node does not offer WireGuard.
@@ -105,6 +107,7 @@ extension FeltdConfiguration {
         (options.device, options.mtu, options.blackhole) = (device, mtu, blackhole)
         (options.learning, options.gbp, options.udpChecksum) = (learning, gbp, udpChecksum)
         if requiresEncryption || request.backend == .wireGuard { options.requiresEncryption = requiresEncryption }
+        if request.backend != nil, !request.isAutomatic { options.namesBackend = true }
         return options
     }
 }

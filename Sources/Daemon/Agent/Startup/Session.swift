@@ -122,9 +122,10 @@ extension Launcher {
 
     /// The agreed settings from the store. If there are none, those that the operator asks for.
     private func startSettings(_ state: StoredState) throws(StartFailure) -> SettingsOffer {
-        if state.settingsAgreed, let settings = state.settings {
+        if state.settingsAgreed, var settings = state.settings {
             let differences = configuration.request.differences(from: settings)
             guard differences.isEmpty else { throw StartFailure.contradiction(differences) }
+            if configuration.request.isAutomatic { settings.isAutomatic = true }
             return SettingsOffer(settings: settings, agreed: true, named: configuration.request.named)
         }
         do {
@@ -189,7 +190,8 @@ extension Launcher {
         }
         gossipConfiguration.storedPaths = context.storedPaths
         gossipConfiguration.founding = token != nil ? .never : session.hasLostDatabase ? .afterTimeout : .freely
-        if token != nil, !offer.agreed, let defaults = try? NetworkSettingsRequest().resolved() {
+        if token != nil, !offer.agreed, var defaults = try? NetworkSettingsRequest().resolved() {
+            defaults.isAutomatic = request.isAutomatic
             // No node of any release prefers this offer to its own.
             gossipConfiguration.offer = SettingsOffer(settings: defaults, agreed: false, named: 0)
         }

@@ -1,7 +1,7 @@
 internal import Glibc
 internal import POSIX
 
-/// The rules of --require-encryption as a file in the state folder. felt-guard.service loads it at boot, before the
+/// The rules that hold back cleartext, as a file in the state folder. felt-guard.service loads it at boot, before the
 /// network and the container runtimes start.
 package struct BootRules: Sendable {
     private let path: String

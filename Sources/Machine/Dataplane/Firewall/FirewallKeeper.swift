@@ -164,10 +164,11 @@ package struct FirewallKeeper {
         }
         do { try members.keep(sets, in: table.name) } catch { throw .failed("\(error)") }
         var boot = ""
-        if let filter = rules.filter, filter.ingress.refusesCleartext {
+        if let filter = rules.filter, filter.ingress.refusesCleartext || filter.isAutomatic {
             let interfaces = Interfaces(uplinks: rules.interfaces.uplinks, overlaps: rules.interfaces.overlaps)
-            boot = TrafficRules(network: rules.network, filter: filter, interfaces: interfaces).contents.script(
-                for: table.name)
+            var contents = TrafficRules(network: rules.network, filter: filter, interfaces: interfaces).contents
+            if !filter.ingress.refusesCleartext { contents.chains.append(filter.leaving(interfaces)) }
+            boot = contents.script(for: table.name)
         }
         try bootRules?.keep(boot)
         return isChanged

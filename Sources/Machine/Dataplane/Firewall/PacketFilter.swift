@@ -28,12 +28,14 @@ package struct PacketFilter: Hashable, Sendable {
     let ingress: Ingress
     private let network: IPv4Block
     private let subnetLength: Int
+    let isAutomatic: Bool
     private let ownSubnet: IPv4Block?
     /// --allow-from.
     let allowed: [IPv4Block]
 
     package init(_ configuration: DataplaneConfiguration, admitsOnlyMembers: Bool = true, allowed: [IPv4Block] = []) {
         (self.admitsOnlyMembers, self.allowed) = (admitsOnlyMembers, allowed)
+        isAutomatic = configuration.isAutomatic
         (ingress, ownSubnet) = (Ingress(configuration), configuration.ownSubnet)
         (network, subnetLength) = (configuration.settings.pool.network, configuration.settings.pool.subnetLength)
     }
@@ -109,7 +111,7 @@ package struct PacketFilter: Hashable, Sendable {
     private func arriving(_ interfaces: Interfaces) -> [Chain] {
         var all = devices.map { "iifname \($0) \(admitsOnlyMembers ? "goto tunnelled" : "accept")" }
         all.append("ip daddr \(network) goto untunnelled")
-        all += (ingress.refusesCleartext ? [network] : own).map { "ip saddr \($0) goto untunnelled" }
+        all += (ingress.refusesCleartext || isAutomatic ? [network] : own).map { "ip saddr \($0) goto untunnelled" }
 
         var direct = ["iifname \"lo\" accept"]
         for overlap in interfaces.overlaps {
@@ -142,7 +144,7 @@ package struct PacketFilter: Hashable, Sendable {
     }
 
     /// Without a route into the tunnel, a packet for a peer would follow the default route.
-    private func leaving(_ interfaces: Interfaces) -> Chain {
+    func leaving(_ interfaces: Interfaces) -> TableContents.Chain {
         var rules = ["ip daddr != \(network) accept"] + (devices + ["\"lo\""]).map { "oifname \($0) accept" }
         rules += interfaces.overlaps.map { "oifname \($0.name.asInterface) ip daddr \($0.lan) accept" }
         rules += interfaces.uplinks.map { "oifname \($0.asInterface) \(Drop.cleartext.verdict)" }

@@ -78,6 +78,12 @@ package final class DataplaneDriver {
         return report
     }
 
+    /// Call this before the firewall's rules replace those of the boot. A failure is left to `reconcile`.
+    package func raiseFence(_ configuration: DataplaneConfiguration) throws(DataplaneError) {
+        guard let fence = DesiredState.fence(configuration) else { return }
+        _ = try kernel.withSocket { try $0.commit([.addRoute(fence)]) }
+    }
+
     /// The plan that a reconciliation would carry out now. Changes nothing.
     package func plan(_ input: PlanInput) throws(DataplaneError) -> NetworkPlan {
         var input = input

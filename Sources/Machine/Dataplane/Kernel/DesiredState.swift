@@ -34,12 +34,19 @@ package struct DesiredState: Hashable, Sendable {
         for tunnel in configuration.offered.reversed() {
             tunnel.addEntries(of: plan, device: devices[tunnel.traits.kind] ?? 0, to: &self)
         }
-        if configuration.blackhole, let own = configuration.ownSubnet {
-            routes.append(
-                Route(
-                    destination: own, gateway: nil, interfaceIndex: 0, metric: Self.blackholeMetric,
-                    routeProtocol: Self.routeProtocol, type: Route.blackhole))
-        }
+        if configuration.blackhole, let own = configuration.ownSubnet { routes.append(Self.blackhole(own)) }
+        if let fence = Self.fence(configuration) { routes.append(fence) }
+    }
+
+    /// With auto, keeps packets for a peer without a route from following the default route in cleartext.
+    static func fence(_ configuration: DataplaneConfiguration) -> Route? {
+        configuration.isAutomatic ? blackhole(configuration.settings.pool.network) : nil
+    }
+
+    private static func blackhole(_ block: IPv4Block) -> Route {
+        Route(
+            destination: block, gateway: nil, interfaceIndex: 0, metric: blackholeMetric, routeProtocol: routeProtocol,
+            type: Route.blackhole)
     }
 }
 

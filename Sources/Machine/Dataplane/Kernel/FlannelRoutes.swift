@@ -39,6 +39,7 @@ extension Route {
     var asOfFlannel: Route {
         var route = self
         (route.routeProtocol, route.metric, route.mtu, route.advertisedMSS) = (Self.bootProtocol, 0, nil, nil)
+        route.preferredSource = nil
         return route
     }
 

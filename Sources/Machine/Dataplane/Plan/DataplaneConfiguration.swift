@@ -25,6 +25,8 @@ package struct DataplaneConfiguration: Hashable, Sendable {
     package var wireGuard: WireGuardOptions?
     /// Whether peers that can be reached only without encryption get no route.
     package var requiresEncryption = false
+    /// --backend auto. See `Pairing`.
+    package var isAutomatic = false
     /// Nil for an observer, and as long as the node holds no subnet.
     package var ownSubnet: IPv4Block?
     /// The machines that flannel's leases name, by subnet. They identify flannel's plain routes.
@@ -66,9 +68,12 @@ package struct DataplaneConfiguration: Hashable, Sendable {
     package var lacksCommonDevice: Bool { Tunnels.all.contains { $0.kind == settings.backend && $0.deviceKind == nil } }
 
     /// Whether probes decide between plain routes and a tunnel. They need an address in the overlay.
-    package var triesPlainRoutes: Bool { ownSubnet != nil && settings.backend == .vxlan && settings.directRouting }
+    package var triesPlainRoutes: Bool {
+        ownSubnet != nil && settings.backend == .vxlan && (settings.directRouting || isAutomatic)
+    }
 
-    package var firstPlainRouteState: PlainRouteState { .works }
+    /// --direct-routing says that plain routes work, until probes say otherwise.
+    package var firstPlainRouteState: PlainRouteState { settings.directRouting ? .works : .unproven }
 
     /// Whether plain routes may be wanted, so that it matters which peers are on-link.
     package var usesPlainRoutes: Bool { tunnels.contains { $0.device == nil } }
@@ -78,8 +83,8 @@ extension DataplaneConfiguration {
     /// The smallest MTU that every IPv4 host must accept (RFC 791 §3.1).
     package static let leastMTU: UInt32 = 576
 
-    /// The largest header of the tunnels that this node offers.
-    private var largestOverhead: UInt32 { tunnels.map(\.overhead).max() ?? 0 }
+    /// The largest header of the tunnels that this node offers. With auto, a new kernel must not change it.
+    private var largestOverhead: UInt32 { isAutomatic ? WireGuardTunnel.overhead : tunnels.map(\.overhead).max() ?? 0 }
 
     /// The largest packet of a pod that the underlay carries, in bytes.
     private func carriedMTU(over underlay: Underlay, overhead: UInt32) -> UInt32 {

@@ -14,13 +14,21 @@ package struct DataplaneOptions: Codable, Hashable, Sendable {
     package var blackhole = false
     /// Nil if the operator has not asked for encryption.
     package var requiresEncryption: Bool?
+    /// True if the operator has named a backend other than auto.
+    package var namesBackend: Bool?
 
     package init() {}
+
+    package func isAutomatic(in settings: NetworkSettings) -> Bool {
+        settings.isAutomatic && settings.backend == .vxlan && namesBackend != true
+    }
 
     /// Infers the options from what a stopped feltd left in the kernel.
     /// - Parameter configuration: the node's, with default options.
     package init(leftBy configuration: DataplaneConfiguration, devices: [Link], routes: [Route], underlay: Underlay) {
-        blackhole = routes.contains { $0.type == Route.blackhole }
+        blackhole = routes.contains {
+            $0.type == Route.blackhole && $0.destination.v4 != configuration.settings.pool.network
+        }
         var isEncrypted: Set<Bool> = []
         for link in devices {
             guard let tunnel = Tunnels.kind(of: link)?.init(configuration)?.traits else { continue }
@@ -40,7 +48,9 @@ extension DataplaneConfiguration {
     package mutating func restoreOffer(_ recorded: WireGuardOffer?, options: DataplaneOptions?, devices: [Link]) {
         let hasTraces = recorded != nil || devices.contains { $0.kind == WireGuardTunnel.deviceKind }
         let isAsked = options.map { $0.requiresEncryption != nil } ?? hasTraces
-        let isOffered = settings.backend == .wireGuard || isAsked && changesKernel
+        let isChosen =
+            (options ?? DataplaneOptions()).isAutomatic(in: settings) && (hasTraces || WireGuardOptions.isSupported)
+        let isOffered = settings.backend == .wireGuard || isAsked && changesKernel || isChosen
         // Without a record, gossip's usual port is the likeliest.
         wireGuard = isOffered ? WireGuardOptions(privateKey: [], port: recorded?.port ?? 8_473) : nil
     }
@@ -49,5 +59,6 @@ extension DataplaneConfiguration {
         (deviceName, mtu, blackhole) = (options.device ?? settings.deviceName, options.mtu, options.blackhole)
         (learning, gbp, udpChecksum) = (options.learning, options.gbp, options.udpChecksum)
         requiresEncryption = options.requiresEncryption == true
+        isAutomatic = options.isAutomatic(in: settings)
     }
 }

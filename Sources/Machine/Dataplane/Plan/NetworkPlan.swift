@@ -11,6 +11,7 @@ package struct NetworkPlan: Hashable, Sendable {
         package let nodeID: NodeID
         package let subnet: IPv4Block
         package let prefixes: [AnyIPBlock]
+        let pairing: Pairing
         /// How packets get there, or why they do not.
         package var path: Result<Path, SkippedPeer.Reason>
         /// A better path that is being set up. It replaces `path` once it works.
@@ -89,12 +90,12 @@ package struct NetworkPlan: Hashable, Sendable {
         var holders: [IPv4Address: NodeID] = [:]
         peers.reserveCapacity(ranks.count)
         for index in ranks.indices.sorted(by: { ranks[$0] < ranks[$1] }) {
-            let lease = input.peers[index]
+            var lease = input.peers[index]
+            lease.pairing = Pairing(lease, configuration, underlay, evidence)
             let obstacle = obstacle(to: lease, evidence) ?? holders[lease.subnet.base].map { .sameSubnet(as: $0) }
-            let unserved: SkippedPeer.Reason = ingress.refusesCleartext ? .notEncrypted : .otherBackend(lease.backend)
             var peer = Peer(
-                nodeID: lease.nodeID, subnet: lease.subnet, prefixes: lease.prefixes,
-                path: .failure(obstacle ?? unserved))
+                nodeID: lease.nodeID, subnet: lease.subnet, prefixes: lease.prefixes, pairing: lease.pairing,
+                path: .failure(obstacle ?? unserved(lease)))
             if obstacle == nil { choosePath(of: &peer, lease, among: &usable, evidence) }
             if case .success(var path) = peer.path {
                 holders[lease.subnet.base] = lease.nodeID
@@ -105,6 +106,12 @@ package struct NetworkPlan: Hashable, Sendable {
             }
             peers.append(peer)
         }
+    }
+
+    /// The reason if no tunnel is offered for the lease.
+    private func unserved(_ lease: PeerLease) -> SkippedPeer.Reason {
+        if lease.pairing == .encrypted { return .cannotEncrypt(isHere: !tunnels.contains(where: \.isEncrypted)) }
+        return ingress.refusesCleartext ? .notEncrypted : .otherBackend(lease.backend)
     }
 
     /// Why no tunnel may lead to the lease. Nil if one may.
@@ -129,6 +136,7 @@ package struct NetworkPlan: Hashable, Sendable {
         var isDoubted = false
         for index in tunnels.indices.reversed() {
             let traits = tunnels[index].traits
+            guard traits.isEncrypted || lease.pairing != .encrypted else { continue }
             switch tunnels[index].reach(lease, from: underlay, evidence) {
             case .usable(let end) where isDoubted: return peer.standby.append(path(to: end, traits, isStandby: true))
             case _ where isDoubted, .notOffered: continue

@@ -30,6 +30,7 @@ package struct PlanInput: Hashable, Sendable {
     ) {
         self.init(configuration, underlay: underlay, peers: flannel.filter { !$0.offers.isEmpty })
         members = peers.map { Ingress.Member(nodeID: $0.nodeID, addresses: [$0.publicIP], prefixes: $0.prefixes) }
+        let isBehindNAT = table[own]?.record.isBehindNAT == true
         let held = Set(flannel.map(\.subnet))
         for signed in table.all where signed.nodeID != own && !table.isBanned(signed.nodeID) {
             let record = signed.record
@@ -42,6 +43,7 @@ package struct PlanInput: Hashable, Sendable {
                         publicIP: record.publicIPs.first { $0.v4 != nil } ?? record.publicIP, offers: record.tunnels,
                         path: proven, isLive: isLive(record.nodeID))
                     if record.provesPaths { lease.plainRoute = plainRoutes[subnet] }
+                    lease.involvesNAT = record.isBehindNAT || isBehindNAT
                     return lease
                 }
             peers += leases
@@ -49,6 +51,12 @@ package struct PlanInput: Hashable, Sendable {
             var addresses = record.publicIPs
             if let proven, proven.kind != .relayed, !addresses.contains(proven.endpoint.address) {
                 addresses.append(proven.endpoint.address)
+            }
+            if configuration.isAutomatic, record.tunnels.contains(where: { $0.kind == .automatic }) {
+                // Beyond the link it encrypts, so cleartext from there is forged.
+                addresses = (addresses + record.endpoints.map(\.address).filter { !addresses.contains($0) })
+                    .filter(underlay.isPrivateNeighbour)
+                if addresses.isEmpty { continue }
             }
             members.append(
                 Ingress.Member(nodeID: record.nodeID, addresses: addresses, prefixes: leases.flatMap(\.prefixes)))
@@ -72,6 +80,10 @@ package struct PeerLease: Hashable, Sendable {
     package var isLive: Bool
     /// Nil if probes have shown nothing.
     var plainRoute: PlainRouteState?
+    /// Whether the peer or this node is behind NAT.
+    var involvesNAT = false
+    /// `NetworkPlan` sets it before it asks the tunnels.
+    var pairing = Pairing.fixed
 
     package init(
         nodeID: NodeID, subnet: IPv4Block, publicIP: AnyIPAddress, offers: [BackendData], path: ProvenPath? = nil,

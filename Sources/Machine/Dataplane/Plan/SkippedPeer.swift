@@ -36,6 +36,8 @@ package struct SkippedPeer: Hashable, Sendable, CustomStringConvertible {
         case sameKey(as: NodeID)
         /// With --require-encryption.
         case notEncrypted
+        /// With --backend auto. `isHere`: this machine's kernel lacks WireGuard, and not only the peer's.
+        case cannotEncrypt(isHere: Bool)
     }
 
     package var description: String { "node \(nodeID.short), subnet \(subnet): \(reason)" }
@@ -61,6 +63,8 @@ extension SkippedPeer.Reason: CustomStringConvertible {
         case .sameMAC(let mac, let other): "its MAC address \(mac) is also that of node \(other.short)"
         case .sameKey(let other): "its WireGuard key is also that of node \(other.short)"
         case .notEncrypted: "it offers no encryption, which --require-encryption demands"
+        case .cannotEncrypt(let isHere):
+            "packets for it must be encrypted, and \(isHere ? "this machine's" : "its") kernel lacks WireGuard"
         }
     }
 }

@@ -3,7 +3,7 @@ internal import DataPath
 internal import LeaseLedger
 internal import Netlink
 
-/// Routes through peers on the same link, without encapsulation: the backend host-gw, and --direct-routing.
+/// Routes through peers on the same link, without encapsulation: host-gw, auto and --direct-routing.
 struct PlainRoutes: Tunnel {
     static let kind = BackendKind.hostGateway
     static let deviceKind: String? = nil
@@ -16,7 +16,7 @@ struct PlainRoutes: Tunnel {
 
     init?(_ configuration: DataplaneConfiguration) {
         self.configuration = configuration
-        guard servesAllPeers else { return nil }
+        guard servesAllPeers || configuration.isAutomatic else { return nil }
     }
 
     private var servesAllPeers: Bool {
@@ -24,6 +24,7 @@ struct PlainRoutes: Tunnel {
     }
 
     func reach(_ peer: PeerLease, from underlay: Underlay, _ evidence: KernelEvidence) -> Reach {
+        guard servesAllPeers || peer.pairing == .sameLink && configuration.triesPlainRoutes else { return .notOffered }
         guard let offer = peer.offer(settings.backend), let address = peer.directAddress.v4 else { return .notOffered }
         guard address != underlay.address else { return .unusable(.ownAddress(address)) }
         if case .vxlan(let vni, _) = offer, vni != settings.vni { return .unusable(.otherVNI(vni)) }
@@ -38,8 +39,10 @@ struct PlainRoutes: Tunnel {
 
     func addEntries(of plan: NetworkPlan, device: Int32, to state: inout DesiredState) {
         plan.forEachPrefix(through: Self.kind) { prefix, path in
-            state.routes.append(
-                plan.route(to: prefix, on: path, via: path.address, device: plan.underlay.interfaceIndex))
+            var route = plan.route(to: prefix, on: path, via: path.address, device: plan.underlay.interfaceIndex)
+            // The machine's own connections get the address that they would have in a tunnel, and survive a change.
+            if configuration.isAutomatic { route.preferredSource = state.address }
+            state.routes.append(route)
         }
     }
 

@@ -17,7 +17,9 @@ enum KernelChecks {
     ///
     /// With the tunnel alone, packets and replies take the same path, unless the machine has several.
     static func reversePath(_ facts: Facts) -> [Finding] {
-        guard facts.backend != "alloc", facts.usesPlainRoutes || facts.paths.contains(where: \.lacksTunnel) else {
+        // With auto, both ends take a plain route only after a round trip has passed the filter.
+        let mayDiffer = facts.usesPlainRoutes && facts.status?.dataplane.automatic != true
+        guard facts.backend != "alloc", mayDiffer || facts.paths.contains(where: \.lacksTunnel) else {
             return []
         }
         return facts.reversePath.filter { $0.value == 1 }.keys.sorted().map { device in

@@ -7,6 +7,8 @@ internal import Netlink
 struct WireGuardTunnel: Tunnel {
     static let kind = BackendKind.wireGuard
     static let deviceKind: String? = "wireguard"
+    /// The headers: data header 16, authentication tag 16, UDP 8, IPv4 20.
+    static let overhead: UInt32 = 60
     /// Seconds between two attempts, beside those of the kernel.
     private static let handshakeInterval: UInt16 = 10
 
@@ -19,10 +21,9 @@ struct WireGuardTunnel: Tunnel {
     init?(_ configuration: DataplaneConfiguration) {
         guard let options = configuration.wireGuard else { return nil }
         self.options = options
-        // The headers: data header 16, authentication tag 16, UDP 8, IPv4 20.
         traits = TunnelTraits(
             kind: Self.kind, title: "WireGuard", device: configuration.instance.wireGuardDevice,
-            port: options.publicPort, overhead: 60, isEncrypted: true, steps: [.handshake])
+            port: options.publicPort, overhead: Self.overhead, isEncrypted: true, steps: [.handshake])
     }
 
     func hasAuthenticated(_ peer: PeerLease, _ evidence: KernelEvidence) -> Bool {
@@ -41,21 +42,29 @@ struct WireGuardTunnel: Tunnel {
             // Another site uses the same private address, so the peer must send first.
             end.address = nil
         }
-        return evidence.handshakes[offer.publicKey] == nil ? .untried(end) : .usable(end)
+        switch peer.pairing {
+        // The peer may see the pair otherwise.
+        case .sameLink: return .standby(end)
+        case .encrypted: return .usable(end)
+        case .fixed: return evidence.handshakes[offer.publicKey] == nil ? .untried(end) : .usable(end)
+        }
     }
 
     func addEntries(of plan: NetworkPlan, device: Int32, to state: inout DesiredState) {
         var peers: [[UInt8]: WireGuardPeer] = [:]
         for peer in plan.peers {
             let pending = peer.pending?.tunnel == Self.kind ? peer.pending : nil
-            guard let path = pending ?? (try? peer.path.get()), case .wireGuard(let offer) = path.offer else {
+            let standby = peer.standby.first { $0.tunnel == Self.kind }
+            guard let path = pending ?? standby ?? (try? peer.path.get()), case .wireGuard(let offer) = path.offer
+            else {
                 continue
             }
             // The kernel starts a handshake as soon as a peer gets a keepalive.
             let added = WireGuardPeer(
                 publicKey: offer.publicKey,
                 endpoint: path.address.map { Endpoint(address: $0, port: path.port ?? offer.port) },
-                keepalive: pending == nil ? options.keepalive : Self.handshakeInterval, subnets: [])
+                keepalive: standby != nil ? 0 : pending == nil ? options.keepalive : Self.handshakeInterval, subnets: []
+            )
             peers[offer.publicKey, default: added].subnets.formUnion(peer.prefixes)
             if path.isProven { state.provenKeys.insert(offer.publicKey) }
         }
@@ -82,6 +91,12 @@ package struct WireGuardOptions: Hashable, Sendable {
         self.port = port
         self.sharedPort = sharedPort
     }
+
+    /// Whether the kernel has WireGuard. The first use loads its module.
+    package static let isSupported: Bool = {
+        var peers = WireGuardPeers()
+        return (try? peers.checkKernel()) != nil
+    }()
 
     /// The UDP port to which peers send.
     package var publicPort: UInt16 { sharedPort ?? port }

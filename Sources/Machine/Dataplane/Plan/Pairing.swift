@@ -1,0 +1,54 @@
+internal import Addressing
+internal import LeaseLedger
+internal import Netlink
+
+/// Which tunnels two nodes may use between them.
+enum Pairing: Hashable, Sendable {
+    /// One of them lacks --backend auto. They use the cluster's backend, or WireGuard if both offer it.
+    case fixed
+    /// They share a private link: a plain route where it works, and VXLAN otherwise.
+    case sameLink
+    /// An encrypted tunnel, or none.
+    case encrypted
+
+    init(_ peer: PeerLease, _ configuration: DataplaneConfiguration, _ underlay: Underlay, _ evidence: KernelEvidence) {
+        guard configuration.isAutomatic, let mark = peer.offer(.automatic) else {
+            self = .fixed
+            return
+        }
+        let allowsCleartext = !configuration.requiresEncryption && mark == .automatic(requiresEncryption: false)
+        let address = peer.directAddress
+        let isOnLink = underlay.isPrivateNeighbour(address) && address.v4.map(evidence.onLink.contains) == true
+        // Private addresses repeat, so behind NAT the peer must have answered at this one.
+        let isThere = peer.path.map { $0.kind == .direct } ?? (!peer.involvesNAT || peer.plainRoute != nil)
+        self = allowsCleartext && isOnLink && isThere ? .sameLink : .encrypted
+    }
+}
+
+extension Underlay {
+    /// Whether another machine of a private LAN may have the address. A provider's customers share 100.64.0.0/10.
+    func isPrivateNeighbour(_ other: AnyIPAddress) -> Bool {
+        guard let other = other.v4, other != address else { return false }
+        return [address, other].allSatisfy { $0.isPrivate && !$0.isShared }
+            && IPv4Block(containing: address, prefixLength: prefixLength)?.contains(other) == true
+    }
+}
+
+extension NetworkPlan {
+    /// Which traffic is encrypted, for the operator.
+    package var encryption: String {
+        let exposed = peers.count { (try? $0.path.get())?.isEncrypted == false && $0.pairing == .fixed }
+        let exceptions = "\(exposed) peer\(exposed == 1 ? " is" : "s are") reached without it"
+        let canEncrypt = tunnels.contains(where: \.isEncrypted)
+        guard configuration.isAutomatic, !configuration.requiresEncryption else {
+            if canEncrypt { return exposed == 0 ? "all traffic to peers is encrypted" : exceptions }
+            let backend = configuration.lacksCommonDevice ? "wireguard" : "auto"
+            return "no traffic is encrypted; for that, use --backend \(backend) on all machines"
+        }
+        let rule =
+            canEncrypt
+            ? "traffic is encrypted unless it stays within this machine's private LAN"
+            : "no traffic is encrypted: the kernel lacks WireGuard, so auto serves only this machine's private LAN"
+        return rule + (exposed == 0 ? "" : "; \(exposed) peer\(exposed == 1 ? "" : "s") without auto: unencrypted")
+    }
+}

@@ -87,6 +87,9 @@ extension NetlinkMessage {
         case 15: false  // NFT_MSG_NEWGEN
         case 12: false  // NFT_MSG_NEWSETELEM, at every join
         case 3: true  // NFT_MSG_NEWCHAIN
+        // NFT_MSG_NEWRULE with the expression `ct` or iptables' match: it may drop untracked packets.
+        case 6 where table != "nat" && ["\0ct\0", "\0conntrack\0", "\0state\0"].contains { payload.contains($0.utf8) }:
+            true
         // firewalld removes and adds rules of its own table when its settings change.
         case let kind where family == 1 && table == "firewalld": [2, 5, 8].contains(kind)
         case let kind where family == 2:

@@ -39,6 +39,7 @@ extension ClusterView {
             keepsRuntimes: context.configuration.keepsRuntimeRules,
             sharedPort: dataplane.wireGuard?.sharing)
         situation.firewall?.forwardsContainers = dataplane.forwardsContainers
+        situation.firewall?.address = reconciler.underlay.address
         situation.firewall?.filter = PacketFilter(
             dataplane, admitsOnlyMembers: context.configuration.filtersTunnels,
             allowed: context.configuration.allowedSources)

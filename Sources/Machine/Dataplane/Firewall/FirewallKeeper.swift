@@ -13,6 +13,8 @@ package struct FirewallPlan: Hashable, Sendable {
     package var filter: PacketFilter?
     /// --forward-containers.
     package var forwardsContainers = false
+    /// The underlay's address.
+    package var address: IPv4Address?
 
     /// Whether the rules have to be tried before the devices and routes. WireGuard's first packet opens this site's
     /// router only for the port that it leaves from, and a route that is removed must not let cleartext out.
@@ -76,11 +78,13 @@ package struct FirewallKeeper {
             rules.keepsSources = try plan.keepsRuntimes && others.masquerade()
             return false
         }
+        if plan.filter?.vxlan.isEmpty == false, others.passUntrackedPackets { rules.untracked = plan.address }
         // Our own table comes first: it guards against what the other steps let in.
         var isGuarded = attempt { try keep(rules) }
         if !isGuarded, case .refused = problem, plan.filter?.admitsOnlyMembers == true {
             // An old nft or a small kernel may lack something that only the filter needs.
             rules.filter?.admitsOnlyMembers = false
+            rules.untracked = nil
             isGuarded = attempt { try keep(rules) }
         }
         if isGuarded {

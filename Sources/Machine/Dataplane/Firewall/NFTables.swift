@@ -125,9 +125,11 @@ struct NFTListing: Decodable {
     }
 
     /// Lists without the elements of sets.
-    static func read(_ what: [String]) throws(FirewallError) -> NFTListing {
+    static func read(_ what: [String]) throws(FirewallError) -> NFTListing { try read(what, as: Self.self) }
+
+    static func read<Form: Decodable>(_ what: [String], as form: Form.Type) throws(FirewallError) -> Form {
         let text = try FirewallCommand.run(["nft", "--json", "--terse", "list"] + what)
-        guard let listing = try? JSONDecoder().decode(Self.self, from: Data(text.utf8)) else {
+        guard let listing = try? JSONDecoder().decode(form, from: Data(text.utf8)) else {
             throw .notUnderstood("nft --json list \(what.joined(separator: " "))")
         }
         return listing

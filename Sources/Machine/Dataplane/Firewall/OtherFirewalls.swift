@@ -6,12 +6,13 @@ package struct OtherFirewalls: Hashable, Sendable {
     /// Whether the machine uses iptables, either its nftables variant or the legacy one.
     var usesTables: Bool
     var hasFirewalld: Bool
-    private var hasTables: Bool
+    var hasTables: Bool
 
     /// Asks the kernel, and needs no nft.
     init() {
         let tables = ((try? FirewallTable.all()) ?? []).filter { !$0.isFelts }
-        usesTables = Self.hasLegacyTables || tables.contains { $0.family == 2 && ["filter", "raw"].contains($0.name) }
+        usesTables =
+            Self.hasLegacyTables || tables.contains { $0.family == 2 && ["filter", "raw", "mangle"].contains($0.name) }
         hasFirewalld = tables.contains { $0.family == 1 && $0.name == "firewalld" }
         hasTables = !tables.isEmpty
     }

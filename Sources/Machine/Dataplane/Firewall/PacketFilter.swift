@@ -71,7 +71,7 @@ package struct PacketFilter: Hashable, Sendable {
     // MARK: Tunnels
 
     /// The conditions for this network's VXLAN packets. Other networks may share the port.
-    private var vxlan: [String] {
+    var vxlan: [String] {
         ingress.tunnels.compactMap { tunnel in
             guard let vni = tunnel.vni, let port = tunnel.port else { return nil }
             return "udp dport \(port) @th,96,24 \(vni)"

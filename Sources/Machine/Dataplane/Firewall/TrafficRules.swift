@@ -21,6 +21,8 @@ package struct TrafficRules: Hashable, Sendable {
     package var sharedPort: SharedPort?
     var filter: PacketFilter?
     var interfaces = Interfaces()
+    /// The address at which VXLAN's own packets stay out of connection tracking. Nil if they are tracked.
+    var untracked: IPv4Address?
 
     /// Gossip and WireGuard use one UDP port towards peers, so that a router needs one mapping for both, and a firewall
     /// one rule. Bytes 2 to 4 are zero in WireGuard's packets, and never in gossip's. Other
@@ -39,7 +41,8 @@ package struct TrafficRules: Hashable, Sendable {
         let counters = PacketFilter.Drop.allCases.map { "counter \($0.rawValue) { }" }
         return TableContents(
             network: network, declarations: counters + (filter?.sets ?? []).map(\.declaration),
-            chains: translation + sharing + besideFirewalld + transit + (filter?.chains(on: interfaces) ?? []))
+            chains: [translation, sharing, untracking, besideFirewalld, transit, filter?.chains(on: interfaces) ?? []]
+                .flatMap(\.self))
     }
 
     private var translation: [Chain] {
@@ -71,6 +74,16 @@ package struct TrafficRules: Hashable, Sendable {
                 name: "wireguard_out", hook: "filter hook output priority raw",
                 rules: ["udp sport \(device) oifname != \"lo\" udp sport set \(port)"]),
         ]
+    }
+
+    /// VXLAN derives its source port from the inner flow, so each connection would take two more entries.
+    private var untracking: [Chain] {
+        guard let untracked, let packets = filter?.vxlan, !packets.isEmpty else { return [] }
+        return [("prerouting", "daddr"), ("output", "saddr")].map { hook, side in
+            Chain(
+                name: "untracked_\(hook)", hook: "filter hook \(hook) priority raw",
+                rules: packets.map { "ip \(side) \(untracked) \($0) notrack" })
+        }
     }
 
     private var besideFirewalld: [Chain] {

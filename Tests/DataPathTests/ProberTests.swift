@@ -104,4 +104,13 @@ import Testing
         #expect(network.outcome(0, 1) == nil && Probe(answer.bytes) == answer)
         #expect(answer.bytes.indices.allSatisfy { Probe(Array(answer.bytes[..<$0])) == nil })
     }
+
+    @Test func `no path is tested during a burst of changes, unless the burst does not end`() {
+        var prober = Prober(nodeID: Network.id(0), seed: 1)
+        let reads = (0..<50).filter { step in
+            let now = Instant.zero + .milliseconds(100 * step)
+            return prober.handle(.tick, at: now) + prober.handle(.targetsMayDiffer, at: now) == [.readTargets]
+        }
+        #expect(reads == [30] && prober.handle(.tick, at: .zero + .milliseconds(5_200)) == [.readTargets])
+    }
 }

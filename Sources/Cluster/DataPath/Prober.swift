@@ -83,10 +83,15 @@ package struct Prober: Sendable {
     private var peers: [NodeID: Peer] = [:]
     private var heard: [NodeID: Instant] = [:]
     private var readsTargetsAt: Instant?
+    /// The steps that may still be taken before this time. Answers must not speed the probes up.
+    private var allowance = (steps: 0, until: Instant.zero)
+    private var burstEndsAt = Instant.zero
     private var calledWitnessesAt: Instant?
     private var effects: [Effect] = []
 
-    private static let peersAtOnce = 16
+    private static let peersAtOnce = 8
+    private static let quiet = Duration.milliseconds(300)
+    private static let longestBurst = Duration.seconds(3)
     private static let shortPause = Duration.milliseconds(50)
     private static let roundLimit = Duration.seconds(1)
     /// For so long a peer counts as heard.
@@ -113,7 +118,9 @@ package struct Prober: Sendable {
     package mutating func handle(_ input: Input, at now: Instant) -> [Effect] {
         switch input {
         case .targetsMayDiffer:
-            let due = readsTargetsAt ?? now + Self.shortPause + .milliseconds(2 * peers.count)
+            // Probes that are sent during a burst of changes are lost, and delay the routes that they wait for.
+            if readsTargetsAt == nil { burstEndsAt = now + Self.longestBurst }
+            let due = min(now + Self.quiet, burstEndsAt)
             readsTargetsAt = due
             wake(at: due)
         case .targets(let targets, let routed):
@@ -193,11 +200,13 @@ package struct Prober: Sendable {
             effects.append(.readTargets)
         }
         let due = peers.filter { $0.value.due <= now }.map { ($0.value.due, $0.key) }.sorted { $0 < $1 }
-        for (_, node) in due.prefix(Self.peersAtOnce) {
+        if allowance.until <= now { allowance = (Self.peersAtOnce, now + Self.shortPause) }
+        for (_, node) in due.prefix(allowance.steps) {
+            allowance.steps -= 1
             if peers[node]?.search == nil { advanceTest(of: node, now) } else { advanceSearch(of: node, now) }
         }
         nextDeadline = readsTargetsAt
-        if let next = peers.values.lazy.map(\.due).min() { wake(at: next <= now ? now + Self.shortPause : next) }
+        if let next = peers.values.lazy.map(\.due).min() { wake(at: next <= now ? allowance.until : next) }
     }
 
     // MARK: Testing

@@ -42,7 +42,7 @@ extension Daemon {
         for peer in plan.peers where gossip.isLive(peer.nodeID) {
             guard case .success(let path) = peer.path, plan.canProbe(path),
                 let record = gossip.ledger?.table[peer.nodeID]?.record, record.provesPaths,
-                record.claim?.subnet == peer.subnet
+                record.claim?.subnet == peer.subnet, record.claim?.claimClass != .tentative
             else { continue }
             let endpoint = Endpoint(address: .v4(plan.probeAddress(in: peer.subnet)), port: record.endpoint.port)
             var target = Prober.Target(subnet: peer.subnet, endpoint: endpoint, mtu: Int(path.widestMTU))

@@ -242,4 +242,18 @@ import Testing
         }
         #expect((60...110).contains(kept), "\(kept)")
     }
+
+    @Test func `the kernel is read after its notifications and at an audit, and not for a changed plan`() throws {
+        var bench = try Bench()
+        let steps: [(Reconciler.Input, Reconciler.Depth)] = [
+            (.planChanged, .allRoutes), (.planChanged, .changes), (.kernelChanged(mayBeInFront: false), .ownEntries),
+            (.planChanged, .changes), (.audit(includingRules: false), .allRoutes),
+        ]
+        for (input, depth) in steps {
+            bench.give(input)
+            #expect(bench.count { if case .reconcile(depth) = $0 { true } else { false } } == 1)
+            bench.finish()
+            bench.run(for: .seconds(1))
+        }
+    }
 }

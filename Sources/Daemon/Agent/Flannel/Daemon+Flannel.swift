@@ -8,7 +8,7 @@ internal import Logging
 extension Daemon {
     /// Ends the leases of machines that have joined the cluster, and of subnets that its nodes have taken.
     func endFlannelLeases() {
-        guard let table = gossip.ledger?.table else { return }
+        guard !flannel.leases.isEmpty, let table = gossip.ledger?.table else { return }
         let ended = flannel.endMoved(in: table, isLive: gossip.isLive)
         guard !ended.isEmpty else { return }
         for end in ended {

@@ -7,11 +7,28 @@ internal import LeaseLedger
 internal import Logging
 internal import Netlink
 
+/// Everything that a reconciliation takes from the cluster.
+struct KernelGoal: Equatable, Sendable {
+    let input: PlanInput
+    let holding: Reconciler.Situation.Holding
+    /// Fail static: until a peer has sent its state, routes that an earlier instance left may be right.
+    let keepsUnknown: Bool
+
+    /// Nil until the cluster's settings are known.
+    init?(_ view: ClusterView) {
+        guard let input = view.planInput else { return nil }
+        (self.input, holding, keepsUnknown) = (input, view.holding, !view.gossip.isSynchronised)
+    }
+}
+
 /// Carries out the effects of the `Reconciler`.
 extension Daemon {
-    /// Call this when the desired state of the kernel has changed.
+    /// Call this when the desired state of the kernel may have changed.
     func reconcile() {
         endFlannelLeases()
+        if let lastGoal {
+            guard !reconciler.isPending, KernelGoal(view) != lastGoal else { return }
+        }
         feedReconciler(.planChanged)
     }
 
@@ -26,7 +43,7 @@ extension Daemon {
 
     private func carryOut(_ effect: Reconciler.Effect) {
         switch effect {
-        case .reconcile(let findsForeignRoutes): reconcileNow(findsForeignRoutes: findsForeignRoutes)
+        case .reconcile(let depth): reconcileNow(depth)
         case .selectUnderlay:
             checkInterfaces()
             selectUnderlay()
@@ -51,29 +68,29 @@ extension Daemon {
         Task { [weak self] in if await worker.isOutdated() { await self?.feedReconciler(.rulesChanged) } }
     }
 
-    private func reconcileNow(findsForeignRoutes: Bool) {
-        guard let input = view.planInput else { return }
-        // Fail static: until a peer has sent its state, routes that an earlier instance left may be right.
-        let keepsUnknown = !gossip.isSynchronised
+    private func reconcileNow(_ depth: Reconciler.Depth) {
+        guard let goal = KernelGoal(view), case let input = goal.input else { return }
+        lastGoal = goal
         let (worker, watch, members) = (context.dataplane, kernelWatch, context.firewall.members)
         Task { [weak self] in
             let outcome = await worker.reconcile(
-                input, members: members, keepsUnknown: keepsUnknown,
-                findsForeignRoutes: findsForeignRoutes)
+                input, members: members, keepsUnknown: goal.keepsUnknown, depth: depth)
             var mayHaveMissed = false
             if case .success(let report) = outcome {
                 mayHaveMissed = watch.follow(
                     KernelInterest(input, devices: report.devices),
                     requester: report.requester)
             }
-            await self?.reconciled(outcome, mayHaveMissed: mayHaveMissed)
+            await self?.reconciled(outcome, depth, mayHaveMissed: mayHaveMissed)
         }
     }
 
-    private func reconciled(_ outcome: Result<ReconcileReport, DataplaneError>, mayHaveMissed: Bool) {
+    private func reconciled(
+        _ outcome: Result<ReconcileReport, DataplaneError>, _ depth: Reconciler.Depth, mayHaveMissed: Bool
+    ) {
         if case .success = outcome, reconciler.report == nil { verifyRestored() }
         // A tunnel's device may be new, or another program may have changed ip_forward.
-        if context.configuration.forwardsContainers { checkInterfaces() }
+        if context.configuration.forwardsContainers, depth > .changes { checkInterfaces() }
         // Not earlier: the reconciliation recognises flannel's routes by the leases.
         if case .success = outcome { saveFlannelLeases() }
         feedReconciler(.reconciled(outcome, mayHaveMissed: mayHaveMissed))

@@ -17,14 +17,17 @@ actor DataplaneWorker {
     }
 
     func reconcile(
-        _ input: PlanInput, members: MemberSets, keepsUnknown: Bool, findsForeignRoutes: Bool
+        _ input: PlanInput, members: MemberSets, keepsUnknown: Bool, depth: Reconciler.Depth
     ) -> Result<ReconcileReport, DataplaneError> {
         Result { () throws(DataplaneError) in
             let driver = try openedDriver()
             // Before the routes, so that the answer to the first packet is let in.
             members.admit(input.ingress, keepsUnknown: keepsUnknown)
-            var report = try driver.reconcile(
-                input, keepsUnknown: keepsUnknown, findsForeignRoutes: findsForeignRoutes)
+            let updated = depth == .changes ? try? driver.update(input) : nil
+            var report =
+                if let updated { updated } else {
+                    try driver.reconcile(input, keepsUnknown: keepsUnknown, findsForeignRoutes: depth == .allRoutes)
+                }
             report.changesEver = driver.changesSent
             report.requester = driver.requester
             return report

@@ -5,10 +5,10 @@ internal import Netlink
 
 /// Decides when to reconcile this machine's kernel with the plan.
 ///
-/// It is level-triggered: whatever has happened, one reconciliation compares the whole desired state with the whole
-/// actual state. Changes that arrive together share one reconciliation, and `RepairBudget` limits the time spent on a
-/// program that keeps changing the kernel. Pure: the daemon carries out the effects and returns their results as
-/// inputs.
+/// It is level-triggered: whatever has happened to the kernel, one reconciliation compares the whole desired state with
+/// the whole actual state. A changed plan alone is compared with the last one. Changes that arrive together share one
+/// reconciliation, and `RepairBudget` limits the time spent on a program that keeps changing the kernel. Pure: the daemon
+/// carries out the effects and returns their results as inputs.
 struct Reconciler: Sendable {
     /// What the daemon knows at an input.
     struct Situation {
@@ -64,8 +64,17 @@ struct Reconciler: Sendable {
         case tick
     }
 
+    /// How much of the kernel's state a reconciliation reads.
+    enum Depth: Comparable {
+        /// None: only the plan has changed.
+        case changes
+        case ownEntries
+        /// It also looks for other programs' routes that take precedence over ours.
+        case allRoutes
+    }
+
     enum Effect {
-        case reconcile(findsForeignRoutes: Bool)
+        case reconcile(Depth)
         case selectUnderlay
         /// The node has another address or interface.
         case useUnderlay(Underlay)
@@ -98,7 +107,7 @@ struct Reconciler: Sendable {
         case idle
         /// The next reconciliation is delayed.
         case resting(until: Instant)
-        case running(since: Instant, isRepair: Bool)
+        case running(since: Instant, isRepair: Bool, depth: Depth)
     }
 
     private(set) var underlay: Underlay
@@ -120,8 +129,8 @@ struct Reconciler: Sendable {
     /// How often the kernel was asked for the first handshake on a pending path without finding one. It sends no notification.
     private var handshakeChecks = 0
     private var retryAt: Instant?
-    /// The next reconciliation also looks for other programs' routes that take precedence over ours.
-    private var findsForeignRoutes = true
+    /// Of the next reconciliation.
+    private var depth = Depth.allRoutes
     /// The next reconciliation repairs what another program changed.
     private var isRepair = false
     private var repairBudget = RepairBudget()
@@ -155,6 +164,15 @@ struct Reconciler: Sendable {
 
     init(underlay: Underlay) { self.underlay = underlay }
 
+    /// Whether a reconciliation is about to begin. It covers all changes until then.
+    var isPending: Bool {
+        switch work {
+        case .idle: false
+        case .resting: true
+        case .running: isOutdated
+        }
+    }
+
     /// When `handle(.tick)` is due. Nil if nothing is pending.
     var nextDeadline: Instant? {
         var resting: Instant?
@@ -166,7 +184,7 @@ struct Reconciler: Sendable {
         switch input {
         case .planChanged: reconcile(situation, now)
         case .kernelChanged(let mayBeInFront):
-            if mayBeInFront { findsForeignRoutes = true }
+            if mayBeInFront { depth = .allRoutes }
             repair(situation, now)
         case .reconciled(let outcome, let mayHaveMissed): reconciled(outcome, mayHaveMissed, situation, now)
         case .leasePublished(let subnet, let problem):
@@ -183,7 +201,7 @@ struct Reconciler: Sendable {
         case .rulesKept(let outcome, let wanted): rulesKept(outcome, wanted, situation, now)
         case .containersSearched: isSearching = false
         case .audit(let includingRules):
-            findsForeignRoutes = true
+            depth = .allRoutes
             reconcile(situation, now)
             searchContainers(situation)
             if includingRules { keepRules(situation, now) }
@@ -231,9 +249,10 @@ struct Reconciler: Sendable {
             return
         }
         guard now >= restsUntil else { return work = .resting(until: restsUntil) }
-        work = .running(since: now, isRepair: isRepair)
-        effects.append(.reconcile(findsForeignRoutes: findsForeignRoutes))
-        (isOutdated, findsForeignRoutes, isRepair) = (false, false, false)
+        if isRepair { depth = max(depth, .ownEntries) }
+        work = .running(since: now, isRepair: isRepair, depth: depth)
+        effects.append(.reconcile(depth))
+        (isOutdated, depth, isRepair) = (false, .changes, false)
     }
 
     /// Whether the firewall's rules have to be tried first.
@@ -261,18 +280,19 @@ struct Reconciler: Sendable {
         _ outcome: Result<ReconcileReport, DataplaneError>, _ mayHaveMissed: Bool, _ situation: Situation,
         _ now: Instant
     ) {
-        guard case .running(let start, let wasRepair) = work else { return }
+        guard case .running(let start, let wasRepair, let formerDepth) = work else { return }
         work = .idle
-        restsUntil = now + min(max((now - start) * 2, Self.shortestRest), Self.longestRest)
+        let hadNoWork = formerDepth == .changes && (try? outcome.get())?.changesSent == 0
+        restsUntil = now + min(max((now - start) * 2, hadNoWork ? .zero : Self.shortestRest), Self.longestRest)
         if wasRepair { repairBudget.spend(now - start, at: now) }
-        if mayHaveMissed { isOutdated = true }
+        if mayHaveMissed { (isOutdated, depth) = (true, max(depth, .ownEntries)) }
         switch outcome {
-        case .success(let new): succeeded(new, wasRepair: wasRepair, situation, now)
+        case .success(let new): succeeded(new, formerDepth, wasRepair: wasRepair, situation, now)
         case .failure(let error):
             if case .underlayGone = error { selectUnderlay() }
             if problem != "\(error)" { effects.append(.notify(.failed("\(error)"))) }
             problem = "\(error)"
-            findsForeignRoutes = true
+            depth = .allRoutes
             failures += 1
         }
         if isOutdated {
@@ -286,7 +306,7 @@ struct Reconciler: Sendable {
     }
 
     private mutating func succeeded(
-        _ new: ReconcileReport, wasRepair: Bool, _ situation: Situation, _ now: Instant
+        _ new: ReconcileReport, _ formerDepth: Depth, wasRepair: Bool, _ situation: Situation, _ now: Instant
     ) {
         if report != nil, new.changesSent > 0 {
             if wasRepair { notifyRepairs(new.changesSent, now) }
@@ -302,12 +322,15 @@ struct Reconciler: Sendable {
         effects += new.failures.filter { !refused.contains($0.description) }.map { .notify(.refused("\($0)")) }
         effects += new.skipped.filter { !skipped.contains($0) }.map { .notify(.skipped($0)) }
         effects += new.notes.filter { !notes.contains($0) }.map { .notify(.note($0)) }
+        let isPublished =
+            formerDepth == .changes && new.effectiveMTU == report?.effectiveMTU && publishingProblem == nil
         report = new
         problem = nil
         failures = new.failures.isEmpty ? 0 : failures + 1
-        if !new.failures.isEmpty { findsForeignRoutes = true }
+        if !new.failures.isEmpty { depth = .allRoutes }
         switch situation.holding {
         case .undecided: break
+        case .subnet(let subnet) where isPublished && subnet == publishedSubnet: break
         case .subnet(let subnet): effects.append(.publishLease(subnet, mtu: new.effectiveMTU))
         case .none: effects.append(.withdrawLease)
         }

@@ -38,6 +38,8 @@ actor Daemon {
     var isKernelFree = false
     var flannel: FlannelPeers
     var reconciler: Reconciler
+    /// What the last reconciliation began with.
+    var lastGoal: KernelGoal?
     var addresses: AddressState
     let frames: FrameRelay
     var pathMemory: PathMemory
@@ -176,7 +178,16 @@ actor Daemon {
         for case .send(let plaintext, let destination) in effects {
             context.transport.send(plaintext, to: destination, key: key)
         }
-        for effect in effects { carryOut(effect) }
+        var mayChangePlan = false
+        for effect in effects {
+            carryOut(effect)
+            switch effect {
+            // The filter also follows members that own no subnet, and all of a member's addresses.
+            case .peersChanged, .ownersChanged: mayChangePlan = true
+            default: break
+            }
+        }
+        if mayChangePlan { reconcile() }
     }
 
     func finish(_ reason: DaemonEnd) {
@@ -198,7 +209,7 @@ actor Daemon {
 extension Daemon {
     func carryOut(_ effect: GossipEffect) {
         switch effect {
-        case .send: break
+        case .send, .ownersChanged: break
         case .keepalive(let endpoint): context.transport.sendAsIs([], to: endpoint)
         case .pathChanged(let node):
             pathChanged(to: node)
@@ -210,15 +221,12 @@ extension Daemon {
             feedStoreKeeper(
                 .commit(commit, tenureSeconds: ledger.tenureSeconds(at: clock.now), time: ledger.time(at: clock.now)))
         case .peersChanged(let peers):
-            // The filter also follows members that own no subnet, and all of a member's addresses.
-            reconcile()
             peers.forEach(noteClaim)
             peers.forEach(routeFrames)
             feedKeyKeeper(.peersChanged(peers.compactMap { keyPeer($0) }))
             feedStoreKeeper(.peersChanged(peers))
             feedProber(.targetsMayDiffer)
         case .revocationsChanged: feedStoreKeeper(.revocationsChanged(gossip.ledger?.table.revocations ?? [:]))
-        case .ownersChanged: reconcile()
         case .settled(let settings):
             settled(settings)
             showKeys()

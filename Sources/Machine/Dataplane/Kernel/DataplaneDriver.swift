@@ -6,12 +6,14 @@ package import Netlink
 /// Reconciles the kernel of a network namespace with the cluster's state.
 ///
 /// Not Sendable: it is made and used on one thread, and works in that thread's namespace. All calls block until the
-/// kernel has answered. Each reconciliation reads the kernel's state and sends the difference, so the driver keeps no
-/// state of its own that could become wrong.
+/// kernel has answered. `reconcile` reads the kernel's state and sends the difference, so it depends on no state of the
+/// driver that could become wrong. `update` is a shortcut for changed peers.
 package final class DataplaneDriver {
     let kernel: KernelSession
     let keepers: [BackendKind: any TunnelKeeper]
     private var claim: NetworkClaim?
+    /// What the kernel was last given. Nil unless it took all of that, and holds nothing else.
+    private var applied: (desired: DesiredState, devices: [BackendKind: Link], report: ReconcileReport)?
     /// Changes sent since the driver was made.
     package var changesSent: Int { kernel.changesSent }
     /// The port of the socket that sends them. The kernel names it in notifications.
@@ -37,6 +39,7 @@ package final class DataplaneDriver {
     package func reconcile(
         _ input: PlanInput, keepsUnknown: Bool = false, findsForeignRoutes: Bool = true
     ) throws(DataplaneError) -> ReconcileReport {
+        applied = nil
         var (input, report) = (input, ReconcileReport())
         let configuration = input.configuration
         guard configuration.changesKernel else {
@@ -63,8 +66,7 @@ package final class DataplaneDriver {
         if let lastResort = tunnels.first, evidence.unavailable.contains(lastResort.kind) { return report }
         let plan = try NetworkPlan(input, evidence)
         let desired = DesiredState(plan, devices: report.devices)
-        (report.plan, report.skipped, report.desiredCount) = (plan, plan.skipped, desired.entryCount)
-        report.pendingPaths = plan.peers.count { $0.pending != nil }
+        report.describe(plan, desired)
         for (kind, device) in devices { try keepers[kind]?.addPeers(desired, to: device, report: &report) }
         try reconcileEntries(
             desired, of: plan, devices: devices, keepsUnknown: keepsUnknown, findsForeignRoutes: findsForeignRoutes,
@@ -75,6 +77,34 @@ package final class DataplaneDriver {
         if let note = try ownSubnetNote(configuration, devices: devices.values.map(\.index)) {
             report.notes.append(note)
         }
+        if !keepsUnknown, report.failures.isEmpty, evidence.unavailable.isEmpty { applied = (desired, devices, report) }
+        return report
+    }
+
+    /// Sends only what the peers' changes require, without reading the kernel's entries. Other programs' changes are
+    /// left to `reconcile`.
+    /// - Returns: nil if that is not enough. Then call `reconcile`.
+    package func update(_ input: PlanInput) throws(DataplaneError) -> ReconcileReport? {
+        guard let (former, devices, last) = applied.take(), last.plan?.configuration == input.configuration,
+            last.plan?.underlay == input.underlay
+        else { return nil }
+        let plan = try NetworkPlan(input, try evidence(input, devices))
+        let desired = DesiredState(plan, devices: last.devices)
+        var report = last
+        (report.changesSent, report.hasMovedEndpoints) = (0, false)
+        report.describe(plan, desired)
+        for (kind, device) in devices { try keepers[kind]?.addPeers(desired, to: device, report: &report) }
+        if desired != former {
+            let held = ObservedState(
+                routes: former.routes, neighbours: former.neighbours, forwarding: former.forwarding)
+            try kernel.send(
+                difference(desired, held, network: input.configuration.settings.pool.network), report: &report)
+        }
+        guard report.failures.isEmpty else { return nil }
+        for (kind, device) in devices {
+            try keepers[kind]?.removePeers(besides: desired, from: device, report: &report)
+        }
+        applied = (desired, devices, report)
         return report
     }
 

@@ -29,6 +29,10 @@ package struct ReconcileReport: Hashable, Sendable {
 
     package init() {}
 
+    mutating func describe(_ plan: NetworkPlan, _ desired: DesiredState) {
+        (self.plan, skipped, desiredCount) = (plan, plan.skipped, desired.entryCount)
+        pendingPaths = plan.peers.count { $0.pending != nil }
+    }
 }
 
 /// Something about the machine that an operator should know, although the data plane works.

@@ -35,7 +35,7 @@ package struct PlanInput: Hashable, Sendable {
         for signed in table.all where signed.nodeID != own && !table.isBanned(signed.nodeID) {
             let record = signed.record
             let proven = path(record)
-            let leases = Set(record.claimants.map(\.claim.subnet)).sorted()
+            let leases = [record.claim, record.next].compactMap { $0?.subnet }
                 .filter { !held.contains($0) && table.destination(of: $0)?.nodeID == record.nodeID }
                 .map { subnet in
                     var lease = PeerLease(
@@ -48,6 +48,8 @@ package struct PlanInput: Hashable, Sendable {
                 }
             peers += leases
             if leases.isEmpty, record.role == .departed || table.isForgotten(record.nodeID) { continue }
+            // A newcomer sends nothing before its first claim.
+            if record.role == .member, record.claim == nil { continue }
             var addresses = record.publicIPs
             if let proven, proven.kind != .relayed, !addresses.contains(proven.endpoint.address) {
                 addresses.append(proven.endpoint.address)

@@ -9,9 +9,10 @@ TEST_PACKAGES = $(PACKAGES) curl ethtool procps socat chromium fonts-dejavu-core
     $(CONTAINER_PACKAGES)
 # Nothing links against the programs. Without exported symbols they are 1.6 MB smaller, and the linker removes another
 # 1.4 MB of functions that nothing calls or that equal others.
-SWIFT_RELEASE = PKG_CONFIG_PATH=$(STATIC) swift build -c release --static-swift-stdlib -debug-info-format $(DEBUG_INFO) \
+SWIFT_OPTIMISED = PKG_CONFIG_PATH=$(STATIC) swift build -c release --static-swift-stdlib -debug-info-format $(DEBUG_INFO) \
     -Xswiftc -Xfrontend -Xswiftc -function-sections -Xcc -ffunction-sections -Xcc -fdata-sections \
-    -Xlinker --no-export-dynamic -Xlinker --icf=safe -Xlinker "$$(Packaging/scripts/generate-release.sh)"
+    -Xlinker --no-export-dynamic -Xlinker --icf=safe
+SWIFT_RELEASE = $(SWIFT_OPTIMISED) -Xlinker "$$(Packaging/scripts/generate-release.sh)"
 # Installed programs are stripped anyway. DEBUG_INFO=dwarf gives line numbers to a debugger or a profiler.
 DEBUG_INFO = none
 # The linker looks here first, finds SQLite's archive and no shared library, and links SQLite statically. `deps` fills
@@ -99,7 +100,7 @@ wireguard-sample: test-deps build build-tests
 # Runs the integration suites with Former in their names, which mix the new programs with those of the release FORMER.
 # It is built from the git history, unless FELT_FORMER_BIN_DIR names a folder with its feltd and leasectl.
 FORMER = d6ac7d0
-FELT_FORMER_BIN_DIR ?= .build/former/$(FORMER)/.build/debug
+FELT_FORMER_BIN_DIR ?= .build/former/$(FORMER)/.build/release
 WITH_FORMER = FELT_FORMER_BIN_DIR=$(abspath $(FELT_FORMER_BIN_DIR))
 .PHONY: former-release-test
 former-release-test: JOBS ?= 2
@@ -122,11 +123,11 @@ path-sample: test-deps build
 nat-sample: test-deps build
 	Integration/with-wireguard $(MATRIX) 'wg-(sites|cloud-relay)' --outages first-off,new-address --seconds 15
 
-.build/former/%/.build/debug/feltd: | deps
+.build/former/%/.build/release/feltd: | deps
 	rm -rf .build/former/$*
 	git clone --quiet --no-checkout . .build/former/$*
 	cd .build/former/$* && git checkout --quiet $* && Packaging/scripts/generate-release.sh && \
-	    swift build --product leasectl && swift build --product feltd
+	    for program in leasectl feltd; do $(SWIFT_OPTIMISED) --product $$program || exit; done
 
 # Runs the tests of container runtimes with what Debian lacks, or has in an old version: Nomad, and a podman of this year.
 # conda-forge has both (micromamba).
@@ -193,10 +194,12 @@ size: build
 	    if grep -qa icudt $(RELEASE)/$$program.stripped; then echo "$$program has ICU linked in" >&2; exit 1; fi; \
 	done
 
-# Runs in its own network namespaces for about three minutes. Prints the results and writes them as JSON.
+# Runs in its own network namespaces for about five minutes. Prints the results and writes them as JSON.
+BENCH_PACKAGES = iperf3 iptables conntrack wireguard-tools systemd
 bench-dataplane: build
-	@{ $(call INSTALLED,python3 iperf3); } || apt-get install -y -qq --no-install-recommends python3 iperf3
+	@{ $(call INSTALLED,$(BENCH_PACKAGES)); } || apt-get install -y -qq --no-install-recommends $(BENCH_PACKAGES)
 	mkdir -p .build/bench
+	Benchmarks/packets.py --feltd $(RELEASE)/feltd --json .build/bench/packets.json
 	Benchmarks/dataplane.py --programs $(RELEASE) --json .build/bench/dataplane.json
 
 # Measures how soon a new machine's containers are reachable. Measures flannel too if flanneld and etcd are in PATH.

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures Felt's data plane on one machine: its changes of the kernel, compared with those of ip and bridge and with
-the kernel's own time; the start of feltd and its repairs with many peers; its CPU time when idle; and the throughput of
-the tunnel. Needs root, iproute2, nftables and iperf3."""
+the kernel's own time; the start of feltd and its repairs with many peers; and its CPU time when idle. Needs root,
+iproute2 and nftables."""
 
 import argparse
 import ipaddress
@@ -23,9 +23,7 @@ import processes
 from commands import run, try_run
 from network import GATEWAY, Network
 
-PARTS = ["entries", "start", "repair", "rest", "throughput"]
-# Only on request: it needs a kernel with WireGuard, and wireguard-tools.
-ENCRYPTED = "wireguard"
+PARTS = ["entries", "start", "repair", "rest"]
 STEPS = ["add", "change", "remove"]
 REPAIR_PEERS = 1_000
 # Everything that feltd puts into the kernel, without values that change when the device is made again.
@@ -250,7 +248,7 @@ class Bench:
             ("underlay set down and up", 500,
              f"ip link set eth0 down; ip link set eth0 up; ip route add default via {GATEWAY}", STATE),
             ("all routes flushed", 500, "ip route flush proto 70", STATE),
-            ("nftables flushed", 500, "nft flush ruleset", "nft list table ip felt"),
+            ("nftables flushed", 500, "nft flush ruleset", "nft -s -t list table ip felt"),
         ]
         print(f"\nRepairs with {REPAIR_PEERS} peers, from the start of the command until everything is as before")
         for name, limit, command, look in faults:
@@ -295,94 +293,16 @@ class Bench:
                 console.stdin.flush()
                 time.sleep(max(0, started + turn / 100 - time.monotonic()))
 
-    # Throughput
-
-    def measure_throughput(self, backend):
-        """Runs iperf3 in turns between pairs of machines: set up by Felt, with ip, and by Felt without its filter."""
-        samples = {"made by Felt": [], "made by hand with ip": [], "with --no-tunnel-filter": []}
-        with Network(6) as network:
-            for node, other in ((1, 2), (2, 1), (5, 6), (6, 5)):
-                self.started.append(subprocess.Popen(
-                    ["ip", "netns", "exec", network.space(node), self.options.feltd, "--insecure", "--backend", backend,
-                     *(["--no-tunnel-filter"] if node > 2 else []),
-                     "--join", f"{network.address(node)},{network.address(other)}", "--name", f"n{node}", "--state-dir",
-                     f"{self.folder}/{backend}-{node}", "--run-dir", f"{self.folder}/{backend}-{node}", "--subnet-file",
-                     f"{self.folder}/{backend}-{node}/subnet.env"], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL))
-            felt = [self.await_member(network, node, backend) for node in (1, 2)]
-            unfiltered = [self.await_member(network, node, backend) for node in (5, 6)]
-            hand = [self.set_up_by_hand(network, node, backend) for node in (3, 4)]
-            for _ in range(self.options.rounds):
-                for nodes, addresses, rates in zip(((1, 2), (3, 4), (5, 6)), (felt, hand, unfiltered), samples.values()):
-                    server = subprocess.Popen(["ip", "netns", "exec", network.space(nodes[1]), "iperf3", "-s", "-1"],
-                                              stdout=subprocess.DEVNULL)
-                    time.sleep(0.3)
-                    result = run("ip", "netns", "exec", network.space(nodes[0]), "iperf3", "-J", "-t", "2",
-                                 "-B", addresses[0], "-c", addresses[1])
-                    rates.append(json.loads(result)["end"]["sum_received"]["bits_per_second"] / 1e9)
-                    server.wait()
-            processes.stop(self.started)
-        print(f"\niperf3 between two machines, {backend}")
-        felt, hand, unfiltered = (
-            self.report(f"{backend}: {name}", rates, unit="Gbit/s") for name, rates in samples.items())
-        self.report(f"{backend}: by hand / by Felt", [hand / felt], 1.1, "")
-        self.report(f"{backend}: without / with the filter", [unfiltered / felt], 1.03, "")
-
-    def await_member(self, network, node, backend):
-        """Waits for the node's subnet and its route to the other node. Gives the node an address of the subnet."""
-        file = f"{self.folder}/{backend}-{node}/subnet.env"
-        while not os.path.exists(file) or not try_run("ip", "-n", network.space(node), "route", "show", "proto", "70"):
-            time.sleep(0.1)
-        with open(file) as lines:
-            address = lines.read().split("FLANNEL_SUBNET=")[1].split("/")[0]
-        run("ip", "-n", network.space(node), "addr", "add", address, "dev", "lo")
-        return address
-
-    def set_up_by_hand(self, network, node, backend):
-        other = 7 - node
-        lines = [f"addr add 10.5.{node}.1 dev lo"]
-        if backend == "wireguard":
-            return self.set_up_wireguard(network, node, other)
-        if backend == "vxlan":
-            lines += [f"link add flannel.1 mtu 1450 address {hardware_address(node)} txqueuelen 0 type vxlan id 1 dev eth0 "
-                      f"local {network.address(node)} dstport 8472 nolearning",
-                      f"addr add 10.5.{node}.0/32 dev flannel.1", "link set flannel.1 up",
-                      f"neigh add 10.5.{other}.0 lladdr {hardware_address(other)} dev flannel.1 nud permanent",
-                      f"route add 10.5.{other}.0/24 via 10.5.{other}.0 dev flannel.1 onlink"]
-        else:
-            lines.append(f"route add 10.5.{other}.0/24 via {network.address(other)}")
-        run("ip", "-n", network.space(node), "-batch", "-", text="\n".join(lines))
-        if backend == "vxlan":
-            run("bridge", "-n", network.space(node), "fdb", "add", hardware_address(other), "dev", "flannel.1", "dst",
-                network.address(other), "self", "permanent")
-        return f"10.5.{node}.1"
-
-    def set_up_wireguard(self, network, node, other):
-        keys = {}
-        for machine in (node, other):
-            file = f"{self.folder}/wireguard-{machine}"
-            if not os.path.exists(file):
-                with open(os.open(file, os.O_WRONLY | os.O_CREAT, 0o600), "w") as private:
-                    private.write(run("wg", "genkey"))
-            with open(file) as private:
-                keys[machine] = run("wg", "pubkey", text=private.read()).strip()
-        run("ip", "-n", network.space(node), "-batch", "-", text="\n".join([
-            f"addr add 10.5.{node}.1 dev lo", "link add hand type wireguard", "link set hand mtu 1440 up",
-            f"route add 10.5.{other}.0/24 dev hand"]))
-        run("ip", "netns", "exec", network.space(node), "wg", "set", "hand", "listen-port", "51820",
-            "private-key", f"{self.folder}/wireguard-{node}", "peer", keys[other],
-            "allowed-ips", f"10.5.{other}.0/24", "endpoint", f"{network.address(other)}:51820")
-        return f"10.5.{node}.1"
-
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("parts", nargs="*", metavar="PART", help=f"what to measure: {', '.join(PARTS)}; by default all of these; or {ENCRYPTED}")
+    parser.add_argument("parts", nargs="*", metavar="PART", help=f"what to measure: {', '.join(PARTS)}; by default all of these")
     parser.add_argument("--programs", default=".build/release", help="folder of feltd, leasectl and bench-entries")
     parser.add_argument("--peers", type=int, nargs="+", default=[1_000, 10_000], help="for entries and start")
     parser.add_argument("--rounds", type=int, default=5, help="the median counts")
     parser.add_argument("--json", help="file for the figures")
     options = parser.parse_args()
-    if unknown := set(options.parts) - {*PARTS, ENCRYPTED}:
+    if unknown := set(options.parts) - set(PARTS):
         parser.error(f"no such part: {', '.join(unknown)}")
     options.feltd, options.leasectl, options.entries = (
         os.path.abspath(f"{options.programs}/{name}") for name in ("feltd", "leasectl", "bench-entries"))
@@ -407,11 +327,6 @@ def main():
     try:
         with Network(1) as network:
             network.inside(network.space(1), lambda: measure(network))
-        if "throughput" in wanted:
-            for backend in ("vxlan", "host-gw"):
-                bench.measure_throughput(backend)
-        if ENCRYPTED in wanted:
-            bench.measure_throughput(ENCRYPTED)
         if options.json:
             with open(options.json, "w") as file:
                 json.dump({"benchmark": "dataplane", "figures": bench.figures}, file, indent=1)

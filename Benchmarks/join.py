@@ -47,11 +47,15 @@ class Flannel(Felt):
                 "--iface=eth0", *self.flags]
 
 
-class Unfiltered(Felt):
-    """Shows what the filter adds to a join."""
+class Masquerading(Felt):
+    """feltd as container hosts run it."""
+
+    def __init__(self, network: Network, folder: str, binary: str, *flags: str) -> None:
+        super().__init__(network, folder, os.path.abspath(binary))
+        self.flags = flags
 
     def words(self, node: int) -> list[str]:
-        return [*super().words(node), "--no-tunnel-filter"]
+        return [*super().words(node), "--ip-masq", *self.flags]
 
 
 class Machine:
@@ -182,25 +186,27 @@ def measure(make, count, at_once, folder):
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--feltd", required=True, help="the program to measure")
+    parser.add_argument("--former", help="feltd of another release, to compare with")
     parser.add_argument("--rounds", type=int, default=9)
     parser.add_argument("--joins", type=int, nargs="*", default=[10, 30], help="how many machines one more joins")
     parser.add_argument("--at-once", type=int, nargs="*", default=[30])
     parser.add_argument("--json", help="file for all samples")
     options = parser.parse_args()
-    systems = {"Felt": lambda network, folder: Felt(network, folder, os.path.abspath(options.feltd))}
-    systems["Felt without its filter"] = lambda network, folder: Unfiltered(network, folder, os.path.abspath(options.feltd))
+    systems = {"Felt": lambda *place: Masquerading(*place, options.feltd)}
+    systems["Felt without its filter"] = lambda *place: Masquerading(*place, options.feltd, "--no-tunnel-filter")
+    if options.former:
+        systems["former release"] = lambda *place: Masquerading(*place, options.former)
     if shutil.which("flanneld") and shutil.which("etcd"):
         systems["flannel"] = lambda network, folder: Flannel(network, folder, "--ip-masq")
-        systems["flannel without masquerading"] = Flannel
     samples = {}
     print(f"{'median of ' + str(options.rounds) + ', ms':<54}{'ready':>8}{'routes':>8}{'pods':>8}{'CPU':>8}")
     for count, at_once in [(number + 1, False) for number in options.joins] + [(number, True) for number in options.at_once]:
-        for name, make in systems.items():
+        turns = {name: [] for name in systems}
+        for name, make in list(systems.items()) * options.rounds:
+            with tempfile.TemporaryDirectory() as folder:
+                turns[name].append(measure(make, count, at_once, folder))
+        for name, rounds in turns.items():
             title = f"{name}: " + (f"{count} start at once" if at_once else f"1 joins {count - 1}")
-            rounds = []
-            for _ in range(options.rounds):
-                with tempfile.TemporaryDirectory() as folder:
-                    rounds.append(measure(make, count, at_once, folder))
             samples[title] = rounds
             print(f"{title:<54}" + "".join(f"{median(column):>8.0f}" for column in zip(*rounds)), flush=True)
     if options.json:

@@ -1,0 +1,66 @@
+// Counts TCP round trips or connections between two network namespaces, like netperf's TCP_RR and TCP_CRR, which Debian
+// does not ship. Prints how many took place in a second.
+//
+// Usage: exchange trips|connections CLIENT-NAMESPACE SERVER-NAMESPACE SERVER-ADDRESS SECONDS
+#define _GNU_SOURCE
+#include <arpa/inet.h>
+#include <err.h>
+#include <fcntl.h>
+#include <sched.h>
+#include <signal.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/prctl.h>
+#include <time.h>
+#include <unistd.h>
+
+#define CHECK(call) ({ long result = (call); if (result < 0) err(1, "%s", #call); result; })
+
+static double now(void) {
+    struct timespec time;
+    clock_gettime(CLOCK_MONOTONIC, &time);
+    return time.tv_sec + time.tv_nsec / 1e9;
+}
+
+static void enter(const char *path) { CHECK(setns(CHECK(open(path, O_RDONLY)), CLONE_NEWNET)); }
+
+// The server closes first, so that the client does not run out of ports.
+static void serve(int listener, int reconnects) {
+    prctl(PR_SET_PDEATHSIG, SIGKILL);
+    for (char byte;;) {
+        int connection = CHECK(accept(listener, NULL, NULL));
+        while (read(connection, &byte, 1) == 1 && write(connection, &byte, 1) == 1 && !reconnects) {}
+        close(connection);
+    }
+}
+
+int main(int count, char **words) {
+    if (count != 6) errx(64, "see the top of exchange.c");
+    int reconnects = strcmp(words[1], "connections") == 0;
+    double seconds = atof(words[5]);
+    struct sockaddr_in server = {.sin_family = AF_INET, .sin_addr.s_addr = inet_addr(words[4])};
+    socklen_t length = sizeof server;
+    enter(words[3]);
+    int listener = CHECK(socket(AF_INET, SOCK_STREAM, 0));
+    CHECK(bind(listener, &server, length));
+    CHECK(listen(listener, 16));
+    CHECK(getsockname(listener, &server, &length));
+    if (CHECK(fork()) == 0) serve(listener, reconnects);
+    enter(words[2]);
+    alarm(seconds + 10);
+
+    long done = 0;
+    double start = now();
+    for (char byte = 0; now() - start < seconds;) {
+        int connection = CHECK(socket(AF_INET, SOCK_STREAM, 0));
+        CHECK(connect(connection, &server, length));
+        do {
+            if (write(connection, &byte, 1) != 1 || read(connection, &byte, 1) != 1) err(1, "no answer");
+            done++;
+        } while (!reconnects && now() - start < seconds);
+        if (reconnects) CHECK(read(connection, &byte, 1));
+        close(connection);
+    }
+    printf("%.0f\n", done / (now() - start));
+}

@@ -88,7 +88,7 @@ fresh-seeds: test-deps build build-tests
 # Runs the integration suites with WireGuard in their names. Emulates a machine with Debian's kernel if this one has no
 # WireGuard. That is slow, so .ci/run takes a sample.
 WIREGUARD_SAMPLE = the.wire.shows.nothing becomes.encrypted.node.by.node requires.encryption.neither \
-    behind.NAT.and.on.public.nodes
+    behind.NAT.and.on.public.nodes leaves.the.link.encrypts
 .PHONY: wireguard-sample
 wireguard-test wireguard-sample: JOBS ?= 2
 wireguard-test: test-deps build build-tests
@@ -118,7 +118,7 @@ former-paths: test-deps build $(FELT_FORMER_BIN_DIR)/feltd
 	Integration/with-wireguard $(MATRIX) ^former --former $(FELT_FORMER_BIN_DIR) --outages restart,upgrade,uplink
 
 path-sample: test-deps build
-	$(MATRIX) '^(vxlan|host-gw)' --outages uplink,renumbering,blackout --seconds 8 --jobs 7
+	$(MATRIX) '^(vxlan|host-gw|auto-lan)' --outages uplink,renumbering,blackout --seconds 8 --jobs 8
 
 nat-sample: test-deps build
 	Integration/with-wireguard $(MATRIX) 'wg-(sites|cloud-relay)' --outages first-off,new-address --seconds 15

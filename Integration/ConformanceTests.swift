@@ -89,7 +89,7 @@ struct Conformance: Sendable, CustomTestStringConvertible {
 
     private func expectTraffic(from node: Node, to pod: Pod) async throws {
         try await waitUntil("the route is there", node.namespace.ip("route show proto 70").output) {
-            $0.contains(" dev \(device) ")
+            $0.contains(" dev \(device) ") && !$0.contains(" tos ")
         }
         // WireGuard accepts only packets from a peer's subnet.
         guard role == .holder || device != "flannel-wg" else { return }
@@ -109,6 +109,7 @@ extension Integration {
         @Test(arguments: [
             Conformance(backend: .vxlan, flags: ["--mtu", "1300"], role: .holder, device: "flannel.1"),
             Conformance(backend: .vxlan, flags: ["--direct-routing"], role: .released, device: "eth0"),
+            Conformance(backend: .auto, role: .holder, device: "eth0"),
             Conformance(backend: .hostGateway, flags: ["--iface", "eth0"], role: .observer, device: "eth0"),
         ])
         func `a node survives a stop, a second network, a restart, cleanup and a reboot`(_ node: Conformance)
@@ -121,6 +122,7 @@ extension Integration {
 
 extension WireGuardTests {
     @Test(arguments: [
+        Conformance(backend: .auto, role: .holder, device: "eth0"),
         Conformance(backend: .wireGuard, role: .observer, device: "flannel-wg"),
         Conformance(backend: .vxlan, flags: ["--backend", "wireguard"], role: .holder, device: "flannel-wg"),
         Conformance(backend: .vxlan, flags: ["--require-encryption"], role: .released, device: "flannel-wg"),

@@ -34,7 +34,7 @@ struct KernelState: Equatable {
             let subnet = try peer.subnetEnv().subnet
             switch backend {
             case .wireGuard: routes.append("\(subnet) dev flannel-wg proto 70 scope link")
-            case .hostGateway:
+            case .hostGateway, .auto:
                 routes.append("\(subnet) via \(peer.address) dev eth0 proto 70")
             case .vxlan:
                 let mac = try Self.linkAddress(device, in: peer.namespace)

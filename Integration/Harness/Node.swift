@@ -5,6 +5,7 @@ internal import Glibc
 enum Backend: String, CaseIterable, Sendable, CustomStringConvertible {
     case vxlan
     case hostGateway = "host-gw"
+    case auto
     /// Only in `WireGuardTests`, because not every kernel has it.
     case wireGuard = "wireguard"
 

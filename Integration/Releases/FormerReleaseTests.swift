@@ -23,6 +23,22 @@ extension Binaries {
         try await upgradeUnderTraffic(mixedCluster(Backend.wireGuard.rawValue))
     }
 
+    @Test func `the former release joins a cluster with auto, passes it on, and takes it up when it is upgraded`()
+        async throws
+    {
+        let lab = try Lab(nodes: 3)
+        for node in lab.nodes {
+            node.options.backend = node.index == 1 ? .auto : nil
+            if node.index > 1 { node.options.join = [lab.nodes[node.index - 2].address] }
+            if node.index == 2 { node.program = try Binaries.former("feltd") }
+            try await node.bringUp()
+        }
+        try await waitRouted(lab.nodes[0], lab.nodes[2], over: "eth0")
+        try await waitRouted(lab.nodes[0], lab.nodes[1], over: "flannel.1")
+        try await upgradeUnderTraffic(lab)
+        try await waitRouted(lab.nodes[0], lab.nodes[1], over: "eth0")
+    }
+
     @Test func `a mixed cluster without a data plane keeps its leases through the upgrade`() async throws {
         try await upgrade(mixedCluster("alloc")) {}
     }

@@ -1,0 +1,221 @@
+internal import Glibc
+import Testing
+
+extension Lab {
+    /// Makes the switch drop packets with containers' addresses, as a cloud's network does.
+    fileprivate func checkSources(_ isOn: Bool, of port: String = "p-*") throws {
+        let rule = isOn ? "iifname \"\(port)\" ip saddr 10.244.0.0/16 drop;" : ""
+        try fabric.run(
+            "nft",
+            "add table bridge cloud; flush table bridge cloud; "
+                + "table bridge cloud { chain c { type filter hook forward priority 0; \(rule) }; }")
+    }
+
+    /// Puts a node into another subnet, behind a router without NAT.
+    fileprivate func moveBehindRouter(_ node: Node) throws {
+        try fabric.ip("link set p-n\(node.index) nomaster", "addr add 192.168.51.254/24 dev p-n\(node.index)")
+        try fabric.set("net/ipv4/ip_forward", to: "1")
+        try node.namespace.ip(
+            "addr flush dev eth0", "addr add 192.168.51.\(node.index)/24 dev eth0",
+            "route add default via 192.168.51.254")
+    }
+
+    /// Only the first node names the backend.
+    fileprivate func startAuto() async throws {
+        var token: [String] = []
+        for node in nodes {
+            node.options = DaemonOptions(backend: token.isEmpty ? .auto : nil, join: token, extra: ["--ip-masq"])
+            try await node.bringUp()
+            if token.isEmpty { token = try node.leasectl.must("token").lines }
+        }
+    }
+}
+
+/// Waits until both nodes route to each other through this device.
+func waitRouted(_ one: Node, _ other: Node, over device: String) async throws {
+    for (node, peer) in [(one, other), (other, one)] {
+        try await waitUntil(
+            "\(node.name) reaches \(peer.name) over \(device)",
+            node.namespace.ip("route show \(peer.subnetEnv().subnet)")
+        ) { $0.output.contains(" dev \(device) ") }
+    }
+}
+
+extension PacketTap {
+    /// The packets since the last call that show containers' addresses, as they are or in VXLAN.
+    fileprivate func cleartext() -> [String] {
+        take().filter { packet in
+            let isVXLAN = packet.bytes[9] == 17 && Array(packet.bytes.dropFirst(22).prefix(2)) == [0x21, 0x18]
+            return packet.target.hasPrefix("10.244.") || isVXLAN
+        }.map { "\($0.source) > \($0.target)" }
+    }
+}
+
+extension Integration {
+    /// --backend auto and --direct-routing on one link. `WireGuardAutoTests` has the paths beyond it.
+    @Suite(.serialized) struct AutoTests {
+        @Test(arguments: [(true, "0"), (true, "1"), (false, "0")])
+        func `connections outlast a plain route that fails and works again`(isAuto: Bool, reversePath: String)
+            async throws
+        {
+            let lab = try Lab(nodes: 2)
+            let (one, other) = (lab.nodes[0], lab.nodes[1])
+            for node in lab.nodes {
+                for device in ["all", "eth0"] {
+                    try node.namespace.set("net/ipv4/conf/\(device)/rp_filter", to: reversePath)
+                }
+            }
+            lab.configure { $0.extra = ["--direct-routing", "--ip-masq"] }
+            if isAuto { try await lab.startAuto() } else { try await lab.nodes.bringUp() }
+            let pods = try lab.nodes.map { try $0.addPod() }
+            try await waitRouted(one, other, over: "eth0")
+            var conversations: [Conversation] = []
+            for (port, space) in zip(7_000..., [pods[0].namespace] + (isAuto ? [one.namespace] : [])) {
+                conversations.append(try await Conversation(from: space, to: pods[1], port: port, folder: one.folder))
+            }
+            for (isCloud, device) in [(false, "eth0"), (true, "flannel.1"), (false, "eth0")] {
+                try lab.checkSources(isCloud, of: "p-n2")
+                try await waitRouted(one, other, over: device)
+                for conversation in conversations { try await conversation.flow() }
+                #expect(try lab.nodes.allSatisfy { try $0.subnetEnv().mtu == (isAuto ? 1_440 : 1_450) })
+            }
+        }
+
+        @Test(arguments: [false, true])
+        func `a pair keeps its route through a restart, and no packet takes one that is untried`(isCloud: Bool)
+            async throws
+        {
+            let lab = try Lab(nodes: 2)
+            try lab.checkSources(isCloud)
+            try await lab.startAuto()
+            let (node, pods) = (lab.nodes[1], try lab.nodes.map { try $0.addPod() })
+            let stream = try lab.stream(from: pods[0], to: pods[1])
+            try await waitRouted(lab.nodes[0], node, over: isCloud ? "flannel.1" : "eth0")
+            try await waitUntil("the path is proven", node.leasectl.must("list", "-o", "wide").output) {
+                $0.contains("LAN") && $0.contains("unencrypted") && $0.contains("host-gw") != isCloud
+            }
+            try node.leasectl.must("routes", "--diff")
+            try node.stop()
+            try node.leasectl.must("routes", "--diff")
+            try await node.bringUp()
+            try await stream.finishWithoutLoss()
+            #expect(try node.leasectl.status().dataplane.changes == 0)
+            try await waitUntil("doctor finds nothing", node.doctor()) { $0.findings.isEmpty }
+        }
+
+        @Test func `a VXLAN cluster turns to auto node by node, and only joiners inherit it`() async throws {
+            let lab = try await Lab.cluster(nodes: 3)
+            let pods = try lab.nodes.map { try $0.addPod() }
+            let streams = try [(0, 1), (1, 2)].map { try lab.stream(from: pods[$0], to: pods[$1]) }
+            for node in lab.nodes {
+                node.options.backend = node.index < 3 ? .auto : nil
+                try await node.restart()
+            }
+            let joiner = try lab.addNode()
+            (joiner.options.backend, joiner.options.join) = (nil, [lab.nodes[0].address])
+            try await joiner.bringUp()
+            for node in [lab.nodes[1], joiner] { try await waitRouted(lab.nodes[0], node, over: "eth0") }
+            try await waitRouted(lab.nodes[0], lab.nodes[2], over: "flannel.1")
+            for stream in streams { try await stream.finishWithoutLoss() }
+            #expect(try lab.nodes[2].subnetEnv().mtu == 1_450)
+            #expect(try joiner.leasectl.must("status").output.contains("1 peer without auto: unencrypted"))
+        }
+
+        @Test func `no cleartext reaches the router, with or without WireGuard, also at boot`() async throws {
+            let lab = try Lab(nodes: 2)
+            let node = lab.nodes[0]
+            try lab.moveBehindRouter(lab.nodes[1])
+            let tap = try PacketTap(in: lab.fabric)
+            try await lab.startAuto()
+            let pods = try lab.nodes.map { try $0.addPod() }
+            if try KernelState.hasDevice("flannel-wg", in: node.namespace) {
+                try await waitUntil("the pods reach each other", lab.pingMatrix()) { $0.isEmpty }
+            } else {
+                try await waitUntil("status names the cause", node.leasectl.run("status")) {
+                    $0.status == .exited(5) && $0.output.contains("modprobe wireguard")
+                }
+                #expect(try !pods[0].ping(pods[1], limit: 1).succeeded)
+            }
+            try node.stop(SIGKILL)
+            try node.namespace.shell("nft flush ruleset; ip route flush proto 70; nft -f \(node.stateFolder)/boot.nft")
+            let flood = try BackgroundProcess(
+                pods[0].namespace.inside(["ping", "-q", "-i", "0.002", "-w", "60", pods[1].address]),
+                log: "\(node.folder)/flood")
+            #expect(try !pods[0].ping(pods[1], limit: 1).succeeded)
+            try await node.bringUp()
+            #expect(flood.status == nil && tap.cleartext() == [])
+
+            try node.stop()
+            try node.leasectl.must("cleanup")
+            try await waitUntil("the capture shows what Felt held back", tap.cleartext()) { !$0.isEmpty }
+        }
+    }
+
+    @Suite(.serialized) struct UntrackedTunnelTests {
+        /// Pings between the pods, and returns the second machine's entries for the tunnel.
+        private func trackedFlows(_ lab: Lab, _ pods: [Pod]) throws -> Int {
+            try lab.nodes[1].namespace.run("conntrack", "-F")
+            guard try pods[0].ping(pods[1], limit: 1).succeeded else { throw LabError("the pod does not answer") }
+            return try lab.nodes[1].namespace.run("conntrack", "-L").lines.count { $0.contains("dport=8472") }
+        }
+
+        @Test func `the tunnel is tracked only behind a firewall that would drop it otherwise`() async throws {
+            let lab = try await Lab.cluster(nodes: 2) { $0.extra = ["--ip-masq"] }
+            let (space, pods) = (lab.nodes[1].namespace, try lab.nodes.map { try $0.addPod() })
+            let base = """
+                table inet own { chain i { type filter hook input priority 0; ct state invalid drop; \
+                tcp dport 22 ct state new accept; }; chain o { type filter hook output priority 0; }; }
+                """
+            for rule in [
+                "nft add rule inet own i ct state untracked drop",
+                "nft add rule inet own o 'ct state != { new, established } drop'",
+                "nft 'add rule inet own i udp dport 8472 ct state new accept; add rule inet own i udp dport 8472 drop'",
+                "iptables -A OUTPUT -m conntrack --ctstate INVALID,UNTRACKED -j DROP",
+                "iptables -t mangle -A PREROUTING -m state --state UNTRACKED -j DROP",
+            ] {
+                try space.run("nft", "flush ruleset; \(base)")
+                try await waitUntil("the rules are back", space.run("nft", "list ruleset")) {
+                    $0.output.contains("notrack")
+                }
+                try await waitUntil("the tunnel is untracked", trackedFlows(lab, pods)) { $0 == 0 }
+                try space.shell(rule)
+                try await waitUntil("packets pass `\(rule)`", trackedFlows(lab, pods)) { $0 > 0 }
+            }
+        }
+    }
+}
+
+@Suite(.serialized, .timeLimit(.minutes(15)), LabScope()) struct WireGuardAutoTests {
+    @Test func `a machine that leaves the link encrypts from then on, and keeps its connections`() async throws {
+        let lab = try Lab(nodes: 2)
+        let (one, other) = (lab.nodes[0], lab.nodes[1])
+        try await lab.startAuto()
+        let pods = try lab.nodes.map { try $0.addPod() }
+        try await waitRouted(one, other, over: "eth0")
+        let conversation = try await Conversation(from: pods[0].namespace, to: pods[1], port: 7_000, folder: one.folder)
+        try await conversation.flow()
+        try lab.moveBehindRouter(other)
+        try await waitRouted(one, other, over: "flannel-wg")
+        let tap = try PacketTap(in: lab.fabric)
+        try await conversation.flow()
+        try one.namespace.ip("link del flannel-wg")
+        try await conversation.flow()
+        #expect(tap.cleartext() == [])
+        try lab.heal()
+        try other.namespace.ip(
+            "addr flush dev eth0", "addr add \(other.address)/24 dev eth0", "route add default via 192.168.50.254")
+        try await waitRouted(one, other, over: "eth0")
+        try await conversation.flow()
+    }
+
+    @Test func `required encryption overrides auto on the same link`() async throws {
+        let lab = try Lab(nodes: 2)
+        lab.configure { $0.backend = .auto }
+        lab.nodes[1].options.extra = ["--require-encryption"]
+        let tap = try PacketTap(in: lab.fabric)
+        try await lab.nodes.bringUp()
+        for node in lab.nodes { try node.addPod() }
+        try await waitUntil("the pods reach each other", lab.pingMatrix()) { $0.isEmpty }
+        #expect(tap.cleartext() == [])
+    }
+}

@@ -113,4 +113,11 @@ import Testing
         }
         #expect(reads == [30] && prober.handle(.tick, at: .zero + .milliseconds(5_200)) == [.readTargets])
     }
+
+    @Test func `a node that misses all of 64 peers reports it soon, and sends little`() {
+        let network = Network(64)
+        for node in 1..<64 { network.stalled.insert(node) }
+        network.run(seconds: 10)
+        #expect(network.bytes < 80_000 && (1..<64).contains { network.outcome(0, $0) != nil })
+    }
 }

@@ -231,6 +231,10 @@ package struct Prober: Sendable {
         }
         var test = peer.test ?? ReachTest()
         guard !test.isOver else { return endTest(of: node, test.outcome, now) }
+        if test.probes == 2, peer.mayProbe, !hasRoomForSeries {
+            send(to: node)
+            return schedule(node, at: now + jittered(.milliseconds(100 * peers.count)))
+        }
         let missed = test.countProbe()
         peers[node]?.test = test
         send(to: node)
@@ -242,6 +246,10 @@ package struct Prober: Sendable {
         }
         schedule(node, at: now + ReachTest.pause)
     }
+
+    /// Whether one more test may go on after its first probes were missed. Overloaded machines miss many at once, and
+    /// a series for each would keep them overloaded.
+    private var hasRoomForSeries: Bool { peers.count <= 16 || peers.values.count { $0.test?.probes ?? 0 > 2 } < 3 }
 
     private var unansweredCount: Int { max(1, peers.values.count { $0.unansweredTests > 0 }) }
 

@@ -34,7 +34,7 @@ package enum ProbeOutcome: Hashable, Sendable {
 /// It counts probes and not seconds, so a stall of this machine proves nothing. A failure takes several reports, so
 /// neither does a stall of the peer.
 struct ReachTest: Sendable {
-    private var probes = 0
+    private(set) var probes = 0
     private var reports: [(here: EndReport, there: EndReport, probes: Int)] = []
 
     static let pause = Duration.milliseconds(250)

@@ -6,7 +6,7 @@ internal import Netlink
 /// Reads and changes the kernel's state on its own thread: netlink blocks for milliseconds if there are thousands of
 /// entries.
 actor DataplaneWorker {
-    private let executor = ThreadExecutor(yields: true)
+    private let executor = ThreadExecutor()
     private var request: UnderlayRequest
     private var driver: DataplaneDriver?
 

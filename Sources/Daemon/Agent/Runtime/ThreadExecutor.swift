@@ -7,14 +7,7 @@ final class ThreadExecutor: SerialExecutor {
     private let waiting = Mutex<[UnownedJob]>([])
     private let available = Semaphore()
 
-    /// - Parameter yields: lowers the priority of this thread (setpriority(2)). On busy cores, the thread that answers
-    ///   probes and forwards updates then runs first, and so does the machine's other work.
-    init(yields: Bool = false) {
-        Threads.start { [self] in
-            if yields { setpriority(Int32(PRIO_PROCESS.rawValue), 0, 10) }
-            run()
-        }
-    }
+    init() { Threads.start { [self] in run() } }
 
     func enqueue(_ job: consuming ExecutorJob) {
         let job = UnownedJob(job)

@@ -43,6 +43,7 @@ extension ClusterView {
         situation.firewall?.filter = PacketFilter(
             dataplane, admitsOnlyMembers: context.configuration.filtersTunnels,
             allowed: context.configuration.allowedSources)
+        situation.firewall?.filter?.clampsSegments = reconciler.hasSeenNarrowPath || !prober.routeMTUs.isEmpty
         return situation
     }
 

@@ -93,7 +93,9 @@ extension Daemon {
         if context.configuration.forwardsContainers, depth > .changes { checkInterfaces() }
         // Not earlier: the reconciliation recognises flannel's routes by the leases.
         if case .success = outcome { saveFlannelLeases() }
+        let wasNarrow = reconciler.hasSeenNarrowPath
         feedReconciler(.reconciled(outcome, mayHaveMissed: mayHaveMissed))
+        if reconciler.hasSeenNarrowPath != wasNarrow { feedReconciler(.rulesChanged) }
         placeProbeSocket()
         feedProber(.targetsMayDiffer)
     }

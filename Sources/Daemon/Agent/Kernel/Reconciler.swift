@@ -118,6 +118,8 @@ struct Reconciler: Sendable {
     private(set) var rulesProblem: String?
     private(set) var lastRepair: Instant?
     private(set) var isReady = false
+    /// It stays set, so that a path which comes and goes does not keep changing the firewall.
+    private(set) var hasSeenNarrowPath = false
 
     private var work = Work.idle
     /// Whether something has changed since the last reconciliation began.
@@ -325,6 +327,7 @@ struct Reconciler: Sendable {
         let isPublished =
             formerDepth == .changes && new.effectiveMTU == report?.effectiveMTU && publishingProblem == nil
         report = new
+        if new.plan?.hasNarrowPaths == true { hasSeenNarrowPath = true }
         problem = nil
         failures = new.failures.isEmpty ? 0 : failures + 1
         if !new.failures.isEmpty { depth = .allRoutes }

@@ -168,7 +168,8 @@ package struct FirewallKeeper {
         }
         do { try members.keep(sets, in: table.name) } catch { throw .failed("\(error)") }
         var boot = ""
-        if let filter = rules.filter, filter.ingress.refusesCleartext || filter.isAutomatic {
+        if var filter = rules.filter, filter.ingress.refusesCleartext || filter.isAutomatic {
+            filter.clampsSegments = false
             let interfaces = Interfaces(uplinks: rules.interfaces.uplinks, overlaps: rules.interfaces.overlaps)
             var contents = TrafficRules(network: rules.network, filter: filter, interfaces: interfaces).contents
             if !filter.ingress.refusesCleartext { contents.chains.append(filter.leaving(interfaces)) }

@@ -25,6 +25,8 @@ package struct PacketFilter: Hashable, Sendable {
 
     /// False with --no-tunnel-filter.
     var admitsOnlyMembers: Bool
+    /// Whether some path is narrow. The chain for that costs every forwarded packet some time.
+    package var clampsSegments = false
     let ingress: Ingress
     private let network: IPv4Block
     private let subnetLength: Int
@@ -47,7 +49,7 @@ package struct PacketFilter: Hashable, Sendable {
     }
 
     func chains(on interfaces: Interfaces) -> [TableContents.Chain] {
-        var chains = [segments]
+        var chains = clampsSegments ? [segments] : []
         if admitsOnlyMembers || ingress.refusesCleartext { chains += arriving(interfaces) }
         if admitsOnlyMembers { chains += encapsulated + [tunnelled] }
         if ingress.refusesCleartext { chains.append(leaving(interfaces)) }

@@ -52,6 +52,8 @@ package struct NetworkPlan: Hashable, Sendable {
     package let mtu: UInt32
     package let ingress: Ingress
     package private(set) var peers: [Peer] = []
+    /// Whether some path carries less than the containers' MTU.
+    package private(set) var hasNarrowPaths = false
     private var tunnelMTUs: [BackendKind: UInt32] = [:]
 
     package var tunnels: [TunnelTraits] { ingress.tunnels }
@@ -100,6 +102,7 @@ package struct NetworkPlan: Hashable, Sendable {
             if case .success(var path) = peer.path {
                 holders[lease.subnet.base] = lease.nodeID
                 path.measuredMTU = input.routeMTUs[lease.subnet]
+                if path.mtu < mtu { hasNarrowPaths = true }
                 peer.path = .success(path)
             } else {
                 peer.standby = []

@@ -111,7 +111,7 @@ import Testing
             let now = Instant.zero + .milliseconds(100 * step)
             return prober.handle(.tick, at: now) + prober.handle(.targetsMayDiffer, at: now) == [.readTargets]
         }
-        #expect(reads == [30] && prober.handle(.tick, at: .zero + .milliseconds(5_200)) == [.readTargets])
+        #expect(reads == [40] && prober.handle(.tick, at: .zero + .milliseconds(5_200)) == [.readTargets])
     }
 
     @Test func `a node that misses all of 64 peers reports it soon, and sends little`() {

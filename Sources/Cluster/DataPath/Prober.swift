@@ -85,13 +85,12 @@ package struct Prober: Sendable {
     private var readsTargetsAt: Instant?
     /// The steps that may still be taken before this time. Answers must not speed the probes up.
     private var allowance = (steps: 0, until: Instant.zero)
-    private var burstEndsAt = Instant.zero
+    private var burst = (changes: 0, end: Instant.zero)
     private var calledWitnessesAt: Instant?
     private var effects: [Effect] = []
 
     private static let peersAtOnce = 8
-    private static let quiet = Duration.milliseconds(300)
-    private static let longestBurst = Duration.seconds(3)
+    private static let longestBurst = Duration.seconds(4)
     private static let shortPause = Duration.milliseconds(50)
     private static let roundLimit = Duration.seconds(1)
     /// For so long a peer counts as heard.
@@ -119,8 +118,9 @@ package struct Prober: Sendable {
         switch input {
         case .targetsMayDiffer:
             // Probes that are sent during a burst of changes are lost, and delay the routes that they wait for.
-            if readsTargetsAt == nil { burstEndsAt = now + Self.longestBurst }
-            let due = min(now + Self.quiet, burstEndsAt)
+            if readsTargetsAt == nil { burst = (0, now + Self.longestBurst) }
+            burst.changes += 1
+            let due = min(now + .milliseconds(min(200 + 10 * burst.changes, 1_500)), burst.end)
             readsTargetsAt = due
             wake(at: due)
         case .targets(let targets, let routed):

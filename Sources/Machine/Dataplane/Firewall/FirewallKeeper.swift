@@ -160,9 +160,11 @@ package struct FirewallKeeper {
         let (contents, sets) = (rules.contents, rules.filter?.sets ?? [])
         let isChanged = table.listing.map(contents.matches) != true
         if isChanged {
+            // Listing the flows walks the kernel's whole table, even if it is empty, as after a boot.
+            let hadFlows = KernelSetting(name: "netfilter/nf_conntrack_count").value ?? 0 > 0
             try FirewallCommand.apply(contents.script(for: table.name) + members.script(for: sets, in: table.name))
             // The flows end by themselves on a kernel that cannot list them.
-            if rules.masquerades, let subnet = rules.ownSubnet, var socket = try? FirewallSocket() {
+            if rules.masquerades, hadFlows, let subnet = rules.ownSubnet, var socket = try? FirewallSocket() {
                 try? socket.forgetUnansweredFlows(from: subnet, leaving: rules.network)
             }
         }

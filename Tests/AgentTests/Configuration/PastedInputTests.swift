@@ -93,6 +93,23 @@ import Testing
         }
     }
 
+    @Test func `a token survives a phone's corrections`() throws {
+        let key = try #require(ClusterKey(bytes: [0, 0, 0xFB, 0xE0] + Array(1...28)))
+        let token = JoinToken(key: key, clusterID: 2, seeds: [])
+        try #require(token.text.contains("--"))
+        let capital = "F" + token.text.dropFirst()
+        for text in [
+            capital, "Here. \(capital)", capital.replacing("--", with: "—"), "Felt1-\n" + capital.dropFirst(6),
+        ] {
+            for value in [text, "file:\(try scratch.file("token", text))"] {
+                #expect(try read(["--join", value]).joins == [.token(token)], "\(text)")
+            }
+        }
+        let host = "Felt1-gateway-in-the-second-cellar"
+        #expect(try read(["--join", "\(capital),\(host)"]).joins == [.token(token), .host(HostPort(parsing: host))])
+        #expect(throws: JoinTokenError.damaged) { try JoinToken(foundIn: String(capital.dropLast(9))) }
+    }
+
     @Test func `only one token counts`() throws {
         let (one, other) = (
             JoinToken(key: ClusterKey(), clusterID: 1, seeds: []).text,

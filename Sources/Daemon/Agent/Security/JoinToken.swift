@@ -25,6 +25,7 @@ package struct JoinToken: Hashable, Sendable {
     /// Whether a value of --join is meant as a token, perhaps a damaged one or one of a later release, and not as a
     /// host. A token is "felt", a number, a dash, and a body without dots and colons that is longer than such a host's.
     package static func isToken(_ text: String) -> Bool {
+        let text = uncorrected(text)
         guard text.hasPrefix("felt"), let dash = text.firstIndex(of: "-") else { return false }
         let version = text[..<dash].dropFirst(4)
         let body = text[dash...].dropFirst()
@@ -92,7 +93,9 @@ extension JoinToken {
 
     /// The whole tokens in a text. Ignores characters that no token has; the checksum tells where a token ends.
     static func all(in text: String) -> [JoinToken] {
-        let letters = Array(text.utf8.filter { Character(Unicode.Scalar($0)).isOfPlainName })
+        let plain = uncorrected(text).utf8.filter { Character(Unicode.Scalar($0)).isOfPlainName }
+        // A line may have ended within the prefix.
+        let letters = Array(uncorrected(String(decoding: plain, as: UTF8.self)).utf8)
         // The format's number makes the body begin with A.
         let marker = Array((prefix + "A").utf8)
         let starts = letters.indices.filter { letters[$0...].starts(with: marker) }
@@ -107,7 +110,13 @@ extension JoinToken {
 
     /// The words that look like tokens. Unlike host names, tokens have capital letters.
     private static func tokenWords(in text: String) -> [String] {
-        text.split { !$0.isOfPlainName }.map(String.init).filter { isToken($0) && $0.contains(where: \.isUppercase) }
+        uncorrected(text).split { !$0.isOfPlainName }.map(String.init)
+            .filter { isToken($0) && $0.contains(where: \.isUppercase) }
+    }
+
+    /// Undoes the corrections of phones and chat programs: a capital first letter, and a dash for two hyphens.
+    private static func uncorrected(_ text: String) -> String {
+        text.replacing("Felt1-A", with: prefix + "A").replacing("—", with: "--")
     }
 }
 

@@ -40,7 +40,7 @@ package struct DocumentError: Error, Equatable, CustomStringConvertible {
 
 /// Reads and writes documents.
 package enum DocumentFile {
-    private static let longest = 32 << 20
+    private static let longest = 64 << 20
     /// Keys of etcd, or elements of a list.
     static let mostEntries = 100_000
 

@@ -2,14 +2,22 @@ internal import ControlAPI
 
 /// Keys and values of etcd: the output of `etcdctl get --prefix`, also with `-w json`, or one JSON object.
 struct EtcdDump {
-    /// The value stays unparsed, because other programs' keys may hold anything.
-    typealias Entry = (key: String, value: ArraySlice<UInt8>)
+    /// A value is neither copied nor parsed until it is needed, because other programs' keys may hold anything.
+    enum Value {
+        case lines(ArraySlice<UInt8>)
+        case base64(String)
+        case member(JSONValue)
+    }
+
+    typealias Entry = (key: String, value: Value)
 
     private(set) var entries: [Entry] = []
+    private var keyBytes = 0
     private let file: String
 
     static let advice = "write what `etcdctl get --prefix \(FlannelDocument.prefix)` prints into it"
     private static let longestKey = 512
+    private static let mostKeyBytes = 8 << 20
     private static let longestValue = 64 << 10
 
     init(parsing bytes: [UInt8], file: String) throws {
@@ -23,25 +31,36 @@ struct EtcdDump {
 
     /// An entry's value, as flannel reads it.
     func json(_ entry: Entry) throws -> DocumentPlace {
-        guard entry.value.count <= Self.longestValue else {
+        let bytes: ArraySlice<UInt8>
+        switch entry.value {
+        case .lines(let lines): bytes = lines
+        case .base64(let text): bytes = try DocumentPlace(file: file, name: entry.key, value: .string(text)).bytes[...]
+        case .member(.string(let text)): bytes = ArraySlice(text.utf8)
+        case .member(let value): return DocumentPlace(file: file, name: entry.key, value: value)
+        }
+        guard bytes.count <= Self.longestValue else {
             throw DocumentError(file, at: entry.key, "is longer than \(Self.longestValue) bytes; \(Self.advice)")
         }
         do {
-            let value = try JSONValue(parsing: entry.value, repeatedKeys: .keepLast)
+            let value = try JSONValue(parsing: bytes, repeatedKeys: .keepLast)
             return DocumentPlace(file: file, name: entry.key, value: value)
         } catch {
             let problem =
-                entry.value.contains { $0 > 0x20 } ? "has a value that is not JSON (\(error))" : "has no value"
+                bytes.contains { $0 > 0x20 } ? "has a value that is not JSON (\(error))" : "has no value"
             throw DocumentError(file, at: entry.key, "\(problem); if the file is cut off, \(Self.advice) again")
         }
     }
 
-    private mutating func add(_ key: some Collection<UInt8>, _ value: ArraySlice<UInt8>) throws {
+    private mutating func add(_ key: some Collection<UInt8>, _ value: Value) throws {
         guard entries.count < DocumentFile.mostEntries else {
             throw DocumentError(file, "has more than \(DocumentFile.mostEntries) keys; \(Self.advice)")
         }
         guard key.count <= Self.longestKey else {
             throw DocumentError(file, "has a key of more than \(Self.longestKey) bytes; \(Self.advice)")
+        }
+        keyBytes += key.count
+        guard keyBytes <= Self.mostKeyBytes else {
+            throw DocumentError(file, "has more than \(Self.mostKeyBytes >> 20) MiB of keys; \(Self.advice)")
         }
         entries.append((String(decoding: key, as: UTF8.self).trimmed, value))
     }
@@ -57,9 +76,10 @@ struct EtcdDump {
             let line = bytes[start...].prefix { $0 != 0x0A && $0 != 0x0D }
             rest = bytes[line.endIndex...]
             if line.first == UInt8(ascii: "/") {
-                try add(line, [])
-            } else if let value = entries.last?.value {
-                entries[entries.count - 1].value = bytes[(value.isEmpty ? start : value.startIndex)..<line.endIndex]
+                try add(line, .lines([]))
+            } else if case .lines(let value)? = entries.last?.value {
+                let first = value.isEmpty ? start : value.startIndex
+                entries[entries.count - 1].value = .lines(bytes[first..<line.endIndex])
             } else if line.starts(with: "apiVersion:".utf8) {
                 throw kubernetes
             } else if line.first != UInt8(ascii: "#") {
@@ -72,6 +92,7 @@ struct EtcdDump {
     private mutating func readObject(_ bytes: [UInt8]) throws {
         let tree: JSONValue
         do { tree = try JSONValue(parsing: bytes) } catch {
+            if error.isTooLarge { throw DocumentError(file, "is too large: \(error); \(Self.advice)") }
             throw DocumentError(file, "is not JSON: \(error); if the file is cut off, \(Self.advice) again")
         }
         guard tree["apiVersion"] == nil else { throw kubernetes }
@@ -84,13 +105,10 @@ struct EtcdDump {
         if let pairs = try DocumentPlace(file: file, name: "", value: tree).member("kvs") {
             // Both are in base64. An empty value is left out.
             for pair in try pairs.elements {
-                try add(pair.required("key").bytes, ArraySlice(pair.member("value")?.bytes ?? []))
+                try add(pair.required("key").bytes, .base64(pair.member("value")?.text ?? ""))
             }
             return
         }
-        for member in tree.members {
-            let text = if case .string(let text) = member.value { text } else { member.value.line }
-            try add(member.key.utf8, ArraySlice(text.utf8))
-        }
+        for member in tree.members { try add(member.key.utf8, .member(member.value)) }
     }
 }

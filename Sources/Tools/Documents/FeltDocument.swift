@@ -57,6 +57,7 @@ package struct FeltDocument {
     package init(parsing bytes: [UInt8], file: String) throws {
         let tree: JSONValue
         do { tree = try JSONValue(parsing: bytes) } catch {
+            if error.isTooLarge { throw DocumentError(file, "is too large: \(error); restore a backup instead") }
             throw DocumentError(
                 file, "is not JSON: \(error); name a file that leasectl export wrote, or another --format")
         }
@@ -83,7 +84,7 @@ package struct FeltDocument {
         let address = { (key: String) in try place.required(key).parsed { try IPv4Address(parsing: $0) } }
         let backend = try place.required("backend")
         guard let kind = BackendKind(label: try backend.text) else {
-            throw backend.error("is not vxlan, host-gw or alloc; write one of them")
+            throw backend.error("is not vxlan, host-gw, wireguard or alloc; write one of them")
         }
         let network = try place.required("network").parsed { try IPv4Block(parsing: $0) }
         let length = try place.required("subnetLength").number(in: 1...30)

@@ -38,9 +38,13 @@ package enum InputFile {
             if count < 0, errno == EAGAIN || errno == EINTR { continue }
             guard count > 0 else { throw SystemFailure(call: "read", code: errno) }
             guard bytes.count + count <= limit else { throw SystemFailure(call: "read", code: EFBIG) }
+            // An array that keeps doubling would need up to three times the limit.
+            if bytes.count > limit / 8 { bytes.reserveCapacity(limit) }
             bytes += chunk[..<count]
         }
-        return utf8(bytes)
+        bytes = utf8(bytes)
+        guard bytes.count <= limit else { throw SystemFailure(call: "read", code: EFBIG) }
+        return bytes
     }
 
     package static func text(_ path: String, limit: Int = 1 << 20) throws(SystemFailure) -> String {
@@ -82,20 +86,25 @@ package enum InputFile {
     }
 
     /// Converts UTF-16, which PowerShell's `>` writes. Without a mark, the zero byte of an ASCII character shows it.
-    private static func utf8(_ bytes: [UInt8]) -> [UInt8] {
-        var bytes = bytes
-        if bytes.count >= 2, bytes.count.isMultiple(of: 2) {
-            let isLittleEndian = bytes.starts(with: [0xFF, 0xFE]) || bytes[1] == 0
-            let isBigEndian = bytes.starts(with: [0xFE, 0xFF]) || bytes[0] == 0
-            if isLittleEndian != isBigEndian {
-                let units = stride(from: 0, to: bytes.count, by: 2).map { index -> UInt16 in
-                    let unit = UInt16(bytes[index]) << 8 | UInt16(bytes[index + 1])
-                    return isLittleEndian ? unit.byteSwapped : unit
-                }
-                bytes = Array(String(decoding: units, as: UTF16.self).utf8)
-            }
+    package static func utf8(_ bytes: [UInt8]) -> [UInt8] {
+        var text = bytes
+        if text.count >= 2, text.count.isMultiple(of: 2) {
+            let isLittleEndian = text.starts(with: [0xFF, 0xFE]) || text[1] == 0
+            let isBigEndian = text.starts(with: [0xFE, 0xFF]) || text[0] == 0
+            if isLittleEndian != isBigEndian { text = utf8(fromUTF16: text, isLittleEndian: isLittleEndian) }
         }
-        if bytes.starts(with: byteOrderMark) { bytes.removeFirst(byteOrderMark.count) }
-        return bytes
+        if text.starts(with: byteOrderMark) { text.removeFirst(byteOrderMark.count) }
+        return text
+    }
+
+    private static func utf8(fromUTF16 bytes: [UInt8], isLittleEndian: Bool) -> [UInt8] {
+        let units = (0..<bytes.count / 2).lazy.map { index -> UInt16 in
+            let unit = UInt16(bytes[2 * index]) << 8 | UInt16(bytes[2 * index + 1])
+            return isLittleEndian ? unit.byteSwapped : unit
+        }
+        var text: [UInt8] = []
+        text.reserveCapacity(units.reduce(0) { $0 + ($1 < 0x80 ? 1 : 3) })
+        _ = transcode(units.makeIterator(), from: UTF16.self, to: UTF8.self, stoppingOnError: false) { text.append($0) }
+        return text
     }
 }

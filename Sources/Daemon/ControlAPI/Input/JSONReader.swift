@@ -13,7 +13,7 @@ extension JSONValue {
     package static let deepest = 64
 
     /// Reads JSON (RFC 8259) in linear time. Also accepts a byte order mark, and a comma before a closing bracket.
-    /// - Parameter mostValues: bounds the memory, at about 100 bytes a value.
+    /// - Parameter mostValues: bounds the memory, at 150 bytes a value. Long texts use up the share of several.
     package init(
         parsing bytes: some Collection<UInt8>, repeatedKeys: RepeatedKeys = .refuse, mostValues: Int = 750_000
     ) throws(JSONError) {
@@ -34,6 +34,8 @@ package struct JSONError: Error, Hashable, Sendable, CustomStringConvertible {
     package let line: Int
     package let column: Int
     package let problem: String
+    /// Whether the text may be JSON, but exceeds a limit on its size.
+    package var isTooLarge = false
 
     package var description: String { "line \(line), column \(column): \(problem)" }
 }
@@ -46,8 +48,12 @@ private struct JSONReader {
     private let start: Int
     private var position: Int
     private var values = 0
+    /// An estimate of the bytes that the values take.
+    private var memory = 0
 
     private static let longestKey = 4_096
+    private static let longestText = 4 << 20
+    private static let mostMembers = 100_000
     private static let escapes: [Unicode.Scalar: Unicode.Scalar] = [
         "\"": "\"", "\\": "\\", "/": "/", "b": "\u{8}", "f": "\u{C}", "n": "\n", "r": "\r", "t": "\t",
     ]
@@ -68,7 +74,8 @@ private struct JSONReader {
     private mutating func value(depth: Int) throws(JSONError) -> JSONValue {
         skipBlanks()
         values += 1
-        guard values <= mostValues else { throw error("more than \(mostValues) values") }
+        guard values <= mostValues else { throw tooLarge("more than \(mostValues) values") }
+        try allocate(90)
         switch next {
         case "{", "[":
             guard depth < JSONValue.deepest else { throw error("nested more than \(JSONValue.deepest) levels deep") }
@@ -96,6 +103,7 @@ private struct JSONReader {
         while try hasMore(before: "}", isFirst: members.isEmpty) {
             let place = position
             guard next == "\"" else { throw expected("a key in double quotes") }
+            guard members.count < Self.mostMembers else { throw tooLarge("more than \(Self.mostMembers) keys") }
             let key = try string()
             guard key.utf8.count <= Self.longestKey else {
                 throw error("a key is longer than \(Self.longestKey) bytes", at: place)
@@ -138,6 +146,7 @@ private struct JSONReader {
             _ = skip("+") || skip("-")
             try digits()
         }
+        try allocateText(position - first)
         return .number(String(decoding: bytes[first..<position], as: UTF8.self))
     }
 
@@ -153,6 +162,7 @@ private struct JSONReader {
         while true {
             let first = position
             while case let byte = next.value, byte >= 0x20, byte != 0x22, byte != 0x5C { position += 1 }
+            try allocateText(position - first, after: text.utf8.count)
             guard let plain = String(validating: bytes[first..<position], as: UTF8.self) else {
                 throw error("the text is not UTF-8", at: first)
             }
@@ -187,6 +197,21 @@ private struct JSONReader {
         return unit
     }
 
+    private mutating func allocate(_ count: Int) throws(JSONError) {
+        memory += count
+        guard memory / 150 <= mostValues else { throw tooLarge("the values need too much memory") }
+    }
+
+    /// A string holds 15 bytes in place, and doubles its storage when it grows.
+    /// - Parameter present: the text's bytes so far. They end with an escaped character of up to four bytes.
+    private mutating func allocateText(_ count: Int, after present: Int = 0) throws(JSONError) {
+        guard present + count <= Self.longestText else {
+            throw tooLarge("a value is longer than \(Self.longestText >> 20) MiB")
+        }
+        guard present + count > 15 else { return }
+        try allocate(next == "\\" || present > 0 ? 2 * (count + 4) + (present < 20 ? 80 : 0) : count + 48)
+    }
+
     /// The next byte. NUL at the end, which no rule accepts.
     private var next: Unicode.Scalar { Unicode.Scalar(position < bytes.count ? bytes[position] : 0) }
 
@@ -207,6 +232,12 @@ private struct JSONReader {
         }
         let hint = found == "/" || found == "#" ? " (JSON has no comments)" : ""
         return error("expected \(what), found '\(found == "\"" ? "\"" : found.escaped(asASCII: true))'\(hint)")
+    }
+
+    private func tooLarge(_ problem: String) -> JSONError {
+        var found = error(problem)
+        found.isTooLarge = true
+        return found
     }
 
     private func error(_ problem: String, at place: Int? = nil) -> JSONError {

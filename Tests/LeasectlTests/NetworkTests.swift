@@ -169,4 +169,18 @@ import Testing
             #expect(read("daemon.json") == broken)
         }
     }
+
+    @Test(arguments: [
+        nil, #"{"bridge": null, "default-network-opts": null}"#, #"{"default-network-opts": {"bridge": null}}"#,
+    ])
+    func `settings that are missing or null are written, and the copy never gets them`(original: String?) throws {
+        if let original { try write(original, to: "daemon.json") }
+        try docker("\(Self.noNetwork)\n'version --format') echo 29.1.2;;\n\(Self.withNftables)")
+        for mtu in ["1450", "1300"] {
+            try write("FLANNEL_SUBNET=10.244.7.1/24\nFLANNEL_MTU=\(mtu)\n", to: "subnet.env")
+            #expect(try run(["--compose", "--daemon-file", "\(folder)/daemon.json"]).status == 0)
+            #expect(read("daemon.json").contains(mtu) && read("daemon.json").contains("bip"))
+            #expect(read("daemon.json.before-felt") == original ?? "{}\n")
+        }
+    }
 }

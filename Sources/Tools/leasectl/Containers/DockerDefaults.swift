@@ -44,9 +44,10 @@ struct DockerDefaults {
     }
 
     private func parsed(by parse: ([UInt8]) throws -> JSONValue) throws -> JSONValue {
-        guard let present, !present.allSatisfy({ $0 <= UInt8(ascii: " ") }) else { return .object([:]) }
+        let text = InputFile.utf8(present ?? [])
+        guard !text.allSatisfy({ $0 <= UInt8(ascii: " ") }) else { return .object([:]) }
         let found: JSONValue
-        do { found = try parse(present) } catch { throw DocumentError(path, "\(error)") }
+        do { found = try parse(text) } catch { throw DocumentError(path, "\(error)") }
         guard case .object = found else { throw DocumentError(path, "is not a JSON object; correct it first") }
         return found
     }
@@ -102,11 +103,12 @@ struct DockerDefaults {
         try check(daemon, for: lease)
         // docker0 must not use the lease, nor remember it from an earlier start. dockerd refuses an address for a
         // bridge that the user names, and for "none".
-        let namesBridge = daemon["--bridge"] != nil || (settings["bridge"] ?? .string("")) != .string("")
+        let namesBridge = daemon["--bridge"] != nil || settings.given("bridge") != nil
         var bridge: IPv4Address?
         if case .string(let text)? = settings["bip"] { bridge = Self.address(in: text) }
         if !namesBridge, daemon["--bip"] == nil, bridge.map({ lease.subnet.contains($0) }) ?? true {
-            guard bridge == nil || settings["fixed-cidr"] == nil && settings["default-gateway"] == nil else {
+            guard bridge == nil || settings.given("fixed-cidr") == nil && settings.given("default-gateway") == nil
+            else {
                 throw refusal("docker0 has to leave \(lease.subnet); remove fixed-cidr and default-gateway first")
             }
             settings["bip"] = .string(present ?? "172.17.0.1/16")
@@ -116,13 +118,20 @@ struct DockerDefaults {
         ])
         if release >= 24 {
             let prefix = "com.docker.network."
-            var drivers = settings["default-network-opts"] ?? .object([:])
-            var options = drivers["bridge"] ?? .object([:])
+            var drivers = settings.given("default-network-opts") ?? .object([:])
+            var options = drivers.given("bridge") ?? .object([:])
             options["\(prefix)driver.mtu"] = .string("\(lease.mtu ?? 1_450)")
             if isFirewallOfNftables { options["\(prefix)bridge.gateway_mode_ipv4"] = .string("nat-unprotected") }
             drivers["bridge"] = options
             settings["default-network-opts"] = drivers
         }
         return settings.pretty + "\n"
+    }
+}
+
+extension JSONValue {
+    /// For dockerd, null and an empty text leave a setting unset.
+    fileprivate func given(_ key: String) -> JSONValue? {
+        self[key].flatMap { $0 == .null || $0 == .string("") ? nil : $0 }
     }
 }

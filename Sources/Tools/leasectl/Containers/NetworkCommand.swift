@@ -185,8 +185,9 @@ struct NetworkCommand: ParsableCommand {
             // dockerd does not start if an interface covers its whole pool.
             try lease.checkFree(forNetworksOf: DockerDefaults.networkLength(in: lease.subnet))
             try Files.makeDirectories(Files.parent(of: file.place))
-            if let present = file.present, try !isForCompose(lease) || !Files.exists(file.copy) {
-                try Files.write(present, to: file.copy, mode: file.mode)
+            if try !isForCompose(lease) || !Files.exists(file.copy) {
+                // Also if there was no file. Otherwise the next change would keep Felt's own text as the original.
+                try Files.write(file.present ?? Array("{}\n".utf8), to: file.copy, mode: file.mode)
                 Console.note("kept a copy of \(daemonFile) as \(file.copy)")
             }
             try Files.write(Array(text.utf8), to: file.place, mode: file.mode)

@@ -90,6 +90,41 @@ extension Integration {
             }
         }
 
+        @Test(arguments: Firewall.allCases)
+        func `gossip's port opens on a second interface, unless the administrator closes that`(firewall: Firewall)
+            async throws
+        {
+            let lab = try Lab(nodes: 1)
+            let (node, host) = (lab.nodes[0], try lab.addNamespace("host"))
+            let machine = try await Machine(node)
+            Firewall.prepare(machine)
+            let services = try await firewall.start(on: machine)
+            defer { withExtendedLifetime(services) {} }
+            try await node.bringUp()
+            try lab.connectSecondLAN(host, to: node)
+            func expect(isOpen: Bool, after command: String = "true") async throws {
+                try machine.mustRun(["sh", "-euc", command], environment: node.options.environment)
+                try await waitUntil("the port is \(isOpen ? "open" : "closed") after `\(command)`") {
+                    let before = try node.leasectl.count("datagramsNotFelt")
+                    try host.shell("echo no gossip | socat -u - UDP-SENDTO:192.168.60.1:8473; sleep 1")
+                    return try (node.leasectl.count("datagramsNotFelt") > before) == isOpen ? nil : "it is not"
+                }
+            }
+            try await expect(isOpen: true)
+            let closing = firewall == .ufw ? "ufw deny in on eth1" : "firewall-cmd --zone=drop --change-interface=eth1"
+            try await expect(isOpen: false, after: closing)
+            try await node.restart()
+            try await expect(isOpen: false)
+            if firewall == .firewalld {
+                try await expect(isOpen: true, after: "firewall-cmd --zone=work --add-source=\(Lab.secondLANHost)")
+                return
+            }
+            try await expect(isOpen: true, after: "ufw delete deny in on eth1")
+            node.options.extra = ["--iface", "eth0"]
+            try await node.restart()
+            try await expect(isOpen: false)
+        }
+
         @Test func `a drop rule that Docker adds, removes and adds again never cuts a container off for long`()
             async throws
         {

@@ -38,6 +38,11 @@ extension ClusterView {
             masquerades: context.masquerades, runtimes: runtimes,
             keepsRuntimes: context.configuration.keepsRuntimeRules,
             sharedPort: dataplane.wireGuard?.sharing)
+        // In an insecure cluster, every host that reaches the port is a member.
+        if !context.configuration.insecure, let own = gossip.ledger?.own {
+            situation.firewall?.runtimes.pathAddresses = own.endpoints.compactMap(\.address.v4)
+            situation.firewall?.runtimes.pathPorts = runtimes.ports.filter { $0 != settings.vxlanPort }
+        }
         situation.firewall?.forwardsContainers = dataplane.forwardsContainers
         situation.firewall?.address = reconciler.underlay.address
         situation.firewall?.filter = PacketFilter(

@@ -98,7 +98,7 @@ package struct FirewallKeeper {
             if others.usesTables {
                 attempt { try plan.runtimes.keepTables(behind: isGuarded ? rules : nil, on: interfaces) }
             }
-            if others.hasFirewalld { attempt { try firewalld.keep(plan.runtimes) } }
+            if others.hasFirewalld { attempt { try firewalld.keep(plan.runtimes, on: interfaces) } }
         } else if !hasSwept {
             hasSwept = attempt { try !plan.runtimes.remove(among: others).isEmpty }
         }

@@ -5,6 +5,10 @@ struct FirewalldZones {
     struct Zone {
         var interfaces: [String] = []
         var sources: [IPv4Block] = []
+        /// Also single addresses and sets.
+        var hasSources = false
+        /// False if the administrator has chosen to accept, drop or reject everything.
+        var hasDefaultTarget = false
         /// Only Felt's.
         var richRules: [String] = []
     }
@@ -26,6 +30,9 @@ struct FirewalldZones {
                 zones[name, default: Zone()].interfaces = Array(words.dropFirst())
             } else if words.first == "sources:" {
                 zones[name, default: Zone()].sources = words.compactMap { try? IPv4Block(parsing: $0) }
+                zones[name]?.hasSources = words.count > 1
+            } else if words.first == "target:" {
+                zones[name, default: Zone()].hasDefaultTarget = words.last == "default"
             } else if words.contains(Self.mark) {
                 zones[name, default: Zone()].richRules.append(words.joined(separator: " "))
             }
@@ -41,7 +48,7 @@ struct FirewalldZones {
     ///
     /// The tunnels' devices join the zone `trusted`, and so do this node's containers. Peers that send without a tunnel
     /// are known only by their containers' addresses.
-    func changes(for rules: RuntimeRules) throws(FirewallError) -> [[String]] {
+    func changes(for rules: RuntimeRules, alternatives: [String]) throws(FirewallError) -> [[String]] {
         var changes = rules.devices.filter { !trusted.interfaces.contains($0) }.map { "--change-interface=\($0)" }
         let source = rules.usesPlainRoutes ? rules.network : rules.ownSubnet
         if let source, !trusted.sources.contains(source) { changes.append("--add-source=\(source)") }
@@ -50,10 +57,31 @@ struct FirewalldZones {
             rules.network.contains($0) && $0 != source && $0.prefixLength == rules.ownSubnet?.prefixLength
         }
         changes += former.map { "--remove-source=\($0)" }
-        let zone = try zone(of: rules.underlay)
-        let ports = rules.ports.map { "rule \(Self.mark) family=\"ipv4\" port port=\"\($0)\" protocol=\"udp\" accept" }
-            .filter { zones[zone]?.richRules.contains($0) != true }.map { "--add-rich-rule=\($0)" }
-        return (ports.isEmpty ? [] : [["--zone=\(zone)"] + ports]) + changes.map { ["--zone=trusted", $0] }
+        return try portChanges(for: rules, alternatives: alternatives) + changes.map { ["--zone=trusted", $0] }
+    }
+
+    /// Opens the ports in each zone that may get peers' packets, and closes gossip's in the others. A zone with sources
+    /// precedes the zone of the interface.
+    private func portChanges(for rules: RuntimeRules, alternatives: [String]) throws(FirewallError) -> [[String]] {
+        var open: [String: [UInt16]] = [:]
+        for interface in alternatives { open[try zone(of: interface)] = rules.pathPorts }
+        for (name, zone) in zones where zone.hasSources && !rules.pathPorts.isEmpty { open[name] = rules.ports }
+        open = open.filter { zones[$0.key]?.hasDefaultTarget == true }
+        open[try zone(of: rules.underlay)] = rules.ports
+        return zones.sorted { $0.key < $1.key }.flatMap { name, zone -> [[String]] in
+            let wanted = (open[name] ?? []).map(Self.richRule)
+            let missing = wanted.filter { !zone.richRules.contains($0) }
+            // Only gossip's port is certain to be this network's: networks can share VXLAN's.
+            let surplus = rules.ports.prefix(1).map(Self.richRule).filter {
+                zone.richRules.contains($0) && !wanted.contains($0)
+            }
+            return [missing.map { "--add-rich-rule=\($0)" }, surplus.map { "--remove-rich-rule=\($0)" }]
+                .filter { !$0.isEmpty }.map { ["--zone=\(name)"] + $0 }
+        }
+    }
+
+    private static func richRule(for port: UInt16) -> String {
+        "rule \(mark) family=\"ipv4\" port port=\"\(port)\" protocol=\"udp\" accept"
     }
 
     /// Our settings, as firewall-cmd's options name them.
@@ -79,14 +107,16 @@ struct FirewalldZones {
 struct FirewalldKeeper {
     /// What was last found in place, and firewalld's table at that time. firewall-cmd takes half a second, so it is asked
     /// again only if one of them has changed.
-    private var kept: (rules: RuntimeRules, table: String)?
+    private var kept: (rules: RuntimeRules, alternatives: [String], table: String)?
 
     /// - Returns: whether anything was changed.
-    mutating func keep(_ rules: RuntimeRules) throws(FirewallError) -> Bool {
+    mutating func keep(_ rules: RuntimeRules, on interfaces: Interfaces) throws(FirewallError) -> Bool {
         let table = try? FirewallCommand.run(["nft", "--json", "--terse", "list", "table", "inet", "firewalld"])
-        if let kept, kept.rules == rules, kept.table == table { return false }
-        let changes = try FirewalldZones.read().changes(for: rules)
-        kept = changes.isEmpty ? table.map { (rules, $0) } : nil
+        if let kept, kept.rules == rules, kept.alternatives == interfaces.alternatives, kept.table == table {
+            return false
+        }
+        let changes = try FirewalldZones.read().changes(for: rules, alternatives: interfaces.alternatives)
+        kept = changes.isEmpty ? table.map { (rules, interfaces.alternatives, $0) } : nil
         for change in changes { _ = try FirewallCommand.run(["firewall-cmd"] + change) }
         return !changes.isEmpty
     }

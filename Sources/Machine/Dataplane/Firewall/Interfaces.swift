@@ -17,6 +17,8 @@ struct Interfaces: Hashable, Sendable {
     var uplinks: [String] = []
     /// All that lead out of the machine, besides the tunnels.
     var exits: [String] = []
+    /// They have an address that the node publishes, and are not the underlay.
+    var alternatives: [String] = []
     /// The bridges with an address of this node's subnet.
     var ownBridges: [String] = []
     var overlaps: [Overlap] = []
@@ -45,6 +47,8 @@ extension Interfaces {
             let hasContainers = own.contains { plan.runtimes.ownSubnet?.contains($0.address) == true }
             let isUplink = link.name == plan.runtimes.underlay || outward.contains(link.index) && !hasContainers
             let isInside = isBridge || own.allSatisfy { entry in networks.contains { $0.contains(entry.address) } }
+            let isPublished = own.contains { plan.runtimes.pathAddresses.contains($0.address) }
+            if isPublished, link.name != plan.runtimes.underlay { alternatives.append(link.name) }
             if isUplink { uplinks.append(link.name) }
             if isUplink || !isInside { exits.append(link.name) }
             if isBridge, hasContainers { ownBridges.append(link.name) }

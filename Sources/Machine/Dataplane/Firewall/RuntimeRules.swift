@@ -18,6 +18,10 @@ package struct RuntimeRules: Hashable, Sendable {
     /// UDP ports at which peers reach this node, on `underlay`. Gossip's is the first.
     package var ports: [UInt16]
     package var underlay: String
+    /// The node's published addresses, and the ports at which a path may end there: all but VXLAN's. On other interfaces
+    /// than `underlay`, they override only a firewall's default.
+    package var pathAddresses: [IPv4Address] = []
+    package var pathPorts: [UInt16] = []
     /// The bridge of the containers that --cni-conf configures. Docker and podman add rules for theirs.
     package var bridge: String?
 
@@ -39,7 +43,7 @@ package struct RuntimeRules: Hashable, Sendable {
     /// - Returns: whether anything was changed.
     func keepTables(behind own: TrafficRules?, on interfaces: Interfaces) throws(FirewallError) -> Bool {
         let tables = try IPTables.read()
-        return try tables.replace(mark, by: forwarding(tables, own, interfaces) + local(tables))
+        return try tables.replace(mark, by: forwarding(tables, own, interfaces) + local(tables, interfaces))
     }
 
     /// Removes our rules from iptables and our settings from firewalld.
@@ -68,9 +72,12 @@ package struct RuntimeRules: Hashable, Sendable {
     private var mark: String { "-m comment \(IPTables.mark)\(network)\"" }
 
     /// In the format of iptables-save.
-    private func rule(_ chain: String, _ condition: String, to target: String = "ACCEPT") -> IPTables.Rule {
+    private func rule(_ chain: String, _ condition: String, to target: String = "ACCEPT", isLast: Bool = false)
+        -> IPTables.Rule
+    {
         IPTables.Rule(
-            table: chain == "PREROUTING" ? "raw" : "filter", text: "\(chain) \(condition) \(mark) -j \(target)")
+            table: chain == "PREROUTING" ? "raw" : "filter", text: "\(chain) \(condition) \(mark) -j \(target)",
+            isLast: isLast)
     }
 
     private func plain(_ names: [String]) -> [String] { names.filter { $0.plainInterfacePrefix == $0 } }
@@ -112,12 +119,12 @@ package struct RuntimeRules: Hashable, Sendable {
         // A way out for all containers, however they are attached, as flannel gives them.
         return rules
             + (exits.map { "-s \(ownSubnet) -o \($0)" } + ["-d \(ownSubnet) \(answers)"]).map {
-                IPTables.Rule(table: "filter", text: rule("FORWARD", $0).text, isLast: true)
+                rule("FORWARD", $0, isLast: true)
             }
     }
 
     /// For feltd's own packets and the tunnels'.
-    private func local(_ tables: IPTables) -> [IPTables.Rule] {
+    private func local(_ tables: IPTables, _ interfaces: Interfaces) -> [IPTables.Rule] {
         let udp = "-p udp -m udp"
         // Between the ends of a path, for feltd's probes, `leasectl ping` and doctor.
         let probes =
@@ -135,11 +142,17 @@ package struct RuntimeRules: Hashable, Sendable {
             // doctor's test packets, which it would take for containers' packets that are dropped.
             let tests = ["-d \(network) \(udp) --dport 33434"]
             rules += (outer + paths("-o") + tests).map { rule("OUTPUT", $0) }
+            rules += plain(interfaces.alternatives).flatMap { name in
+                pathPorts.map { rule("OUTPUT", "-o \(name) \(udp) --sport \($0)", isLast: true) }
+            }
         }
         if tables.filters("filter", "INPUT", besides: mark) {
             let open = ports.filter { !tables.admitsChosenHosts(to: $0, of: ports) }
             let outer = plain([underlay]).flatMap { name in open.map { "-i \(name) \(udp) --dport \($0)" } }
             rules += (outer + paths("-i")).map { rule("INPUT", $0) }
+            rules += plain(interfaces.alternatives).flatMap { name in
+                open.filter(pathPorts.contains).map { rule("INPUT", "-i \(name) \(udp) --dport \($0)", isLast: true) }
+            }
         }
         return rules
     }

@@ -16,6 +16,10 @@ enum FuzzTarget: String, CaseIterable {
     case gossip
     /// The contents of records and database rows.
     case record
+    /// A test packet of the data path. It is not sealed.
+    case probe
+    /// A relayed packet, after it was opened.
+    case frame
     case keyring
     case token
     case control
@@ -38,6 +42,8 @@ enum FuzzTarget: String, CaseIterable {
         case .datagram: Self.datagram(bytes)
         case .gossip: GossipDriver.run(bytes)
         case .record: Self.record(bytes)
+        case .probe: PathDriver.probe(bytes)
+        case .frame: PathDriver.frame(bytes)
         case .keyring: Self.keyring(bytes)
         case .token:
             if let token = try? JoinToken(foundIn: String(decoding: bytes, as: UTF8.self)) {

@@ -1,12 +1,12 @@
-internal import Addressing
-internal import LeaseLedger
+package import Addressing
+package import LeaseLedger
 
 /// Decides where the WireGuard packets go that pass through feltd. Pure: `FrameRelay` has the sockets.
 ///
 /// A frame is sealed like gossip, and holds: sender 8 · receiver 8 (the beginnings of their nodeIDs) · the packet.
 /// WireGuard authenticates the packet itself and drops replays. For WireGuard, each peer has an address in 127.0.0.0/8.
-struct FrameRouter: Sendable {
-    enum Route: Hashable {
+package struct FrameRouter: Sendable {
+    package enum Route: Hashable, Sendable {
         /// `isShared`: both WireGuard devices use gossip's port, so a packet needs no frame. Sent without one, it draws
         /// the peer's kernel onto the direct path.
         case direct(Endpoint, isShared: Bool)
@@ -15,7 +15,7 @@ struct FrameRouter: Sendable {
         case unknown
     }
 
-    enum Action: Equatable {
+    package enum Action: Equatable {
         case sendFrame([UInt8], to: Endpoint)
         case sendPacket([UInt8], to: Endpoint)
         /// Send the frame on as it came.
@@ -40,12 +40,12 @@ struct FrameRouter: Sendable {
     private var owners: [IPv4Address: UInt64] = [:]
 
     /// - Parameter relays: false with --no-relay.
-    init(nodeID: NodeID, relays: Bool) { (own, self.relays) = (Self.tag(nodeID), relays) }
+    package init(nodeID: NodeID, relays: Bool) { (own, self.relays) = (Self.tag(nodeID), relays) }
 
     private static func tag(_ node: NodeID) -> UInt64 { UInt64(truncatingIfNeeded: node.bits >> 64) }
 
     /// - Parameter route: nil if the node is no longer a member.
-    mutating func setRoute(_ route: Route?, to node: NodeID) {
+    package mutating func setRoute(_ route: Route?, to node: NodeID) {
         let tag = Self.tag(node)
         guard let route else {
             if let gone = peers.removeValue(forKey: tag) { owners[gone.address] = nil }
@@ -60,10 +60,10 @@ struct FrameRouter: Sendable {
         peers[tag]?.route = route
     }
 
-    func loopbackAddress(of node: NodeID) -> IPv4Address? { peers[Self.tag(node)]?.address }
+    package func loopbackAddress(of node: NodeID) -> IPv4Address? { peers[Self.tag(node)]?.address }
 
     /// WireGuard has sent a packet to a peer's loopback address.
-    func route(packet: [UInt8], sentTo address: IPv4Address) -> Action {
+    package func route(packet: [UInt8], sentTo address: IPv4Address) -> Action {
         guard let tag = owners[address], let peer = peers[tag] else { return .drop }
         let hop: Endpoint?
         switch peer.route {
@@ -80,7 +80,7 @@ struct FrameRouter: Sendable {
     }
 
     /// A frame has arrived. It is passed on only from one direct path to another, so it makes at most one hop.
-    mutating func route(frame: [UInt8], from source: Endpoint) -> Action {
+    package mutating func route(frame: [UInt8], from source: Endpoint) -> Action {
         var reader = ByteReader(frame)
         guard let sender = try? reader.integer(UInt64.self), let receiver = try? reader.integer(UInt64.self),
             reader.remaining > 0, sender != receiver, let peer = peers[sender]

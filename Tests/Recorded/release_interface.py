@@ -1,9 +1,13 @@
 """What other programs can rely on, one line each, as the running programs show it. The list may only grow."""
 
+import contextlib
 import http.client
 import json
 import re
+import socket
+import socketserver
 import subprocess
+import threading
 import time
 
 from commands import run
@@ -21,6 +25,13 @@ ROUTES = [
     "/trace?address=10.244.2.1", "/api/status", "/api/leases", "/api/members", "/api/events",
     "/api/trace?address=10.244.2.1",
 ]
+VARIABLES = {
+    "LEASECTL_SOCKET": ["leasectl", "token"],
+    "LEASECTL_DATABASE": ["leasectl", "db", "check"],
+    "LEASECTL_INSTANCE": ["leasectl", "token"],
+    "FELT_WEB_LISTEN": ["felt-web"],
+    "FELT_WEB_INSTANCE": ["felt-web"],
+}
 TYPES = {bool: "boolean", int: "number", float: "number", str: "string", list: "array", dict: "object"}
 
 
@@ -48,6 +59,23 @@ def settings(lab, names):
     return {f"setting {name}" for name in names if is_known(name)}
 
 
+def variables(lab, names):
+    """Each program gets one wrong variable, and names it or its value in the error."""
+
+    def error(variable, program, *words):
+        command = lab.on(3, "env", f"{variable}={wrong}", lab.programs / program, *words)
+        return subprocess.run(command, capture_output=True, text=True, timeout=30, check=False).stderr
+
+    wrong, absent = lab.folder / "wrong", lab.folder / "absent"
+    assert "unknown" in error("FELTD_NO_SUCH_SETTING", "feltd", "--config", absent)
+    for variable in ("FELTD_" + name.upper().replace("-", "_") for name in names):
+        if "unknown" not in error(variable, "feltd", "--config", absent):
+            yield f"variable {variable}"
+    for variable, words in VARIABLES.items():
+        if (lab.programs / words[0]).exists() and str(wrong) in error(variable, *words):
+            yield f"variable {variable}"
+
+
 def keys(place, value):
     """The path and type of each value. A null has no type."""
     yield place if value is None else f"{place}: {TYPES[type(value)]}"
@@ -66,10 +94,10 @@ def answers(lab):
         except (RuntimeError, ValueError) as error:
             # Not every release has every command.
             print(f"no JSON from {command}: {error}")
-    socket = str(lab.socket(1))
-    yield from (f"method {name}" for name in ask(socket, "hello", timeout=30)["methods"])
+    path = str(lab.socket(1))
+    yield from (f"method {name}" for name in ask(path, "hello", timeout=30)["methods"])
     for method in METHODS:
-        yield from keys(f"json socket {method} $", ask(socket, method, timeout=30))
+        yield from keys(f"json socket {method} $", ask(path, method, timeout=30))
     yield from (f"subnet.env {name}" for name in re.findall(r"(?m)^(\w+)=", (lab.folder / "subnet1.env").read_text()))
 
 
@@ -96,11 +124,43 @@ def routes(lab):
                     yield from (f"label {name} {label}" for label in re.findall(r'(\w+)="', labels))
 
 
+def with_wireguard(path):
+    """A second control socket, whose answers show WireGuard in use. This kernel may not have it."""
+    peer = {"publicKey": "", "endpoint": "", "subnets": [], "handshakeSeconds": 1, "receivedBytes": 1, "sentBytes": 1}
+
+    def extend(value):
+        if "inSync" in value:
+            value["unencrypted"] = 0
+        if "claimEpoch" in value and value.get("self") is False:
+            value["wireGuard"] = peer
+        return value
+
+    class Proxy(socketserver.StreamRequestHandler):
+        def handle(self):
+            with socket.socket(socket.AF_UNIX) as feltd, contextlib.suppress(OSError):
+                feltd.connect(str(path))
+                threading.Thread(target=self.answer, args=[feltd], daemon=True).start()
+                for line in self.rfile:
+                    feltd.sendall(line)
+                feltd.shutdown(socket.SHUT_RDWR)
+
+        def answer(self, feltd):
+            with contextlib.suppress(OSError):
+                for line in feltd.makefile("rb"):
+                    self.request.sendall(json.dumps(json.loads(line, object_hook=extend)).encode() + b"\n")
+
+    server = socketserver.ThreadingUnixStreamServer(f"{path}.proxy", Proxy)
+    server.daemon_threads = True
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    return server.server_address
+
+
 def observe(lab, has_web):
     lines = set()
     for program in ["feltd", "leasectl"] + ["felt-web"] * has_web:
         lines.update(commands(json.loads(run(str(lab.programs / program), "--experimental-dump-help"))["command"]))
-    lines |= settings(lab, re.findall(r"(?m)^\w+ feltd --(.*)", "\n".join(lines)))
+    names = re.findall(r"(?m)^\w+ feltd --(.*)", "\n".join(lines))
+    lines.update(settings(lab, names), variables(lab, names))
     lab.start(1, "--network", "10.244.0.0/16", "--subnet", "10.244.1.0/24")
     lab.start(2, "--join", lab.leasectl(1, "token").strip(), "--subnet", "10.244.2.0/24")
     for node in (1, 2):
@@ -108,7 +168,7 @@ def observe(lab, has_web):
     wait_until("n1 has probed n2", lambda: any(member.get("rttMilliseconds") for member in lab.json(1, "members")))
     wait_until("n1 has stored n2", lambda: lab.json(1, "db", "check")["records"] == 2)
     if has_web:
-        lab.spawn(1, "felt-web", "--socket", lab.socket(1))
+        lab.spawn(1, "felt-web", "--socket", with_wireguard(lab.socket(1)))
         wait_until("felt-web is ready", lambda: get(lab, "/readyz").status == 200)
         lines.update(routes(lab))
     # So that doctor has a finding.

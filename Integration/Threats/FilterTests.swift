@@ -134,6 +134,26 @@ extension Integration {
             #expect(try pod.ping("192.168.50.200").succeeded && !pod.ping("192.168.50.254", limit: 1).succeeded)
         }
 
+        @Test func `a probe is answered only at its sender's own addresses, and with no more bytes`() async throws {
+            let lab = try await Lab.cluster(nodes: 3)
+            let (member, other) = (lab.nodes[1], lab.nodes[2])
+            let client = """
+                import socket, struct, sys
+                udp = socket.socket(type=socket.SOCK_DGRAM)
+                udp.settimeout(1)
+                udp.sendto(struct.pack(">5s16sQHH", b"path", bytes.fromhex(sys.argv[1]), 7, 1400, 0), (sys.argv[2], 8473))
+                try: print(len(udp.recv(2000)))
+                except TimeoutError: print(0)
+                """
+            let (name, target) = (try member.leasectl.status().nodeID, try lab.nodes[0].subnetEnv().subnet.base)
+            func answer(at node: Node, as name: String) throws -> [String] {
+                try node.namespace.run("python3", "-c", client, name, "\(target)").lines
+            }
+            try await waitUntil("a member gets an answer", answer(at: member, as: name)) { $0 == ["33"] }
+            #expect(try answer(at: other, as: name) == ["0"])
+            #expect(try answer(at: member, as: String(name.reversed())) == ["0"])
+        }
+
         @Test func `a connection's segments fit the MTU of its route`() async throws {
             let lab = try await Lab.cluster(nodes: 2)
             let pods = try lab.nodes.map { try $0.addPod() }

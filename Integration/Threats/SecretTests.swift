@@ -22,6 +22,11 @@ extension Integration {
                 }
             }
             check(try node.leasectl.must("export").output, "export")
+            let backup = "\(lab.folder)/backup.db"
+            try node.leasectl.must("backup", backup)
+            // The dump has binary values in hexadecimal.
+            let dump = try Command.mustRun(["sqlite3", backup, ".dump"]).output
+            check(dump + dump.lowercased(), "the backup")
             let archive = "\(lab.folder)/bundle.tar"
             try node.leasectl.must("bundle", archive)
             let files = try Command.mustRun(["tar", "tf", archive]).lines
@@ -51,9 +56,6 @@ extension Integration {
                 #expect(try fileMode("\(node.stateFolder)/\(name)") == 0o600, "\(name)")
             }
             #expect(fileExists("\(node.stateFolder)/keys") && fileExists("\(node.stateFolder)/identity"))
-            let backup = "\(node.folder)/backup.db"
-            try node.leasectl.must("backup", backup)
-            #expect(try !readText(backup).contains(try #require(node.leasectl.must("token").lines.first)))
         }
 
         /// The cluster's key in every encoding, a token that contains it, and each identity.

@@ -48,6 +48,25 @@ import Testing
         #expect(victim.gossip.members.count == 1 && victim.gossip.ledger?.heldClaim == held)
     }
 
+    @Test(arguments: [1, 2] as [UInt8]) func `a ban counts only with its issuer's signature`(signer: UInt8) throws {
+        var victim = try victim()
+        let (issuer, accused) = (member(1, of: &victim), member(2, of: &victim))
+        let ban = SignedRevocation(
+            Revocation(banning: accused.nodeID), issuerKey: issuer.publicKey, reason: .banned,
+            sign: { _ in Array(repeating: signer, count: 64) })
+        victim.hear([.revocation(ban)], by: issuer)
+        #expect(victim.gossip.ledger?.table.isBanned(accused.nodeID) == (signer == 1))
+    }
+
+    @Test(arguments: [4, 5] as [UInt64]) func `a command counts only for the instance that it names`(instance: UInt64)
+        throws
+    {
+        var victim = try victim()
+        let sender = member(1, of: &victim)
+        victim.hear([.request(.command(.release, dryRun: false), number: 1, instance: instance)], by: sender)
+        #expect((victim.gossip.ledger?.heldClaim == nil) == (instance == 5))
+    }
+
     @Test(arguments: [[1, 2], [2, 1]] as [[UInt8]])
     func `a forged newer record in the same batch does not keep out a genuine one`(signers: [UInt8]) throws {
         var victim = try victim()
@@ -145,7 +164,7 @@ import Testing
         victim.run(for: .seconds(10))
         // The node publishes its firmer claim again, and that is enough: the loser yields and takes another subnet.
         let claim = try #require(victim.gossip.ledger?.own.claim)
-        #expect(claim.subnet != subnet && claim.epoch < Revocation.banEpoch)
+        #expect(claim.subnet != subnet && claim.epoch < 1 << 24, "later claims need higher epochs")
         #expect(victim.events.contains { if case .lease(.lost) = $0 { true } else { false } })
     }
 
@@ -195,6 +214,22 @@ import Testing
         let refuted = victim.gossip.incarnation + 5
         victim.hear([.stale(incarnation: refuted)], by: liar)
         #expect(victim.gossip.incarnation == refuted + 1)
+    }
+
+    @Test(arguments: [(5, 1, false), (4, 2, false), (1 << 40, 2, false), (6, 2, true)] as [(UInt64, UInt32, Bool)])
+    func `a datagram that is repeated, of an earlier instance or far ahead gets no answer`(
+        incarnation: UInt64, nonce: UInt32, isAnswered: Bool
+    ) throws {
+        var victim = try victim()
+        let peer = member(1, of: &victim)
+        let header = DatagramHeader(
+            clusterID: 1, sender: peer.nodeID, incarnation: incarnation, runNonce: nonce, counter: 1)
+        let ping = GossipMessage.ping(sequence: 77, target: victim.gossip.nodeID, tableHash: 0)
+        victim.take(.datagram(Datagram(header: header, messages: [ping]).encoded(), from: peer.endpoint))
+        let answers = victim.takeSent(to: peer.endpoint).filter {
+            if case .acknowledgement(77, _) = $0 { true } else { false }
+        }
+        #expect(answers.count == (isAnswered ? 1 : 0))
     }
 
     @Test func `one forged datagram with the highest counter does not silence a member`() throws {

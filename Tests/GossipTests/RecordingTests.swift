@@ -28,6 +28,14 @@ import Testing
         node.run(for: .seconds(30))
         #expect(node.thought.last == .unreachable)
     }
+
+    @Test func `datagrams that were meant for others do not revive a peer that was declared unreachable`() throws {
+        var node = try restarted()
+        node.play(3, answering: true)
+        node.run(for: .seconds(30))
+        node.play(10)
+        #expect(node.thought == [.alive, .suspect, .unreachable])
+    }
 }
 
 private let peer = NodeRecord.ofTest(1)

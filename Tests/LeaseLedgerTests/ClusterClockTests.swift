@@ -13,4 +13,12 @@ import Testing
         }
         #expect(clocks.allSatisfy { (3_599...3_600).contains($0.time(at: moment(36_000)).seconds) })
     }
+
+    @Test func `a time far ahead counts after ten seconds, for ten years at most, and once an hour`() {
+        var clock = ClusterClock(reading: .zero, at: .zero)
+        let steps = (0..<60).map { (second: UInt32) in
+            clock.follow(ClusterTime(seconds: 4_000_000_000 + second), isNew: false, at: .zero + .seconds(second))
+        }
+        #expect(steps[10] == .seconds(3_660 * 86_400) && steps.count { $0 != .zero } == 1)
+    }
 }

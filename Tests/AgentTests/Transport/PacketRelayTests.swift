@@ -108,4 +108,25 @@ import Testing
         // The fifth port is one too few for a third pair.
         #expect(relay.port(for: nodes[0], at: address, toReach: nodes[2]) == nil)
     }
+
+    @Test func `a pair's ports pass nothing from other addresses`() throws {
+        let (relay, nodes) = (PacketRelay(ports: 47_110...47_111), [NodeID(bits: 1), NodeID(bits: 2)])
+        let (own, other) = (IPv4Address(bits: 0x7F00_0001), IPv4Address(bits: 0x7F00_0009))
+        let ports = try [0, 1].map {
+            Endpoint(
+                address: .v4(own), port: try #require(relay.port(for: nodes[$0], at: .v4(own), toReach: nodes[1 - $0])))
+        }
+        let (receiver, sender) = (try #require(UDPSocket.onLoopback()), try #require(UDPSocket.onLoopback()))
+        var (received, rounds): ([[UInt8]], Int) = ([], 0)
+        receiver.receive(
+            beforeSleep: {
+                rounds += 1
+                if received.count >= 2 || rounds > 100 { receiver.stop() }
+                receiver.send(Array(initiation(1)), to: ports[0], from: own)
+                sender.send(Array(initiation(9)), to: ports[1], from: other)
+                sender.send(Array(initiation(2)), to: ports[1], from: own)
+                return 300
+            }, datagrams: { received += $0.map(\.bytes) }, unreachable: { _ in })
+        #expect(Set(received) == [Array(initiation(2))])
+    }
 }

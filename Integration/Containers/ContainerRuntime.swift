@@ -12,6 +12,14 @@ final class ContainerRuntime {
     private let folder: String
     private var daemon: BackgroundProcess?
 
+    /// Incus stands in for LXD if FELT_RUNTIMES has it.
+    private var name: String {
+        let hasIncus = getenv("FELT_RUNTIMES").map { fileExists(String(cString: $0) + "/incus") } == true
+        return kind == .lxd && hasIncus ? "incus" : kind.rawValue
+    }
+
+    private var program: String { name == "lxd" ? "lxc" : name }
+
     init(_ kind: Kind, on node: Node) async throws {
         self.kind = kind
         machine = try await Machine(node)
@@ -30,7 +38,7 @@ final class ContainerRuntime {
                 environment: machine.node.options.environment.merging(["DOCKER_DRIVER": "vfs"]) { $1 },
                 log: "\(folder)/log")
         case .lxd:
-            let script = "mkdir -p /var/log/lxd; echo $$ >/run/lxd.pid; exec lxd"
+            let script = "mkdir -p /var/log/\(name); echo $$ >/run/lxd.pid; exec \(name == "lxd" ? "lxd" : "incusd")"
             daemon = try machine.start(["sh", "-c", script], log: "\(folder)/log")
         }
         try await waitUntil("\(kind) of \(machine.node.name) answers") {
@@ -169,16 +177,16 @@ final class ContainerRuntime {
     // MARK: Commands
 
     @discardableResult func mustRun(_ arguments: [String]) throws -> Command {
-        try machine.mustRun([kind == .lxd ? "lxc" : kind.rawValue] + arguments, environment: environment)
+        try machine.mustRun([program] + arguments, environment: environment)
     }
 
     private func run(_ arguments: [String]) throws -> Command {
-        try machine.run([kind == .lxd ? "lxc" : kind.rawValue] + arguments, environment: environment)
+        try machine.run([program] + arguments, environment: environment)
     }
 
     /// Runs `leasectl network` as a user would.
     func fitNetwork(_ more: [String] = []) throws -> Command {
-        try machine.mustRun(["leasectl", "network", kind.rawValue] + more, environment: environment)
+        try machine.mustRun(["leasectl", "network", name] + more, environment: environment)
     }
 
     /// A finding of doctor on this machine.

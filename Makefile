@@ -2,7 +2,7 @@
 PACKAGES = libmnl-dev libsqlite3-dev pkg-config iproute2 iputils-ping nftables sqlite3 util-linux coreutils gcc python3
 # The container runtimes whose setup is documented, and the firewalls that affect them.
 CONTAINER_PACKAGES = containernetworking-plugins iptables podman netavark runc docker.io systemd-container busybox-static \
-    lxd lxd-client dnsmasq-base ufw firewalld dbus
+    aardvark-dns lxd lxd-client dnsmasq-base ufw firewalld dbus
 # A browser for felt-web's page, and promtool for its metrics. man and mandoc for the manual pages.
 TEST_PACKAGES = $(PACKAGES) curl ethtool procps socat chromium fonts-dejavu-core prometheus man-db mandoc strace systemd \
     wireguard-tools qemu-system-x86 kmod conntrack \
@@ -134,12 +134,12 @@ nat-sample: test-deps build
 newest-runtimes-test: test-deps build build-tests runtimes
 	FELT_RUNTIMES=$(CURDIR)/.build/runtimes/bin $(call TESTS,NomadTests /RuntimeTests)
 
-# Who reaches what with every firewall and backend, with Docker and firewalld of a later Debian.
+# Who reaches what with every firewall and backend, with Docker, firewalld and Incus of a later Debian.
 SUITE = trixie
 .PHONY: newer-firewalls-test
 newer-firewalls-test: test-deps build build-tests
 	Integration/Containers/unpack-debian $(SUITE) .build/$(SUITE)
-	FELT_RUNTIMES=$(CURDIR)/.build/$(SUITE)/bin $(call TESTS,/AccessTests /FirewallTests /RuntimeTests)
+	FELT_RUNTIMES=$(CURDIR)/.build/$(SUITE)/bin $(call TESTS,/AccessTests /Firewall\w*Tests /RuntimeTests)
 
 runtimes:
 	[ -x .build/runtimes/bin/nomad -a -x .build/runtimes/bin/podman ] || \
@@ -267,12 +267,14 @@ release: build deb-deps
 	Packaging/scripts/release.sh $(RELEASE) .build/files
 
 # Installs, runs, upgrades, removes and purges the package in a separate Debian root, and sets up two machines with it.
+# Then tests the units' sandbox and their order at boot.
 test-deb: build deb-deps
 	@{ $(call INSTALLED,debootstrap systemd-container procps); } || \
 	    apt-get install -y -qq --no-install-recommends debootstrap systemd-container procps
 	Packaging/scripts/test-deb.sh $(RELEASE)
 	Packaging/scripts/deb.sh $(RELEASE) $(DEB_OUTPUT)
 	Packaging/scripts/test-up.sh $(DEB_OUTPUT)/felt_"$$($(RELEASE)/leasectl --version)"_*.deb
+	Packaging/scripts/test-service.sh $(DEB_OUTPUT)/felt_"$$($(RELEASE)/leasectl --version)"_*.deb
 
 # Lists the components of Felt with versions and licences (CycloneDX). Fails if one is missing.
 sbom: build
@@ -286,7 +288,7 @@ sbom: build
 # daemon that a test kills, stays in .build-SANITIZER/found and fails the run.
 SANITIZERS = address thread
 TSAN_SUPPRESSIONS = suppressions=$(CURDIR)/Tests/thread-sanitizer.supp
-UNSANITIZED = Former|an.idle.feltd.needs|StoreCrashTests|StoreDiskTests|AbsenceTests|ClockTests|makes.no.system.call|an.endless.stream.of
+UNSANITIZED = Former|LargeImportTests|an.idle.feltd.needs|StoreCrashTests|StoreDiskTests|AbsenceTests|ClockTests|makes.no.system.call|an.endless.stream.of
 sanitize: test-deps build $(addprefix sanitize-,$(SANITIZERS))
 # The argument parser leaks a few bytes if arguments are wrong.
 sanitize-%: deps

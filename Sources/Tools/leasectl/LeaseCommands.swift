@@ -182,7 +182,7 @@ struct NodeCommand: ParsableCommand {
 
 struct ReplaceNode: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "replace", abstract: "Give a new node the subnet of one that is gone.",
+        commandName: "replace", abstract: "Give a new node the subnet of an absent node.",
         discussion: "Both may have the same name. Example: leasectl node replace shop3 shop3")
     @OptionGroup var operation: OperationOptions
     @OptionGroup var consent: ForceOption

@@ -155,11 +155,18 @@ extension Integration {
         }
 
         @Test func `a connection's segments fit the MTU of its route`() async throws {
-            let lab = try await Lab.cluster(nodes: 2)
+            let lab = try Lab(nodes: 2)
+            try lab.fabric.run(
+                "nft",
+                "table bridge narrow { chain c { type filter hook forward priority 0; ip length > 1250 drop; }; }")
+            lab.configure()
+            try await lab.nodes.bringUp()
             let pods = try lab.nodes.map { try $0.addPod() }
-            let subnet = try lab.nodes[1].subnetEnv().subnet
-            try lab.nodes[0].stop()
-            try lab.nodes[0].namespace.ip("route replace \(subnet) via \(subnet.base) dev flannel.1 onlink mtu 1200")
+            try await waitUntil(
+                "the path is measured", lab.nodes[0].namespace.shell("ip route; nft list ruleset").output
+            ) {
+                $0.contains("mtu 1200") && $0.contains("maxseg")
+            }
             for (from, to) in [(pods[0], pods[1]), (pods[1], pods[0])] {
                 let tap = try PacketTap(in: to.namespace)
                 _ = try from.call(to)

@@ -172,6 +172,10 @@ extension Integration {
                 "nft 'add rule inet own i udp dport 8472 ct state new accept; add rule inet own i udp dport 8472 drop'",
                 "iptables -A OUTPUT -m conntrack --ctstate INVALID,UNTRACKED -j DROP",
                 "iptables -t mangle -A PREROUTING -m state --state UNTRACKED -j DROP",
+                "iptables -t nat -A OUTPUT -d 192.168.50.99 -j DNAT --to 192.168.50.1",
+                "nft 'add map inet own m { typeof ct state : verdict; elements = { untracked : drop }; }; "
+                    + "add rule inet own i ct state vmap @m'",
+                "iptables-legacy -A INPUT -m state --state UNTRACKED -j DROP",
             ] {
                 try space.run("nft", "flush ruleset; \(base)")
                 try await waitUntil("the rules are back", space.run("nft", "list ruleset")) {

@@ -87,8 +87,8 @@ extension NetlinkMessage {
         case 15: false  // NFT_MSG_NEWGEN
         case 12: false  // NFT_MSG_NEWSETELEM, at every join
         case 3: true  // NFT_MSG_NEWCHAIN
-        // NFT_MSG_NEWRULE with the expression `ct` or iptables' match: it may drop untracked packets.
-        case 6 where table != "nat" && ["\0ct\0", "\0conntrack\0", "\0state\0"].contains { payload.contains($0.utf8) }:
+        // NFT_MSG_NEWRULE with an expression that may depend on the tunnel's packets being tracked.
+        case 6 where ["\0ct\0", "\0conntrack\0", "\0state\0", "NAT\0"].contains(where: { payload.contains($0.utf8) }):
             true
         // firewalld removes and adds rules of its own table when its settings change.
         case let kind where family == 1 && table == "firewalld": [2, 5, 8].contains(kind)

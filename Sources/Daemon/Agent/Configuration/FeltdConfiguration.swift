@@ -65,6 +65,7 @@ package struct FeltdConfiguration: Sendable {
     /// Addresses outside the cluster that may reach containers.
     package var allowedSources: [IPv4Block] = []
     package var filtersTunnels = true
+    package var tracksTunnel = false
     package var forwardsContainers = false
     /// The CNI configuration to keep up to date. Nil if there is none.
     package var cniConfiguration: String?

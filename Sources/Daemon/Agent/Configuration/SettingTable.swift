@@ -138,6 +138,9 @@ extension Setting {
             "no-tunnel-filter", .flag,
             "Accept packets for containers from anyone, and pass on whatever comes out of a tunnel."
         ) { $0.filtersTunnels = try !$1.flag() },
+        Row("track-tunnel", .flag, "Keep VXLAN's own packets in connection tracking, for firewalls that need it.") {
+            $0.tracksTunnel = try $1.flag()
+        },
         Row(
             "forward-containers", .flag,
             "While net.ipv4.ip_forward is 0, forward the containers' packets and no others."

@@ -44,7 +44,7 @@ extension ClusterView {
             situation.firewall?.runtimes.pathPorts = runtimes.ports.filter { $0 != settings.vxlanPort }
         }
         situation.firewall?.forwardsContainers = dataplane.forwardsContainers
-        situation.firewall?.address = reconciler.underlay.address
+        situation.firewall?.untracked = context.configuration.tracksTunnel ? nil : reconciler.underlay.address
         situation.firewall?.filter = PacketFilter(
             dataplane, admitsOnlyMembers: context.configuration.filtersTunnels,
             allowed: context.configuration.allowedSources)

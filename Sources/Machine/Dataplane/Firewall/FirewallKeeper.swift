@@ -13,8 +13,8 @@ package struct FirewallPlan: Hashable, Sendable {
     package var filter: PacketFilter?
     /// --forward-containers.
     package var forwardsContainers = false
-    /// The underlay's address.
-    package var address: IPv4Address?
+    /// The address at which VXLAN may stay out of connection tracking. Nil with --track-tunnel.
+    package var untracked: IPv4Address?
 
     /// Whether the rules have to be tried before the devices and routes. WireGuard's first packet opens this site's
     /// router only for the port that it leaves from, and a route that is removed must not let cleartext out.
@@ -78,7 +78,7 @@ package struct FirewallKeeper {
             rules.keepsSources = try plan.keepsRuntimes && others.masquerade()
             return false
         }
-        if plan.filter?.vxlan.isEmpty == false, others.passUntrackedPackets { rules.untracked = plan.address }
+        if plan.filter?.vxlan.isEmpty == false, others.passUntrackedPackets { rules.untracked = plan.untracked }
         // Our own table comes first: it guards against what the other steps let in.
         var isGuarded = attempt { try keep(rules) }
         if !isGuarded, case .refused = problem, plan.filter?.admitsOnlyMembers == true {

@@ -7,13 +7,16 @@ package struct OtherFirewalls: Hashable, Sendable {
     var usesTables: Bool
     var hasFirewalld: Bool
     var hasTables: Bool
+    /// Whether the nftables variant of iptables has any table.
+    var hasIPTables: Bool
 
     /// Asks the kernel, and needs no nft.
     init() {
         let tables = ((try? FirewallTable.all()) ?? []).filter { !$0.isFelts }
         usesTables =
-            Self.hasLegacyTables || tables.contains { $0.family == 2 && ["filter", "raw", "mangle"].contains($0.name) }
+            Self.hasLegacyTables || tables.contains { $0.family == 2 && ["filter", "raw"].contains($0.name) }
         hasFirewalld = tables.contains { $0.family == 1 && $0.name == "firewalld" }
+        hasIPTables = tables.contains { $0.family == 2 && ["filter", "raw", "mangle", "nat"].contains($0.name) }
         hasTables = !tables.isEmpty
     }
 

@@ -1,9 +1,15 @@
 /// Each VXLAN packet counts as new, because no answer comes from its port. So the tunnel can stay out of connection
-/// tracking unless another firewall treats new and untracked UDP packets differently.
+/// tracking unless another firewall treats new and untracked UDP packets differently, or may translate them.
 extension OtherFirewalls {
     /// False if in doubt.
     var passUntrackedPackets: Bool {
-        if usesTables, (try? IPTables.read())?.rules.contains(where: \.needsTracking) != false { return false }
+        // `iptables` is one of two variants, and the other one may have rules too.
+        let programs = [(hasIPTables, "iptables-nft-save"), (Self.hasLegacyTables, "iptables-legacy-save")]
+        for case (true, let program) in programs {
+            guard let saved = try? FirewallCommand.run([program]),
+                !IPTables(saved: saved).rules.contains(where: \.needsTracking)
+            else { return false }
+        }
         return !hasTables || (try? NFTListing.read(["ruleset"], as: Ruleset.self))?.needsTracking == false
     }
 }
@@ -12,9 +18,14 @@ extension IPTables.Rule {
     fileprivate var needsTracking: Bool {
         // ufw's own rules for new packets only repeat its policy, or log.
         let isHarmless = chain == "FORWARD" || chain.hasPrefix("ufw-track-") || target == "LOG"
-        guard !isFelts, !isHarmless, text.contains("! -p ") || [nil, "udp"].contains(value(of: "-p")),
-            let states = (value(of: "--ctstate") ?? value(of: "--state"))?.split(separator: ",")
-        else { return false }
+        guard !isFelts, !isHarmless, text.contains("! -p ") || [nil, "udp"].contains(value(of: "-p")) else {
+            return false
+        }
+        if ["DNAT", "SNAT", "NETMAP"].contains(target) {
+            return ports.isEmpty || ["OUTPUT", "POSTROUTING"].contains(chain)
+        }
+        if ["--ctorig", "--ctrepl", "--ctproto", "--ctdir"].contains(where: { text.contains($0) }) { return true }
+        let states = (value(of: "--ctstate") ?? value(of: "--state"))?.split(separator: ",") ?? []
         return states.contains("NEW") != states.contains("UNTRACKED")
     }
 }
@@ -23,16 +34,23 @@ extension IPTables.Rule {
 private struct Ruleset: Decodable {
     struct Rule: Decodable {
         var family: String
+        var table: String
         var expr: [Words]
 
         var needsTracking: Bool {
             let isOtherProtocol = expr.contains {
                 $0.all.contains("==") && !$0.all.contains("udp") && !$0.all.isDisjoint(with: ["tcp", "icmp", "ip6"])
             }
-            guard family != "ip6", !isOtherProtocol else { return false }
-            return expr.contains { statement in
-                let named = statement.all.intersection(["new", "untracked"]).count
-                return statement.all.contains("ct") && (named == 1 || named == 2 && statement.all.contains("vmap"))
+            guard family != "ip6", !table.hasPrefix("felt"), !isOtherProtocol else { return false }
+            let namesPort = expr.contains { $0.all.contains("dport") }
+            return expr.map(\.all).contains { words in
+                guard words.contains("ct") else { return !namesPort && !words.isDisjoint(with: ["dnat", "snat"]) }
+                // A named set may hold any state.
+                if words.contains(where: { $0.hasPrefix("@") || ["original", "protocol"].contains($0) }) {
+                    return true
+                }
+                let named = words.intersection(["new", "untracked"]).count
+                return named == 1 || named == 2 && words.contains("vmap")
             }
         }
     }

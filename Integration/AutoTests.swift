@@ -119,6 +119,12 @@ extension Integration {
             for stream in streams { try await stream.finishWithoutLoss() }
             #expect(try lab.nodes[2].subnetEnv().mtu == 1_450)
             #expect(try joiner.leasectl.must("status").output.contains("1 peer without auto: unencrypted"))
+            for backend in [Backend.vxlan, nil] {
+                joiner.options.backend = backend
+                try await joiner.restart()
+                try await waitRouted(lab.nodes[0], joiner, over: "flannel.1")
+                #expect(try joiner.subnetEnv().mtu == 1_450)
+            }
         }
 
         @Test func `no cleartext reaches the router, with or without WireGuard, also at boot`() async throws {

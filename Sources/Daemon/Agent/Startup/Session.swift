@@ -125,7 +125,7 @@ extension Launcher {
         if state.settingsAgreed, var settings = state.settings {
             let differences = configuration.request.differences(from: settings)
             guard differences.isEmpty else { throw StartFailure.contradiction(differences) }
-            if configuration.request.isAutomatic { settings.isAutomatic = true }
+            if configuration.request.backend == .vxlan { settings.isAutomatic = configuration.request.isAutomatic }
             return SettingsOffer(settings: settings, agreed: true, named: configuration.request.named)
         }
         do {

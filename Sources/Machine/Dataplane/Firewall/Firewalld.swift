@@ -56,6 +56,13 @@ struct FirewalldZones {
         let former = trusted.sources.filter {
             rules.network.contains($0) && $0 != source && $0.prefixLength == rules.ownSubnet?.prefixLength
         }
+        // The node used plain routes until now. An administrator's own entry would stand beside a subnet.
+        let hadOnlyNetwork = trusted.sources.filter { rules.network.contains($0) } == [rules.network]
+        if !rules.usesPlainRoutes, source != nil, hadOnlyNetwork,
+            rules.devices.contains(where: trusted.interfaces.contains)
+        {
+            changes.append("--remove-source=\(rules.network)")
+        }
         changes += former.map { "--remove-source=\($0)" }
         return try portChanges(for: rules, alternatives: alternatives) + changes.map { ["--zone=trusted", $0] }
     }

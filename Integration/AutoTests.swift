@@ -127,6 +127,16 @@ extension Integration {
             }
         }
 
+        @Test func `doctor finds the filter that drops the replies to an observer`() async throws {
+            let lab = try Lab(nodes: 2)
+            lab.configure { $0.backend = .auto }
+            lab.nodes[1].options.extra = ["--observer"]
+            try lab.nodes[1].namespace.shell("sysctl -w net.ipv4.conf.all.rp_filter=1 net.ipv4.conf.eth0.rp_filter=1")
+            try await lab.nodes.bringUp()
+            try lab.nodes[0].addPod()
+            try await waitUntil("doctor names the filter", lab.nodes[1].doctor()) { $0.finding("rp-filter") != nil }
+        }
+
         @Test func `no cleartext reaches the router, with or without WireGuard, also at boot`() async throws {
             let lab = try Lab(nodes: 2)
             let node = lab.nodes[0]

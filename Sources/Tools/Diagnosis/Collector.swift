@@ -336,9 +336,10 @@ package struct Collector {
             // Where a plain route bypasses the tunnel, the peer may still send through it.
             let fallback = facts.tunnels.first { $0.device != nil && !$0.encrypted }
             guard let tunnel = used?.device == nil ? fallback : used else { return report }
-            report.largeBytes = Int(tunnel.outerSize(tunnel == used ? route : nil))
+            if tunnel == used || route?.mtu == nil { report.largeBytes = Int(tunnel.outerSize(route)) }
             (report.tunnelKind, report.tunnelTitle) = (tunnel.kind, tunnel.title)
             if tunnel == used { report.tunnelAddress = lease?.block?.base }
+            report.bypassesTunnel = tunnel == used && !tunnel.encrypted && facts.ownSubnet == nil
             if let port = tunnel.port {
                 let learned = tunnel.encrypted ? peer?.endpoint.flatMap { try? HostPort(parsing: $0) }?.port : nil
                 (report.vxlan, report.vxlanPort, report.ownTunnelPort) = (.silent, learned ?? port, port)

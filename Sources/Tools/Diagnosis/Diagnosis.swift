@@ -260,6 +260,8 @@ struct PathReport {
     var vxlan: Port?
     var vxlanPort: UInt16 = 0
     /// The names of that tunnel in identifiers and in messages.
+    /// Whether the peer's replies bypass the tunnel, because this node has no subnet.
+    var bypassesTunnel = false
     var tunnelKind = "vxlan"
     var tunnelTitle = "VXLAN"
     /// The UDP port of this node's end of the tunnel.

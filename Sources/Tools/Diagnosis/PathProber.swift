@@ -94,6 +94,12 @@ struct PathProber: ~Copyable {
             reports[index].answersLarge = answered.contains(sequence(index, .large))
             if reports[index].tunnelAddress != nil {
                 reports[index].answersTunnel = [.tunnel, .hop].contains { answered.contains(sequence(index, $0)) }
+                // The hop answers from the machine's own address, which may pass where a container's does not.
+                if reports[index].bypassesTunnel, !answered.contains(sequence(index, .tunnel)),
+                    reports[index].answersTunnel == true
+                {
+                    reports[index].answersTunnel = nil
+                }
             }
         }
     }

@@ -17,8 +17,9 @@ enum KernelChecks {
     ///
     /// With the tunnel alone, packets and replies take the same path, unless the machine has several.
     static func reversePath(_ facts: Facts) -> [Finding] {
-        // With auto, both ends take a plain route only after a round trip has passed the filter.
-        let mayDiffer = facts.usesPlainRoutes && facts.status?.dataplane.automatic != true
+        // With auto, two running daemons agree on the route. Replies to a node without a subnet bypass the tunnel.
+        let isAgreed = facts.status?.dataplane.automatic == true && facts.paths.allSatisfy(\.isLive)
+        let mayDiffer = facts.usesPlainRoutes && !isAgreed || facts.paths.contains(where: \.bypassesTunnel)
         guard facts.backend != "alloc", mayDiffer || facts.paths.contains(where: \.lacksTunnel) else {
             return []
         }

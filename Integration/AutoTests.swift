@@ -238,4 +238,20 @@ extension Integration {
         try await waitUntil("the pods reach each other", lab.pingMatrix()) { $0.isEmpty }
         #expect(tap.cleartext() == [])
     }
+
+    @Test func `a pair that disagrees about its netmask ends up encrypted, and stays so through a restart`()
+        async throws
+    {
+        let lab = try Lab(nodes: 2)
+        let (one, other) = (lab.nodes[0], lab.nodes[1])
+        try other.namespace.ip(
+            "addr flush dev eth0", "addr add \(other.address)/32 dev eth0", "route add default dev eth0")
+        try await lab.startAuto()
+        let pods = try lab.nodes.map { try $0.addPod() }
+        try await waitRouted(one, other, over: "flannel-wg")
+        try await waitUntil("the pods reach each other", lab.pingMatrix()) { $0.isEmpty }
+        let stream = try lab.stream(from: pods[0], to: pods[1])
+        try await one.restart()
+        try await stream.finishWithoutLoss()
+    }
 }

@@ -18,6 +18,10 @@ package enum PlainRouteState: Hashable, Sendable {
     case doubted
     /// The tunnel is in use, and the plain route is tried.
     case unproven
+    /// The tunnel has failed too. An encrypted one is in use, and the plain route is tried.
+    case blocked
+
+    package var isInUse: Bool { self == .works || self == .doubted }
 }
 
 /// Chooses between a plain route and the tunnel for each peer on the same link.
@@ -42,6 +46,8 @@ package struct RouteTrial: Sendable {
         case targets([NodeID: Target], initial: PlainRouteState)
         /// Test the route to one peer now, or to all.
         case retest(NodeID?)
+        /// The path in use carries nothing, and an encrypted one is ready.
+        case blocked(NodeID)
         /// The daemon has answered it already if it is a question.
         case received(Probe)
         case tick
@@ -92,6 +98,7 @@ package struct RouteTrial: Sendable {
             self.initial = initial
             follow(targets, now)
         case .retest(let node): for node in node.map({ [$0] }) ?? Array(peers.keys) { hasten(node, now) }
+        case .blocked(let node): if state(of: node) != .works { set(.blocked, for: node) }
         case .received(let probe) where probe.isAnswer: accept(probe, now)
         case .received(let probe):
             // A question on the other lane means that the peer knows something new.
@@ -142,7 +149,7 @@ package struct RouteTrial: Sendable {
             let probe = Probe(sender: nodeID, number: peer.number, lane: lane)
             effects.append(.send(probe, to: node, at: peer.target.endpoint))
         }
-        if state == .unproven, peer.unanswered > 0 { peer.votes = 0 }
+        if !state.isInUse, peer.unanswered > 0 { peer.votes = 0 }
         peer.unanswered += 1
         let doublings = min(max(0, peer.unanswered - Self.quickProbes), 16)
         (peer.sentAt, peer.due) = (now, now + min(Self.pause * (1 << doublings), max(interval, .seconds(10))))
@@ -157,7 +164,7 @@ package struct RouteTrial: Sendable {
         if answer.lane == .plain { (peer.unanswered, peer.number) = (0, random.next()) }
         peer.votes += 1
         // A route that has failed once must answer steadily.
-        let isContested = answer.lane == .tunnel || state == .unproven && peer.hasFallenBack
+        let isContested = answer.lane == .tunnel || !state.isInUse && peer.hasFallenBack
         let isSettled = !isContested || peer.votes >= Self.quorum
         peer.due = now + (isSettled ? interval * Double.random(in: 0.8...1, using: &random) : Self.pause)
         if isSettled, answer.lane == .tunnel { (peer.hasFallenBack, peer.due) = (true, now + Self.pause) }

@@ -26,6 +26,7 @@ extension Daemon {
             feedGossip(.doubtPath(node))
             feedRouteTrial(.retest(node))
         case .changed(let node):
+            defer { encryptIfBlocked(node) }
             guard let path = PathVerdicts(view).path(to: node) else { return }
             let message = "the path to \(name(of: node)) is now \(path.details)"
             if path.fault { log.warning(message, id: "path-failed") }

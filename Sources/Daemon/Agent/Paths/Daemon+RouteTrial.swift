@@ -13,11 +13,11 @@ extension Daemon {
             switch effect {
             case .send(let probe, let node, let endpoint): send(probe, to: node, at: endpoint)
             case .changed(let node, let former, let state):
-                if state == .unproven {
+                if !state.isInUse {
                     log.warning(
-                        "the plain route to \(name(of: node)) carries no containers' packets; they take the tunnel",
+                        "the plain route to \(name(of: node)) carries no containers' packets; they take \(state == .blocked ? "WireGuard" : "VXLAN")",
                         id: "plain-route-failed")
-                } else if former == .unproven {
+                } else if !former.isInUse {
                     log.info("packets for \(name(of: node)) take a plain route", id: "plain-route-works")
                 }
                 reconcile()
@@ -35,6 +35,14 @@ extension Daemon {
             guard peer?.path(on: lane) != nil, reconciler.report?.failures.isEmpty == true else { return }
         }
         probeSocket?.send(probe, to: endpoint)
+    }
+
+    /// The peer may not see the pair as one link, as with another netmask, or a firewall admits only gossip's port.
+    func encryptIfBlocked(_ node: NodeID) {
+        guard case .blocked = prober.outcome(for: node), let peers = reconciler.report?.plan?.peers,
+            peers.contains(where: { $0.nodeID == node && $0.standby.contains(where: \.isEncrypted) })
+        else { return }
+        feedRouteTrial(.blocked(node))
     }
 
     func tryRoutes(of plan: NetworkPlan) {

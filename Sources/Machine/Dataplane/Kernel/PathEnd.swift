@@ -46,12 +46,16 @@ package struct PathEnd: Sendable {
     /// What feltd's routes say of the plain route to each subnet: a route for probes takes the lane that is not in use.
     package static func plainRoutes() -> [IPv4Block: PlainRouteState] {
         var socket = try? NetlinkSocket()
-        let routes = (try? socket?.routes(routeProtocol: DesiredState.routeProtocol) { $0.gateway != nil }) ?? []
+        let routes = (try? socket?.routes(routeProtocol: DesiredState.routeProtocol)) ?? []
         let tried = Set(routes.filter { $0.typeOfService != 0 }.map(\.destination.base))
         return routes.reduce(into: [:]) { states, route in
             guard route.typeOfService == 0, let subnet = route.destination.v4 else { return }
             let isTried = tried.contains(route.destination.base)
-            states[subnet] = route.isOnLink ? (isTried ? .unproven : nil) : (isTried ? .doubted : .works)
+            if route.gateway != nil, !route.isOnLink {
+                states[subnet] = isTried ? .doubted : .works
+            } else if isTried {
+                states[subnet] = route.isOnLink ? .unproven : .blocked
+            }
         }
     }
 }

@@ -141,7 +141,8 @@ package struct NetworkPlan: Hashable, Sendable {
             let traits = tunnels[index].traits
             guard traits.isEncrypted || lease.pairing != .encrypted else { continue }
             switch tunnels[index].reach(lease, from: underlay, evidence) {
-            case .usable(let end) where isDoubted: return peer.standby.append(path(to: end, traits, isStandby: true))
+            case .usable(let end) where isDoubted, .standby(let end) where isDoubted:
+                return peer.standby.append(path(to: end, traits, isStandby: true))
             case _ where isDoubted, .notOffered: continue
             case .unusable(let reason): peer.path = .failure(reason)
             case .refused(let reason): return peer.path = .failure(reason)

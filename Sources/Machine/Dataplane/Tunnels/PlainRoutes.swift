@@ -33,7 +33,7 @@ struct PlainRoutes: Tunnel {
         return switch configuration.triesPlainRoutes ? peer.plainRoute ?? configuration.firstPlainRouteState : .works {
         case .works: .usable(end)
         case .doubted: .doubted(end)
-        case .unproven: .standby(end)
+        case .unproven, .blocked: .standby(end)
         }
     }
 

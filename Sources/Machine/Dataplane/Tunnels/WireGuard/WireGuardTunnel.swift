@@ -1,4 +1,5 @@
 internal import Addressing
+internal import DataPath
 internal import LeaseLedger
 internal import Netlink
 
@@ -44,7 +45,7 @@ struct WireGuardTunnel: Tunnel {
         }
         switch peer.pairing {
         // The peer may see the pair otherwise.
-        case .sameLink: return .standby(end)
+        case .sameLink: return peer.plainRoute == .blocked ? .doubted(end) : .standby(end)
         case .encrypted: return .usable(end)
         case .fixed: return evidence.handshakes[offer.publicKey] == nil ? .untried(end) : .usable(end)
         }

@@ -32,6 +32,8 @@ enum FuzzTarget: String, CaseIterable {
     case row
     /// A whole database file.
     case database
+    /// Files in names.d, peers' lists of names, and saved lists.
+    case names
 
     /// Written once, before the fuzzer starts.
     nonisolated(unsafe) static var chosen = FuzzTarget.datagram
@@ -63,6 +65,7 @@ enum FuzzTarget: String, CaseIterable {
         case .document: DocumentDriver.run(bytes)
         case .row: RowDriver.run(bytes)
         case .database: DatabaseDriver.run(bytes)
+        case .names: NameDriver.run(bytes)
         }
     }
 

@@ -32,6 +32,7 @@ struct GossipDriver: ~Copyable {
             offer: SettingsOffer(settings: settings, agreed: true, named: 1), verifyRecord: { _ in true },
             verifyRevocation: { _ in true }, tunnels: { _ in own.tunnels }, hasSeeds: true, randomSeed: 1)
         configuration.mostMembers = Self.mostMembers
+        configuration.verify = { signature, _, _ in signature == FuzzRecords.signature }
         gossip = Gossip(configuration: configuration)
         reader = ByteReader(bytes)
     }

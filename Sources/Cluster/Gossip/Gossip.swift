@@ -6,8 +6,8 @@ package import LeaseLedger
 ///
 /// Each part owns its own state: `FailureDetector` knows the members, `Broadcasts` spreads updates, `TableSync`
 /// compares whole tables, `Joiner` finds the cluster, `PathTable` finds paths to members, `CommandRelay` asks single
-/// peers, and `LeaseLedger` decides who owns which subnet. This type encodes and decodes datagrams, and routes messages
-/// and effects between the parts.
+/// peers, `DocumentExchange` spreads signed documents, and `LeaseLedger` decides who owns which subnet. This type
+/// encodes and decodes datagrams, and routes messages and effects between the parts.
 package struct Gossip: Sendable {
     private let configuration: GossipConfiguration
     /// Nil until the network settings are known.
@@ -22,6 +22,7 @@ package struct Gossip: Sendable {
     private var unknownPeers = UnknownPeers()
     private var paths: PathTable
     private var twins: Twins
+    private var exchange: DocumentExchange
 
     private var isRunning = false
     private var joinDeadline = Instant.zero
@@ -65,6 +66,7 @@ package struct Gossip: Sendable {
         paths = PathTable(
             identity: configuration.identity, verify: configuration.verify, seed: Mixing.mix(~configuration.randomSeed))
         twins = Twins(configuration)
+        exchange = DocumentExchange(configuration)
     }
 
     package var nodeID: NodeID { configuration.identity.nodeID }
@@ -72,6 +74,11 @@ package struct Gossip: Sendable {
     package var members: OverlayDictionary<NodeID, Member> { detector.members }
     /// Whether a node is this one or a live member.
     package func isLive(_ node: NodeID) -> Bool { node == nodeID || members[node]?.liveness.isLive == true }
+    /// Whether a member is known only from the store, so that its liveness is a guess.
+    package func isAssumed(_ node: NodeID) -> Bool { members[node]?.isAssumed == true }
+    package func documents(of kind: DocumentKind) -> [SignedDocument] {
+        exchange.held.values.filter { $0.stamp.id.kind == kind }
+    }
     package var incarnation: UInt64 { detector.incarnation }
     package var counters: [GossipCounter: UInt64] {
         counted.merging(detector.counters) { $1 }.merging(sync.counters) { $1 }
@@ -109,6 +116,8 @@ package struct Gossip: Sendable {
         case .request(let request, let peer, let number):
             let liveness = members[peer]?.liveness
             carryOut(relay.send(request, number: number, to: peer, liveness: liveness, now))
+        case .publish(let kind, let body): share(.publish(kind, body), now)
+        case .document(let document): share(.add(document), now)
         case .leave: leave(now)
         case .tick: break
         }
@@ -133,6 +142,7 @@ package struct Gossip: Sendable {
         resendUnacknowledgedClaim(now)
         introduceNewcomers(now)
         broadcast(now)
+        if let deadline = exchange.nextDeadline, deadline <= now { share(.tick, now) }
     }
 
     private func deadline() -> Instant? {
@@ -141,7 +151,7 @@ package struct Gossip: Sendable {
         return [
             joiner.nextDeadline, ledger?.nextDeadline, detector.nextDeadline, paths.nextDeadline,
             sync.nextDeadline(isQuiet: broadcasts.isEmpty), relay.nextDeadline, acknowledgements.nextReminder,
-            massStart.nextDeadline, broadcasts.nextDeadline(members: liveCount),
+            massStart.nextDeadline, broadcasts.nextDeadline(members: liveCount), exchange.nextDeadline,
         ].lazy.compactMap { $0 }.min()
     }
 
@@ -227,6 +237,7 @@ package struct Gossip: Sendable {
         acknowledgements.remove(node)
         carryOut(paths.remove(node, at: now), now)
         carryOut(relay.remove(node))
+        carryOut(exchange.remove(node))
     }
 
     // MARK: Effects of the parts
@@ -364,6 +375,25 @@ package struct Gossip: Sendable {
                 guard let instance = ledger?.table[target]?.version.runNonce else { continue }
                 send([.request(request, number: number, instance: instance)], to: target)
             case .ended(let number, let reply): effects.append(.requestEnded(number, reply))
+            }
+        }
+    }
+
+    /// Passes an input to the exchange of documents and carries out its effects.
+    private mutating func share(_ input: DocumentExchange.Input, _ now: Instant) {
+        guard isRunning, let table = ledger?.table else { return }
+        carryOut(exchange.handle(input, table, incarnation: incarnation, at: now))
+    }
+
+    private mutating func carryOut(_ wanted: [DocumentExchange.Effect]) {
+        for effect in wanted {
+            switch effect {
+            case .send(let messages, let peer): sendAll(messages.map { .document($0) }, to: peer)
+            case .spread(let messages, let fanout):
+                let bodies = Self.packed(messages.map { .document($0) })
+                for peer in detector.randomLive(fanout) { send(bodies, to: peer) }
+            case .changed(let kind): effects.append(.documentsChanged(kind))
+            case .forged: counted[.recordsForged, default: 0] += 1
             }
         }
     }
@@ -614,6 +644,7 @@ package struct Gossip: Sendable {
         case .request(let request, let number, let instance):
             receive(request, number: number, instance: instance, from: sender, now)
         case .answer(let answer, let number): carryOut(relay.receive(answer, number: number, from: sender))
+        case .document(let message): share(.message(message, from: sender), now)
         case .joinRequest, .welcome, .announcement, .forward, .twinChallenge, .twinProof: break
         }
     }
@@ -941,6 +972,9 @@ package struct Gossip: Sendable {
     }
 
     private mutating func addUpdates(to body: inout ByteWriter) {
+        for digest in exchange.digests where DatagramHeader.messageCapacity - body.count > 64 {
+            GossipMessage.document(digest).append(to: &body)
+        }
         for update in broadcasts.forFreeSpace() {
             let length = body.count
             guard DatagramHeader.messageCapacity - length > 64 else { return }

@@ -22,6 +22,10 @@ package enum GossipInput: Sendable {
     case doubtPath(NodeID)
     /// Send a request to a peer. `requestEnded` reports the result with the same number.
     case request(PeerRequest, to: NodeID, number: UInt64)
+    /// The body of this node's document of that kind.
+    case publish(DocumentKind, [UInt8])
+    /// A document that was stored.
+    case document(SignedDocument)
     /// The daemon stops. Its lease stays.
     case leave
     case tick
@@ -59,6 +63,7 @@ package enum GossipEffect: Sendable {
     /// These peers' records or incarnations have changed.
     case peersChanged([NodeID])
     case revocationsChanged
+    case documentsChanged(DocumentKind)
     /// The owner of a subnet may have changed.
     case ownersChanged
     /// The cluster uses these settings: store them.

@@ -161,7 +161,7 @@ package struct SimulatedCluster {
             queue.add(.resolved(index, run: nodes[index].run), at: now + .milliseconds(1))
         case .revocationsChanged, .ownersChanged, .pathChanged, .keyRing, .translated: break
         case .requestEnded(let number, let reply): nodes[index].replies[number] = reply
-        case .requested: break
+        case .requested, .documentsChanged: break
         }
     }
 

@@ -100,6 +100,7 @@ package enum GossipMessage: Hashable, Sendable {
     /// A request to the receiver. `instance` is the run nonce of the receiver's present instance.
     case request(PeerRequest, number: UInt64, instance: UInt64)
     case answer(PeerAnswer, number: UInt64)
+    case document(DocumentMessage)
 }
 
 extension GossipMessage {
@@ -107,7 +108,7 @@ extension GossipMessage {
     var isForMembers: Bool {
         switch self {
         case .indirectPing, .buckets, .stale, .absenceQuestion, .absenceReport, .request, .pathChallenge, .pathResponse,
-            .pathProbe, .pathProof:
+            .pathProbe, .pathProof, .document:
             true
         default: false
         }

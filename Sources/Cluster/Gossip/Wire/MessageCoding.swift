@@ -14,6 +14,7 @@ extension GossipMessage {
         case commandOutcome, question, answer, path
         case pathChallenge = 64
         case pathResponse, pathProbe, pathProof, forward, twinChallenge, twinProof
+        case document = 96
     }
 
     static let forwardType = Kind.forward.rawValue
@@ -54,6 +55,7 @@ extension GossipMessage {
         case .absenceReport(let report): (.absenceReport, [report.owner, report.lastHeard.seconds, report.voters])
         case .keyRing(let bytes): (.keyRing, bytes)
         case .announcement: (.announcement, [])
+        case .document(let message): (.document, [message])
         case .pathChallenge(let number, let endpoint): (.pathChallenge, [number, endpoint])
         case .pathResponse(let number, let signature): (.pathResponse, ([number] as [any WireValue]) + signature)
         case .pathProbe(let probe): (.pathProbe, [probe])
@@ -167,6 +169,7 @@ extension GossipMessage {
                     voters: try reader.integer()))
         case .keyRing: return .keyRing(Array(try reader.slice(reader.remaining)))
         case .announcement: return .announcement
+        case .document: return .document(try reader.documentMessage())
         case .pathChallenge: return .pathChallenge(number: try reader.integer(), endpoint: try reader.endpoint())
         case .pathResponse:
             let number = try reader.integer(UInt64.self)

@@ -209,7 +209,7 @@ actor Daemon {
 extension Daemon {
     func carryOut(_ effect: GossipEffect) {
         switch effect {
-        case .send, .ownersChanged: break
+        case .send, .ownersChanged, .documentsChanged: break
         case .keepalive(let endpoint): context.transport.sendAsIs([], to: endpoint)
         case .pathChanged(let node):
             pathChanged(to: node)

@@ -1,0 +1,142 @@
+package import Addressing
+package import LeaseLedger
+
+/// Decides with which addresses this machine answers each name, from the lists of all machines.
+///
+/// `NAME.MACHINE` has the containers of that machine. `NAME` has those of the live machines, or of the others if there
+/// are none. If there are too many for one answer, this machine's own come first, then a sample that differs between
+/// machines and does not change by itself.
+package struct NameDirectory: Sendable {
+    /// A machine that has published a list.
+    package struct Machine: Equatable, Sendable {
+        package var list: SignedDocument
+        package var name: String
+        /// The subnet that is routed to it.
+        package var subnet: IPv4Block?
+        package var isLive: Bool
+
+        package init(list: SignedDocument, name: String, subnet: IPv4Block?, isLive: Bool) {
+            (self.list, self.name, self.subnet, self.isLive) = (list, name, subnet, isLive)
+        }
+    }
+
+    /// The names of one machine that count.
+    package struct Listing: Sendable {
+        package let machine: Machine
+        package let label: NameLabel?
+        /// How many valid names its list has. The cluster's limit may leave fewer `entries`.
+        fileprivate let published: Int
+        package fileprivate(set) var entries: [NameList.Entry] = []
+        /// For each entry, whether it is in the answer for `NAME`, and in that for `NAME.MACHINE`.
+        fileprivate var answers: [(short: Bool, full: Bool)] = []
+    }
+
+    package static let mostNames = 20_000
+    /// More might not fit 512 bytes, and a resolver that retries over TCP does not reach Felt.
+    package static let mostAddresses = 16
+
+    private let own: NodeID
+    package private(set) var listings: [NodeID: Listing] = [:]
+
+    package init(own: NodeID) { self.own = own }
+
+    package var count: Int { listings.values.reduce(0) { $0 + $1.entries.count } }
+
+    /// What is left out, one sentence each.
+    package var problems: [String] {
+        var problems = listings.values.filter { $0.label == nil && !$0.entries.isEmpty }.map {
+            "the machine \(quoted($0.machine.name)) cannot be part of a name; give it a --name with 1 to "
+                + "\(NameLabel.mostBytes) characters before the first dot"
+        }
+        if listings.values.contains(where: { $0.entries.count < $0.published }) {
+            problems.append(
+                "the cluster exceeds its limit of \(Self.mostNames) names, so the longest lists are cut; use fewer names"
+            )
+        }
+        return problems.sorted()
+    }
+
+    /// Replaces the machines. Only the names of those that have changed are decided again.
+    /// - Returns: the machines whose `hosts` may differ now.
+    package mutating func update(_ machines: [NodeID: Machine]) -> Set<NodeID> {
+        var changed: Set<NodeID> = []
+        var affected: Set<NameLabel> = []
+        for (node, listing) in listings where machines[node] != listing.machine {
+            affected.formUnion(listing.entries.lazy.map(\.label))
+            listings[node] = nil
+            changed.insert(node)
+        }
+        for (node, machine) in machines where listings[node] == nil {
+            let published = NameList(encoded: machine.list.body, in: machine.subnet).entries.count
+            listings[node] = Listing(machine: machine, label: NameLabel(machine: machine.name), published: published)
+        }
+        let share = share
+        for (node, listing) in listings where listing.entries.count != min(listing.published, share) {
+            let entries = NameList(encoded: listing.machine.list.body, in: listing.machine.subnet).entries.prefix(share)
+            affected.formUnion((listing.entries + entries).lazy.map(\.label))
+            listings[node]?.entries = Array(entries)
+            listings[node]?.answers = Array(repeating: (false, false), count: entries.count)
+            changed.insert(node)
+        }
+        return affected.isEmpty ? changed : changed.union(select(affected))
+    }
+
+    /// A machine's names in the format of hosts(5).
+    package func hosts(of node: NodeID, suffix: String) -> String {
+        guard let listing = listings[node] else { return "" }
+        var text = ""
+        for (entry, answers) in zip(listing.entries, listing.answers) {
+            var names = answers.short ? " \(entry.label).\(suffix)" : ""
+            if answers.full, let machine = listing.label { names = " \(entry.label).\(machine).\(suffix)" + names }
+            if !names.isEmpty { text += "\(entry.address)\(names)\n" }
+        }
+        return text
+    }
+
+    /// The most names of one machine with which the cluster keeps its limit.
+    private var share: Int {
+        var room = Self.mostNames
+        for (place, count) in listings.values.map(\.published).sorted().enumerated() {
+            let share = room / (listings.count - place)
+            if count > share { return share }
+            room -= count
+        }
+        return .max
+    }
+
+    /// Chooses the addresses for these names.
+    /// - Returns: the machines for which the choice has changed.
+    private mutating func select(_ labels: Set<NameLabel>) -> Set<NodeID> {
+        let seed = UInt64(truncatingIfNeeded: own.bits >> 64)
+        var candidates: [(label: NameLabel, rank: UInt64, node: NodeID, place: Int)] = []
+        for (node, listing) in listings {
+            let tier: UInt64 = node == own ? 0 : listing.machine.isLive ? 1 : 2
+            for (place, entry) in listing.entries.enumerated() where labels.contains(entry.label) {
+                let rank = tier << 62 | Mixing.mix(seed ^ UInt64(entry.address.bits)) >> 2
+                candidates.append((entry.label, rank, node, place))
+            }
+        }
+        candidates.sort { ($0.label.description, $0.rank) < ($1.label.description, $1.rank) }
+
+        var changed: Set<NodeID> = []
+        var rest = candidates[...]
+        while let first = rest.first {
+            let group = rest.prefix { $0.label == first.label }
+            rest = rest.dropFirst(group.count)
+            let isAnyLive = listings[first.node]?.machine.isLive
+            var counts: [NameLabel?: Int] = [:]
+            for (position, (_, _, node, place)) in group.enumerated() {
+                let machine = listings[node]?.label
+                counts[machine, default: 0] += 1
+                let answers = (
+                    short: position < Self.mostAddresses && listings[node]?.machine.isLive == isAnyLive,
+                    full: counts[machine, default: 0] <= Self.mostAddresses
+                )
+                guard let former = listings[node]?.answers[place], former != answers else { continue }
+                listings[node]?.answers[place] = answers
+                changed.insert(node)
+            }
+        }
+        return changed
+    }
+}

@@ -1,0 +1,128 @@
+package import Addressing
+internal import LeaseLedger
+
+/// One label of a domain name: 1 to 63 of `a-z0-9_-`. It is safe in a hosts file, a terminal and a web page.
+package struct NameLabel: Hashable, Sendable, CustomStringConvertible {
+    package let description: String
+
+    package static let mostBytes = 63
+
+    /// Ignores case, and turns other characters into `-`. Nil if the text is empty or too long.
+    package init?(_ text: some StringProtocol) {
+        let bytes = text.unicodeScalars.prefix(Self.mostBytes + 1).map { scalar -> UInt8 in
+            let byte = UInt8(clamping: scalar.value)
+            if (UInt8(ascii: "A")...UInt8(ascii: "Z")).contains(byte) { return byte | 0x20 }
+            return Self.isAllowed(byte) ? byte : UInt8(ascii: "-")
+        }
+        self.init(exactly: bytes[...])
+    }
+
+    /// A machine's label is its name up to the first dot.
+    package init?(machine name: String) { self.init(name.prefix { $0 != "." }) }
+
+    fileprivate init?(exactly bytes: ArraySlice<UInt8>) {
+        guard (1...Self.mostBytes).contains(bytes.count), bytes.allSatisfy(Self.isAllowed) else { return nil }
+        description = String(decoding: bytes, as: UTF8.self)
+    }
+
+    private static func isAllowed(_ byte: UInt8) -> Bool {
+        switch Unicode.Scalar(byte) {
+        case "a"..."z", "0"..."9", "_", "-": true
+        default: false
+        }
+    }
+}
+
+/// The names of one machine's containers. Each is encoded as: address · length 1 · label.
+package struct NameList: Sendable {
+    package struct Entry: Hashable, Sendable {
+        package var label: NameLabel
+        package var address: IPv4Address
+
+        fileprivate var encodedLength: Int { 6 + label.description.utf8.count }
+    }
+
+    /// Bytes of an encoded list.
+    package static let longest = 16 << 10
+    /// The most bad lines that are reported for one source.
+    private static let mostProblems = 5
+
+    package private(set) var entries: [Entry] = []
+    /// What was left out of the sources, one sentence each.
+    package private(set) var problems: [String] = []
+
+    /// Reads a peer's list. Skips repeated entries, malformed labels, and addresses outside the peer's subnet.
+    package init(encoded: [UInt8], in subnet: IPv4Block?) {
+        var reader = ByteReader(encoded)
+        var seen: Set<Entry> = []
+        while let address = try? reader.address(), let length = try? reader.integer(UInt8.self),
+            let bytes = try? reader.slice(Int(length))
+        {
+            guard let address = address.v4, subnet?.contains(address) == true, let label = NameLabel(exactly: bytes)
+            else { continue }
+            let entry = Entry(label: label, address: address)
+            if seen.insert(entry).inserted { entries.append(entry) }
+        }
+    }
+
+    /// Reads texts with lines of `ADDRESS NAME…`. Short texts come first, so that a long one cannot displace them.
+    /// - Parameter sources: the texts, by what problems call them.
+    package init(sources: [String: String], in subnet: IPv4Block?) {
+        var seen: Set<Entry> = []
+        var room = Self.longest
+        for (source, text) in sources.sorted(by: { ($0.value.utf8.count, $0.key) < ($1.value.utf8.count, $1.key) }) {
+            var (faults, excess) = (0, 0)
+            let lines = text.split(omittingEmptySubsequences: false, whereSeparator: \.isNewline)
+            for (number, line) in zip(1..., lines) {
+                let (found, problem) = Self.parse(line, in: subnet)
+                if let problem {
+                    faults += 1
+                    if faults <= Self.mostProblems { problems.append("\(source), line \(number): \(problem)") }
+                }
+                for entry in found where !seen.contains(entry) {
+                    guard entry.encodedLength <= room else {
+                        excess += 1
+                        continue
+                    }
+                    room -= entry.encodedLength
+                    seen.insert(entry)
+                    entries.append(entry)
+                }
+            }
+            if faults > Self.mostProblems { problems.append("\(source): \(faults) lines are wrong in all") }
+            if excess > 0 {
+                problems.append(
+                    "\(source): \(excess) of its names exceed a machine's limit of \(Self.longest >> 10) KiB; "
+                        + "use fewer or shorter names")
+            }
+        }
+        entries.sort { ($0.address, $0.label.description) < ($1.address, $1.label.description) }
+    }
+
+    private static func parse(_ line: Substring, in subnet: IPv4Block?) -> (entries: [Entry], problem: String?) {
+        let words = line.split(whereSeparator: \.isWhitespace).prefix { !$0.hasPrefix("#") }
+        guard let first = words.first else { return ([], nil) }
+        guard let address = try? IPv4Address(parsing: first) else {
+            return ([], "\(quoted(String(first))) is not an IPv4 address; write ADDRESS NAME…")
+        }
+        guard words.count > 1 else { return ([], "\(address) has no name; write ADDRESS NAME…") }
+        guard subnet?.contains(address) == true else {
+            let own = subnet?.description ?? "it has none"
+            return ([], "\(address) is outside this machine's subnet (\(own)); name only its own containers")
+        }
+        let long = words.dropFirst().first { NameLabel($0) == nil }
+        return (
+            words.dropFirst().compactMap { NameLabel($0) }.map { Entry(label: $0, address: address) },
+            long.map { "\(quoted(String($0))) is longer than \(NameLabel.mostBytes) characters; shorten it" }
+        )
+    }
+
+    package var encoded: [UInt8] {
+        var writer = ByteWriter()
+        for entry in entries {
+            writer.address(.v4(entry.address))
+            writer.text(entry.label.description)
+        }
+        return writer.bytes
+    }
+}

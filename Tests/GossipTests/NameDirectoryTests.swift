@@ -1,0 +1,105 @@
+import Addressing
+import Gossip
+import LeaseLedger
+import TestSeed
+import Testing
+
+@Suite struct NameDirectoryTests {
+    private func subnet(_ number: Int) -> IPv4Block? { try? IPv4Block(parsing: "10.244.\(number).0/24") }
+    private func id(_ number: Int) -> NodeID { NodeID(bits: UInt128(number) << 64) }
+    private func pairs(_ list: NameList) -> [String] { list.entries.map { "\($0.address) \($0.label)" } }
+
+    /// A machine whose containers have these names, from the address .2 on.
+    private func machine(_ number: Int, _ names: [String], isLive: Bool = true, name: String? = nil)
+        -> NameDirectory.Machine
+    {
+        let text = names.enumerated().map { "10.244.\(number).\(2 + $0 % 250) \($1)\n" }.joined()
+        let list = SignedDocument(
+            DocumentID(.names, author: id(number)), generation: 1, counter: 1,
+            body: NameList(sources: ["": text], in: subnet(number)).encoded, sign: { _ in [] })
+        return .init(list: list, name: name ?? "Shop\(number).example.com", subnet: subnet(number), isLive: isLive)
+    }
+
+    private func directory(on own: Int = 1, _ machines: [NameDirectory.Machine]) -> NameDirectory {
+        var directory = NameDirectory(own: id(own))
+        _ = directory.update(Dictionary(uniqueKeysWithValues: machines.map { ($0.list.stamp.id.author, $0) }))
+        return directory
+    }
+
+    private func addresses(of name: String, in directory: NameDirectory) -> [Substring] {
+        directory.listings.keys.flatMap { directory.hosts(of: $0, suffix: "x").split(separator: "\n") }
+            .map { $0.split(separator: " ") }.filter { $0.contains("\(name).x") }.map { $0[0] }.sorted()
+    }
+
+    @Test func `a bad line is reported by its number, and the other names stay`() {
+        let text = [
+            "# tills", " 10.244.1.2\tDB my.App_1 db # two", "", "web 10.244.1.3", "10.244.2.3 other", "10.244.1.4",
+            "10.244.1.5 \(String(repeating: "x", count: 64)) <é\u{1B}>",
+        ].joined(separator: "\r\n")
+        let list = NameList(sources: ["file": text], in: subnet(1))
+        #expect(pairs(list) == ["10.244.1.2 db", "10.244.1.2 my-app_1", "10.244.1.5 ----"])
+        #expect(list.problems.map { String($0.prefix(12)) } == (4...7).map { "file, line \($0)" })
+    }
+
+    @Test func `a source over the limit is cut, and displaces no other`() {
+        let many = (0..<3_000).map { "10.244.1.2 name\($0)\n" }.joined()
+        let list = NameList(sources: ["a": many, "z": "10.244.1.9 database-of-the-shop"], in: subnet(1))
+        #expect(pairs(list).contains("10.244.1.9 database-of-the-shop"))
+        #expect((NameList.longest - 20...NameList.longest).contains(list.encoded.count))
+        #expect(list.problems.count == 1 && list.problems[0].hasPrefix("a: "))
+    }
+
+    @Test func `a peer can publish neither another subnet's address nor anything but a label`() {
+        var writer = ByteWriter()
+        for (subnet, name) in [(2, "db"), (1, "a\n1.2.3.4 b"), (1, "db.shop2"), (1, ""), (1, "web"), (1, "web")] {
+            writer.raw([4, 10, 244, UInt8(subnet), 2] as [UInt8])
+            writer.text(name)
+        }
+        #expect(pairs(NameList(encoded: writer.bytes + [4, 10], in: subnet(1))) == ["10.244.1.2 web"])
+        #expect(NameList(encoded: writer.bytes, in: nil).entries.isEmpty)
+    }
+
+    @Test func `a name has the containers of live machines, or of the others if there are none`() {
+        let directory = directory([machine(1, ["db"]), machine(2, ["db"]), machine(3, ["db", "till"], isLive: false)])
+        #expect(addresses(of: "db", in: directory) == ["10.244.1.2", "10.244.2.2"])
+        #expect(addresses(of: "db.shop3", in: directory) == ["10.244.3.2"])
+        #expect(addresses(of: "till", in: directory) == ["10.244.3.3"])
+    }
+
+    @Test func `an answer has sixteen addresses at most: the machine's own, then its own sample`() {
+        let machines = (1...9).map { machine($0, Array(repeating: "web", count: 5), name: "shop.site\($0)") }
+        for name in ["web", "web.shop"] {
+            let found = addresses(of: name, in: directory(machines))
+            #expect(found.count == 16 && found.count { $0.hasPrefix("10.244.1.") } == 5)
+        }
+        #expect(
+            addresses(of: "web", in: directory(on: 20, machines))
+                != addresses(of: "web", in: directory(on: 21, machines)))
+    }
+
+    @Test func `beyond the cluster's limit only the longest lists are cut`() {
+        let directory = directory((2...21).map { machine($0, (0..<1_200).map { "n\($0)" }) } + [machine(30, ["db"])])
+        #expect((NameDirectory.mostNames - 20...NameDirectory.mostNames).contains(directory.count))
+        #expect(directory.listings[id(30)]?.entries.count == 1 && directory.problems.count == 1)
+    }
+
+    @Test func `writing only the machines that an update names gives the same files as writing all`() {
+        var random = SplitMix64(seed: testSeed)
+        var (updated, machines, files) = (
+            NameDirectory(own: id(1)), [NodeID: NameDirectory.Machine](), [NodeID: String]()
+        )
+        for step in 0..<300 {
+            let number = Int.random(in: 1...8, using: &random)
+            let names = (0..<Int.random(in: 0...20, using: &random)).map { _ in
+                "n\(Int.random(in: 0...2, using: &random))"
+            }
+            let isLive = number == 1 || Bool.random(using: &random)
+            machines[id(number)] = step % 7 == 0 ? nil : machine(number, names, isLive: isLive, name: "m\(step % 3)")
+            for node in updated.update(machines) { files[node] = updated.hosts(of: node, suffix: "x") }
+            let fresh = directory(Array(machines.values))
+            #expect(
+                (1...8).map(id).allSatisfy { files[$0, default: ""] == fresh.hosts(of: $0, suffix: "x") },
+                "seed \(testSeed)")
+        }
+    }
+}

@@ -45,6 +45,9 @@ package enum ControlMethods {
     package static let testPackets = ControlMethod<TestPacketRequest, TestPacketInfo>("testPackets")
     /// Starts a test of the paths to all peers. `members` shows when it has ended.
     package static let testPaths = ControlMethod<NoParameters, [MemberInfo]>("testPaths")
+    package static let names = ControlMethod<NameSelection, NamePage>("names")
+    /// Has queries for containers' names diverted to --dns-port.
+    package static let serveNames = ControlMethod<NoParameters, NamesStatus>("serveNames")
     package static let token = ControlMethod<NoParameters, TokenInfo>("token")
     package static let keyList = ControlMethod<NoParameters, KeyRingInfo>("keyList")
     // Operations. Each takes `dryRun`, and refuses parameters that it does not know.
@@ -69,7 +72,7 @@ package enum ControlMethods {
     /// and the daemon's own user.
     package static let forReaders: Set<String> = [
         hello.name, version.name, list.name, get.name, members.name, status.name, watch.name, dataplane.name,
-        explain.name, events.name, keyList.name,
+        explain.name, events.name, keyList.name, names.name,
     ]
 
     static func mayChangeState(_ method: String) -> Bool { !forReaders.contains(method) && method != token.name }

@@ -119,6 +119,8 @@ package struct StatusInfo: Codable, Hashable, Sendable {
     package var incompatiblePeers: [IncompatiblePeer]?
     /// Wrong settings with which only a machine that has state starts. Nil if there are none.
     package var settingWarnings: [Note]?
+    /// Nil with --no-names.
+    package var names: NamesStatus?
     /// Counters by name.
     package var gossip: [String: UInt64]
 
@@ -127,9 +129,10 @@ package struct StatusInfo: Codable, Hashable, Sendable {
         peers: Peers, paths: PathSummary? = nil, pool: Pool, dataplane: Dataplane, store: Store,
         gossip: [String: UInt64] = [:],
         keys: KeyRingInfo? = nil, seeds: [String]? = nil, banned: [String]? = nil,
-        incompatiblePeers: [IncompatiblePeer]? = nil, settingWarnings: [Note] = []
+        incompatiblePeers: [IncompatiblePeer]? = nil, settingWarnings: [Note] = [], names: NamesStatus? = nil
     ) {
         self.settingWarnings = settingWarnings.isEmpty ? nil : settingWarnings
+        self.names = names
         (self.cluster, self.node, self.nodeID, self.ready) = (cluster, node, nodeID, ready)
         (self.lease, self.paths) = (lease, paths)
         (self.backend, self.state, self.peers, self.pool, self.dataplane) = (backend, state, peers, pool, dataplane)

@@ -58,6 +58,9 @@ package struct FeltdConfiguration: Sendable {
     package var allowsMulticast = true
     package var stateDirectory = Instance.unnamed.stateDirectory
     package var runDirectory = Instance.unnamed.runDirectory
+    /// False with --no-names.
+    package var hasNames = true
+    package var dnsPort: UInt16 = 8453
     package var subnetFile = Instance.unnamed.subnetFile
     package var masquerades = false
     /// Whether to add rules to other firewalls so that peers can reach this machine's containers.

@@ -145,6 +145,10 @@ extension Setting {
             "forward-containers", .flag,
             "While net.ipv4.ip_forward is 0, forward the containers' packets and no others."
         ) { $0.forwardsContainers = try $1.flag() },
+        Row("no-names", .flag, "Neither publish nor answer the names of containers.") { $0.hasNames = try !$1.flag() },
+        Row("dns-port", .number("port"), "Port at which dnsmasq answers for containers' names (default: 8453).") {
+            $0.dnsPort = UInt16(try $1.number(in: 1_024...65_535))
+        },
         Row(.cniConf, .path("file"), "Keep a CNI configuration for container runtimes in this file.") {
             $0.cniConfiguration = try $1.path()
         },

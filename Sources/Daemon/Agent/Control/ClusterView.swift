@@ -98,7 +98,7 @@ struct ClusterView: Sendable {
         return (members + banned).sorted { ($0.node, $0.nodeID) < ($1.node, $1.nodeID) }
     }
 
-    private static func liveness(_ member: Member?) -> ControlAPI.Liveness {
+    static func liveness(_ member: Member?) -> ControlAPI.Liveness {
         switch member?.liveness {
         case .alive: .alive
         case .suspect: .suspect
@@ -234,7 +234,8 @@ struct ClusterView: Sendable {
             gossip: counters, keys: keyRing, seeds: context.seeds.map { "\($0)" },
             banned: ledger?.table.banned.keys.map { name(of: $0) }.sorted(),
             incompatiblePeers: context.transport.incompatiblePeers.recent(at: now),
-            settingWarnings: context.configuration.warnings.map { .init(subject: $0.input, message: $0.problem) })
+            settingWarnings: context.configuration.warnings.map { .init(subject: $0.input, message: $0.problem) },
+            names: context.names.status)
     }
 
     private var dataplane: StatusInfo.Dataplane {

@@ -39,6 +39,8 @@ struct ControlHandlers: Sendable {
         registry.on(ControlMethods.keyUse) { try await keys.use($0) }
         registry.on(ControlMethods.keyRemove) { try await keys.remove($0) }
         registry.on(ControlMethods.nodeBan) { try await keys.ban($0) }
+        registry.on(ControlMethods.names) { try await NameOperations(daemon: daemon).list($0) }
+        registry.on(ControlMethods.serveNames) { try await NameOperations(daemon: daemon).serve() }
         return registry
     }
 

@@ -43,6 +43,7 @@ extension ClusterView {
             situation.firewall?.runtimes.pathAddresses = own.endpoints.compactMap(\.address.v4)
             situation.firewall?.runtimes.pathPorts = runtimes.ports.filter { $0 != settings.vxlanPort }
         }
+        situation.firewall?.runtimes.namePort = context.names.servedPort
         situation.firewall?.forwardsContainers = dataplane.forwardsContainers
         situation.firewall?.untracked = context.configuration.tracksTunnel ? nil : reconciler.underlay.address
         situation.firewall?.filter = PacketFilter(

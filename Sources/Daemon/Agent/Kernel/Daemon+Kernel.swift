@@ -169,6 +169,7 @@ extension Daemon {
     // MARK: Messages for the operator
 
     private func ready() {
+        startNames()
         guard let subnet = gossip.ledger?.heldClaim?.subnet else {
             log.notice("ready: this node routes and holds no subnet", id: "ready")
             context.services.notify("READY=1\nSTATUS=holds no subnet")

@@ -12,6 +12,8 @@ extension Daemon {
         let mayHaveMissedRules = reconciler.rulesProblem != nil || OtherFirewalls.hasLegacyTables
         feedReconciler(.audit(includingRules: mayHaveMissedRules))
         guard let ledger = gossip.ledger else { return }
+        // For a node that does not become ready.
+        startNames()
         let absent = ledger.table.all.map(\.nodeID).filter { ledger.lastHeard($0) != nil }
         feedStoreKeeper(.audit(absent: absent, time: ledger.time(at: clock.now)))
     }

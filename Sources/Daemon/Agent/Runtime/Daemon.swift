@@ -106,6 +106,7 @@ actor Daemon {
         kernelWatch.stop()
         probeSocket.take()?.stop()
         firewallWatch.stop()
+        context.names.stop()
         return reason
     }
 
@@ -125,6 +126,7 @@ actor Daemon {
                 await self?.feedReconciler(.kernelChanged(mayBeInFront: mayBeInFront))
             })
         firewallWatch.start(table: context.configuration.instance.table, log: log) { [weak self] in
+            self?.context.names.doubtRules()
             await self?.feedReconciler(.rulesChanged)
         }
     }
@@ -188,6 +190,7 @@ actor Daemon {
             }
         }
         if mayChangePlan { reconcile() }
+        reviewNames(after: effects)
     }
 
     func finish(_ reason: DaemonEnd) {

@@ -32,6 +32,7 @@ struct DaemonContext: Sendable {
     let flannelLeases: [FlannelLease]
     let transport: Transport
     let services: ServiceManager
+    let names: NameWorker
     let publish: @Sendable (EventInfo) -> Void
     /// The revocations in the store at the start.
     let storedRevocations: Set<Revocation>

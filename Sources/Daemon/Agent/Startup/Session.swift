@@ -74,7 +74,7 @@ extension Launcher {
             firewall: session.firewall, relay: session.relay, flannelLeases: session.state.flannelLeases,
             transport: Transport(
                 socket: socket, loop: loop, sealer: DatagramSealer(ring: keyRing?.state.ring), log: log),
-            services: ServiceManager(),
+            services: ServiceManager(), names: NameWorker(configuration),
             publish: { event in
                 control.publish(event)
                 hooks?.handle(event)

@@ -129,7 +129,7 @@ package struct FirewallKeeper {
         let others = OtherFirewalls()
         var networks = Set([network].compactMap(\.self))
         if network == nil, others.usesTables { networks = try IPTables.read().networks }
-        var found: [String] = []
+        var found = try NameDiversion.remove(network, of: instance, dryRun: dryRun)
         for network in networks {
             found += try RuntimeRules(network: network, devices: devices).remove(among: others, dryRun: dryRun)
         }

@@ -17,20 +17,23 @@ struct TableContents {
     /// Sets and counters.
     var declarations: [String] = []
     var chains: [Chain] = []
+    var family = "ip"
 
     /// The input for `nft -f -`. It replaces an existing table atomically.
     func script(for table: String) -> String {
-        var lines = ["table ip \(table) {"] + declarations
+        var lines = ["table \(family) \(table) {"] + declarations
         for chain in chains {
             lines.append("chain \(chain.name) {")
             if let hook = chain.hook { lines.append("    type \(hook); policy accept;") }
             lines += zip(chain.rules, comments(of: chain)).map { "    \($0) comment \"\($1)\"" } + ["}"]
         }
-        return Self.removal(of: table) + lines.joined(separator: "\n    ") + "\n}\n"
+        return Self.removal(of: table, family: family) + lines.joined(separator: "\n    ") + "\n}\n"
     }
 
     /// The script that removes the table. It adds the table first, because deleting a missing one is an error.
-    static func removal(of table: String) -> String { "add table ip \(table)\ndelete table ip \(table)\n" }
+    static func removal(of table: String, family: String = "ip") -> String {
+        "add table \(family) \(table)\ndelete table \(family) \(table)\n"
+    }
 
     func matches(_ listing: NFTListing) -> Bool {
         let rules = Dictionary(grouping: listing.rules, by: \.chain)

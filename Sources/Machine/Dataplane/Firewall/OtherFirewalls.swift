@@ -12,7 +12,7 @@ package struct OtherFirewalls: Hashable, Sendable {
 
     /// Asks the kernel, and needs no nft.
     init() {
-        let tables = ((try? FirewallTable.all()) ?? []).filter { !$0.isFelts }
+        let tables = ((try? FirewallTable.all()) ?? []).filter { !$0.isFelts && !$0.divertsNames }
         usesTables =
             Self.hasLegacyTables || tables.contains { $0.family == 2 && ["filter", "raw"].contains($0.name) }
         hasFirewalld = tables.contains { $0.family == 1 && $0.name == "firewalld" }
@@ -40,4 +40,5 @@ package struct OtherFirewalls: Hashable, Sendable {
 
 extension FirewallTable {
     var isFelts: Bool { family == 2 && (name == "felt" || name.hasPrefix("felt-")) }
+    fileprivate var divertsNames: Bool { family == 1 && name.hasPrefix("felt-") && name.hasSuffix("-names") }
 }

@@ -24,6 +24,8 @@ package struct RuntimeRules: Hashable, Sendable {
     package var pathPorts: [UInt16] = []
     /// The bridge of the containers that --cni-conf configures. Docker and podman add rules for theirs.
     package var bridge: String?
+    /// The port to which `NameDiversion` sends queries. firewalld accepts diverted packets by itself.
+    package var namePort: UInt16?
 
     package init(
         network: IPv4Block, ownSubnet: IPv4Block? = nil, devices: [String], usesPlainRoutes: Bool = false,
@@ -126,6 +128,7 @@ package struct RuntimeRules: Hashable, Sendable {
     /// For feltd's own packets and the tunnels'.
     private func local(_ tables: IPTables, _ interfaces: Interfaces) -> [IPTables.Rule] {
         let udp = "-p udp -m udp"
+        let queries = namePort.map { ["\(udp) --dport \($0) -m conntrack --ctstate DNAT"] } ?? []
         // Between the ends of a path, for feltd's probes, `leasectl ping` and doctor.
         let probes =
             [8, 0].map { "-p icmp -m icmp --icmp-type \($0)" } + ports.prefix(1).map { "\(udp) --dport \($0)" }
@@ -141,7 +144,7 @@ package struct RuntimeRules: Hashable, Sendable {
             let outer = plain([underlay]).flatMap { name in own.map { "-o \(name) \(udp) \($0)" } }
             // doctor's test packets, which it would take for containers' packets that are dropped.
             let tests = ["-d \(network) \(udp) --dport 33434"]
-            rules += (outer + paths("-o") + tests).map { rule("OUTPUT", $0) }
+            rules += (outer + paths("-o") + tests + queries).map { rule("OUTPUT", $0) }
             rules += plain(interfaces.alternatives).flatMap { name in
                 pathPorts.map { rule("OUTPUT", "-o \(name) \(udp) --sport \($0)", isLast: true) }
             }
@@ -149,7 +152,7 @@ package struct RuntimeRules: Hashable, Sendable {
         if tables.filters("filter", "INPUT", besides: mark) {
             let open = ports.filter { !tables.admitsChosenHosts(to: $0, of: ports) }
             let outer = plain([underlay]).flatMap { name in open.map { "-i \(name) \(udp) --dport \($0)" } }
-            rules += (outer + paths("-i")).map { rule("INPUT", $0) }
+            rules += (outer + paths("-i") + queries).map { rule("INPUT", $0) }
             rules += plain(interfaces.alternatives).flatMap { name in
                 open.filter(pathPorts.contains).map { rule("INPUT", "-i \(name) \(udp) --dport \($0)", isLast: true) }
             }

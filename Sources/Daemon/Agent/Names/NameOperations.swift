@@ -1,0 +1,61 @@
+internal import Addressing
+internal import ControlAPI
+internal import Gossip
+internal import LeaseLedger
+
+/// Answers clients' requests about names.
+struct NameOperations: Sendable {
+    let daemon: Daemon
+
+    /// A page ends with the machine that makes it this long.
+    private static let pageLength = 200
+
+    func list(_ selection: NameSelection) async throws -> NamePage {
+        let suffix = try status().suffix
+        let listings = try await directory().listings.sorted { $0.key < $1.key }
+        let first = selection.from.flatMap { NodeID(hexadecimal: $0) }
+        guard first != nil || selection.from == nil else {
+            throw ControlError(.badRequest, "\"from\" must be the \"next\" of an earlier answer")
+        }
+        let (members, wanted) = (await daemon.gossip.members, selection.name.map { NameLabel($0) })
+        var page = NamePage()
+        for (node, listing) in listings where node >= first ?? node {
+            let nodeID = node.description
+            guard page.names.count < Self.pageLength else {
+                page.next = nodeID
+                break
+            }
+            let domain = listing.label.map { "\($0).\(suffix)" } ?? suffix
+            let liveness = node == daemon.nodeID ? .alive : ClusterView.liveness(members[node])
+            page.names += listing.entries.filter { wanted == nil || wanted == $0.label }.map {
+                NameInfo(
+                    name: "\($0.label)", fullName: "\($0.label).\(domain)", address: "\($0.address)",
+                    node: listing.machine.name, nodeID: nodeID, liveness: liveness)
+            }
+        }
+        return page
+    }
+
+    /// Starts to divert queries. The status shows when that is done.
+    func serve() async throws -> NamesStatus {
+        let status = try status()
+        let isNew = daemon.context.names.servedPort != status.port
+        daemon.context.names.serve()
+        if isNew { await daemon.feedReconciler(.rulesChanged) }
+        return status
+    }
+
+    private func status() throws(ControlError) -> NamesStatus {
+        guard let status = daemon.context.names.status else { throw .namesAreOff }
+        return status
+    }
+
+    /// The saved lists are read just after the node has become ready.
+    private func directory() async throws -> NameDirectory {
+        for _ in 0..<100 {
+            if let directory = daemon.context.names.directory { return directory }
+            try await Task.sleep(for: .milliseconds(20))
+        }
+        throw ControlError(.unavailable, "feltd knows no names before it is ready; see `leasectl status`")
+    }
+}

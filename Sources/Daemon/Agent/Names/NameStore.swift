@@ -1,0 +1,82 @@
+internal import Addressing
+internal import ControlAPI
+internal import Glibc
+internal import Gossip
+internal import LeaseLedger
+internal import POSIX
+
+/// Reads and writes feltd's files for names. Nothing is synced: they are in the run directory, and end with a reboot.
+struct NameStore {
+    private let files: NameFiles
+    private let suffix: String
+    private var savedLists: [NodeID: DocumentStamp] = [:]
+    /// The machines whose hosts files have to be written.
+    private var outdated: Set<NodeID> = []
+
+    private static let mostSources = 1_024
+    /// Bytes of all sources together.
+    private static let longestSources = 1 << 20
+
+    init(files: NameFiles, suffix: String) { (self.files, self.suffix) = (files, suffix) }
+
+    /// The lists that an earlier instance has saved. Their signatures are not verified.
+    func readLists() -> [SignedDocument] {
+        Files.entries(of: files.lists).compactMap { try? SignedDocument(encoded: Files.read("\(files.lists)/\($0)")) }
+    }
+
+    /// The names of this machine's containers, and what is wrong with their files.
+    func readSources(in subnet: IPv4Block?) -> (list: NameList, problems: [String]) {
+        let paths = Files.entries(of: files.sources).filter { !$0.hasPrefix(".") && !$0.hasSuffix("~") }.sorted()
+            .map { "\(files.sources)/\($0)" }
+        var (texts, problems, room) = ([String: String](), [String](), Self.longestSources)
+        if paths.count > Self.mostSources {
+            problems.append("\(files.sources): only the first \(Self.mostSources) files are read; merge them")
+        }
+        for (_, path) in paths.prefix(Self.mostSources).map({ (Files.size(of: $0) ?? 0, $0) }).sorted(by: <) {
+            var status = stat()
+            if stat(path, &status) == 0, status.st_mode & S_IFMT != S_IFREG {
+                problems.append("\(path) is not a regular file; remove it")
+                continue
+            }
+            do {
+                texts[path] = try InputFile.text(path, limit: room)
+                room = max(0, room - Int(status.st_size))
+            } catch {
+                if error.code == EFBIG {
+                    problems.append("\(path) exceeds the limit of 1 MiB for all files in its folder; shorten it")
+                } else if Files.exists(path) {
+                    problems.append("\(path) cannot be read: \(error.reason); make it a file of mode 0644")
+                }
+            }
+        }
+        let list = NameList(sources: texts, in: subnet)
+        return (list, problems + list.problems)
+    }
+
+    /// Makes the saved lists and the hosts files equal to the directory. After a failure, the next call does the rest.
+    ///
+    /// Each machine has its own hosts file, because dnsmasq reads a changed file whole.
+    mutating func write(_ directory: NameDirectory, changed: Set<NodeID>) throws(SystemFailure) {
+        outdated.formUnion(changed)
+        let (hosts, lists) = (sweep(files.hosts, keeping: directory), sweep(files.lists, keeping: directory))
+        // Live machines first, so that a name is never without an address while it passes to one of them.
+        for (node, listing) in directory.listings.sorted(by: { $0.value.machine.isLive && !$1.value.machine.isLive }) {
+            if outdated.contains(node) || !hosts.contains(node) || savedLists[node] == nil {
+                let text = directory.hosts(of: node, suffix: suffix)
+                try NameFiles.replace("\(files.hosts)/\(node)", with: Array(text.utf8))
+            }
+            if savedLists[node] != listing.machine.list.stamp || !lists.contains(node) {
+                try NameFiles.replace("\(files.lists)/\(node)", with: listing.machine.list.encoded)
+            }
+        }
+        (outdated, savedLists) = ([], directory.listings.mapValues(\.machine.list.stamp))
+    }
+
+    /// Removes the files of machines that have no list.
+    /// - Returns: the machines that have a file.
+    private func sweep(_ folder: String, keeping directory: NameDirectory) -> Set<NodeID> {
+        let nodes = Set(Files.entries(of: folder).compactMap { NodeID(hexadecimal: $0) })
+        for node in nodes where directory.listings[node] == nil { unlink("\(folder)/\(node)") }
+        return nodes
+    }
+}

@@ -1,0 +1,54 @@
+package import Addressing
+internal import Glibc
+package import POSIX
+
+extension Instance {
+    /// The domain of its containers' names.
+    package var nameSuffix: String { table + ".internal" }
+    /// The systemd unit of `leasectl names serve`.
+    package var nameServerUnit: String { name.map { "felt-dns@\($0)" } ?? "felt-dns" }
+
+    /// The systemd unit of `leasectl names watch`.
+    package func nameWatcherUnit(_ runtime: String) -> String {
+        "felt-names@\(runtime)" + (name.map { ":\($0)" } ?? "")
+    }
+}
+
+/// The files in the run directory through which feltd, the watchers and dnsmasq exchange names.
+package struct NameFiles: Sendable {
+    /// Watchers and scripts write here.
+    package let sources: String
+    /// dnsmasq reads here. It would miss all changes if the folder was replaced.
+    package let hosts: String
+    /// Each machine's signed list.
+    package let lists: String
+    /// `SUFFIX PORT`, once queries are diverted.
+    package let server: String
+
+    package init(runDirectory: String) {
+        (sources, hosts) = (runDirectory + "/names.d", runDirectory + "/hosts")
+        (lists, server) = (runDirectory + "/name-lists", runDirectory + "/name-server")
+    }
+
+    /// What `server` says.
+    package var diverted: (suffix: String, port: UInt16)? {
+        let words = String(decoding: (try? Files.read(server, limit: 256)) ?? [], as: UTF8.self)
+            .split(whereSeparator: \.isWhitespace)
+        guard words.count == 2, let port = UInt16(words[1]) else { return nil }
+        return (String(words[0]), port)
+    }
+
+    /// The file that a runtime's watcher keeps locked while it runs.
+    package func lock(of runtime: String) -> String { "\(sources)/.\(runtime).lock" }
+
+    /// Replaces a file unless it has these bytes. The temporary file's name begins with a dot, so readers skip it.
+    package static func replace(_ path: String, with bytes: [UInt8]) throws(SystemFailure) {
+        guard (try? Files.read(path)) != bytes else { return }
+        let temporary = "\(Files.parent(of: path))/.\(path.split(separator: "/").last ?? "")"
+        try Files.write(bytes, to: temporary, mode: 0o644, isDurable: false)
+        try Files.rename(temporary, to: path)
+    }
+
+    /// Leaves dnsmasq with no names to answer.
+    package func removeHosts() { for name in Files.entries(of: hosts) { unlink("\(hosts)/\(name)") } }
+}

@@ -1,0 +1,80 @@
+/// One name of a container. The keys are those of `leasectl names -o json`.
+package struct NameInfo: Codable, Hashable, Sendable {
+    /// Such as db.
+    package var name: String
+    /// Such as db.shop2.felt.internal.
+    package var fullName: String
+    package var address: String
+    package var node: String
+    package var nodeID: String
+    package var liveness: Liveness
+
+    package init(name: String, fullName: String, address: String, node: String, nodeID: String, liveness: Liveness) {
+        (self.name, self.fullName, self.address) = (name, fullName, address)
+        (self.node, self.nodeID, self.liveness) = (node, nodeID, liveness)
+    }
+
+    /// Whether the text is this name, with or without the machine and the suffix.
+    package func isCalled(_ text: String) -> Bool {
+        let (asked, labels) = (text.lowercased().split(separator: "."), fullName.split(separator: "."))
+        let forms = [labels[...], labels.dropLast(2), labels.prefix(1), labels.prefix(1) + labels.suffix(2)]
+        return forms.contains(asked[...])
+    }
+}
+
+/// Selects names. feltd answers with those of a few machines at a time, so that it needs little memory.
+package struct NameSelection: Codable, Hashable, Sendable {
+    /// Only this name, without machine and suffix.
+    package var name: String?
+    /// The `next` of the previous answer.
+    package var from: String?
+
+    package init(name: String? = nil) { self.name = name }
+}
+
+package struct NamePage: Codable, Hashable, Sendable {
+    package var names: [NameInfo]
+    /// Nil after the last machine.
+    package var next: String?
+
+    package init(names: [NameInfo] = []) { self.names = names }
+}
+
+extension ControlClient {
+    /// Reads all pages. Sorted by name, then by machine.
+    package func names(_ selection: NameSelection = NameSelection()) throws(ControlClientError) -> [NameInfo] {
+        var (selection, names) = (selection, [NameInfo]())
+        repeat {
+            let page = try call(ControlMethods.names, selection)
+            names += page.names
+            selection.from = page.next
+        } while selection.from != nil
+        return names.sorted { ($0.name, $0.node) < ($1.name, $1.node) }
+    }
+}
+
+/// The state of names on one machine: `names` in `leasectl status -o json`.
+package struct NamesStatus: Codable, Hashable, Sendable {
+    /// Such as felt.internal.
+    package var suffix: String
+    /// --dns-port.
+    package var port: UInt16
+    /// The port to which queries are diverted. Nil until `leasectl names serve` has run.
+    package var divertedPort: UInt16?
+    /// Why queries cannot be diverted.
+    package var diversionProblem: String?
+    /// The names in the cluster, and those of this machine's containers.
+    package var total = 0
+    package var own = 0
+    /// Changes whenever the names do.
+    package var revision: UInt32 = 0
+    /// What was left out and why, one sentence each.
+    package var problems: [String] = []
+
+    package init(suffix: String, port: UInt16) { (self.suffix, self.port) = (suffix, port) }
+}
+
+extension ControlError {
+    package static let namesAreOff = ControlError(
+        .notFound, "names are off on this machine; start this release's feltd without --no-names")
+}

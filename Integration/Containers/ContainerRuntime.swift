@@ -87,7 +87,7 @@ final class ContainerRuntime {
                 default_ulimits = ["nofile=1024:1024", "nproc=1024:1024"]
                 [engine]
                 cgroup_manager = "cgroupfs"
-                events_logger = "none"
+                events_logger = "file"
                 runtime = "runc"
                 [network]
                 network_config_dir = "/etc/containers/networks"
@@ -187,6 +187,12 @@ final class ContainerRuntime {
     /// Runs `leasectl network` as a user would.
     func fitNetwork(_ more: [String] = []) throws -> Command {
         try machine.mustRun(["leasectl", "network", name] + more, environment: environment)
+    }
+
+    /// Starts `leasectl names watch`. It writes to feltd's log, which a failure shows.
+    func watchNames() throws -> BackgroundProcess {
+        try machine.start(
+            ["leasectl", "names", "watch", kind.rawValue], environment: environment, log: machine.node.logFile)
     }
 
     /// A finding of doctor on this machine.

@@ -17,6 +17,7 @@ import Testing
             data_dir = "/var/lib/nomad"
             name = "\(node.name)"
             bind_addr = "\(node.address)"
+            disable_update_check = true
             server {
               enabled = \(node.index == 1)
               bootstrap_expect = 1
@@ -25,6 +26,7 @@ import Testing
               enabled = true
               servers = ["192.168.50.1"]
               network_interface = "eth0"
+              options = { "fingerprint.denylist" = "env_aws,env_gce,env_azure,env_digitalocean,consul,vault" }
             }
             plugin "raw_exec" {
               config { enabled = true }
@@ -51,6 +53,7 @@ import Testing
         try await lab.waitConverged()
         let client = blocks[0].replacing("/opt/cni", with: "/etc/cni")
         let agents = try machines.map { try startAgent(on: $0, client: client) }
+        let watchers = try machines.map { try $0.start(["leasectl", "names", "watch", "cni"], log: $0.node.logFile) }
         func nomad(_ arguments: String...) throws -> Command {
             try machines[0].run(
                 ["sh", "-c", "cd / && exec nomad \"$@\"", "sh"] + arguments,
@@ -102,5 +105,9 @@ import Testing
                 }
             }
         }
+        try await lab.nodes[0].expectNames("web-web", "web-web")
+        #expect(try nomad("job", "stop", "-detach", "web").succeeded)
+        try await lab.nodes[0].expectNames()
+        #expect(watchers.allSatisfy { $0.status == nil })
     }
 }

@@ -43,6 +43,14 @@ extension Binaries {
         try await upgrade(mixedCluster("alloc")) {}
     }
 
+    @Test func `the former release ignores names, and learns them with its upgrade`() async throws {
+        let lab = try await mixedCluster(Backend.vxlan.rawValue)
+        try lab.nodes[1].publish("db")
+        try await waitUntil("n1 skips messages", lab.nodes[0].leasectl.count("messagesSkipped")) { $0 > 3 }
+        #expect(try lab.nodes[0].leasectl.count("datagramsMalformed") == 0)
+        try await upgrade(lab) { for node in lab.nodes where node.program == nil { try await node.expectNames("db") } }
+    }
+
     /// The former release on n1 founds the cluster. The new one on n2 joins with n1's token, and the former one on n3
     /// with n2's.
     private func mixedCluster(_ backend: String) async throws -> Lab {

@@ -17,7 +17,8 @@ import Testing
         (["token"], []), (["key", "list"], []), (["key", "add"], ["-"]), (["key", "use"], ["b53ae5d6"]),
         (["key", "remove"], ["b53ae5d6"]), (["backup"], ["/tmp/felt-none/copy.db"]), (["export"], ["/tmp/felt-none/x"]),
         (["import"], ["/tmp/felt-none/x"]), (["db", "check"], []), (["cleanup"], []), (["docker-opts"], []),
-        (["network"], ["docker"]), (["version"], []),
+        (["network"], ["docker"]), (["version"], []), (["names", "list"], ["db"]), (["names", "serve"], []),
+        (["names", "watch"], ["cni"]),
     ]
 
     private static func run(_ arguments: [String]) throws -> LeasectlRun {
@@ -45,10 +46,10 @@ import Testing
         #expect(Set(found) == Set(Self.commands.map { $0.words.joined(separator: " ") }))
     }
 
-    /// Commands that change nothing.
+    /// Commands that change nothing, or run as a service.
     private static let reading: Set = [
         "list", "ping", "members", "status", "graph", "top", "trace", "routes", "explain", "events", "token",
-        "key list", "db check", "version",
+        "key list", "db check", "version", "names list", "names serve", "names watch",
     ]
     /// Commands that begin something which other nodes finish.
     private static let waiting: Set = [
@@ -84,7 +85,7 @@ import Testing
         let surplus = command.words + command.arguments + Array(repeating: "surplus", count: 3)
         Self.isUsageError(try Self.run(surplus), surplus)
         // These arguments have a default.
-        let optional = [["release"], ["move"], ["bundle"], ["export"]]
+        let optional = [["release"], ["move"], ["bundle"], ["export"], ["names", "list"]]
         guard !command.arguments.isEmpty, !optional.contains(command.words) else { return }
         let missing = command.words + command.arguments.dropLast()
         Self.isUsageError(try Self.run(missing), missing)
@@ -98,6 +99,8 @@ import Testing
             "\u{1B}[2Jx", "x\u{7}\n\ry", "\u{202E}x", String(repeating: "x", count: 5_000), "", "--", "../x",
         ]
         for word in hostile {
+            // This is valid, and waits for feltd.
+            if word == "--", command.words == ["names", "serve"] { continue }
             // These would really write a file, or remove entries from the kernel.
             let isWriting = [["bundle"], ["cleanup"]].contains(command.words)
             let arguments =

@@ -14,17 +14,18 @@ package struct Collector {
     private let instance: Instance
     private let files: HostFiles
     private let suspect: IPv4Address?
+    private let nameFiles: NameFiles
     private let connect: () throws(ControlClientError) -> ControlClient
 
     /// - Parameters:
     ///   - suspect: a machine whose gossip and VXLAN packets a firewall here may drop, even if it seems reachable.
     ///   - connect: connects to the daemon.
     package init(
-        database: String, instance: Instance, files: HostFiles, suspect: IPv4Address?,
+        database: String, instance: Instance, files: HostFiles, suspect: IPv4Address?, nameFiles: NameFiles,
         connect: @escaping () throws(ControlClientError) -> ControlClient
     ) {
         (self.database, self.instance, self.files, self.suspect) = (database, instance, files, suspect)
-        self.connect = connect
+        (self.nameFiles, self.connect) = (nameFiles, connect)
     }
 
     /// - Parameter progress: called before each step that takes a while.
@@ -70,6 +71,12 @@ package struct Collector {
         }
         probePaths(wanted, &facts, progress)
         facts.unknown += PathChecks.unproven(facts)
+        if let status = facts.status?.names {
+            let network = facts.store.isReadable ? MadeNetwork(beside: database) : nil
+            facts.names = NameFacts(status, of: instance, files: nameFiles, host: files, network: network) {
+                (try? connect().names()) ?? []
+            }
+        }
         traceFirewall(&facts, progress)
         compareKernel(&facts)
         if let before = facts.status, let after = try? connect().call(ControlMethods.status) {

@@ -28,6 +28,7 @@ package enum Diagnosis {
         one(PathChecks.ownAddress), PathChecks.unreachable, PathChecks.gossip, PathChecks.vxlan, PathChecks.wireGuard,
         PathChecks.oneWay, PathChecks.failed,
         PathChecks.pathMTU,
+        one(NameChecks.answers), NameChecks.publishing,
         one(MachineChecks.checksums), one(ClusterChecks.fullPool), one(ClusterChecks.versions),
     ]
 
@@ -112,6 +113,7 @@ package struct Facts: Sendable {
     /// Why the daemon did not answer.
     var daemonProblem: String?
     var status: StatusInfo?
+    var names: NameFacts?
     /// The increase of the daemon's counters while doctor ran.
     var counted: [String: UInt64] = [:]
     var network: IPv4Block?

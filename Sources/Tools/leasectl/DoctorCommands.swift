@@ -63,7 +63,7 @@ struct Doctor: ParsableCommand {
         let files = HostFiles(root: root)
         let collector = Collector(
             database: options.database, instance: options.instance, files: files, suspect: try suspect(),
-            connect: options.connect)
+            nameFiles: options.nameFiles, connect: options.connect)
         let progress = Progress()
         let facts = try collector.facts { progress.show($0) }
         progress.clear()
@@ -164,6 +164,7 @@ struct Cleanup: ParsableCommand {
                     try forFlannel ? driver.handOverToFlannel(found).failures : driver.cleanup(ownership).failures
                 _ = try FirewallKeeper.clean(network, of: options.instance, devices: devices)
                 BootRules(stateDirectory: Files.parent(of: options.database)).remove()
+                options.nameFiles.removeHosts()
                 if forFlannel { try releaseClaim() }
                 return failures
             }

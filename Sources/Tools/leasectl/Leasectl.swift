@@ -25,7 +25,8 @@ internal import LeaseStore
             CommandGroup(
                 name: "Status",
                 subcommands: [
-                    List.self, Members.self, ShowStatus.self, Events.self, Top.self, GraphCommand.self,
+                    List.self, Members.self, NamesCommand.self, ShowStatus.self, Events.self, Top.self,
+                    GraphCommand.self,
                 ]),
             CommandGroup(
                 name: "Troubleshooting",

@@ -20,13 +20,22 @@ extension GlobalOptions {
     }
 
     /// Finds where packets for a node or a container go.
-    /// - Parameter text: an address, or what selects a lease: then its gateway's address is returned.
+    /// - Parameter text: an address, a container's name, or what selects a lease: then its gateway's address is returned.
     /// - Returns: the address, and the lease that contains it. Nil if nobody holds it.
     fileprivate func destination(_ text: String) throws -> (address: IPv4Address, lease: LeaseInfo?) {
         let leases = try leases().leases
         if let address = try? IPv4Address(parsing: text) { return (address, leases.first { $0.contains(address) }) }
-        let lease = try LeaseSelection(parsing: text).pick(from: leases)
-        return (try IPv4Block(parsing: lease.subnet).base.advanced(by: 1), lease)
+        do {
+            let lease = try LeaseSelection(parsing: text).pick(from: leases)
+            return (try IPv4Block(parsing: lease.subnet).base.advanced(by: 1), lease)
+        } catch let error as ControlError where error.code != .conflict {
+            guard let containers = try? containers(called: text) else { throw error }
+            guard let container = containers.first else {
+                throw error.code == .notFound
+                    ? ControlError(.notFound, "\(error), and for containers `leasectl names`") : error
+            }
+            return try destination(container.address)
+        }
     }
 }
 
@@ -50,7 +59,7 @@ struct Trace: ParsableCommand {
     @Flag(help: "Send a ping, too.")
     var probe = false
     @Argument(
-        help: ArgumentHelp("A node's name or nodeID, or a container's address.", valueName: "node|address"),
+        help: ArgumentHelp("A node's name or nodeID, or a container's name or address.", valueName: "node|container"),
         completion: Completion.nodes)
     var target: String
 
@@ -114,13 +123,13 @@ struct Trace: ParsableCommand {
 
 struct Ping: ParsableCommand {
     static let configuration = CommandConfiguration(
-        abstract: "Ping a node through the overlay.",
+        abstract: "Ping a node or container through the overlay.",
         discussion: "Exits 5 if there is no reply. Example: leasectl ping shop3")
     @OptionGroup(visibility: .hidden) var options: GlobalOptions
     @Option(name: .shortAndLong, help: ArgumentHelp("How many packets, one a second.", valueName: "number"))
     var count = 1
     @Argument(
-        help: ArgumentHelp("A node's name or nodeID, or a container's address.", valueName: "node|address"),
+        help: ArgumentHelp("A node's name or nodeID, or a container's name or address.", valueName: "node|container"),
         completion: Completion.nodes)
     var target: String
 

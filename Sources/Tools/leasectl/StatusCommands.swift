@@ -214,6 +214,10 @@ struct ShowStatus: ParsableCommand {
             let text = "\(keys.sealing) seals, \(keys.keys.count) in the ring\(rest)"
             facts.append(("Keys", text, lacking == 0 ? .plain : .doubtful))
         }
+        if let names = status.names, names.total > 0 {
+            let text = "\(names.total) in \(names.suffix), \(names.own) on this node"
+            facts.append(("Names", text, names.problems.isEmpty ? .plain : .doubtful))
+        }
         if let banned = status.banned, !banned.isEmpty {
             facts.append(("Banned", banned.joined(separator: ", "), .plain))
         }

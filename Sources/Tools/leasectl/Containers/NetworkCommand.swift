@@ -93,6 +93,7 @@ struct NetworkCommand: ParsableCommand {
             throw error
         }
         MadeNetwork(runtime: runtime.rawValue, name: network.name).remember(beside: options.database)
+        options.enableNames(of: runtime, explains: result.state == .made)
         let forgotten = steps.compactMap(\.container).filter {
             result.moved.contains($0.name) && network.restoreMAC(of: $0)
         }
@@ -200,6 +201,7 @@ struct NetworkCommand: ParsableCommand {
             )
         }
         MadeNetwork.forget(beside: options.database)
+        options.enableNames(of: runtime, explains: result.state == .changed)
         try show(result)
     }
 

@@ -1,0 +1,59 @@
+import Testing
+
+extension Integration {
+    /// Names beside other software that handles the machine's packets or queries.
+    @Suite(.serialized) struct NameNeighbourTests {
+        @Test(arguments: Firewall.allCases)
+        func `names resolve behind a firewall, also after it is reloaded`(firewall: Firewall) async throws {
+            let lab = try Lab(nodes: 1)
+            let (node, resolvers) = (lab.nodes[0], try Resolvers(in: lab))
+            let machine = try await Machine(node)
+            Firewall.prepare(machine)
+            var services = try await firewall.start(on: machine)
+            try await node.bringUp()
+            let (pod, address) = (try node.addPod(), try node.publish("db"))
+            services.append(try node.serveNames())
+            for script in [
+                "true", firewall == .ufw ? "ufw default deny outgoing; ufw reload" : "firewall-cmd --reload",
+            ] {
+                try machine.mustRun(["sh", "-ec", script], environment: node.options.environment)
+                for space in [pod.namespace, node.namespace] {
+                    try await resolvers.expect("db.felt.internal", [address], in: space)
+                }
+            }
+            #expect(services.allSatisfy { $0.status == nil })
+        }
+
+        @Test func `names resolve through systemd-resolved, which keeps answering all others`() async throws {
+            let lab = try Lab(nodes: 1)
+            let (node, resolvers) = (lab.nodes[0], try Resolvers(in: lab))
+            let machine = try await Machine(node)
+            try await node.bringUp()
+            // `make test-deps` unpacks it there. Installed, it would take over the computer's own DNS.
+            let root = "\(DocumentationPage.packageFolder)/.build/resolved"
+            let script = #"""
+                id systemd-resolve || useradd --system --no-log-init systemd-resolve
+                printf '[Resolve]\nDNS=192.168.50.254\nFallbackDNS=\nLLMNR=no\nMulticastDNS=no\n' >/etc/systemd/resolved.conf
+                echo nameserver 127.0.0.53 >/etc/resolv.conf
+                mkdir -p /run/systemd
+                LD_LIBRARY_PATH=$(echo \#(root)/usr/lib/*/systemd) exec \#(root)/lib/systemd/systemd-resolved
+                """#
+            let server = try node.serveNames()
+            let services = [try lab.startDNS(), try machine.start(["sh", "-ec", script], log: node.logFile)]
+            func expect(_ name: String, _ addresses: String...) async throws {
+                try await resolvers.expect(name, addresses) { try machine.run($0) }
+                let nss =
+                    "LD_LIBRARY_PATH=$(echo \(root)/usr/lib/*-gnu) getent -s resolve ahostsv4 \(name) | cut -d' ' -f1 | uniq"
+                try await waitUntil("resolved's NSS module agrees", machine.run(["sh", "-c", nss])) {
+                    $0.lines == addresses
+                }
+            }
+            try await expect("example.test", Lab.outsideAddress)
+            try await expect("db.felt.internal")
+            try await expect("db.felt.internal", node.publish("db"))
+            try server.stop()
+            try await expect("other.test", Lab.outsideAddress)
+            #expect(services.allSatisfy { $0.status == nil })
+        }
+    }
+}

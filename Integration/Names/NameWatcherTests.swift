@@ -1,0 +1,108 @@
+internal import ControlAPI
+internal import Glibc
+import Testing
+
+extension Integration {
+    /// Real runtimes on one machine. Their containers' names are checked on a second one.
+    @Suite(.serialized) struct NameWatcherTests {
+        @Test(arguments: ContainerRuntime.Kind.allCases)
+        func `a container has its names while it runs, and resolves those of other machines`(
+            kind: ContainerRuntime.Kind
+        ) async throws {
+            let lab = try Lab(nodes: 2)
+            let (node, peer, resolvers) = (lab.nodes[0], lab.nodes[1], try Resolvers(in: lab))
+            let runtime = try await ContainerRuntime(kind, on: node)
+            try runtime.machine.mustRun(["sh", "-c", "printf '\(Lab.resolvConf)' >/etc/resolv.conf"])
+            try await lab.startCluster()
+            try await runtime.start()
+            try runtime.install()
+            _ = try runtime.fitNetwork()
+            let servers = [try lab.startDNS(), try node.serveNames(), try runtime.watchNames()]
+            let (db, folder) = (try peer.publish("db"), "\(lab.folder)/resolvers")
+            try runtime.startContainer("web", options: kind == .lxd ? [] : ["--volume", "\(folder):\(folder)"])
+            if kind == .lxd {
+                try runtime.mustRun(["file", "push", "--create-dirs"] + resolvers.programs + ["web\(folder)/"])
+                // As DHCP tells it to.
+                try runtime.mustRun([
+                    "exec", "web", "--", "sh", "-c", "echo nameserver \(node.subnetEnv().gateway) >/etc/resolv.conf",
+                ])
+            }
+            func expectResolving() async throws {
+                let address = try await runtime.address(of: "web")
+                try await waitUntil("web is \(address)", peer.names()) {
+                    $0.filter { $0.name == "web" }.map(\.address) == [address]
+                }
+                try await resolvers.expect("db.felt.internal", [db]) { try runtime.mustRun(["exec", "web"] + $0) }
+            }
+            try await expectResolving()
+            try await resolvers.expect("example.test", [Lab.outsideAddress]) {
+                try runtime.mustRun(["exec", "web"] + $0)
+            }
+
+            if kind != .lxd {
+                let compose = ["project=shop", "service=front\n#end"].map { "--label=com.docker.compose.\($0)" }
+                try runtime.startContainer("My.App", options: ["--network-alias", "api"] + compose)
+                try await peer.expectNames("db", "web", "my-app", "api", "shop-front--end")
+                #expect(try peer.leasectl.must("names", "My.App").output.contains("my-app"))
+                try runtime.mustRun(["rename", "My.App", "app"])
+                try await peer.expectNames("db", "web", "app", "api", "shop-front--end")
+                try runtime.mustRun(["network", "disconnect", "felt", "app"])
+                try await peer.expectNames("db", "web")
+                try runtime.mustRun(["kill", "app"])
+            }
+            if kind == .podman {
+                try runtime.mustRun([
+                    "pod", "create", "--name=till", "--network=felt", "--infra-image=busybox",
+                    "--infra-command=/bin/sleep 3600",
+                ])
+                try runtime.mustRun(["run", "--detach", "--pod=till", "--name=scanner", "busybox", "sleep", "3600"])
+                try await peer.expectNames("db", "web", "till", "scanner")
+                try runtime.mustRun(["pod", "kill", "till"])
+            }
+            if kind == .docker {
+                let old = try node.subnetEnv().gateway
+                try node.leasectl.must("move", "--force", "--wait", "--timeout", "60")
+                try await waitUntil("subnet.env follows", node.subnetEnv().gateway) { $0 != old }
+                _ = try runtime.fitNetwork()
+                try await expectResolving()
+            }
+            try runtime.mustRun(kind == .lxd ? ["stop", "--force", "web"] : ["kill", "web"])
+            try await peer.expectNames("db")
+            if kind == .docker {
+                try runtime.stop()
+                try await runtime.start()
+                try runtime.restartContainer("web")
+                try await expectResolving()
+                try runtime.stop()
+                try await peer.expectNames("db")
+            }
+            #expect(servers.allSatisfy { $0.status == nil })
+        }
+
+        @Test func `CNI's results count while their namespace exists, and doctor misses a dead watcher`() async throws {
+            let node = try Lab(nodes: 1).nodes[0]
+            let machine = try await Machine(node)
+            try await node.bringUp()
+            let watch = ["leasectl", "names", "watch", "cni"]
+            let watcher = try machine.start(watch, log: node.logFile)
+            let folder = "\(node.folder)/var-lib/cni/results"
+            try makeFolder(folder)
+            for (group, namespace) in [("before-the-boot", "/run/netns/gone"), ("db", "/proc/1/ns/net")] {
+                let result = """
+                    {"kind":"cniCacheV1","netns":"\(namespace)","result":{"ips":[{"address":"\(try node.subnetEnv().gateway)/24"}]},
+                     "cniArgs":[["NOMAD_JOB_ID","shop"],["NOMAD_GROUP_NAME","\(group)"]]}
+                    """
+                try writeText(result, to: "\(folder)/felt-\(group)-eth0")
+            }
+            try await node.expectNames("shop-db")
+            #expect(try machine.run(watch).status == .exited(5))
+            unlink("\(folder)/felt-db-eth0")
+            try await node.expectNames()
+            #expect(try node.doctor().finding("names-watcher-down") == nil && watcher.status == nil)
+            try machine.end()
+            try await waitUntil("doctor misses it", node.doctor()) {
+                $0.finding("names-watcher-down")?.subject == "cni"
+            }
+        }
+    }
+}

@@ -1,0 +1,33 @@
+internal import ControlAPI
+internal import Glibc
+internal import POSIX
+
+/// The containers of Nomad and other users of libcni, which keeps a file for each of them.
+struct CNINames: NameSource {
+    var folder = "/var/lib/cni/results"
+
+    func subscribe() throws -> Subscription {
+        let watch = try FolderWatch()
+        try watch.add(folder)
+        return Subscription(Descriptor(owning: withExtendedLifetime(watch) { dup(watch.number) }))
+    }
+
+    func list() -> (containers: [NamedAddress], isPending: Bool) {
+        let results = Files.entries(of: folder).compactMap { try? JSONValue(parsing: Files.read("\(folder)/\($0)")) }
+        return (results.flatMap(Self.containers), false)
+    }
+
+    private static func containers(in cached: JSONValue) -> [NamedAddress] {
+        // The files survive a power cut, but their namespaces do not. libcni before 1.2 names those only as sandboxes.
+        let namespaces = [cached["netns"]] + (cached["result"]?["interfaces"]?.elements ?? []).map { $0["sandbox"] }
+        guard namespaces.compactMap({ $0?.string }).contains(where: Files.exists) else { return [] }
+        func argument(_ key: String) -> String? {
+            cached["cniArgs"]?.elements.map(\.elements).first { $0.first == .string(key) }?.last?.string
+        }
+        var names = [argument("K8S_POD_NAME") ?? ""]
+        if let job = argument("NOMAD_JOB_ID"), let group = argument("NOMAD_GROUP_NAME") { names = ["\(job)-\(group)"] }
+        return (cached["result"]?["ips"]?.elements ?? []).compactMap { $0["address"]?.string }.map { block in
+            NamedAddress(address: String(block.prefix { $0 != "/" }), names: names)
+        }
+    }
+}

@@ -1,0 +1,121 @@
+internal import Addressing
+import ArgumentParser
+internal import ControlAPI
+internal import POSIX
+
+struct NamesCommand: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "names", abstract: "Show, answer and publish the names of containers.",
+        discussion: """
+            A container db on the machine shop2 is called db.felt.internal and db.shop2.felt.internal on all machines.
+
+            Example: leasectl names
+            """,
+        subcommands: [ListNames.self, ServeNames.self, WatchNames.self], defaultSubcommand: ListNames.self)
+}
+
+struct ListNames: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "list", abstract: "Show the names of the containers on all machines.",
+        discussion: "STATE is that of the container's machine. Example: leasectl names list db -o wide")
+    @OptionGroup(visibility: .hidden) var options: GlobalOptions
+    @Argument(help: "Only the containers with this name, such as db or db.shop2.")
+    var name: String?
+
+    func run() throws {
+        let client = try options.connect()
+        guard let status = try client.call(ControlMethods.status).names else { throw ControlError.namesAreOff }
+        let names = try name.map(options.containers(called:)) ?? client.names()
+        if let name, names.isEmpty {
+            throw ControlError(.notFound, "no container is called \(quoted(name)); see `leasectl names`")
+        }
+        try options.print(names, name: \.fullName) { isWide in
+            Table(
+                columns: ["NAME", "ADDRESS", .init("NODE", longest: isWide ? nil : 20), .state("STATE")],
+                rows: names.map { [isWide ? $0.fullName : $0.name, $0.address, $0.node, $0.liveness.rawValue] })
+        }
+        status.problems.forEach(Console.note)
+    }
+}
+
+struct ServeNames: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "serve", abstract: "Answer this machine's DNS queries for containers' names.",
+        discussion: """
+            Runs dnsmasq in the foreground, and has feltd divert queries for felt.internal to it. Other queries are not \
+            affected. It waits for feltd to start, and keeps answering while feltd is down. With systemd, \
+            felt-dns.service runs it.
+
+            Example: leasectl names serve
+            """)
+    @OptionGroup(visibility: .hidden) var options: GlobalOptions
+
+    func run() throws { try NameServer(options: options).run() }
+}
+
+struct WatchNames: ParsableCommand {
+    enum Runtime: String, CaseIterable, ExpressibleByArgument { case docker, podman, incus, lxd, cni }
+
+    static let configuration = CommandConfiguration(
+        commandName: "watch", abstract: "Publish the names of a runtime's containers.",
+        discussion: """
+            Runs in the foreground, and keeps a file in /run/felt/names.d equal to the running containers. With \
+            systemd, `leasectl network` enables felt-names@RUNTIME.service, which runs it. Use cni for Nomad.
+
+            Example: leasectl names watch docker
+            """)
+    @OptionGroup(visibility: .hidden) var options: GlobalOptions
+    @Argument(help: "The container runtime.")
+    var runtime: Runtime
+
+    func run() throws {
+        let source: any NameSource =
+            switch runtime {
+            case .docker: try DockerNames()
+            case .podman: PodmanNames()
+            case .incus: InstanceNames(runtime: .incus)
+            case .lxd: InstanceNames(runtime: .lxd)
+            case .cni: CNINames()
+            }
+        try NameWatcher(runtime.rawValue, source: source, runDirectory: options.runDirectory).run()
+    }
+}
+
+extension GlobalOptions {
+    var runDirectory: String { Files.resolved(Files.parent(of: socket)) }
+    var nameFiles: NameFiles { NameFiles(runDirectory: runDirectory) }
+
+    /// The containers with a name, those on live machines first. A dot may also be part of a container's own name.
+    func containers(called text: String) throws -> [NameInfo] {
+        let client = try connect()
+        var found = try client.names(NameSelection(name: String(text.prefix { $0 != "." })))
+            .filter { $0.isCalled(text) }
+        if found.isEmpty { found = try client.names(NameSelection(name: text)) }
+        return found.filter { $0.liveness.isLive == true } + found.filter { $0.liveness.isLive != true }
+    }
+
+    /// Has systemd run a runtime's watcher, now and at each boot. It stays off if it is masked, or with --no-names.
+    /// - Parameter explains: whether to say what to run on a machine without that unit.
+    func enableNames(of runtime: ContainerRuntime, explains: Bool) {
+        let unit = instance.nameWatcherUnit(runtime.rawValue)
+        switch socket == instance.socket ? systemctl("is-enabled", unit).first : nil {
+        case "enabled": systemctl("start", "--no-block", unit)
+        case "disabled":
+            if let status = try? connect().call(ControlMethods.status), status.names == nil { break }
+            systemctl("enable", "--quiet", "--now", "--no-block", unit).forEach(Console.note)
+        case "masked": break
+        default:
+            guard explains, Files.exists(nameFiles.sources), !Files.exists(nameFiles.lock(of: runtime.rawValue)) else {
+                break
+            }
+            Console.note("for containers' names, keep `leasectl names watch \(runtime.rawValue)` running")
+        }
+    }
+}
+
+/// - Returns: the lines of its output. None on a machine without systemd.
+@discardableResult func systemctl(_ words: String...) -> [String] {
+    guard Files.exists("/run/systemd/system") else { return [] }
+    let output = (try? ChildProcess.run(["systemctl"] + words, limit: .seconds(30)))?.output ?? ""
+    return output.split(separator: "\n").map(String.init)
+}

@@ -1,0 +1,80 @@
+internal import ControlAPI
+internal import Glibc
+internal import POSIX
+
+/// Replaces this process with a dnsmasq that answers from feltd's hosts files and forwards nothing.
+struct NameServer {
+    let options: GlobalOptions
+
+    func run() throws {
+        if let problem = Dnsmasq.problem { throw ControlError(.notFound, "\(problem); \(Dnsmasq.advice)") }
+        let (suffix, port) = try awaitDiversion()
+        let hosts = options.nameFiles.hosts
+        var arguments = [
+            "dnsmasq", "--keep-in-foreground", "--conf-file=/dev/null", "--pid-file=", "--no-resolv", "--no-hosts",
+            "--port=\(port)", "--local=/\(suffix)/", "--local-ttl=1", "--hostsdir=\(hosts)",
+            // This also sizes the hash table of the hosts files' names.
+            "--cache-size=10000",
+        ]
+        if geteuid() == 0, let folder = Self.privateFolder(above: hosts) {
+            Console.note("dnsmasq keeps the user root, because other users may not enter \(folder)")
+            arguments.append("--user=root")
+        }
+        Console.note("answering for \(suffix) at port \(port)")
+        execvp(arguments[0], arguments.map { strdup($0) } + [nil])
+        throw ControlError(.failed, "dnsmasq cannot be started: \(errorText(errno))")
+    }
+
+    /// dnsmasq listens on all addresses, so it must not start before feltd's table keeps other machines away from it.
+    private func awaitDiversion() throws -> (suffix: String, port: UInt16) {
+        var (hasAsked, isWaiting) = (false, false)
+        var microseconds: UInt32 = 50_000
+        while true {
+            do {
+                let client = try options.connect()
+                guard let status = try client.call(ControlMethods.status).names else { throw ControlError.namesAreOff }
+                if hasAsked, status.divertedPort == status.port { return (status.suffix, status.port) }
+                if hasAsked, let problem = status.diversionProblem {
+                    throw ControlError(.unhealthy, "feltd cannot divert queries: \(problem)")
+                }
+                try Self.checkFree(status.port)
+                _ = try client.call(ControlMethods.serveNames)
+                hasAsked = true
+            } catch let error as ControlClientError where Status.of(error) == Status.unreachable {
+                if case .unreachable = error, !error.saysNotRunning { throw error }
+                if error.saysNotRunning, let diverted = options.nameFiles.diverted {
+                    try Self.checkFree(diverted.port)
+                    return diverted
+                }
+                if !isWaiting { Console.note("waiting for feltd at \(options.socket)") }
+                isWaiting = true
+            }
+            usleep(microseconds)
+            microseconds = min(2 * microseconds, 999_999)
+        }
+    }
+
+    /// Throws if another program has the port. feltd's table would cut that program off from other machines.
+    private static func checkFree(_ port: UInt16) throws {
+        for type in [SOCK_DGRAM, SOCK_STREAM] {
+            let probe = Descriptor(owning: socket(AF_INET, Int32(type.rawValue | SOCK_CLOEXEC.rawValue), 0))
+            // Connections that have ended do not count.
+            var reuses: Int32 = type == SOCK_STREAM ? 1 : 0
+            setsockopt(probe.number, SOL_SOCKET, SO_REUSEADDR, &reuses, socklen_t(MemoryLayout<Int32>.size))
+            var address = sockaddr_in()
+            (address.sin_family, address.sin_port) = (sa_family_t(AF_INET), port.bigEndian)
+            do { try probe.bind(to: address) } catch {
+                throw ControlError(
+                    .conflict,
+                    "port \(port): \(error.reason); unless names are served already, give feltd another --dns-port")
+            }
+        }
+    }
+
+    private static func privateFolder(above path: String) -> String? {
+        sequence(first: path) { $0.count > 1 ? Files.parent(of: $0) : nil }.first { folder in
+            var status = stat()
+            return stat(folder, &status) == 0 && status.st_mode & S_IXOTH == 0
+        }
+    }
+}

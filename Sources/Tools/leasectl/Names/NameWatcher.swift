@@ -1,0 +1,175 @@
+internal import Addressing
+internal import ControlAPI
+internal import Glibc
+internal import POSIX
+internal import Synchronization
+
+/// The names that one address of a running container has.
+struct NamedAddress {
+    var address: String
+    var names: [String]
+    /// The container's first process, if this process can see it.
+    var process: Int64?
+
+    static func isRunning(_ process: Int64) -> Bool { Files.exists("/proc/\(process)") }
+}
+
+/// A container runtime, as far as names are concerned.
+protocol NameSource {
+    func subscribe() throws -> Subscription
+    /// - Returns: the running containers, and whether one of them may still get an address without an event.
+    func list() throws -> (containers: [NamedAddress], isPending: Bool)
+}
+
+/// A descriptor that has something to read whenever a runtime's containers may have changed.
+final class Subscription {
+    /// The program that prints the events. It must end with this process.
+    private static let child = Atomic<pid_t>(0)
+
+    private let descriptor: Descriptor
+
+    init(_ descriptor: consuming Descriptor) { self.descriptor = descriptor }
+
+    /// Follows a program's output.
+    convenience init(running arguments: [String]) throws {
+        var ends: [Int32] = [-1, -1]
+        try systemCall("pipe") { Int(pipe(&ends)) }
+        defer { close(ends[1]) }
+        self.init(Descriptor(owning: ends[0]))
+        let nothing = try Descriptor(opening: "/dev/null", flags: O_RDWR)
+        let child = try spawn(
+            arguments, input: nothing.number, output: ends[1], errors: nothing.number, hasOwnGroup: false)
+        Self.child.store(child, ordering: .relaxed)
+    }
+
+    deinit { Self.endChild() }
+
+    /// Safe in a signal handler.
+    static func endChild() {
+        let process = child.exchange(0, ordering: .relaxed)
+        guard process > 0 else { return }
+        kill(process, SIGKILL)
+        waitpid(process, nil, 0)
+    }
+
+    /// - Returns: whether there were events. Nil if the runtime has ended the subscription.
+    func wait(atMost limit: Duration) -> Bool? {
+        var waited = pollfd(fd: descriptor.number, events: Int16(POLLIN), revents: 0)
+        guard poll(&waited, 1, Int32(limit / .milliseconds(1))) > 0 else { return false }
+        // One start causes several events.
+        usleep(50_000)
+        var events = [UInt8](repeating: 0, count: 256 << 10)
+        return read(descriptor.number, &events, events.count) > 0 ? true : nil
+    }
+}
+
+/// Keeps a file in names.d equal to a runtime's containers.
+///
+/// An event only triggers a complete listing, so a missed event leaves nothing behind. While the runtime does not
+/// answer, its containers may still run. So they keep their names, unless their process has ended.
+final class NameWatcher {
+    private let runtime: String
+    private let source: any NameSource
+    private let files: NameFiles
+    private let subnetFile: String
+    private var listed: [NamedAddress] = []
+    private var reported: String?
+
+    private static let period = Duration.seconds(30)
+    /// How long after an event a container may still wait for DHCP.
+    private static let patience = Duration.seconds(60)
+
+    init(_ runtime: String, source: any NameSource, runDirectory: String) {
+        (self.runtime, self.source) = (runtime, source)
+        (files, subnetFile) = (NameFiles(runDirectory: runDirectory), runDirectory + "/subnet.env")
+    }
+
+    func run() throws {
+        try lock()
+        for number in [SIGTERM, SIGINT] {
+            signal(number) { _ in
+                Subscription.endChild()
+                _exit(0)
+            }
+        }
+        while true {
+            if !isStopped { try follow() }
+            dropEnded()
+            sleep(1)
+        }
+    }
+
+    /// The lock lasts as long as the process. doctor tells by it whether the watcher runs.
+    private func lock() throws {
+        try? Files.makeDirectories(files.sources)
+        let file = open(files.lock(of: runtime), O_RDWR | O_CREAT | O_CLOEXEC, 0o644)
+        guard file >= 0 else {
+            throw ControlError(.failed, "\(files.sources): \(errorText(errno)); run as root, or name feltd's --socket")
+        }
+        guard lockf(file, F_TLOCK, 0) == 0 else {
+            throw ControlError(.conflict, "another process publishes \(runtime)'s names already; one is enough")
+        }
+    }
+
+    /// Whether a connection would make systemd start a daemon that the administrator has stopped.
+    private var isStopped: Bool {
+        guard ["docker", "incus", "lxd"].contains(runtime) else { return false }
+        let states = systemctl("is-active", "\(runtime).socket", "\(runtime).service")
+        return states.first == "active" && states.last != "active"
+    }
+
+    /// Publishes until the subscription ends. A runtime that offers no events is listed once.
+    private func follow() throws {
+        let events = try? source.subscribe()
+        var lastEvent = ContinuousClock.now
+        while true {
+            let age = ContinuousClock.now - lastEvent
+            var pause = Self.period
+            do {
+                // A listing can be ahead of the runtime's state, or of the subscription. So each is repeated once.
+                let (containers, isPending) = try source.list()
+                try publish(containers)
+                if age < .milliseconds(500) || isPending && age < Self.patience { pause = .milliseconds(500) }
+                reported = nil
+            } catch let error as ControlError where error.code == .notFound {
+                throw error
+            } catch {
+                if reported != "\(error)" {
+                    Console.note("\(error); running containers keep their names, trying again")
+                }
+                (reported, pause) = ("\(error)", .seconds(1))
+                dropEnded()
+            }
+            guard let hasEvents = events?.wait(atMost: pause), !isStopped else { return }
+            if hasEvents { lastEvent = .now }
+        }
+    }
+
+    /// A Docker that shuts down stops answering before it stops its containers.
+    private func dropEnded() {
+        let running = listed.filter { $0.process.map(NamedAddress.isRunning) != false }
+        if running.count < listed.count { try? publish(running) }
+    }
+
+    private func publish(_ containers: [NamedAddress]) throws {
+        let lease = try? LeaseVariables.read(subnetFile)
+        guard let network = lease?.network else {
+            throw ControlError(.unavailable, "feltd has not written \(subnetFile)")
+        }
+        try NameFiles.replace("\(files.sources)/\(runtime)", with: Array(Self.text(of: containers, in: network).utf8))
+        listed = containers
+    }
+
+    /// One line for each address in the cluster's network. Users choose names and labels, so each must stay one word.
+    static func text(of containers: [NamedAddress], in network: IPv4Block) -> String {
+        containers.compactMap { container -> String? in
+            guard let address = try? IPv4Address(parsing: container.address), network.contains(address) else {
+                return nil
+            }
+            let words = container.names.filter { !$0.isEmpty }.map { name in
+                String(name.unicodeScalars.prefix(80).map { ("$"..."~").contains($0) ? Character($0) : "-" })
+            }
+            return words.isEmpty ? nil : "\(address) \(Set(words).sorted().joined(separator: " "))\n"
+        }.sorted().joined()
+    }
+}

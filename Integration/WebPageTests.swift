@@ -71,6 +71,30 @@ extension Integration {
             #expect(browser.complaints.count <= 1)
         }
 
+        @Test func `the page lists and searches containers' names, and follows their changes`() async throws {
+            var cluster = FakeCluster(size: 30)
+            cluster.containers = (0..<1_000).map { "till\($0)" } + ["web"]
+            let web = try await WebServer(showing: cluster)
+            let browser = try Browser(web)
+            let rows = "document.querySelectorAll('#names tbody tr')"
+            try await browser.waitUntil("document.querySelector('.live.on') !== null && \(rows).length === 200")
+            _ = try browser.value(
+                "{ const box = document.getElementById('search'); box.value = 'WEB shop'; box.dispatchEvent(new Event('input')) }"
+            )
+            try await browser.waitUntil(
+                "\(rows).length === 1 && \(rows)[0].cells[0].textContent === 'web.shop11.felt.internal'")
+            cluster.containers.append("web<img src=x>")
+            web.feltd.become(.answers(cluster.answers))
+            try await browser.waitUntil("\(rows).length === 2 && document.images.length === 0")
+            #expect(browser.complaints == [])
+
+            let plain = try web.get("/names?search=till999").body
+            #expect(plain.contains("till999.shop10.felt.internal") && !plain.contains("till998"))
+            #expect(try !web.get("/names?search=%22%3E%3Cimg").body.contains("<img"))
+            #expect(try web.get("/api/names?search=till999").body.contains("till999.shop10.felt.internal"))
+            #expect(try web.get("/metrics").body.contains("\nfelt_names 1002\n"))
+        }
+
         @Test func `without JavaScript the table is complete, and the trace box works`() async throws {
             let web = try await WebServer(showing: FakeCluster(size: 3))
             let browser = try Browser(web, "/trace?address=10.244.98.5", javaScript: false)

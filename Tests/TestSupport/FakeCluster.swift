@@ -5,6 +5,8 @@ package import ControlAPI
 /// twenty-fifth unreachable, and the last one claims the subnet of the one before it.
 package struct FakeCluster: Sendable {
     package let size: Int
+    /// The names of the containers, which are spread over the nodes.
+    package var containers = ["web", "db", "till"]
     /// The name of each node, by index from 0.
     private let name: @Sendable (Int) -> String
 
@@ -20,14 +22,27 @@ package struct FakeCluster: Sendable {
         }
         return [
             "status": result(status), "list": result(leases), "members": result(members), "version": result(version),
+            "names": result(NamePage(names: names)),
             "dataplane": result(dataplane), "watch": result(EventInfo(kind: .watching, message: "from here on")),
         ]
+    }
+
+    private var names: [NameInfo] {
+        containers.enumerated().map { number, container in
+            let index = number % size
+            return NameInfo(
+                name: container, fullName: "\(container).shop\(index + 1).felt.internal",
+                address: "\(subnet(index).base.advanced(by: UInt32(2 + number / size)))", node: name(index),
+                nodeID: id(index), liveness: liveness(index))
+        }
     }
 
     package var version: VersionInfo { VersionInfo(version: "0.1.0", methods: []) }
 
     package var status: StatusInfo {
         func count(_ liveness: Liveness) -> Int { peers.count { self.liveness($0) == liveness } }
+        var names = NamesStatus(suffix: "felt.internal", port: 8453)
+        (names.total, names.revision) = (containers.count, UInt32(containers.count))
         return StatusInfo(
             cluster: "0123456789abcdef", node: name(0), nodeID: id(0), ready: true, lease: "\(subnet(0))",
             backend: "vxlan", state: "confirmed",
@@ -36,7 +51,7 @@ package struct FakeCluster: Sendable {
                 total: 255, used: size, network: "10.244.0.0/16", first: "10.244.1.0/24", last: "10.244.255.0/24"),
             dataplane: .init(inSync: true, desired: size * 3 - 1, lastRepairSeconds: 4_210.5),
             store: .init(path: "/var/lib/felt/felt.db", writes: 17),
-            gossip: ["datagramsSent": 5_120, "bytesSent": 418_200, "probes": 2_400, "probesFailed": 3])
+            gossip: ["datagramsSent": 5_120, "bytesSent": 418_200, "probes": 2_400, "probesFailed": 3], names: names)
     }
 
     package var leases: [LeaseInfo] {

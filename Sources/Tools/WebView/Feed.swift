@@ -71,6 +71,8 @@ struct ControlReader: Sendable {
         }
     }
 
+    func names() async -> [NameInfo]? { await run { try? ControlClient(path: path, timeout: timeout).names() } }
+
     /// What the kernel should hold for one subnet.
     func dataplane(_ subnet: String) async -> DataplaneFeed.Answer {
         await run {

@@ -26,6 +26,7 @@ enum ClusterMetrics {
         roundTrips(snapshot, &metrics)
         paths(status, snapshot, &metrics)
         encryption(status, snapshot, &metrics)
+        if let status = status.names { names(status, &metrics) }
         return metrics.text
     }
 
@@ -69,6 +70,14 @@ enum ClusterMetrics {
         metrics.add("felt_pool_subnets", .gauge, "Subnets of the network that may be leased.", status.pool.total)
         metrics.add("felt_pool_subnets_used", .gauge, "Subnets that are held.", status.pool.used)
         metrics.add("felt_pool_subnets_free", .gauge, "Subnets that are free.", status.pool.free)
+    }
+
+    private static func names(_ names: NamesStatus, _ metrics: inout MetricsText) {
+        metrics.add("felt_names", .gauge, "Names of containers in the cluster.", names.total)
+        metrics.add("felt_names_own", .gauge, "Names that this node publishes.", names.own)
+        metrics.add("felt_names_problems", .gauge, "Reasons for which names are left out.", names.problems.count)
+        metrics.add(
+            "felt_names_diverted", "Whether queries for names are diverted to dnsmasq.", names.divertedPort != nil)
     }
 
     private static func dataplane(_ status: StatusInfo, _ metrics: inout MetricsText) {

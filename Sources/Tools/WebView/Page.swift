@@ -21,7 +21,8 @@ package enum Section: String, CaseIterable, Sendable {
 enum Page {
     /// - Parameter trace: the address in the trace box, and the answer as HTML.
     static func html(
-        _ snapshot: ClusterSnapshot, _ sections: [Section: String], trace: (address: String, answer: String)? = nil
+        _ snapshot: ClusterSnapshot, _ sections: [Section: String], names: String = "",
+        trace: (address: String, answer: String)? = nil
     ) -> String {
         func part(_ section: Section) -> String {
             "<div id=\"\(section.rawValue)\"\(snapshot.isUp ? "" : " class=\"old\"")>\(sections[section] ?? "")</div>"
@@ -45,6 +46,7 @@ enum Page {
             placeholder="10.244.7.9" maxlength="64" autocomplete="off" value="\((trace?.address ?? "").html)"><button>Trace\
             </button></form><div id="trace" aria-live="polite">\(trace?.answer ?? "")</div></section>
             <section class="card"><h2>Events</h2><p class="hint">The newest first.</p>\(part(.events))</section>
+            \(names)
             </main><footer>felt-web \(ControlProtocol.release) · <a href="metrics">metrics</a> · <a href="readyz">ready?</a> · \
             <a href="api/leases">leases</a> · <a href="api/members">members</a> · <a href="api/status">status</a> as JSON</footer>
             </body></html>
@@ -119,6 +121,13 @@ enum SummaryView {
         html += figure(
             "Pool", "\(status.pool.used) of \(status.pool.total)", "\(status.pool.free) free",
             "<meter value=\"\(share.decimal(3))\" high=\"0.9\" optimum=\"0\"></meter>")
+        if let names = status.names {
+            // A new revision changes this section, upon which the script reads the names again.
+            html += figure(
+                "Names", "\(names.total)", "\(names.own) on this node",
+                "<span hidden data-revision=\"\(names.revision)\"></span>",
+                isIll: !names.problems.isEmpty || names.diversionProblem != nil)
+        }
         let dataplane = status.dataplane
         let repair = dataplane.lastRepairSeconds.map { "repaired \(age($0)) ago" } ?? "never repaired"
         html += figure(

@@ -50,6 +50,7 @@ package struct Site: Sendable {
     private let feed: Feed
     package let live: LiveView
     private let dataplane: DataplaneFeed
+    private let names: NameFeed
     /// Whether only this machine can connect. Then a request for another host name comes from a tricked browser.
     private let isLocal: Bool
 
@@ -58,11 +59,11 @@ package struct Site: Sendable {
         let reader = ControlReader(path: socket)
         self.init(
             feed: Feed { await reader.read() }, dataplane: DataplaneFeed { await reader.dataplane($0) },
-            isLocal: isLocal)
+            names: NameFeed { await reader.names() }, isLocal: isLocal)
     }
 
-    init(feed: Feed, dataplane: DataplaneFeed, isLocal: Bool) {
-        (self.feed, self.dataplane, self.isLocal) = (feed, dataplane, isLocal)
+    init(feed: Feed, dataplane: DataplaneFeed, names: NameFeed = NameFeed { nil }, isLocal: Bool) {
+        (self.feed, self.dataplane, self.names, self.isLocal) = (feed, dataplane, names, isLocal)
         live = LiveView(feed: feed)
     }
 
@@ -95,6 +96,7 @@ package struct Site: Sendable {
         }
         let (path, query) = Self.parse(target)
         let address = (query["address"] ?? "").split(whereSeparator: \.isWhitespace).joined(separator: " ")
+        let search = query["search"] ?? ""
         switch path {
         case "/": return await page()
         case "/felt.css": return Answer(200, "text/css; charset=utf-8", .bytes(PackageResources.felt_css))
@@ -110,7 +112,10 @@ package struct Site: Sendable {
             return Answer(200, "text/plain; version=0.0.4; charset=utf-8", text: text)
         case "/stream": return await stream(method)
         case "/trace": return await trace(address, isPart: query["part"] != nil)
-        case _ where path.hasPrefix("/api/"): return await data(path, address)
+        case "/names" where query["part"] == nil: return await page(search: search)
+        case "/names":
+            return Answer(200, "text/html; charset=utf-8", text: await nameTable(search, await feed.snapshot()))
+        case _ where path.hasPrefix("/api/"): return await data(path, address, search)
         default: return .line(404, "nothing is at \(path.cut(128)); see /, /metrics, /healthz, /readyz")
         }
     }
@@ -146,10 +151,18 @@ package struct Site: Sendable {
         return name.lowercased() == "localhost" || name.allSatisfy { $0 == "." || ("0"..."9").contains($0) }
     }
 
-    private func page(trace: (address: String, answer: String)? = nil, status: Int = 200) async -> Answer {
+    private func page(trace: (address: String, answer: String)? = nil, search: String = "", status: Int = 200) async
+        -> Answer
+    {
         let snapshot = await feed.snapshot()
         let sections = Section.render(snapshot, await feed.events)
-        return Answer(status, "text/html; charset=utf-8", text: Page.html(snapshot, sections, trace: trace))
+        let names = NameView.card(search: search, table: await nameTable(search, snapshot))
+        return Answer(
+            status, "text/html; charset=utf-8", text: Page.html(snapshot, sections, names: names, trace: trace))
+    }
+
+    private func nameTable(_ search: String, _ snapshot: ClusterSnapshot) async -> String {
+        NameView.table(await names.names(matching: search, in: snapshot), snapshot.status?.names)
     }
 
     private func stream(_ method: String) async -> Answer {
@@ -185,7 +198,7 @@ package struct Site: Sendable {
     }
 
     /// The JSON interface.
-    private func data(_ path: String, _ address: String) async -> Answer {
+    private func data(_ path: String, _ address: String, _ search: String) async -> Answer {
         let snapshot = await feed.snapshot()
         guard snapshot.isUp || path == "/api/events" else {
             return .json(503, ControlError(.unavailable, snapshot.problem ?? "feltd has not been asked yet"))
@@ -194,6 +207,7 @@ package struct Site: Sendable {
         case "/api/status": return .json(200, snapshot.status)
         case "/api/leases": return .json(200, snapshot.leases)
         case "/api/members": return .json(200, snapshot.members)
+        case "/api/names": return .json(200, await names.names(matching: search, in: snapshot))
         case "/api/events": return .json(200, await feed.events)
         case "/api/trace":
             do {
@@ -203,7 +217,9 @@ package struct Site: Sendable {
             }
         default:
             return .json(
-                404, ControlError(.notFound, "there is /api/status, leases, members, events and trace?address=ADDRESS"))
+                404,
+                ControlError(
+                    .notFound, "there is /api/status, leases, members, names, events and trace?address=ADDRESS"))
         }
     }
 }

@@ -28,7 +28,8 @@
     if (chosen) mark(chosen, true);
     if (section === "summary") {
       const old = place.querySelector(".banner") !== null && place.querySelector(".pill.alive") === null;
-      for (const other of ["map", "pool", "nodes"]) byID(other).classList.toggle("old", old);
+      for (const other of ["map", "pool", "nodes", "names"]) byID(other).classList.toggle("old", old);
+      searchNames();
     }
   }
 
@@ -70,6 +71,25 @@
   }
   input.hidden = false;
   input.addEventListener("input", filter);
+
+  // One request at a time, so that answers cannot overtake each other.
+  const search = byID("search");
+  let searches = 0;
+  let found = null;
+  async function searchNames() {
+    if (++searches > 1) return;
+    try {
+      const html = await (await fetch("names?part=1&search=" + encodeURIComponent(search.value))).text();
+      if (html !== found) byID("names").innerHTML = found = html;
+    } catch {
+      // The page already says that the connection is lost.
+    }
+    const isOutdated = searches > 1;
+    searches = 0;
+    if (isOutdated) searchNames();
+  }
+  search.addEventListener("input", searchNames);
+  search.form.addEventListener("submit", (event) => event.preventDefault());
 
   function mark(node, on) {
     for (const element of document.querySelectorAll("[data-node]")) {

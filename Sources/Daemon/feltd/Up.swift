@@ -28,7 +28,10 @@ struct Up: AsyncParsableCommand {
         let kept = files.presentSettings.map { [Setting.config: [$0]] } ?? [:]
         let settings = try Feltd.settings(given.merging(kept) { mine, _ in mine })
         let newcomer = Newcomer(settings)
-        if given.isEmpty, case .success(let greeting) = newcomer.look() { return print(greeting) }
+        if given.isEmpty, case .success(let greeting) = newcomer.look() {
+            SystemdService.startNames(settings, anew: false)
+            return print(greeting)
+        }
         guard SystemdService.isInstalled else {
             guard !newcomer.isRunning else {
                 throw Feltd.end(StartFailure("feltd runs already; stop it to change its settings"), settings.logFormat)
@@ -56,6 +59,7 @@ struct Up: AsyncParsableCommand {
                     refusal = SystemdService.failure()
                     return refusal
                 }
+                SystemdService.startNames(settings, anew: given["dns-port"] != nil || !settings.hasNames)
                 print(greeting)
             } catch {
                 // feltd refuses these settings.
@@ -164,8 +168,12 @@ private struct Newcomer {
             "\nNote: \($0.subject) \($0.message)"
         }.joined()
         let encryption = status.dataplane.encryption.map { "\nEncryption: \($0)." } ?? ""
+        let dnsmasq = (status.names == nil ? nil : Dnsmasq.problem).map {
+            "\nNote: \($0), so containers' names do not resolve here; \(Dnsmasq.advice), then run `feltd up` again"
+        }
         return """
-            \(status.node) has the subnet \(status.lease ?? "none")\(reach.clause).\(reach.exceptions)\(encryption)\(notes)
+            \(status.node) has the subnet \(status.lease ?? "none")\(reach.clause).\(reach.exceptions)\(encryption)\(notes)\
+            \(dnsmasq ?? "")
 
             \(invitation)
             To connect containers, see `leasectl network --help`.
@@ -195,6 +203,15 @@ private enum SystemdService {
         // `restart --no-block` would leave the previous process running for a moment, and it would answer.
         try run("systemctl", "stop", unit)
         try run("systemctl", "start", "--no-block", unit)
+    }
+
+    /// Starts the units for containers' names. The network works without them, and doctor reports their faults.
+    /// - Parameter anew: whether dnsmasq's settings have changed.
+    static func startNames(_ settings: FeltdConfiguration, anew: Bool) {
+        guard isInstalled else { return }
+        _ = try? run("systemctl", anew ? "restart" : "start", "--no-block", settings.instance.nameServerUnit)
+        guard settings.hasNames, settings.cniConfiguration != nil else { return }
+        _ = try? run("systemctl", "enable", "--now", "--no-block", settings.instance.nameWatcherUnit("cni"))
     }
 
     /// Stops a service whose settings were refused, which systemd would otherwise start again, also at the next boot.

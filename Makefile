@@ -1,11 +1,12 @@
 # Needs the Swift toolchain, and root for deps, test and demo.
-PACKAGES = libmnl-dev libsqlite3-dev pkg-config iproute2 iputils-ping nftables sqlite3 util-linux coreutils gcc python3
+PACKAGES = libmnl-dev libsqlite3-dev pkg-config iproute2 iputils-ping nftables sqlite3 util-linux coreutils gcc python3 \
+    dnsmasq-base
 # The container runtimes whose setup is documented, and the firewalls that affect them.
 CONTAINER_PACKAGES = containernetworking-plugins iptables podman netavark runc docker.io systemd-container busybox-static \
     aardvark-dns lxd lxd-client dnsmasq-base ufw firewalld dbus
 # A browser for felt-web's page, and promtool for its metrics. man and mandoc for the manual pages.
 TEST_PACKAGES = $(PACKAGES) curl ethtool procps socat chromium fonts-dejavu-core prometheus man-db mandoc strace systemd \
-    wireguard-tools qemu-system-x86 kmod conntrack \
+    wireguard-tools qemu-system-x86 kmod conntrack musl-tools \
     $(CONTAINER_PACKAGES)
 # Nothing links against the programs. Without exported symbols they are 1.6 MB smaller, and the linker removes another
 # 1.4 MB of functions that nothing calls or that equal others.
@@ -46,6 +47,7 @@ test-deps:
 	    echo "Installing Debian packages: container runtimes, firewalls, a browser and an emulator for the tests" && \
 	    apt-get update -qq && \
 	    RUNLEVEL=1 DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends $(TEST_PACKAGES); }
+	@[ -d .build/resolved/usr ] || .ci/unpack-resolved .build/resolved
 
 # Everything that .ci/run installs, so that its steps can run side by side.
 .PHONY: ci-deps lint-deps runtimes
@@ -207,6 +209,11 @@ bench-dataplane: build
 bench-join: build
 	Benchmarks/join.py --feltd $(RELEASE)/feltd --json .build/bench-join.json
 
+# Measures what containers' names cost and how fast they spread, on 30 machines. Takes about four minutes.
+.PHONY: bench-names
+bench-names: build
+	Benchmarks/names.py --programs $(RELEASE)
+
 # Runs every fuzz target for FUZZ_SECONDS, starting from its corpus. A crash fails and leaves its input in .build/fuzz.
 # FUZZ_TARGETS="a b" selects targets. Inputs are at most as long as the longest one in the corpus, or 4,096 bytes.
 FUZZ_SECONDS ?= 60
@@ -275,6 +282,7 @@ test-deb: build deb-deps
 	Packaging/scripts/deb.sh $(RELEASE) $(DEB_OUTPUT)
 	Packaging/scripts/test-up.sh $(DEB_OUTPUT)/felt_"$$($(RELEASE)/leasectl --version)"_*.deb
 	Packaging/scripts/test-service.sh $(DEB_OUTPUT)/felt_"$$($(RELEASE)/leasectl --version)"_*.deb
+	Packaging/scripts/test-names.sh $(DEB_OUTPUT)/felt_"$$($(RELEASE)/leasectl --version)"_*.deb
 
 # Lists the components of Felt with versions and licences (CycloneDX). Fails if one is missing.
 sbom: build

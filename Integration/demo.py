@@ -1,11 +1,12 @@
 #!/usr/bin/env python3
 """Starts a cluster of three nodes in network namespaces. Pods ping each other in both modes, and the kernel's tables
-are shown.
+are shown. At the end, one pod fetches a page from another by name.
 
 demo.py FOLDER-WITH-FELTD-AND-LEASECTL"""
 
 import os
 import signal
+import subprocess
 import sys
 import tempfile
 import time
@@ -14,7 +15,7 @@ HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path += [f"{HERE}/PythonLab", f"{HERE}/Chaos"]
 
 import processes  # noqa: E402
-from commands import run  # noqa: E402
+from commands import run, try_run  # noqa: E402
 from felt import Felt  # noqa: E402
 from field import Field, pod_address  # noqa: E402
 
@@ -48,6 +49,37 @@ def demonstrate(felt, field, leasectl, backend, *list_options):
                 print(f"pod on n{source} → pod on n{target}: {answer.splitlines()[1]}", flush=True)
 
 
+def fetch_by_name(felt: Felt, field: Field, leasectl: str) -> None:
+    """The pod on n2 serves a page, and the pod on n1 fetches it. No DNS server has the address in its resolv.conf."""
+    address, url = pod_address(felt.ask(2, "status")["lease"]), "http://web.felt.internal/"
+    site = f"{felt.folder}/site"
+    os.mkdir(site)
+    for path, text in [(f"{site}/index.html", "Hello from the pod on n2"), (f"{site}/hosts", f"{address} web"),
+                       (f"{site}/resolv.conf", f"nameserver {field.address(1)}\noptions timeout:1"),
+                       (f"{felt.folder}/n2/run/names.d/demo", f"{address} web")]:
+        with open(path, "w") as file:
+            print(text, file=file)
+
+    def python_in_pod(node: int, file: str, *words: str) -> list[str]:
+        script = f'mount --bind "$0/{file}" /etc/{file} && no_proxy=* exec "$@"'
+        return ["ip", "netns", "exec", field.pod_space(node), "sh", "-c", script, site, sys.executable, *words]
+
+    fetch = f"import urllib.request; print(urllib.request.urlopen('{url}', timeout=2).read().decode(), end='')"
+    servers = [subprocess.Popen(words, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) for words in (
+        ["ip", "netns", "exec", field.space(1), leasectl, "--socket", felt.socket_path(1), "names", "serve"],
+        python_in_pod(2, "hosts", "-m", "http.server", "--bind", address, "--directory", site, "80"))]
+    try:
+        deadline = time.monotonic() + 30
+        while not (page := try_run(*python_in_pod(1, "resolv.conf", "-c", fetch))):
+            if time.monotonic() > deadline:
+                sys.exit(f"demo: {url} does not answer; names need dnsmasq 2.89 or later")
+            time.sleep(0.2)
+        show(leasectl, "--socket", felt.socket_path(1), "names")
+        print(f"pod on n1 → {url}: {page}", end="", flush=True)
+    finally:
+        processes.stop(servers)
+
+
 def main():
     if os.geteuid() != 0:
         sys.exit("demo: makes network namespaces: run it as root")
@@ -72,6 +104,8 @@ def main():
         with Felt(field, f"{folder}/host-gw", feltd) as felt:
             demonstrate(felt, field, leasectl, "host-gw", "-o", "wide")
             show("ip", "-n", space, "route", "show")
+            title("Pods find each other by name")
+            fetch_by_name(felt, field, leasectl)
     title("Done; everything is removed again.")
 
 

@@ -167,6 +167,9 @@ def main() -> None:
             numbers = range(node - 1, options.names, options.nodes)
             cluster.publish(node, "many", [f"shop-service-{number}" for number in numbers])
         seconds_until(network.nodes, lambda node: felt.ask(node, "status")["names"]["total"] == options.names)
+        # dnsmasq reads the files in order, so it has read all of them once it answers a later change.
+        for number in range(2):
+            cluster.change(number)
         report("a start or stop, until all machines answer it", [cluster.change(number) for number in range(40)])
         cluster.idle(f"{options.names} names", options.idle)
         for what, measure in [("a new lease", cluster.move), ("a killed daemon", cluster.failure)]:

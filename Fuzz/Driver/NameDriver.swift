@@ -17,7 +17,8 @@ enum NameDriver {
             let list = SignedDocument(DocumentID(.names, author: node), generation: 1, counter: 1, body: body) { _ in []
             }
             _ = directory.update([node: .init(list: list, name: String(text.suffix(8)), subnet: subnet, isLive: true)])
-            for line in directory.hosts(of: node, suffix: "felt.internal").split(separator: "\n") {
+            for line in directory.hosts(of: node, suffix: "felt.internal").values.flatMap({ $0.split(separator: "\n") })
+            {
                 precondition(line.hasPrefix("10.244.7."))
                 precondition(line.allSatisfy { "abcdefghijklmnopqrstuvwxyz0123456789_-. ".contains($0) })
                 precondition(line.split(separator: " ").dropFirst().allSatisfy { $0.hasSuffix(".felt.internal") })

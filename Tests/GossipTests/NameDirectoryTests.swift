@@ -27,8 +27,10 @@ import Testing
     }
 
     private func addresses(of name: String, in directory: NameDirectory) -> [Substring] {
-        directory.listings.keys.flatMap { directory.hosts(of: $0, suffix: "x").split(separator: "\n") }
-            .map { $0.split(separator: " ") }.filter { $0.contains("\(name).x") }.map { $0[0] }.sorted()
+        directory.listings.keys.flatMap { directory.hosts(of: $0, suffix: "x").values }.flatMap {
+            $0.split(separator: "\n")
+        }
+        .map { $0.split(separator: " ") }.filter { $0.contains("\(name).x") }.map { $0[0] }.sorted()
     }
 
     @Test func `a bad line is reported by its number, and the other names stay`() {
@@ -77,6 +79,16 @@ import Testing
                 != addresses(of: "web", in: directory(on: 21, machines)))
     }
 
+    @Test func `an address stays in its file when its subnet passes to another machine`() {
+        let shop = machine(2, (0..<40).map { "till\($0)" })
+        var directory = NameDirectory(own: id(1))
+        for owner in [id(2), id(3)] {
+            _ = directory.update([owner: shop])
+            let lines = directory.hosts(of: owner, suffix: "x").mapValues { $0.split(separator: "\n").count }
+            #expect(lines == ["10.244.2.0": 30, "10.244.2.32": 10])
+        }
+    }
+
     @Test func `beyond the cluster's limit only the longest lists are cut`() {
         let directory = directory((2...21).map { machine($0, (0..<1_200).map { "n\($0)" }) } + [machine(30, ["db"])])
         #expect((NameDirectory.mostNames - 20...NameDirectory.mostNames).contains(directory.count))
@@ -86,7 +98,7 @@ import Testing
     @Test func `writing only the machines that an update names gives the same files as writing all`() {
         var random = SplitMix64(seed: testSeed)
         var (updated, machines, files) = (
-            NameDirectory(own: id(1)), [NodeID: NameDirectory.Machine](), [NodeID: String]()
+            NameDirectory(own: id(1)), [NodeID: NameDirectory.Machine](), [NodeID: [String: String]]()
         )
         for step in 0..<300 {
             let number = Int.random(in: 1...8, using: &random)
@@ -98,7 +110,7 @@ import Testing
             for node in updated.update(machines) { files[node] = updated.hosts(of: node, suffix: "x") }
             let fresh = directory(Array(machines.values))
             #expect(
-                (1...8).map(id).allSatisfy { files[$0, default: ""] == fresh.hosts(of: $0, suffix: "x") },
+                (1...8).map(id).allSatisfy { files[$0, default: [:]] == fresh.hosts(of: $0, suffix: "x") },
                 "seed \(testSeed)")
         }
     }

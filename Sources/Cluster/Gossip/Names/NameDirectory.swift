@@ -81,16 +81,22 @@ package struct NameDirectory: Sendable {
         return affected.isEmpty ? changed : changed.union(select(affected))
     }
 
-    /// A machine's names in the format of hosts(5).
-    package func hosts(of node: NodeID, suffix: String) -> String {
-        guard let listing = listings[node] else { return "" }
-        var text = ""
+    /// A machine's names in the format of hosts(5): a file for each eighth of its subnet that has any, named after
+    /// its first address.
+    ///
+    /// dnsmasq reads a changed file whole, and searches all names for each line. It also skips a line that another file
+    /// has, and would lose it with that file. So the files are short, and an address always stays in the same one.
+    package func hosts(of node: NodeID, suffix: String) -> [String: String] {
+        guard let listing = listings[node], let subnet = listing.machine.subnet else { return [:] }
+        let mask = ~(UInt32.max >> (subnet.prefixLength + 3))
+        var files: [String: String] = [:]
         for (entry, answers) in zip(listing.entries, listing.answers) {
             var names = answers.short ? " \(entry.label).\(suffix)" : ""
             if answers.full, let machine = listing.label { names = " \(entry.label).\(machine).\(suffix)" + names }
-            if !names.isEmpty { text += "\(entry.address)\(names)\n" }
+            let file = "\(IPv4Address(bits: entry.address.bits & mask))"
+            if !names.isEmpty { files[file, default: ""] += "\(entry.address)\(names)\n" }
         }
-        return text
+        return files
     }
 
     /// The most names of one machine with which the cluster keeps its limit.

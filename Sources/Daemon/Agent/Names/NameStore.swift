@@ -10,8 +10,8 @@ struct NameStore {
     private let files: NameFiles
     private let suffix: String
     private var savedLists: [NodeID: DocumentStamp] = [:]
-    /// The machines whose hosts files have to be written.
-    private var outdated: Set<NodeID> = []
+    /// The names of each machine's hosts files, unless they have to be written.
+    private var hostsFiles: [NodeID: [String]] = [:]
 
     private static let mostSources = 1_024
     /// Bytes of all sources together.
@@ -54,29 +54,22 @@ struct NameStore {
     }
 
     /// Makes the saved lists and the hosts files equal to the directory. After a failure, the next call does the rest.
-    ///
-    /// Each machine has its own hosts file, because dnsmasq reads a changed file whole.
     mutating func write(_ directory: NameDirectory, changed: Set<NodeID>) throws(SystemFailure) {
-        outdated.formUnion(changed)
-        let (hosts, lists) = (sweep(files.hosts, keeping: directory), sweep(files.lists, keeping: directory))
+        for node in changed { hostsFiles[node] = nil }
+        let (hosts, lists) = (Set(Files.entries(of: files.hosts)), Set(Files.entries(of: files.lists)))
         // Live machines first, so that a name is never without an address while it passes to one of them.
         for (node, listing) in directory.listings.sorted(by: { $0.value.machine.isLive && !$1.value.machine.isLive }) {
-            if outdated.contains(node) || !hosts.contains(node) || savedLists[node] == nil {
-                let text = directory.hosts(of: node, suffix: suffix)
-                try NameFiles.replace("\(files.hosts)/\(node)", with: Array(text.utf8))
+            if hostsFiles[node]?.allSatisfy({ hosts.contains($0) }) != true {
+                let texts = directory.hosts(of: node, suffix: suffix)
+                for (name, text) in texts { try NameFiles.replace("\(files.hosts)/\(name)", with: Array(text.utf8)) }
+                hostsFiles[node] = Array(texts.keys)
             }
-            if savedLists[node] != listing.machine.list.stamp || !lists.contains(node) {
+            if savedLists[node] != listing.machine.list.stamp || !lists.contains("\(node)") {
                 try NameFiles.replace("\(files.lists)/\(node)", with: listing.machine.list.encoded)
             }
         }
-        (outdated, savedLists) = ([], directory.listings.mapValues(\.machine.list.stamp))
-    }
-
-    /// Removes the files of machines that have no list.
-    /// - Returns: the machines that have a file.
-    private func sweep(_ folder: String, keeping directory: NameDirectory) -> Set<NodeID> {
-        let nodes = Set(Files.entries(of: folder).compactMap { NodeID(hexadecimal: $0) })
-        for node in nodes where directory.listings[node] == nil { unlink("\(folder)/\(node)") }
-        return nodes
+        savedLists = directory.listings.mapValues(\.machine.list.stamp)
+        for name in hosts.subtracting(hostsFiles.values.joined()) { unlink("\(files.hosts)/\(name)") }
+        for name in lists.subtracting(savedLists.keys.map(\.description)) { unlink("\(files.lists)/\(name)") }
     }
 }

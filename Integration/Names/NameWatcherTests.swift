@@ -103,6 +103,8 @@ extension Integration {
             try await waitUntil("doctor misses it", node.doctor()) {
                 $0.finding("names-watcher-down")?.subject == "cni"
             }
+            unlink("\(node.runFolder)/names.d/cni")
+            #expect(try node.doctor().finding("names-watcher-down") == nil)
         }
     }
 }

@@ -41,12 +41,13 @@ extension NameFacts {
             if labels.count == 4 { machines[String(labels[1]), default: []].insert(name.node) }
         }
         deadWatchers = ["docker", "podman", "incus", "lxd", "cni"].filter { runtime in
-            guard let lock = try? Descriptor(opening: files.lock(of: runtime), flags: O_RDONLY) else {
-                let unit = "\(host.root)/etc/systemd/system/\(instance.nameWatcherUnit(runtime)).service"
-                let isMasked = Files.target(ofLink: unit) == "/dev/null"
-                return status.divertedPort != nil && network?.runtime == runtime && !isMasked
+            if let lock = try? Descriptor(opening: files.lock(of: runtime), flags: O_RDONLY) {
+                guard lockf(lock.number, F_TEST, 0) == 0 else { return false }
+                if Files.exists("\(files.sources)/\(runtime)") { return true }
             }
-            return lockf(lock.number, F_TEST, 0) == 0
+            let unit = "\(host.root)/etc/systemd/system/\(instance.nameWatcherUnit(runtime)).service"
+            let isMasked = Files.target(ofLink: unit) == "/dev/null"
+            return status.divertedPort != nil && network?.runtime == runtime && !isMasked
         }
     }
 

@@ -134,14 +134,14 @@ nat-sample: test-deps build
 # Runs the tests of container runtimes with what Debian lacks, or has in an old version: Nomad, and a podman of this year.
 # conda-forge has both (micromamba).
 newest-runtimes-test: test-deps build build-tests runtimes
-	FELT_RUNTIMES=$(CURDIR)/.build/runtimes/bin $(call TESTS,NomadTests /RuntimeTests)
+	FELT_RUNTIMES=$(CURDIR)/.build/runtimes/bin $(call TESTS,NomadTests /RuntimeTests /NameWatcherTests)
 
 # Who reaches what with every firewall and backend, with Docker, firewalld and Incus of a later Debian.
 SUITE = trixie
 .PHONY: newer-firewalls-test
 newer-firewalls-test: test-deps build build-tests
 	Integration/Containers/unpack-debian $(SUITE) .build/$(SUITE)
-	FELT_RUNTIMES=$(CURDIR)/.build/$(SUITE)/bin $(call TESTS,/AccessTests /Firewall\w*Tests /RuntimeTests)
+	FELT_RUNTIMES=$(CURDIR)/.build/$(SUITE)/bin $(call TESTS,/AccessTests /Firewall\w*Tests /RuntimeTests /Name\w+Tests)
 
 runtimes:
 	[ -x .build/runtimes/bin/nomad -a -x .build/runtimes/bin/podman ] || \
@@ -209,7 +209,7 @@ bench-dataplane: build
 bench-join: build
 	Benchmarks/join.py --feltd $(RELEASE)/feltd --json .build/bench-join.json
 
-# Measures what containers' names cost and how fast they spread, on 30 machines. Takes about four minutes.
+# Measures what containers' names cost and how fast they spread, on 30 machines.
 .PHONY: bench-names
 bench-names: build
 	Benchmarks/names.py --programs $(RELEASE)

@@ -192,7 +192,7 @@ final class ContainerRuntime {
     /// Starts `leasectl names watch`. It writes to feltd's log, which a failure shows.
     func watchNames() throws -> BackgroundProcess {
         try machine.start(
-            ["leasectl", "names", "watch", kind.rawValue], environment: environment, log: machine.node.logFile)
+            ["leasectl", "names", "watch", name], environment: environment, log: machine.node.logFile)
     }
 
     /// A finding of doctor on this machine.

@@ -197,7 +197,7 @@ size: build
 	done
 
 # Runs in its own network namespaces for about five minutes. Prints the results and writes them as JSON.
-BENCH_PACKAGES = iperf3 iptables conntrack wireguard-tools systemd
+BENCH_PACKAGES = iperf3 iptables conntrack wireguard-tools systemd dnsmasq-base
 bench-dataplane: build
 	@{ $(call INSTALLED,$(BENCH_PACKAGES)); } || apt-get install -y -qq --no-install-recommends $(BENCH_PACKAGES)
 	mkdir -p .build/bench

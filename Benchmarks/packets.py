@@ -3,7 +3,7 @@
 Felt's rules, beside the same tunnel made by hand without rules, and with flannel's entries and rules.
 
 The setups take turns, and a ratio is the median of the rounds' own ratios. Both ends share one core, so the figures show
-what a packet costs and not how fast a core wakes up. Needs root, gcc, iperf3, iptables, conntrack and wireguard-tools."""
+what a packet costs and not how fast a core wakes up. Needs root, and the packages of `make bench-dataplane`."""
 
 import argparse
 import json
@@ -23,6 +23,7 @@ sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../
 from commands import run, try_run
 from felt import Felt
 from network import Network
+from processes import start_together
 
 NETWORK = "10.244.0.0/16"
 MTUS = {"vxlan": 1450, "host-gw": 1500, "wireguard": 1440}
@@ -80,6 +81,18 @@ class Pair:
                 if time.monotonic() > deadline:
                     raise TimeoutError(f"feltd {flags} does not use {self.tunnel}")
                 time.sleep(0.1)
+
+    def serve_names(self, felt: Felt) -> None:
+        """Names bring rules of their own."""
+        leasectl = str(Path(felt.binary).with_name("leasectl"))
+        commands = {
+            -node: (self.network.space(node), [leasectl, "names", "serve", "--socket", felt.socket_path(node)])
+            for node in (1, 2)
+        }
+        felt.running |= start_together(commands, lambda _: f"{felt.folder}/names.log")[0]
+        time.sleep(1)
+        for node in (1, 2):
+            self.run(node, "nft list table inet felt-names")
 
     def connect_by_hand(self) -> None:
         keys = {node: run("wg", "genkey") for node in (1, 2)}
@@ -163,7 +176,10 @@ def set_up(options: argparse.Namespace, folder: str, stack: ExitStack) -> dict[s
     daemons += [(f"former, {tunnel}", tunnel, options.former, f"--backend {tunnel}") for tunnel in MTUS if options.former]
     for name, tunnel, program, flags in daemons:
         if pair := add(name, tunnel):
-            pair.start(stack.enter_context(Felt(pair.network, f"{folder}/{len(pairs)}", program)), flags)
+            felt = stack.enter_context(Felt(pair.network, f"{folder}/{len(pairs)}", program))
+            pair.start(felt, flags)
+            if name.startswith("Felt"):
+                pair.serve_names(felt)
     for tunnel in MTUS:
         if pair := add(f"bare, {tunnel}", tunnel):
             pair.connect_by_hand()

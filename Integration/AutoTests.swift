@@ -82,7 +82,7 @@ extension Integration {
         }
 
         @Test(arguments: [false, true])
-        func `a pair keeps its route through a restart, and no packet takes one that is untried`(isCloud: Bool)
+        func `a pair keeps its route through a restart, and no packet takes an untried route`(isCloud: Bool)
             async throws
         {
             let lab = try Lab(nodes: 2)

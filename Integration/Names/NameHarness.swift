@@ -47,7 +47,7 @@ struct Resolvers {
 
 extension Lab {
     static let resolvConf = "nameserver 192.168.50.254\noptions timeout:1 attempts:1\n"
-    /// What the lab's DNS server answers for every name, also for one that should not have reached it.
+    /// What the lab's DNS server answers for every name, also for a name that should not have reached it.
     static let outsideAddress = "192.0.2.1"
 
     func startDNS() throws -> BackgroundProcess {

@@ -82,7 +82,7 @@ private struct Publishers {
         #expect(agree, "seed \(testSeed)")
     }
 
-    @Test func `a rebooted node learns the document of one that is off, until that is banned`() throws {
+    @Test func `a rebooted node learns the document of an absent peer, until the peer is banned`() throws {
         var all = try Publishers(nodes: 4)
         all.publish(3_000, on: 0)
         all.cluster.run(for: .seconds(1))

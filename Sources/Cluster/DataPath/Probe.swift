@@ -10,7 +10,7 @@ package struct Probe: Hashable, Sendable {
     package var size = Probe.leastSize
     /// The MTU of the sender's route to the receiver. 0 if it has none of its own.
     package var limit = 0
-    /// The route that question and answer must take. Nil for the one that containers' packets take.
+    /// The route that question and answer must take. Nil for the route of containers' packets.
     package var lane: Lane?
 
     private static let magic = Array("path".utf8)

@@ -86,7 +86,7 @@ package struct RouteTrial: Sendable {
     /// So many probes raise a doubt, and so many answers settle it.
     private static let quorum = 4
 
-    /// - Parameter states: those that an earlier instance has left in the kernel.
+    /// - Parameter states: the choices that an earlier instance has left in the kernel.
     package init(nodeID: NodeID, states: [IPv4Block: PlainRouteState] = [:], seed: UInt64) {
         (self.nodeID, self.states) = (nodeID, states)
         random = SplitMix64(seed: seed)

@@ -56,7 +56,7 @@ package struct NameDirectory: Sendable {
         return problems.sorted()
     }
 
-    /// Replaces the machines. Only the names of those that have changed are decided again.
+    /// Replaces the machines. Only the names of changed machines are decided again.
     /// - Returns: the machines whose `hosts` may differ now.
     package mutating func update(_ machines: [NodeID: Machine]) -> Set<NodeID> {
         var changed: Set<NodeID> = []

@@ -4,6 +4,20 @@ import Testing
 
 extension Integration {
     @Suite(.serialized) struct LifecycleTests {
+        @Test func `a child that feltd was just starting keeps neither its lock nor its ports`() async throws {
+            let node = try Lab(nodes: 1).nodes[0]
+            // Holds each child up before it has closed any descriptor.
+            node.wrapper = [
+                "strace", "-D", "-f", "-qq", "-e", "trace=setpgid", "-e", "inject=setpgid:delay_enter=200s",
+            ]
+            try node.start()
+            try await waitUntil("feltd starts nft", node.log) { $0.contains("setpgid(") }
+            try node.stop(SIGKILL)
+            try node.leasectl.must("cleanup")
+            node.wrapper = []
+            try await node.bringUp()
+        }
+
         @Test func `eight nodes that start at once with the same seeds hold eight different subnets, all routed`()
             async throws
         {

@@ -8,6 +8,7 @@
 #include <linux/if_ether.h>
 #include <linux/if_packet.h>
 #include <math.h>
+#include <pthread.h>
 #include <sched.h>
 #include <sys/eventfd.h>
 #include <sys/mman.h>
@@ -87,4 +88,39 @@ __attribute__((visibility("hidden"))) float hypotf(float x, float y) {
 
 int clinux_spawn_close_from(posix_spawn_file_actions_t *actions, int first) {
     return posix_spawn_file_actions_addclosefrom_np(actions, first);
+}
+
+struct spawn_request {
+    pid_t *pid;
+    const posix_spawn_file_actions_t *actions;
+    const posix_spawnattr_t *attributes;
+    char *const *arguments, *const *environment;
+    const int *kept;
+    int code;
+};
+
+static void *spawn_with_own_descriptors(void *context) {
+    struct spawn_request *request = context;
+    if (close_range(request->kept[2] + 1, ~0U, CLOSE_RANGE_UNSHARE) == 0) {
+        for (int index = 0, first = 0; index < 3; first = request->kept[index++] + 1) {
+            if (first < request->kept[index]) close_range(first, request->kept[index] - 1, 0);
+        }
+    }
+    request->code = posix_spawnp(
+        request->pid, request->arguments[0], request->actions, request->attributes, request->arguments,
+        request->environment);
+    return NULL;
+}
+
+// A child begins with copies of its parent's descriptors. If the parent ends before the child has closed them, its locks
+// and ports outlive it. So the parent is a thread with a table of its own: a thread cannot outlive the process.
+int clinux_spawn(
+    pid_t *pid, const posix_spawn_file_actions_t *actions, const posix_spawnattr_t *attributes, char *const *arguments,
+    char *const *environment, const int kept[3]) {
+    struct spawn_request request = {pid, actions, attributes, arguments, environment, kept, 0};
+    pthread_t thread;
+    int code = pthread_create(&thread, NULL, spawn_with_own_descriptors, &request);
+    if (code != 0) return code;
+    pthread_join(thread, NULL);
+    return request.code;
 }

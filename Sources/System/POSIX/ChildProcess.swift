@@ -88,16 +88,18 @@ package struct ChildProcess: ~Copyable {
             // Checked before the output, so that the last of it is not missed.
             let hadEnded = hasEnded
             let pause = hadEnded ? .zero : min(interval, max(.zero, deadline - .now))
-            // poll(2) ignores a negative descriptor.
-            var waited = pollfd(fd: isOutputOpen ? output.number : -1, events: Int16(POLLIN), revents: 0)
-            let count = poll(&waited, 1, Int32((pause / .milliseconds(1)).rounded(.up)))
+            var waited = pollfd(fd: output.number, events: Int16(POLLIN), revents: 0)
+            let count =
+                isOutputOpen
+                ? poll(&waited, 1, Int32((pause / .milliseconds(1)).rounded(.up)))
+                : usleep(UInt32(pause / .microseconds(1)))
             if count < 0, errno == EINTR { continue }
             if count <= 0 {
                 if count < 0 || pause == .zero { return hadEnded }
                 interval = min(interval * 2, .milliseconds(50))
                 continue
             }
-            interval = .milliseconds(1)
+            interval = .microseconds(50)
             var chunk = [UInt8](repeating: 0, count: 1 << 16)
             let length = read(output.number, &chunk, chunk.count)
             if length > 0 { bytes += chunk[..<length] } else { isOutputOpen = length < 0 && errno == EINTR }
@@ -154,8 +156,9 @@ package func spawn(
     var variables: [UnsafeMutablePointer<CChar>?] = (environment ?? []).map { strdup($0) } + [nil]
     defer { for text in argv + variables { free(text) } }
     var pid = pid_t()
+    let kept = [input, output, errors].sorted()
     let code = variables.withUnsafeMutableBufferPointer {
-        posix_spawnp(&pid, arguments[0], &actions, &attributes, &argv, environment == nil ? environ : $0.baseAddress)
+        clinux_spawn(&pid, &actions, &attributes, &argv, environment == nil ? environ : $0.baseAddress, kept)
     }
     guard code == 0 else { throw SystemFailure(call: "start \(arguments[0])", code: code) }
     return pid

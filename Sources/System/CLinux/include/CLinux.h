@@ -30,5 +30,10 @@ ssize_t clinux_next_packet(int descriptor, void *buffer, size_t length, int *pro
 int clinux_enter_network_namespace(int descriptor);
 /// unshare(2): moves the calling thread into a new network namespace. Returns 0, or -1 with errno.
 int clinux_unshare_network_namespace(void);
+/// posix_spawnp(3), but the child never holds a descriptor besides the three in `kept`, which must be sorted. Linux
+/// before 5.9 cannot do that, and leaves the others to `actions`. Returns 0 or an error number.
+int clinux_spawn(
+    pid_t *pid, const posix_spawn_file_actions_t *actions, const posix_spawnattr_t *attributes, char *const *arguments,
+    char *const *environment, const int kept[3]);
 /// posix_spawn_file_actions_addclosefrom_np(3).
 int clinux_spawn_close_from(posix_spawn_file_actions_t *actions, int first);

@@ -101,9 +101,9 @@ def answers(lab):
     yield from (f"subnet.env {name}" for name in re.findall(r"(?m)^(\w+)=", (lab.folder / "subnet1.env").read_text()))
 
 
-def get(lab, route):
+def get(lab, route, node=1):
     connection = http.client.HTTPConnection("localhost")
-    connection.sock = lab.connect(1, 8474)
+    connection.sock = lab.connect(node, 8474)
     connection.sock.settimeout(30)
     connection.request("GET", route)
     return connection.getresponse()
@@ -171,6 +171,9 @@ def observe(lab, has_web):
         lab.spawn(1, "felt-web", "--socket", with_wireguard(lab.socket(1)))
         wait_until("felt-web is ready", lambda: get(lab, "/readyz").status == 200)
         lines.update(routes(lab))
+        lab.spawn(2, "felt-web", variables=[f"FELT_WEB_SOCKET={lab.socket(2)}"])
+        wait_until("felt-web reads FELT_WEB_SOCKET", lambda: get(lab, "/readyz", node=2).status == 200)
+        lines.add("variable FELT_WEB_SOCKET")
     # So that doctor has a finding.
     run(*lab.on(1, "sysctl", "-qw", "net.ipv4.ip_forward=0"))
     return lines | set(answers(lab))

@@ -50,9 +50,9 @@ class Lab(Field):
     def on(self, node, *words):
         return ["ip", "netns", "exec", self.space(node), "sh", "-ec", MACHINE, "-", *map(str, words)]
 
-    def spawn(self, node, program, *words):
+    def spawn(self, node, program, *words, variables=()):
         with open(self.folder / f"{program}{node}.log", "ab") as log:
-            command = self.on(node, self.programs / program, *words)
+            command = self.on(node, "env", *variables, self.programs / program, *words)
             self.running[node, program] = subprocess.Popen(command, stdout=log, stderr=log)
 
     def start(self, node, *words):

@@ -4,6 +4,9 @@ internal import Glibc
 enum Firewall: CaseIterable {
     case ufw, firewalld
 
+    /// Each call of firewall-cmd starts Python, and a change takes several. On a busy machine that adds up to minutes.
+    static let patience = Duration.seconds(240)
+
     /// Lets the machine's feltd find its firewalld.
     static func prepare(_ machine: Machine) {
         let node = machine.node
@@ -38,7 +41,7 @@ enum Firewall: CaseIterable {
         try await waitUntil("the bus is there") { fileExists("\(node.folder)/bus") ? nil : bus.log }
         let daemon = try machine.start(
             ["firewalld", "--nofork", "--nopid"], environment: environment, log: "\(node.folder)/firewalld.log")
-        try await waitUntil("firewalld answers") {
+        try await waitUntil("firewalld answers", within: Self.patience) {
             let state = try machine.run(["firewall-cmd", "--state"], environment: environment)
             return state.succeeded ? nil : state.report + daemon.log
         }

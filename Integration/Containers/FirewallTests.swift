@@ -104,7 +104,9 @@ extension Integration {
             try lab.connectSecondLAN(host, to: node)
             func expect(isOpen: Bool, after command: String = "true") async throws {
                 try machine.mustRun(["sh", "-euc", command], environment: node.options.environment)
-                try await waitUntil("the port is \(isOpen ? "open" : "closed") after `\(command)`") {
+                try await waitUntil(
+                    "the port is \(isOpen ? "open" : "closed") after `\(command)`", within: Firewall.patience
+                ) {
                     let before = try node.leasectl.count("datagramsNotFelt")
                     try host.shell("echo no gossip | socat -u - UDP-SENDTO:192.168.60.1:8473; sleep 1")
                     return try (node.leasectl.count("datagramsNotFelt") > before) == isOpen ? nil : "it is not"
@@ -158,7 +160,7 @@ extension Integration {
 
         private func expectConnected(_ pods: [Pod]) async throws {
             for (from, to) in [(pods[0], pods[1]), (pods[1], pods[0])] {
-                try await waitUntil("\(from.address) reaches \(to.address)") {
+                try await waitUntil("\(from.address) reaches \(to.address)", within: Firewall.patience) {
                     let (ping, call) = (try from.ping(to, limit: 1), try from.call(to))
                     return ping.succeeded && call.lines == [from.address] ? nil : ping.report + call.report
                 }

@@ -225,6 +225,20 @@ import Testing
         #expect(bench.reconciliations() == 1)
     }
 
+    @Test func `the first rules are placed beside the routes, and tried again five times if that fails`() throws {
+        var bench = try Bench()
+        let runtimes = RuntimeRules(network: try IPv4Block(parsing: "10.244.0.0/16"), devices: ["flannel.1"])
+        let plan = FirewallPlan(masquerades: false, runtimes: runtimes, keepsRuntimes: true)
+        bench.situation.firewall = plan
+        bench.give(.planChanged)
+        #expect(bench.reconciliations() == 1)
+        for attempt in 0...6 {
+            #expect(bench.count { if case .keepRules = $0 { true } else { false } } == (attempt < 6 ? 1 : 0))
+            bench.give(.rulesKept(.failure(.refused("firewall-cmd", "not running")), plan))
+            bench.run(for: .seconds(16))
+        }
+    }
+
     @Test func `firewall rules that another program keeps removing are restored once a second`() throws {
         var bench = try Bench()
         let runtimes = RuntimeRules(

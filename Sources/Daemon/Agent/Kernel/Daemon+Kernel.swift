@@ -50,7 +50,9 @@ extension Daemon {
         case .useUnderlay(let underlay): logMove(to: underlay)
         case .keepRules(let plan):
             let worker = context.firewall
-            if reconciler.report == nil, let input = view.planInput { worker.members.begin(with: input.ingress) }
+            if reconciler.report == nil, let input = lastGoal?.input ?? view.planInput {
+                worker.members.begin(with: input.ingress)
+            }
             Task { [weak self] in
                 let outcome = await worker.keep(plan)
                 await self?.feedReconciler(.rulesKept(outcome, plan))

@@ -151,6 +151,8 @@ struct Reconciler: Sendable {
     private var isKeepingRules = false
     private var mustKeepRulesAgain = false
     private var keepsRulesAt: Instant?
+    private var ruleFailures = 0
+    private var retriesRulesAt: Instant?
     /// When the rules were last checked.
     private var ruleChecks: [Instant] = []
     /// The rules that were last found in place.
@@ -179,7 +181,8 @@ struct Reconciler: Sendable {
     var nextDeadline: Instant? {
         var resting: Instant?
         if case .resting(let until) = work { resting = until }
-        return [resting, retryAt, repairAt, notifiesRepairsAt, keepsRulesAt].lazy.compactMap(\.self).min()
+        return [resting, retryAt, repairAt, notifiesRepairsAt, keepsRulesAt, retriesRulesAt].lazy.compactMap(\.self)
+            .min()
     }
 
     mutating func handle(_ input: Input, _ situation: Situation, at now: Instant) -> [Effect] {
@@ -232,6 +235,10 @@ struct Reconciler: Sendable {
             notifiesRepairsAt = nil
             if unreportedRepairs > 0 { notifyRepairs(0, now) }
         }
+        if let due = retriesRulesAt, due <= now {
+            retriesRulesAt = nil
+            keepRules(situation, now)
+        }
         if let due = keepsRulesAt, due <= now {
             keepsRulesAt = nil
             ruleChecks.append(now)
@@ -255,6 +262,10 @@ struct Reconciler: Sendable {
         work = .running(since: now, isRepair: isRepair, depth: depth)
         effects.append(.reconcile(depth))
         (isOutdated, depth, isRepair) = (false, .changes, false)
+        // At the start nft runs beside the first reconciliation, unless the rules depend on the new devices.
+        if !hasTriedRules, !isKeepingRules, situation.firewall?.forwardsContainers == false {
+            keepRules(situation, now)
+        }
     }
 
     /// Whether the firewall's rules have to be tried first.
@@ -412,10 +423,13 @@ struct Reconciler: Sendable {
         case .success(let isChanged):
             keptRules = plan
             if isChanged { effects.append(.notify(.rulesPlaced)) }
-            rulesProblem = nil
+            (rulesProblem, ruleFailures, retriesRulesAt) = (nil, 0, nil)
         case .failure(let error):
             if rulesProblem != "\(error)" { effects.append(.notify(.rulesFailed("\(error)"))) }
             rulesProblem = "\(error)"
+            // A firewall that is starting refuses changes for a moment. Lasting failures are left to the audit.
+            retriesRulesAt = ruleFailures < 5 ? now + .seconds(1 << ruleFailures) : nil
+            ruleFailures += 1
         }
         if isOutdated { reconcile(situation, now) }
         if mustKeepRulesAgain { keepRules(situation, now) }

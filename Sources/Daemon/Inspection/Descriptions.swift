@@ -58,6 +58,15 @@ extension DataplaneInfo {
         }
     }
 
+    /// What `Link.summary` should say of a tunnel's device.
+    func summary(of tunnel: Tunnel) -> String {
+        guard let device, device.name == tunnel.device else { return "\(tunnel.kind) mtu \(tunnel.mtu) up" }
+        return VXLANParameters(
+            vni: device.vni, link: underlay.index, local: try? IPv4Address(parsing: underlay.address),
+            port: device.port, learning: device.learning, gbp: device.gbp, udpChecksum: device.udpChecksum
+        ).summary(over: underlay.name, mac: device.mac, mtu: device.mtu, isUp: true)
+    }
+
     /// Fills the keys that only one kind of tunnel has.
     private mutating func describeDevices(of plan: NetworkPlan, peers: [WireGuardPeer]) {
         let options = plan.configuration
@@ -97,6 +106,9 @@ extension WireGuardPeerInfo {
 }
 
 extension LeaseInfo {
+    package var carriesPackets: Bool { BackendKind(named: backend)?.carriesPackets != false }
+    package var lacksDevice: Bool { BackendKind(named: backend)?.lacksDevice == true }
+
     /// The lease of a machine that still runs flannel. Felt does not know its name, so its address stands in.
     package init(_ lease: FlannelLease, backend: BackendKind) {
         self.init(

@@ -185,7 +185,7 @@ package struct Inspector {
                 actual, "\(target) is not on-link: it is behind a gateway",
                 "check the address and the routes of \(link.name)")
         }
-        if let local = device?.vxlan?.local, local.description != underlay.address {
+        if let local = device?.tunnelBinding?.source, local.description != underlay.address {
             return step(actual, "the tunnel's source address is \(local)", repair)
         }
         if link.mtu < needed {
@@ -211,17 +211,15 @@ package struct Inspector {
     /// Every entry that the kernel should hold or does hold. Sorted by kind and object.
     package func rows() throws(NetlinkError) -> [RouteRow] {
         guard !wanted.allTunnels.isEmpty else { return [] }
-        return try deviceRows() + plainDeviceRows() + routeRows() + entryRows()
+        return try deviceRows() + addressRows() + routeRows() + entryRows()
     }
 
-    /// The devices that have no parameters to compare.
-    private func plainDeviceRows() throws(NetlinkError) -> [RouteRow] {
+    private func deviceRows() throws(NetlinkError) -> [RouteRow] {
         var rows: [RouteRow] = []
         for tunnel in wanted.allTunnels {
-            guard let name = tunnel.device, name != wanted.device?.name else { continue }
-            let actual = try link(name).map { "\($0.kind ?? "hardware") mtu \($0.mtu) \($0.isUp ? "up" : "down")" }
-            rows.append(
-                RouteRow("device", name, node: nil, expected: "\(tunnel.kind) mtu \(tunnel.mtu) up", actual: actual))
+            guard let name = tunnel.device else { continue }
+            let actual = try link(name)?.summary(linkName: kernel.name)
+            rows.append(RouteRow("device", name, node: nil, expected: wanted.summary(of: tunnel), actual: actual))
         }
         return rows
     }
@@ -231,43 +229,27 @@ package struct Inspector {
         return rows("route", expected: wanted.routes.map { ($0.subnet, wanted.text($0)) }, actual: actual)
     }
 
-    private func deviceRows() throws(NetlinkError) -> [RouteRow] {
-        guard let device = wanted.device else { return [] }
-        func text(
-            vni: UInt32, port: UInt16, link: String, local: String, mac: String, mtu: UInt32, isUp: Bool,
-            learning: Bool, gbp: Bool, udpChecksum: Bool
-        ) -> String {
-            "vxlan id \(vni) dstport \(port) local \(local) dev \(link) mac \(mac) mtu \(mtu) "
-                + (isUp ? "up" : "down") + (learning ? " learning" : "") + (gbp ? " gbp" : "")
-                + (udpChecksum ? "" : " noudpcsum")
-        }
-        let link = try link(device.name)
-        let actual = link.map { link in
-            guard let vxlan = link.vxlan else { return "\(link.kind ?? "hardware"), not VXLAN" }
-            return text(
-                vni: vxlan.vni, port: vxlan.port, link: kernel.name(of: vxlan.link),
-                local: vxlan.local.map { "\($0)" } ?? "none", mac: link.mac.map { "\($0)" } ?? "none", mtu: link.mtu,
-                isUp: link.isUp, learning: vxlan.learning, gbp: vxlan.gbp, udpChecksum: vxlan.udpChecksum)
-        }
-        let expected = text(
-            vni: device.vni, port: device.port, link: wanted.underlay.name, local: wanted.underlay.address,
-            mac: device.mac, mtu: device.mtu, isUp: true, learning: device.learning, gbp: device.gbp,
-            udpChecksum: device.udpChecksum)
-        let row = RouteRow("device", device.name, node: nil, expected: expected, actual: actual)
-        let addresses = try link.map { link throws(NetlinkError) in
+    /// The device whose neighbours and forwarding entries Felt keeps.
+    private var neighbourDevice: String? {
+        wanted.allTunnels.first { $0.steps.contains(TunnelTraits.Step.neighbour.rawValue) }?.device
+    }
+
+    private func addressRows() throws(NetlinkError) -> [RouteRow] {
+        guard let device = neighbourDevice else { return [] }
+        let addresses = try link(device).map { link throws(NetlinkError) in
             try kernel.socket.addresses(of: link.index).filter { $0.prefixLength == 32 }.map { "\($0.address)/32" }
         }
         let own = wanted.address.map { "\($0)/32" }
-        guard own != nil || addresses?.isEmpty == false else { return [row] }
+        guard own != nil || addresses?.isEmpty == false else { return [] }
         let found = addresses?.first { $0 == own } ?? addresses?.first
-        return [row, RouteRow("address", device.name, node: nil, expected: own, actual: found)]
+        return [RouteRow("address", device, node: nil, expected: own, actual: found)]
     }
 
     private func entryRows() throws(NetlinkError) -> [RouteRow] {
-        guard let device = wanted.device else { return [] }
+        guard let device = neighbourDevice else { return [] }
         var neighbours: [Neighbour] = []
         var forwarding: [ForwardingEntry] = []
-        if let link = try link(device.name) {
+        if let link = try link(device) {
             neighbours = try kernel.socket.neighbours(of: link.index).filter(ObservedState.isOurs)
             forwarding = try kernel.socket.forwardingEntries(of: link.index).filter(ObservedState.isOurs)
         }

@@ -119,7 +119,7 @@ package struct StoredCluster {
 
     /// The underlay to which one of the devices is bound.
     private func underlay(of devices: [Link], _ kernel: KernelReader) throws -> Underlay? {
-        guard let bound = devices.compactMap(\.vxlan).first, let local = bound.local,
+        guard let bound = devices.compactMap(\.tunnelBinding).first, case let local = bound.source,
             let link = try kernel.socket.link(index: bound.link)
         else { return nil }
         let address = try kernel.socket.addresses(of: link.index).first { $0.address == local }

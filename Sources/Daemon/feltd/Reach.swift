@@ -12,7 +12,7 @@ struct Reach {
     init(_ peers: [LeaseInfo]) {
         var unansweredPings = 0
         for peer in peers {
-            guard peer.backend != "alloc" else { continue }
+            guard peer.carriesPackets else { continue }
             let path = peer.path ?? PathInfo(.unproven, message: "it answers no ping")
             let isPinged = path.kind == .unproven && unansweredPings < 3
             if path.isProven || isPinged && Self.answersPing(peer) {
@@ -51,7 +51,7 @@ struct Reach {
     /// A machine without containers answers only at its tunnel's address, and with host-gw only at its own.
     private static func answersPing(_ peer: LeaseInfo) -> Bool {
         guard let subnet = peer.block else { return false }
-        let own = peer.backend == "host-gw" ? try? IPv4Address(parsing: peer.publicIP) : nil
+        let own = peer.lacksDevice ? try? IPv4Address(parsing: peer.publicIP) : nil
         return [own ?? subnet.base, subnet.base.advanced(by: 1)].contains { EchoProbe.run(to: $0, limit: 0.5).ok }
     }
 }

@@ -364,7 +364,7 @@ package struct Collector {
 
     /// Sends packets to and from the containers, and lets the kernel name the rules that drop packets.
     private func traceFirewall(_ facts: inout Facts, _ progress: (String) -> Void) {
-        guard facts.isRunning, facts.backend != "alloc" else { return }
+        guard facts.isRunning, facts.carriesPackets else { return }
         progress("sending packets to and from the containers")
         let probe = containerProbe(&facts)
         let subjects = subjects(facts)

@@ -1,6 +1,8 @@
 internal import Addressing
 internal import ControlAPI
+internal import Dataplane
 internal import Inspection
+internal import LeaseLedger
 
 /// Finds out what is wrong, from facts alone: tests need no machine.
 package enum Diagnosis {
@@ -119,6 +121,7 @@ package struct Facts: Sendable {
     var network: IPv4Block?
     var ownSubnet: IPv4Block?
     var backend: String?
+    var carriesPackets: Bool { backend.flatMap(BackendKind.init(named:))?.carriesPackets != false }
     /// The UDP port of this node's WireGuard device.
     var wireGuardPort: UInt16?
     /// The tunnels as they should be.

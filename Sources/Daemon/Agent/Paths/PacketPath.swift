@@ -1,4 +1,5 @@
 internal import Addressing
+internal import Dataplane
 internal import Gossip
 internal import LeaseLedger
 
@@ -20,16 +21,16 @@ struct PacketPath {
 
     init(_ status: PathStatus, from own: NodeRecord, to peer: NodeRecord) {
         let isShared = own.sharesPort && peer.sharesPort
-        let usesWireGuard = own.wireGuard != nil && peer.wireGuard != nil
+        let canRoam = own.canRoam(with: peer)
         let relay = status.rank == .relayed ? status.path.relay : nil
         let direct = status.lastDirect ?? (peer.isBehindNAT ? nil : peer.endpoints.first)
         frameRoute = relay.map { .relayed(by: $0) } ?? direct.map { .direct($0, isShared: isShared) } ?? .unknown
         let mayGuess = status.lastDirect == nil && relay == nil || status.evidence == .failed || status.isProven
-        if usesWireGuard, mayGuess, let fallback = status.fallback {
+        if canRoam, mayGuess, let fallback = status.fallback {
             kind = .guessed(fallback)
-        } else if usesWireGuard, relay != nil {
+        } else if canRoam, relay != nil {
             kind = .framed
-        } else if let endpoint = status.lastDirect, isShared || !usesWireGuard || peer.endpoints.contains(endpoint) {
+        } else if let endpoint = status.lastDirect, isShared || !canRoam || peer.endpoints.contains(endpoint) {
             kind = .direct(endpoint)
         } else {
             // A router passes on only gossip's port. A peer that reaches this node's own address can send first.
@@ -37,9 +38,4 @@ struct PacketPath {
             kind = status.lastDirect != nil && isHidden && peer.provesPaths ? .framed : .published
         }
     }
-}
-
-extension NodeRecord {
-    /// Whether the node receives WireGuard's packets at gossip's port.
-    var sharesPort: Bool { wireGuard?.port == endpoint.port }
 }

@@ -26,7 +26,7 @@ struct PathVerdicts {
     /// Nil if no containers' packets travel between the two nodes.
     func path(to node: NodeID) -> PathInfo? {
         guard node != view.gossip.nodeID, let ledger = view.gossip.ledger, let record = ledger.table[node]?.record,
-            view.gossip.settings?.backend != .alloc, record.backend.kind != .alloc,
+            view.gossip.settings?.backend.carriesPackets != false, record.backend.kind.carriesPackets,
             case let subnet = ledger.table.standingClaim(of: node)?.claim.subnet,
             subnet != nil || ledger.heldClaim != nil
         else { return nil }
@@ -137,7 +137,7 @@ private struct Pair {
     /// Nil unless NAT lies between two machines whose tunnel cannot pass it.
     private var translation: PathInfo? {
         guard !followsGossip, status.isTranslated || status.path.relay != nil && (own.isBehindNAT || peer.isBehindNAT),
-            own.wireGuard == nil || peer.wireGuard == nil
+            !own.canRoam(with: peer)
         else { return nil }
         let side: PathSide = status.rank == .translated || !own.isBehindNAT && peer.isBehindNAT ? .there : .here
         return missing(

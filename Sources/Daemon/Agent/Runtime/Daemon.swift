@@ -118,7 +118,7 @@ actor Daemon {
             frames: { [frames] in frames.receive($0) },
             unreachable: { [weak self] endpoint in self?.assumeIsolated { $0.portUnreachable(endpoint) } },
             tick: { [weak self] in self?.assumeIsolated { $0.tick() } })
-        guard context.configuration.request.backend != .alloc else { return }
+        guard context.configuration.request.backend?.carriesPackets != false else { return }
         kernelWatch.start(
             requester: requester, log: log,
             underlayMayMove: { [weak self] in await self?.feedReconciler(.networkChanged) },

@@ -86,7 +86,7 @@ package struct Launcher: Sendable {
     }
 
     private func checkPrivileges() throws(StartFailure) {
-        guard configuration.request.backend != .alloc, !NetlinkSocket.mayChangeNetwork else { return }
+        guard configuration.request.backend?.carriesPackets != false, !NetlinkSocket.mayChangeNetwork else { return }
         throw StartFailure("feltd changes routes and devices: run it as root or grant it CAP_NET_ADMIN")
     }
 
@@ -237,7 +237,9 @@ package struct Launcher: Sendable {
     }
 
     private func checkMTU(_ underlay: Underlay) throws(StartFailure) {
-        guard let settings = try? configuration.request.resolved(), configuration.request.backend != .alloc else {
+        guard let settings = try? configuration.request.resolved(),
+            configuration.request.backend?.carriesPackets != false
+        else {
             return
         }
         var plan = DataplaneConfiguration(

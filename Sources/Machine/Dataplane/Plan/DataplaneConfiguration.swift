@@ -59,13 +59,13 @@ package struct DataplaneConfiguration: Hashable, Sendable {
     package var tunnels: [TunnelTraits] { offered.map(\.traits) }
 
     /// False if the node only holds a lease.
-    package var changesKernel: Bool { settings.backend != .alloc }
+    package var changesKernel: Bool { settings.backend.carriesPackets }
 
     package var ownership: Ownership { Ownership(instance: instance, settings: settings, offers: tunnels.map(\.kind)) }
 
     /// Whether the cluster's backend sends packets as they are. Then peers route to a machine's own address, and no
     /// device has the base address of its subnet.
-    package var lacksCommonDevice: Bool { Tunnels.all.contains { $0.kind == settings.backend && $0.deviceKind == nil } }
+    package var lacksCommonDevice: Bool { settings.backend.lacksDevice }
 
     /// Whether probes decide between plain routes and a tunnel. They need an address in the overlay.
     package var triesPlainRoutes: Bool {

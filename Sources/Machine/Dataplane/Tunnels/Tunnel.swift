@@ -1,7 +1,7 @@
-internal import Addressing
+package import Addressing
 package import DataPath
 package import LeaseLedger
-internal import Netlink
+package import Netlink
 
 enum Tunnels {
     /// Every kind of tunnel, the preferred one last.
@@ -10,6 +10,39 @@ enum Tunnels {
     /// The kind of tunnel whose devices look like this one.
     static func kind(of device: Link) -> (any Tunnel.Type)? {
         device.kind.flatMap { kind in all.first { $0.deviceKind == kind } }
+    }
+}
+
+extension BackendKind {
+    package init?(named name: String) {
+        guard let number = Self.names.first(where: { $0.value == name })?.key else { return nil }
+        self.init(rawValue: number)
+    }
+
+    /// False if the nodes only hold leases.
+    package var carriesPackets: Bool { self != .alloc }
+
+    /// Whether packets travel as they are, so that no device has an address in the overlay.
+    package var lacksDevice: Bool { Tunnels.all.contains { $0.kind == self && $0.deviceKind == nil } }
+}
+
+extension Link {
+    /// The device's kind, parameters and state.
+    package func summary(linkName: (Int32) -> String) -> String {
+        Tunnels.kind(of: self)?.summary(of: self, linkName: linkName)
+            ?? "\(kind ?? "hardware") mtu \(mtu) \(isUp ? "up" : "down")"
+    }
+
+    package var tunnelBinding: (link: Int32, source: IPv4Address)? { Tunnels.kind(of: self)?.binding(of: self) }
+}
+
+extension NodeRecord {
+    /// Whether the node receives a tunnel's packets at gossip's port.
+    package var sharesPort: Bool { Tunnels.all.contains { $0.roamingPort(of: self) == endpoint.port } }
+
+    /// Whether both nodes offer a tunnel that passes NAT and relays.
+    package func canRoam(with peer: NodeRecord) -> Bool {
+        Tunnels.all.contains { $0.roamingPort(of: self) != nil && $0.roamingPort(of: peer) != nil }
     }
 }
 
@@ -24,6 +57,15 @@ protocol Tunnel {
     /// Whether a device of this kind may have been made for the network. Decides only if neither its alias nor its
     /// routes do.
     static func fits(_ device: Link, _ ownership: Ownership) -> Bool
+
+    /// A device's parameters, as iproute2 shows them. Nil if it has none besides its MTU.
+    static func summary(of device: Link, linkName: (Int32) -> String) -> String?
+
+    /// The link and the source address that a device is bound to. Nil if the routes choose them.
+    static func binding(of device: Link) -> (link: Int32, source: IPv4Address)?
+
+    /// The UDP port of a node's end, if the node offers this tunnel and the tunnel passes NAT and relays.
+    static func roamingPort(of node: NodeRecord) -> UInt16?
 
     static func makeKeeper(_ kernel: KernelSession) -> any TunnelKeeper
 
@@ -45,6 +87,9 @@ protocol Tunnel {
 
 extension Tunnel {
     static var adoptsDevices: Bool { false }
+    static func summary(of device: Link, linkName: (Int32) -> String) -> String? { nil }
+    static func binding(of device: Link) -> (link: Int32, source: IPv4Address)? { nil }
+    static func roamingPort(of node: NodeRecord) -> UInt16? { nil }
 
     static func fits(_ device: Link, _ ownership: Ownership) -> Bool {
         ownership.settings?.backend == kind || ownership.offers.contains(kind)

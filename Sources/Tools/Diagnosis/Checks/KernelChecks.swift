@@ -5,7 +5,7 @@ internal import Inspection
 /// How the kernel forwards containers' packets.
 enum KernelChecks {
     static func forwarding(_ facts: Facts) -> Finding? {
-        guard facts.forwards == false, facts.backend != "alloc" else { return nil }
+        guard facts.forwards == false, facts.carriesPackets else { return nil }
         return Finding(
             "ip-forward", what: "net.ipv4.ip_forward is 0",
             why: "The kernel drops packets for containers instead of forwarding them. This setting makes the machine "
@@ -20,7 +20,7 @@ enum KernelChecks {
         // With auto, two running daemons agree on the route. Replies to a node without a subnet bypass the tunnel.
         let isAgreed = facts.status?.dataplane.automatic == true && facts.paths.allSatisfy(\.isLive)
         let mayDiffer = facts.usesPlainRoutes && !isAgreed || facts.paths.contains(where: \.bypassesTunnel)
-        guard facts.backend != "alloc", mayDiffer || facts.paths.contains(where: \.lacksTunnel) else {
+        guard facts.carriesPackets, mayDiffer || facts.paths.contains(where: \.lacksTunnel) else {
             return []
         }
         return facts.reversePath.filter { $0.value == 1 }.keys.sorted().map { device in
@@ -112,7 +112,7 @@ enum ManagerChecks {
     }
 
     static func networkdRoutes(_ facts: Facts) -> Finding? {
-        guard facts.backend != "alloc", let source = facts.managers.networkdRoutes else { return nil }
+        guard facts.carriesPackets, let source = facts.managers.networkdRoutes else { return nil }
         return Finding(
             "networkd-routes", what: "systemd-networkd removes routes of others (\(source))",
             why: "When it restarts, the routes to all peers go; feltd puts them back, but packets are lost.",

@@ -1,7 +1,7 @@
 internal import Addressing
 internal import DataPath
 internal import LeaseLedger
-internal import Netlink
+package import Netlink
 
 /// VXLAN (RFC 7348) with flannel's entries: a route through the base of the peer's subnet, a neighbour that gives this
 /// address the peer's MAC address, and a forwarding entry that leads from there to the peer's machine.
@@ -17,6 +17,16 @@ struct VXLANTunnel: Tunnel {
 
     static func fits(_ device: Link, _ ownership: Ownership) -> Bool {
         device.vxlan?.vni == ownership.settings?.vni && device.vxlan?.port == ownership.settings?.vxlanPort
+    }
+
+    static func summary(of device: Link, linkName: (Int32) -> String) -> String? {
+        device.vxlan.map {
+            $0.summary(over: linkName($0.link), mac: device.mac?.description, mtu: device.mtu, isUp: device.isUp)
+        }
+    }
+
+    static func binding(of device: Link) -> (link: Int32, source: IPv4Address)? {
+        device.vxlan.flatMap { vxlan in vxlan.local.map { (vxlan.link, $0) } }
     }
 
     static func makeKeeper(_ kernel: KernelSession) -> any TunnelKeeper { VXLANKeeper(kernel) }
@@ -79,4 +89,12 @@ struct DesiredDevice: Hashable, Sendable {
     var parameters: VXLANParameters
     var mac: MACAddress
     var mtu: UInt32
+}
+
+extension VXLANParameters {
+    package func summary(over link: String, mac: String?, mtu: UInt32, isUp: Bool) -> String {
+        let flags = (learning ? " learning" : "") + (gbp ? " gbp" : "") + (udpChecksum ? "" : " noudpcsum")
+        return "vxlan id \(vni) dstport \(port) local \(local?.description ?? "none") dev \(link) "
+            + "mac \(mac ?? "none") mtu \(mtu) \(isUp ? "up" : "down")\(flags)"
+    }
 }

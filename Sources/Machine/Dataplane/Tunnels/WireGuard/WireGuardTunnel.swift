@@ -17,6 +17,8 @@ struct WireGuardTunnel: Tunnel {
     let options: WireGuardOptions
     private var keyOwners: [[UInt8]: NodeID] = [:]
 
+    static func roamingPort(of node: NodeRecord) -> UInt16? { node.wireGuard?.port }
+
     static func makeKeeper(_ kernel: KernelSession) -> any TunnelKeeper { WireGuardKeeper(kernel) }
 
     init?(_ configuration: DataplaneConfiguration) {

@@ -14,7 +14,7 @@ import Testing
         let mac = MACAddress(locallyAdministered: 7)
         #expect(state.plan.ingress.devices == ["flannel.1"])
         #expect(state.plan.mtu(of: .vxlan) == 1450)
-        #expect(state.address?.description == "10.244.89.0")
+        #expect(state.addresses.first?.description == "10.244.89.0")
         #expect(state.neighbours == [Neighbour(interfaceIndex: 5, address: .v4(base), mac: mac)])
         #expect(
             state.forwarding
@@ -40,7 +40,7 @@ import Testing
             state.routes
                 == [Route(destination: peers[0].subnet, gateway: gateway, interfaceIndex: 2, routeProtocol: 70)])
         #expect(
-            state.plan.ingress.devices.isEmpty && state.address == nil && state.neighbours.isEmpty
+            state.plan.ingress.devices.isEmpty && state.addresses.isEmpty && state.neighbours.isEmpty
                 && state.forwarding.isEmpty)
         #expect(state.skipped.map(\.reason) == [.notOnLink(try address("198.51.100.1"))])
     }
@@ -82,7 +82,7 @@ import Testing
             try configuration(), underlay: try underlay(), peers: peers.reversed())
         #expect(
             state.skipped.map(\.reason) == [
-                .otherBackend(.hostGateway), .otherVNI(9), .notIPv4(try AnyIPAddress(parsing: "fd00::2")),
+                .otherBackend(.hostGateway), .otherVNI(9), .noCommonFamily(try AnyIPAddress(parsing: "fd00::2")),
                 .ownAddress(try address("192.168.50.1")), .notOfThePool, .notOfThePool, .ownSubnet,
                 .sameMAC(shared, as: NodeID(bits: 8)), .sameSubnet(as: NodeID(bits: 8)), .ownMAC(ownMAC),
                 .unusableAddress(try address("127.0.0.1")), .otherBackend(BackendKind(rawValue: 9)),
@@ -165,7 +165,7 @@ import Testing
             var rules = TrafficRules(
                 network: try IPv4Block(parsing: "10.244.0.0/16"), ownSubnet: try IPv4Block(parsing: "10.244.7.0/24"))
             for subnet in ["10.244.7.0/24", "10.244.7.0/24", "10.244.9.0/24"] {
-                rules.ownSubnet = try IPv4Block(parsing: subnet)
+                rules.ownSubnet = try AnyIPBlock(parsing: subnet)
                 try shell("nft -f - <<'END'\n\(rules.contents.script(for: "felt"))END")
                 let listed = try shell("nft list ruleset")
                 #expect(listed.contains("ip saddr \(subnet) ip daddr 10.244.0.0/16 return"))

@@ -31,7 +31,7 @@ import Testing
         var state = ObservedState()
         state.devices = [Link(index: device, name: "flannel.1")]
         state.addresses =
-            desired.address.map {
+            desired.addresses.first.map {
                 [InterfaceAddress(interfaceIndex: device, address: $0, prefixLength: 32)]
             } ?? []
         state.routes = desired.routes
@@ -58,7 +58,7 @@ import Testing
         }
         for entry in state.forwarding where Int.random(in: 0..<4, using: &random) == 0 {
             var other = entry
-            other.destination = IPv4Address(bits: 0xC0A8_3263)
+            other.destination = .v4(IPv4Address(bits: 0xC0A8_3263))
             if Bool.random(using: &random) { other.port = 4789 }
             let place = Int.random(in: 0...state.forwarding.count, using: &random)
             state.forwarding.insert(other, at: place)

@@ -87,7 +87,7 @@ import Testing
             #expect(try !remove(try block("10.247.0.0/16")))
             #expect(try remove(try block("10.244.0.0/16")))
             #expect(try !keepers[1].keep(second) && !keepers[2].keep(third))
-            #expect(try remove(second.network) && remove(third.network, of: shop))
+            #expect(try remove(second.identity) && remove(third.identity, of: shop))
             #expect(try shell("nft list ruleset") == "")
         }
     }

@@ -28,7 +28,7 @@ import Testing
         let concerning: [NetlinkNotification] = [
             .overrun, .link(Link(index: 2, name: "renamed")), .link(Link(index: 9, name: "flannel.1")),
             .removed(.link(Link(index: 5, name: "flannel.1"))),
-            .removed(.address(InterfaceAddress(interfaceIndex: 2, address: base, prefixLength: 24))),
+            .removed(.address(InterfaceAddress(interfaceIndex: 2, address: .v4(base), prefixLength: 24))),
             .removed(.route(try route("10.244.79.0/24", by: 70))), .route(try route("10.244.78.0/24")),
             .setting(interfaceIndex: -1), .setting(interfaceIndex: 5), .route(try route("0.0.0.0/0")),
             .neighbour(Neighbour(interfaceIndex: 5, address: .v4(base), mac: mac)),
@@ -43,7 +43,7 @@ import Testing
         let base = try address("10.244.78.0")
         let idle: [NetlinkNotification] = [
             .link(Link(index: 9, name: "veth9")),
-            .address(InterfaceAddress(interfaceIndex: 9, address: base, prefixLength: 24)),
+            .address(InterfaceAddress(interfaceIndex: 9, address: .v4(base), prefixLength: 24)),
             .route(try route("172.16.0.0/24")), .removed(.route(try route("198.51.100.0/24"))),
             .removed(.route(try route("10.245.7.0/24", by: 70))),
             .route(try route("10.244.78.0/24", table: 255)),

@@ -36,7 +36,7 @@ struct KernelModel {
     }
 
     private mutating func put(_ route: Route) -> Bool {
-        if state.addresses.contains(where: { $0.address == route.gateway?.v4 }) { return false }
+        if state.addresses.contains(where: { $0.address == route.gateway }) { return false }
         let first = state.routes.firstIndex {
             $0.destination == route.destination && $0.metric == route.metric
                 && $0.typeOfService == route.typeOfService
@@ -52,7 +52,7 @@ struct KernelModel {
     }
 
     private mutating func add(_ route: Route) -> Bool {
-        if state.addresses.contains(where: { $0.address == route.gateway?.v4 }) { return false }
+        if state.addresses.contains(where: { $0.address == route.gateway }) { return false }
         if state.routes.contains(route) { return false }
         state.routes.insert(route, at: 0)
         return true

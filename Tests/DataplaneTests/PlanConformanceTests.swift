@@ -114,7 +114,7 @@ import Testing
             kernel.devices.filter { link in
                 let routed = kernel.routes.filter { $0.interfaceIndex == link.index }.compactMap(\.destination.v4)
                 let held = kernel.addresses.filter { $0.interfaceIndex == link.index }.compactMap {
-                    IPv4Block(base: $0.address, prefixLength: 32)
+                    $0.block.v4
                 }
                 return ownership.group(of: link, serving: routed + held) == (\TunnelDevices.own as AnyKeyPath)
             }.map(\.name)
@@ -230,15 +230,16 @@ import Testing
             let (plan, device) = (try #require(report.plan), try #require(report.devices[.vxlan]))
             let prefix = try #require(
                 AnyIPBlock(containing: try AnyIPAddress(parsing: "fd00:0:0:4e::9"), prefixLength: 64))
-            var route = plan.route(to: prefix, on: try plan.peers[0].path.get(), via: prefix.base, device: device)
+            let gateway = try AnyIPAddress(parsing: "fe80::4e")
+            var route = plan.route(to: prefix, on: try plan.peers[0].path.get(), via: gateway, device: device)
             route.limit(toMTU: 1_300)
-            let neighbour = Neighbour(interfaceIndex: device, address: prefix.base, mac: ownMAC)
+            let neighbour = Neighbour(interfaceIndex: device, address: gateway, mac: ownMAC)
             var socket = try NetlinkSocket()
             #expect(try socket.commit([.putNeighbour(neighbour), .addRoute(route)]) == [])
             #expect(try shell("ip -6 route show fd00:0:0:4e::/64").contains("mtu 1300 advmss 1240"))
-            #expect(try socket.routes(family: IPv6Address.family, routeProtocol: 70) == [route])
+            #expect(try socket.routes(family: .v6, routeProtocol: 70) == [route])
             #expect(
-                try socket.neighbours(of: device, family: IPv6Address.family, where: ObservedState.isOurs) == [
+                try socket.neighbours(of: device, family: .v6, where: ObservedState.isOurs) == [
                     neighbour
                 ])
             #expect(try socket.commit([.removeRoute(route), .removeNeighbour(neighbour)]) == [])

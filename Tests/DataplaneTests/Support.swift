@@ -9,6 +9,8 @@ import Testing
 let ownMAC = MACAddress(locallyAdministered: 0x6277_9A41_DB05)
 
 func address(_ text: String) throws -> IPv4Address { try IPv4Address(parsing: text) }
+@_disfavoredOverload func address(_ text: String) throws -> AnyIPAddress { try AnyIPAddress(parsing: text) }
+@_disfavoredOverload func block(_ text: String) throws -> AnyIPBlock { try AnyIPBlock(parsing: text) }
 func block(_ text: String) throws -> IPv4Block { try IPv4Block(parsing: text) }
 
 func configuration(
@@ -106,11 +108,19 @@ func eth0() throws -> Underlay {
     ) throws {
         plan = try NetworkPlan(
             PlanInput(configuration, underlay: underlay, peers: peers),
-            KernelEvidence(onLink: onLink, handshakes: handshakes))
+            KernelEvidence(onLink: Set(onLink.map { .v4($0) }), handshakes: handshakes))
         desired = DesiredState(plan, devices: [.vxlan: 5, .wireGuard: 6])
     }
 
     var skipped: [SkippedPeer] { plan.skipped }
 
     subscript<Value>(dynamicMember path: KeyPath<DesiredState, Value>) -> Value { desired[keyPath: path] }
+}
+
+extension TrafficRules {
+    init(network: IPv4Block, ownSubnet: IPv4Block?, keepsSources: Bool = false) {
+        self.init(
+            identity: network, network: AnyIPBlock(network), ownSubnet: ownSubnet.map { AnyIPBlock($0) },
+            keepsSources: keepsSources)
+    }
 }

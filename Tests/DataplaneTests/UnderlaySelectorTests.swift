@@ -25,7 +25,7 @@ import Testing
                 try entry(1, "127.0.0.1", 254, true), try entry(2, "169.254.3.3", 253, true),
                 try entry(2, "192.168.50.9", 0, false), try entry(2, "192.168.50.1", 0, true),
                 try entry(2, "192.168.50.2", 0, true), try entry(3, "192.168.60.1", 0, false),
-            ], defaultInterface: defaultInterface, reached: request.canReach == route.destination.base.v4 ? route : nil
+            ], defaultInterface: defaultInterface, reached: request.canReach == route.destination.base ? route : nil
         ).select(request)
     }
 
@@ -40,9 +40,9 @@ import Testing
             (UnderlayRequest(patterns: ["wlan0|192\\.168\\.50\\.9"]), "eth0 192.168.50.9 1500"),
             (UnderlayRequest(patterns: ["nothing", "^wl"]), "wlan0 192.168.60.1 1400"),
             (UnderlayRequest(interfaces: ["eth9"], patterns: ["lan\\d"]), "wlan0 192.168.60.1 1400"),
-            (UnderlayRequest(canReach: IPv4Address(bits: 0xCB00_7101)), "wlan0 192.168.60.1 1400"),
-            (UnderlayRequest(publicIP: IPv4Address(bits: 0xC0A8_3C01)), "wlan0 192.168.60.1 1400"),
-            (UnderlayRequest(publicIP: IPv4Address(bits: 0x0101_0101)), "eth0 192.168.50.1 1500"),
+            (UnderlayRequest(canReach: .v4(IPv4Address(bits: 0xCB00_7101))), "wlan0 192.168.60.1 1400"),
+            (UnderlayRequest(publicIP: .v4(IPv4Address(bits: 0xC0A8_3C01))), "wlan0 192.168.60.1 1400"),
+            (UnderlayRequest(publicIP: .v4(IPv4Address(bits: 0x0101_0101))), "eth0 192.168.50.1 1500"),
         ] as [(UnderlayRequest, String)])
     func `the underlay interface is selected by flannel's rules`(request: UnderlayRequest, expected: String) throws {
         let found = try selected(request)
@@ -55,9 +55,12 @@ import Testing
                 UnderlayRequest(interfaces: ["eth9"]),
                 #"no interface fits --iface "eth9"; there are "lo" (127.0.0.1), "eth0""#
             ),
-            (UnderlayRequest(interfaces: ["bare"]), #"interface "bare" has no IPv4 address"#),
+            (UnderlayRequest(interfaces: ["bare"]), #"interface "bare" has no IP address"#),
             (UnderlayRequest(patterns: ["["]), #"--iface-regex "[" is not a regular expression"#),
-            (UnderlayRequest(canReach: IPv4Address(bits: 0x0808_0808)), "no interface fits --iface-can-reach 8.8.8.8"),
+            (
+                UnderlayRequest(canReach: .v4(IPv4Address(bits: 0x0808_0808))),
+                "no interface fits --iface-can-reach 8.8.8.8"
+            ),
             (UnderlayRequest(interfaces: ["10.9.9.9"]), #"no interface fits --iface "10.9.9.9""#),
         ] as [(UnderlayRequest, String)])
     func `the error for a missing interface lists the existing ones`(request: UnderlayRequest, message: String) throws {
@@ -120,9 +123,9 @@ import Testing
 
     @Test func `a seed that is this machine leads to no other`() throws {
         try withUnderlay {
-            let own = try address("192.168.50.1")
+            let own: AnyIPAddress = try address("192.168.50.1")
             #expect(try UnderlaySelector.select(UnderlayRequest(seeds: [own])) == eth0())
-            let itself = try address("127.0.0.1")
+            let itself: AnyIPAddress = try address("127.0.0.1")
             #expect(try UnderlaySelector.select(UnderlayRequest(seeds: [itself])).name == "lo")
         }
     }

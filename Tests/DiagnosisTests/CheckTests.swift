@@ -10,7 +10,7 @@ import Testing
     private static func path(
         _ liveness: Liveness, answers: Bool, gossip: PathReport.Port = .silent
     ) throws -> PathReport {
-        let address = try IPv4Address(parsing: "192.0.2.2")
+        let address = try AnyIPAddress(parsing: "192.0.2.2")
         var path = PathReport(node: "beta", nodeID: "2", address: address, liveness: liveness, gossipAddress: address)
         (path.answers, path.gossip, path.gossipPort) = (answers, gossip, 8_473)
         return path

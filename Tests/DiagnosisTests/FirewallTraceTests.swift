@@ -19,7 +19,7 @@ import Testing
 
     private static func drop(_ chain: String, _ rule: String?) throws -> TracedDrop {
         TracedDrop(
-            source: try IPv4Address(parsing: "10.0.0.1"), destination: try IPv4Address(parsing: "10.0.1.3"),
+            source: try AnyIPAddress(parsing: "10.0.0.1"), destination: try AnyIPAddress(parsing: "10.0.1.3"),
             port: 33_434, chain: chain, rule: rule)
     }
 

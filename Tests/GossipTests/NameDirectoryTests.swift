@@ -5,7 +5,9 @@ import TestSeed
 import Testing
 
 @Suite struct NameDirectoryTests {
-    private func subnet(_ number: Int) -> IPv4Block? { try? IPv4Block(parsing: "10.244.\(number).0/24") }
+    private func subnet(_ number: Int) -> [AnyIPBlock] {
+        ["10.244.\(number).0/24", "fd00:\(number)::/64"].compactMap { try? AnyIPBlock(parsing: $0) }
+    }
     private func id(_ number: Int) -> NodeID { NodeID(bits: UInt128(number) << 64) }
     private func pairs(_ list: NameList) -> [String] { list.entries.map { "\($0.address) \($0.label)" } }
 
@@ -17,7 +19,7 @@ import Testing
         let list = SignedDocument(
             DocumentID(.names, author: id(number)), generation: 1, counter: 1,
             body: NameList(sources: ["": text], in: subnet(number)).encoded, sign: { _ in [] })
-        return .init(list: list, name: name ?? "Shop\(number).example.com", subnet: subnet(number), isLive: isLive)
+        return .init(list: list, name: name ?? "Shop\(number).example.com", subnets: subnet(number), isLive: isLive)
     }
 
     private func directory(on own: Int = 1, _ machines: [NameDirectory.Machine]) -> NameDirectory {
@@ -58,7 +60,7 @@ import Testing
             writer.text(name)
         }
         #expect(pairs(NameList(encoded: writer.bytes + [4, 10], in: subnet(1))) == ["10.244.1.2 web"])
-        #expect(NameList(encoded: writer.bytes, in: nil).entries.isEmpty)
+        #expect(NameList(encoded: writer.bytes, in: []).entries.isEmpty)
     }
 
     @Test func `a name has the containers of live machines, or of the others if there are none`() {
@@ -77,6 +79,12 @@ import Testing
         #expect(
             addresses(of: "web", in: directory(on: 20, machines))
                 != addresses(of: "web", in: directory(on: 21, machines)))
+    }
+
+    @Test func `IPv6 addresses count only within the machine's own subnet`() {
+        let list = NameList(sources: ["file": "fd00:1::2 web\nfd00:2::2 other\n10.244.1.2 web"], in: subnet(1))
+        #expect(pairs(list) == ["10.244.1.2 web", "fd00:1::2 web"] && list.problems.count == 1)
+        #expect(pairs(NameList(encoded: list.encoded, in: [subnet(1)[0]])) == ["10.244.1.2 web"])
     }
 
     @Test func `an address stays in its file when its subnet passes to another machine`() {

@@ -5,7 +5,7 @@ import Testing
 @testable import Inspection
 
 @Suite struct EchoProbeTests {
-    private let target = IPv4Address(bits: 0x7F00_0001)
+    private let target = AnyIPAddress.v4(IPv4Address(bits: 0x7F00_0001))
 
     @Test func `an address of this machine answers, and the round trip is measured`() throws {
         try inPrivateNamespace {
@@ -18,11 +18,11 @@ import Testing
     @Test func `no answer and a refusal are distinguished, within the limit`() throws {
         try inPrivateNamespace {
             try shell("ip link set lo up; ip route add unreachable 192.0.2.1")
-            let refused = EchoProbe.run(to: try IPv4Address(parsing: "192.0.2.1"), limit: 5)
+            let refused = EchoProbe.run(to: try AnyIPAddress(parsing: "192.0.2.1"), limit: 5)
             #expect(!refused.ok && refused.message.contains("No route to host"), "\(refused)")
             try makeUnderlay()
             try shell("ip neigh add 192.168.50.9 lladdr 02:00:00:00:00:09 dev eth0")
-            let silent = EchoProbe.run(to: try IPv4Address(parsing: "192.168.50.9"), limit: 0.2)
+            let silent = EchoProbe.run(to: try AnyIPAddress(parsing: "192.168.50.9"), limit: 0.2)
             #expect(silent == ProbeResult(target: "192.168.50.9", ok: false, message: "no answer within 0.2 s"))
         }
     }

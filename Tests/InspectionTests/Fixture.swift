@@ -52,7 +52,8 @@ struct Fixture {
         var socket = try NetlinkSocket()
         let link = try socket.link(named: "eth0")
         underlay = Dataplane.Underlay(
-            interfaceIndex: link?.index ?? 0, name: "eth0", address: try IPv4Address(parsing: "192.168.50.1"), mtu: 1500
+            interfaceIndex: link?.index ?? 0, name: "eth0", address: try AnyIPAddress(parsing: "192.168.50.1"),
+            mtu: 1500
         )
         driver = try DataplaneDriver()
         _ = try driver.reconcile(PlanInput(configuration, underlay: underlay, peers: peers))
@@ -64,7 +65,7 @@ struct Fixture {
     }
 
     func trace(_ address: String) throws -> TraceInfo {
-        try Inspector(wanted: try wanted(), leases: leases, isRunning: true).trace(try IPv4Address(parsing: address))
+        try Inspector(wanted: try wanted(), leases: leases, isRunning: true).trace(try AnyIPAddress(parsing: address))
     }
 
     func differences() throws -> [RouteRow] {

@@ -51,7 +51,7 @@ import Testing
             let before = try fixture.wanted()
             try shell(damage)
             let trace = try Inspector(wanted: before, leases: fixture.leases, isRunning: true)
-                .trace(.init(bits: 0x0AF4_5E07))
+                .trace(.v4(.init(bits: 0x0AF4_5E07)))
             let wrong = trace.steps.first { !$0.ok }
             #expect(wrong?.name == step && wrong?.problem?.contains(words) == true, "\(trace.steps)")
             #expect(wrong?.remedy != nil && !trace.isOK)
@@ -64,7 +64,7 @@ import Testing
             let before = try fixture.wanted()
             try shell("ip link set eth0 mtu 1400")
             let trace = try Inspector(wanted: before, leases: fixture.leases, isRunning: false)
-                .trace(.init(bits: 0x0AF4_5E07))
+                .trace(.v4(.init(bits: 0x0AF4_5E07)))
             #expect(trace.steps.last?.problem == "eth0 carries at most 1400 bytes: large packets are lost")
         }
     }

@@ -35,7 +35,9 @@ import Testing
             let monitor = try NetlinkMonitor()
             let gate = monitor.gate
             let network = try IPv4Block(parsing: "10.244.0.0/16")
-            #expect(gate.replaceRule(with: .init(requester: 0, network: network)))
+            #expect(
+                gate.replaceRule(
+                    with: .init(requester: 0, networks: [AnyIPBlock(network), try AnyIPBlock(parsing: "fd00::/48")])))
             try shell(
                 """
                 set -e

@@ -12,7 +12,8 @@ import Testing
     private func makeTunnel(_ socket: inout NetlinkSocket) throws -> Link {
         let eth0 = try #require(try socket.link(named: "eth0"))
         let parameters = VXLANParameters(
-            vni: 1, link: eth0.index, local: try address("192.168.50.1"), port: 8472, gbp: true, udpChecksum: false)
+            vni: 1, link: eth0.index, local: .v4(try address("192.168.50.1")), port: 8472, gbp: true, udpChecksum: false
+        )
         let mac = try MACAddress(parsing: "62:77:9a:41:db:05")
         #expect(try socket.commit([.createVXLAN(name: "flannel.1", parameters: parameters, mac: mac, mtu: 1450)]) == [])
         let made = try #require(try socket.link(named: "flannel.1"))
@@ -40,11 +41,11 @@ import Testing
             var socket = try NetlinkSocket()
             let tunnel = try makeTunnel(&socket)
             let own = InterfaceAddress(
-                interfaceIndex: tunnel.index, address: try address("10.244.1.0"), prefixLength: 32)
+                interfaceIndex: tunnel.index, address: .v4(try address("10.244.1.0")), prefixLength: 32)
             let mac = try MACAddress(parsing: "1a:0b:eb:44:39:60")
             let neighbour = Neighbour(interfaceIndex: tunnel.index, address: .v4(try address("10.244.78.0")), mac: mac)
             let entry = ForwardingEntry(
-                interfaceIndex: tunnel.index, mac: mac, destination: try address("192.168.50.2"))
+                interfaceIndex: tunnel.index, mac: mac, destination: .v4(try address("192.168.50.2")))
             let routes = try (0..<300 as Range<UInt32>).map { number in
                 Route(
                     destination: try block("10.245.\(number % 256).0/24"), gateway: try address("10.244.78.0"),
@@ -100,7 +101,7 @@ import Testing
             var socket = try NetlinkSocket()
             #expect(try socket.routes(routeProtocol: 70) == [])
             #expect(try socket.link(named: "nothing") == nil)
-            #expect(try socket.lookup(try address("192.0.2.1")) == nil)
+            #expect(try socket.lookup(.v4(try address("192.0.2.1"))) == nil)
         }
     }
 
@@ -109,12 +110,12 @@ import Testing
             try shell("ip route add default via 192.168.50.254; ip route add unreachable 203.0.113.0/24")
             var socket = try NetlinkSocket()
             let index = try #require(try socket.link(named: "eth0")).index
-            let direct = try #require(try socket.lookup(try address("192.168.50.7")))
+            let direct = try #require(try socket.lookup(.v4(try address("192.168.50.7"))))
             #expect(direct.gateway == nil && direct.interfaceIndex == index && direct.isDirect(over: index))
-            #expect(try direct.preferredSource == address("192.168.50.1"))
-            #expect(try socket.lookup(try address("8.8.8.8"))?.gateway?.description == "192.168.50.254")
-            #expect(try socket.lookup(try address("192.168.50.1"))?.isDirect(over: index) == false)
-            #expect(try socket.lookup(try address("203.0.113.1")) == nil)
+            #expect(try direct.preferredSource?.v4 == address("192.168.50.1"))
+            #expect(try socket.lookup(.v4(try address("8.8.8.8")))?.gateway?.description == "192.168.50.254")
+            #expect(try socket.lookup(.v4(try address("192.168.50.1")))?.isDirect(over: index) == false)
+            #expect(try socket.lookup(.v4(try address("203.0.113.1"))) == nil)
         }
     }
 

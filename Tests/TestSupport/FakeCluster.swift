@@ -78,7 +78,7 @@ package struct FakeCluster: Sendable {
     package var dataplane: DataplaneInfo {
         var info = DataplaneInfo(
             network: block(0, 16), backend: "vxlan", ownSubnet: subnet(0),
-            underlay: .init(name: "eth0", index: 2, address: address(0), prefixLength: 24, mtu: 1_500))
+            underlay: .init(name: "eth0", index: 2, address: .v4(address(0)), prefixLength: 24, mtu: 1_500))
         info.device = .init(
             name: "flannel.1", vni: 1, port: 8_472, mac: mac(0), mtu: 1_450, learning: false, gbp: false,
             udpChecksum: false)
@@ -91,7 +91,7 @@ package struct FakeCluster: Sendable {
             let base = subnet(index).base
             info.routes.append(.init(subnet: "\(subnet(index))", via: "\(base)", device: "flannel.1", metric: 0))
             info.neighbours.append(.init(address: .v4(base), mac: mac(index)))
-            info.forwarding.append(.init(mac: mac(index), destination: address(index)))
+            info.forwarding.append(.init(mac: mac(index), destination: .v4(address(index))))
         }
         return info
     }

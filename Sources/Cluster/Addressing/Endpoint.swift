@@ -27,6 +27,38 @@ package enum AnyIPAddress: Hashable, Comparable, Sendable, CustomStringConvertib
     package var v4: IPv4Address? {
         if case .v4(let address) = self { address } else { nil }
     }
+
+    /// Nil for an IPv4 address.
+    package var v6: IPv6Address? {
+        if case .v6(let address) = self { address } else { nil }
+    }
+
+    /// Nil unless there are four bytes or sixteen.
+    package init?(networkBytes bytes: some Collection<UInt8>) {
+        guard
+            let address = IPv4Address(networkBytes: bytes).map(Self.v4) ?? IPv6Address(networkBytes: bytes).map(Self.v6)
+        else { return nil }
+        self = address
+    }
+
+    package var family: IPFamily { v4 == nil ? .v6 : .v4 }
+    package var networkBytes: [UInt8] { v4?.networkBytes ?? v6?.networkBytes ?? [] }
+    package var isUnspecified: Bool { self == family.unspecified }
+    package var isLoopback: Bool { v4?.isLoopback == true || v6?.isLoopback == true }
+    package var isLinkLocal: Bool { v4?.isLinkLocal == true || v6?.isLinkLocal == true }
+    package var isMulticast: Bool { v4?.isMulticast == true || v6?.isMulticast == true }
+    package var isPrivate: Bool { v4?.isPrivate == true || v6?.isPrivate == true }
+    package var isUsableUnicast: Bool { v4?.isUsableUnicast == true || v6?.isUsableUnicast == true }
+    /// See `IPv4Address.isShared`.
+    package var isShared: Bool { v4?.isShared == true }
+
+    /// The address `offset` places later. Wraps at the last one.
+    package func advanced(by offset: UInt32) -> Self {
+        switch self {
+        case .v4(let address): .v4(address.advanced(by: offset))
+        case .v6(let address): .v6(IPv6Address(bits: address.bits &+ UInt128(offset)))
+        }
+    }
 }
 
 /// An IP address and a UDP port.

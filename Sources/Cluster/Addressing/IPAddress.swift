@@ -92,4 +92,10 @@ package struct IPv6Address: IPAddress {
     package var isLoopback: Bool { bits == 1 }
     /// ff00::/8 (RFC 4291 §2.7).
     package var isMulticast: Bool { bits >> 120 == 0xFF }
+    /// fe80::/10 (RFC 4291 §2.5.6).
+    package var isLinkLocal: Bool { high >> 54 == 0x3FA }
+    /// Whether the Internet has no route to the address: unique local (RFC 4193), link-local or loopback.
+    package var isPrivate: Bool { high >> 57 == 0x7E || isLinkLocal || isLoopback }
+    /// Whether a host can have the address and get answers at it from senders that name no interface.
+    package var isUsableUnicast: Bool { high != 0 && !isMulticast && !isLinkLocal }
 }

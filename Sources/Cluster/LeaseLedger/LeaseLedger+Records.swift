@@ -234,7 +234,7 @@ extension LeaseLedger {
         }
         let isChanged =
             before != after || old?.publicIP != new.publicIP || old?.tunnels != new.tunnels
-            || old?.endpoints != new.endpoints
+            || old?.endpoints != new.endpoints || old?.hasIPv6 != new.hasIPv6
             || old?.claim?.claimClass != new.claim?.claimClass || old?.claim?.tenure != new.claim?.tenure
         // A node that claims nothing gets no packets.
         if isChanged, !new.claimants.isEmpty || old?.claimants.isEmpty == false {

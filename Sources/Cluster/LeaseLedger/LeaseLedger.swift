@@ -170,6 +170,9 @@ package struct LeaseLedger: Sendable {
             if version == table[own.nodeID]?.version, isLive(nodeID) { acknowledgements.insert(nodeID) }
         case .committed(let version):
             committed(version, &effects)
+        case .linkLocal(let address):
+            if phase == .stopped { own.linkLocal = address }
+            if own.linkLocal != address { changeOwn(&effects) { $0.linkLocal = address } }
         case .located(let endpoint, let publicIP, let backend, let others):
             let others = (others ?? Array(own.endpoints.dropFirst())).filter { $0 != endpoint }
             locate([endpoint] + others.prefix(NodeRecord.mostEndpoints - 1), publicIP, backend, &effects)

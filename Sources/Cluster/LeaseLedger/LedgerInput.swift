@@ -24,6 +24,8 @@ package enum LedgerInput: Sendable {
     case committed(RecordVersion)
     /// The node's address or backend has changed. `others`: its further endpoints. Nil if they stay as they are.
     case located(endpoint: Endpoint, publicIP: AnyIPAddress, backend: BackendData, others: [Endpoint]? = nil)
+    /// The underlay has another link-local address, or none.
+    case linkLocal(AnyIPAddress?)
     /// A router translates this node's address.
     case behindNAT
     /// The node's cluster keys have changed.

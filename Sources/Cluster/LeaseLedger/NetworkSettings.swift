@@ -33,6 +33,8 @@ package struct NetworkSettings: Hashable, Sendable {
     package var directRouting: Bool
     /// --backend auto, on top of VXLAN. Members need not agree on it: a joiner inherits it, and no member changes.
     package var isAutomatic = false
+    /// --ipv6-network. Nil if the network is derived: see `IPv6Pool`.
+    package var ipv6Network: AnyIPBlock?
     /// Fields of later releases, by tag. They are stored and sent unchanged.
     package private(set) var unknown: [UInt8: [UInt8]] = [:]
 
@@ -82,11 +84,11 @@ package struct NetworkSettings: Hashable, Sendable {
 /// keeps those that it does not know. The values of known tags never change their format.
 ///
 ///     1 pool: network 4, its length 1, subnet length 1, first subnet 4, last subnet 4 · 2 backend 1 · 3 VNI 4 ·
-///     4 VXLAN port 2 · 5 direct routing 1 · 6 auto: empty
+///     4 VXLAN port 2 · 5 direct routing 1 · 6 auto: empty · 7 IPv6 network: family 1, base 16, length 1
 extension NetworkSettings {
     private enum Tag: UInt8 {
         case pool = 1
-        case backend, vni, vxlanPort, directRouting, automatic
+        case backend, vni, vxlanPort, directRouting, automatic, ipv6Network
     }
 
     /// The longest encoding that is accepted. Together with the longest record it fits one datagram.
@@ -105,6 +107,12 @@ extension NetworkSettings {
         writer.field(Tag.vxlanPort.rawValue) { $0.integer(vxlanPort) }
         writer.field(Tag.directRouting.rawValue) { $0.integer(UInt8(directRouting ? 1 : 0)) }
         if isAutomatic { writer.field(Tag.automatic.rawValue) { _ in } }
+        if let ipv6Network {
+            writer.field(Tag.ipv6Network.rawValue) {
+                $0.address(ipv6Network.base)
+                $0.integer(UInt8(ipv6Network.prefixLength))
+            }
+        }
         for (tag, value) in unknown.sorted(by: { $0.key < $1.key }) { writer.field(tag) { $0.raw(value) } }
         return writer.bytes
     }
@@ -136,6 +144,15 @@ extension NetworkSettings {
             vxlanPort: try port.integer(), directRouting: try direct.integer(UInt8.self) != 0)
         guard (1..<1 << 24).contains(self.vni), vxlanPort != 0 else { throw .valueOutOfRange }
         isAutomatic = fields.removeValue(forKey: Tag.automatic.rawValue) != nil
+        if fields[Tag.ipv6Network.rawValue] != nil {
+            var named = value(of: .ipv6Network)
+            guard
+                let block = AnyIPBlock(
+                    containing: try named.address(), prefixLength: Int(try named.integer(UInt8.self))),
+                block.isRoutableIPv6, block.prefixLength <= pool.longestIPv6Prefix
+            else { throw .valueOutOfRange }
+            ipv6Network = block
+        }
         unknown = fields
     }
 }

@@ -91,6 +91,10 @@ package struct NodeRecord: Hashable, Sendable {
     package var relaysPackets = false
     /// Whether a router translates the node's address, so that only nodes which it has written to reach it.
     package var isBehindNAT = false
+    /// Whether the node's containers have IPv6 (--ipv6). `IPv6Pool` gives their subnet.
+    package var hasIPv6 = false
+    /// The link-local IPv6 address of its underlay, to which plain routes lead. Only together with `hasIPv6`.
+    package var linkLocal: AnyIPAddress?
     /// The release that wrote the record, at most 31 bytes.
     package var software: String
     package var claim: Claim?

@@ -8,7 +8,8 @@ internal import Addressing
 ///     WireGuard: public key 32, port 2; auto: requires encryption 1] ·
 ///     8 claim: subnet 5, class 1, tenure 1, epoch 8 · 9 next claim · 10 pin: subnet 5 ·
 ///     11 security: X25519 key 32, ids of cluster keys 4 each · 12 the node is a relay: empty ·
-///     13 the node is behind NAT: empty · 14 the node proves paths: flags 1 (1: it relays packets)
+///     13 the node is behind NAT: empty · 14 the node proves paths: flags 1 (1: it relays packets) ·
+///     15 its containers have IPv6: empty · 16 link-local address: family 1, address 16
 ///
 /// A later release can add tags, repeat an endpoint, public IP or tunnel, or append to a value (except to the list of
 /// tag 11). This release skips what it does not know, including addresses of an unknown family, and keeps unknown
@@ -26,7 +27,7 @@ extension NodeRecord {
     private enum Tag: UInt8 {
         case name = 1
         case software, role, fingerprint, endpoint, publicIP, tunnel, claim, next, pin, security, relay, behindNAT
-        case paths
+        case paths, ipv6, linkLocal
     }
 
     package func encoded() -> [UInt8] {
@@ -51,6 +52,8 @@ extension NodeRecord {
         if isRelay { write(.relay) { _ in } }
         if isBehindNAT { write(.behindNAT) { _ in } }
         if provesPaths { write(.paths) { $0.integer(UInt8(relaysPackets ? 1 : 0)) } }
+        if hasIPv6 { write(.ipv6) { _ in } }
+        if let linkLocal { write(.linkLocal) { $0.address(linkLocal) } }
         return writer.bytes
     }
 
@@ -90,6 +93,8 @@ extension NodeRecord {
             case .security: security = try NodeSecurity(encoded: bytes)
             case .relay: isRelay = true
             case .behindNAT: isBehindNAT = true
+            case .ipv6: hasIPv6 = true
+            case .linkLocal: linkLocal = (try? value.address()).flatMap { $0.v6?.isLinkLocal == true ? $0 : nil }
             case .paths: (provesPaths, relaysPackets) = (true, (bytes.first ?? 0) & 1 != 0)
             case nil: break
             }

@@ -11,7 +11,7 @@ package struct DataplaneInfo: Codable, Hashable, Sendable {
         package var prefixLength: Int?
         package var mtu: UInt32
 
-        package init(name: String, index: Int32, address: IPv4Address, prefixLength: Int, mtu: UInt32) {
+        package init(name: String, index: Int32, address: AnyIPAddress, prefixLength: Int, mtu: UInt32) {
             (self.name, self.index, self.address) = (name, index, address.description)
             (self.prefixLength, self.mtu) = (prefixLength, mtu)
         }
@@ -116,7 +116,7 @@ package struct DataplaneInfo: Codable, Hashable, Sendable {
         package var mac: String
         package var destination: String
 
-        package init(mac: MACAddress, destination: IPv4Address) {
+        package init(mac: MACAddress, destination: AnyIPAddress) {
             (self.mac, self.destination) = (mac.description, destination.description)
         }
 
@@ -146,6 +146,9 @@ package struct DataplaneInfo: Codable, Hashable, Sendable {
     package var wireGuard: WireGuard?
     /// The devices' address.
     package var address: String?
+    /// Nil without --ipv6.
+    package var ipv6Network: String?
+    package var ipv6Address: String?
     package var routes: [Route] = []
     package var neighbours: [Neighbour] = []
     package var forwarding: [Forwarding] = []
@@ -193,11 +196,13 @@ package struct DataplaneInfo: Codable, Hashable, Sendable {
     }
 
     package func text(_ route: Route) -> String {
-        guard let device = route.device else { return "blackhole \(route.subnet) metric \(route.metric)" }
+        guard let device = route.device else {
+            return "\(route.subnet == ipv6Network ? "unreachable" : "blackhole") \(route.subnet) metric \(route.metric)"
+        }
         let mark = route.tos.map { " tos 0x\($0.hexadecimal)" } ?? ""
         let text = route.subnet + mark + (route.via.map { " via \($0)" } ?? "") + " dev \(device)"
         let limit = route.mtu.map { " mtu \($0)" } ?? ""
-        let isOnLink = route.via != nil && device != underlay.name
+        let isOnLink = route.via?.contains(":") == false && device != underlay.name
         return text + (route.metric != 0 ? " metric \(route.metric)" : "") + (isOnLink ? " onlink" : "") + limit
     }
 
@@ -219,6 +224,15 @@ package struct DataplaneInfo: Codable, Hashable, Sendable {
 
     /// The step of a trace to a subnet that gets no route.
     package func skippedStep(to owner: LeaseInfo, actual: String?, remedy: String? = nil) -> TraceStep {
+        if path(to: owner.subnet) != nil {
+            let reason =
+                ipv6Network == nil
+                ? "this machine runs without --ipv6" : "the link between them has no IPv6, or a LAN overlaps the subnet"
+            return TraceStep(
+                "route", expected: "none: \(reason)", actual: actual,
+                problem: "this node reaches \(owner.node) only over IPv4: \(reason)",
+                remedy: ipv6Network == nil ? "feltd up --ipv6" : remedy)
+        }
         let reason =
             skipped.first { $0.subnet == owner.subnet }?.reason
             ?? (backend == "alloc" ? "the backend is alloc, which changes no route" : "its entries are not wanted yet")

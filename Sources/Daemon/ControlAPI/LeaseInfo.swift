@@ -3,6 +3,8 @@ package import Addressing
 /// A claim on a subnet, as a node sees it. The keys are those of `leasectl list -o json`.
 package struct LeaseInfo: Codable, Hashable, Sendable {
     package var subnet: String
+    /// Nil unless the node's containers have IPv6.
+    package var ipv6Subnet: String?
     package var node: String
     package var nodeID: String
     package var publicIP: String
@@ -26,7 +28,7 @@ package struct LeaseInfo: Codable, Hashable, Sendable {
     @ExplicitNull package var lastSeenSeconds: Double?
 
     private enum CodingKeys: String, CodingKey {
-        case subnet, node, nodeID, publicIP, backend, vtepMAC, wireGuard, path
+        case subnet, ipv6Subnet, node, nodeID, publicIP, backend, vtepMAC, wireGuard, path
         case leaseClass = "class"
         case liveness
         case isSelf = "self"
@@ -58,10 +60,14 @@ package struct LeaseInfo: Codable, Hashable, Sendable {
     /// The machine to which packets for the subnet leave: behind NAT a router, or a relay.
     package var nextHop: String {
         let endpoint = wireGuard?.handshakeSeconds == nil ? nil : wireGuard?.endpoint
-        return endpoint.map { String($0.prefix { $0 != ":" }) } ?? path?.nextHop ?? publicIP
+        return endpoint.flatMap { try? HostPort(parsing: $0).host } ?? path?.nextHop ?? publicIP
     }
 
-    package func contains(_ address: IPv4Address) -> Bool { block?.contains(address) == true }
+    package func contains(_ address: AnyIPAddress) -> Bool { block(in: address.family)?.contains(address) == true }
+
+    package func block(in family: IPFamily) -> AnyIPBlock? {
+        (family == .v4 ? subnet : ipv6Subnet).flatMap { try? AnyIPBlock(parsing: $0) }
+    }
 
     /// The rows of `list`, sorted by subnet. Of overlapping claims the winner comes first.
     /// - Parameters:
@@ -140,7 +146,7 @@ package struct LeaseSelection: Codable, Hashable, Sendable {
         let flannel = text.split(separator: "-", omittingEmptySubsequences: false)
         if text.contains("/") {
             do {
-                self.init(subnet: try IPv4Block(parsing: text).description)
+                self.init(subnet: try AnyIPBlock(parsing: text).description)
             } catch {
                 throw ControlError(.badRequest, error.description)
             }
@@ -161,7 +167,7 @@ package struct LeaseSelection: Codable, Hashable, Sendable {
         let problem: String
         switch (subnet, node, address) {
         case (let subnet?, nil, nil):
-            found = leases.first { $0.subnet == subnet }
+            found = leases.first { $0.subnet == subnet || $0.ipv6Subnet == subnet }
             problem = "nobody holds \(quoted(subnet))"
         case (nil, NodeChoice.own?, nil):
             found = leases.first(where: \.isSelf)
@@ -172,7 +178,7 @@ package struct LeaseSelection: Codable, Hashable, Sendable {
             found = leases.first { $0.nodeID == node?.nodeID }
             problem = "no node \(quoted(name)) holds a lease"
         case (nil, nil, let text?):
-            let holder = (try? IPv4Address(parsing: text)).flatMap { address in leases.first { $0.contains(address) } }
+            let holder = (try? AnyIPAddress(parsing: text)).flatMap { address in leases.first { $0.contains(address) } }
             found = holder ?? leases.first { $0.publicIP == text }
             problem = "no lease contains \(quoted(text))"
         default: throw ControlError(.badRequest, "give exactly one of subnet, node and address")

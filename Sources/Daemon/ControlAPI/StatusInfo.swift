@@ -20,8 +20,15 @@ package struct StatusInfo: Codable, Hashable, Sendable {
         package var network: String?
         package var first: String?
         package var last: String?
+        /// Nil unless this node's containers have IPv6.
+        package var ipv6Network: String?
+        package var ipv6Subnet: String?
 
-        package init(total: Int, used: Int, network: String? = nil, first: String? = nil, last: String? = nil) {
+        package init(
+            total: Int, used: Int, network: String? = nil, first: String? = nil, last: String? = nil,
+            ipv6Network: String? = nil, ipv6Subnet: String? = nil
+        ) {
+            (self.ipv6Network, self.ipv6Subnet) = (ipv6Network, ipv6Subnet)
             (self.total, self.used) = (total, used)
             free = max(0, total - used)
             (self.network, self.first, self.last) = (network, first, last)

@@ -23,16 +23,21 @@ extension DataplaneInfo {
                 prefixLength: underlay.prefixLength, mtu: underlay.mtu))
         tunnels = plan.tunnels.map {
             Tunnel(
-                kind: $0.kind.label, title: $0.title, device: $0.device, port: $0.port, mtu: plan.mtu(of: $0.kind),
-                overhead: $0.overhead, encrypted: $0.isEncrypted, steps: $0.steps.map(\.rawValue))
+                kind: $0.kind.tunnelLabel, title: $0.title, device: $0.device, port: $0.port,
+                mtu: plan.mtu(of: $0.kind),
+                overhead: $0.overhead + ($0.overhead > 0 ? underlay.address.family.extraHeader : 0),
+                encrypted: $0.isEncrypted, steps: $0.steps.map(\.rawValue))
         }
-        let isAsked = { (block: AnyIPBlock) in subnet == nil || subnet == block.v4 }
+        let companion = subnet.flatMap { configuration.ipv6Pool?.subnet(beside: $0) }
+        let isAsked = { (block: AnyIPBlock) in subnet == nil || subnet == block.v4 || companion == block }
         describeDevices(of: plan, peers: peers.filter { subnet == nil || $0.subnets.contains(where: isAsked) })
-        address = desired.address?.description
+        address = desired.addresses.first?.description
+        ipv6Address = desired.addresses.first { $0.family == .v6 }?.description
+        ipv6Network = configuration.networks[.v6]?.description
         var paths: [AnyIPBlock: NetworkPlan.Path] = [:]
         for peer in plan.peers {
-            guard case .success(let path) = peer.path else { continue }
-            for prefix in peer.prefixes { paths[prefix] = path }
+            guard case .success = peer.path else { continue }
+            for prefix in peer.prefixes { paths[prefix] = peer.path(for: prefix.family) }
             // A route for probes.
             if let host = AnyIPBlock(containing: .v4(peer.subnet.base), prefixLength: 32) {
                 paths[host] = peer.standby.last
@@ -47,7 +52,9 @@ extension DataplaneInfo {
                 nextHop: path?.address?.v4?.isLoopback == true ? nil : path?.address?.description,
                 tos: route.typeOfService == 0 ? nil : route.typeOfService)
         }
-        let asked = desired.neighbours.filter { subnet?.contains($0.address) ?? true }
+        let asked = desired.neighbours.filter { entry in
+            subnet?.contains(entry.address) != false || routes.contains { $0.via == "\(entry.address)" }
+        }
         neighbours = asked.compactMap { entry in entry.mac.map { Neighbour(address: entry.address, mac: $0) } }
         let macs = Set(asked.compactMap(\.mac))
         forwarding = desired.forwarding.filter { macs.contains($0.mac) }.compactMap { entry in
@@ -62,7 +69,7 @@ extension DataplaneInfo {
     func summary(of tunnel: Tunnel) -> String {
         guard let device, device.name == tunnel.device else { return "\(tunnel.kind) mtu \(tunnel.mtu) up" }
         return VXLANParameters(
-            vni: device.vni, link: underlay.index, local: try? IPv4Address(parsing: underlay.address),
+            vni: device.vni, link: underlay.index, local: try? AnyIPAddress(parsing: underlay.address),
             port: device.port, learning: device.learning, gbp: device.gbp, udpChecksum: device.udpChecksum
         ).summary(over: underlay.name, mac: device.mac, mtu: device.mtu, isUp: true)
     }

@@ -3,15 +3,16 @@ package import ControlAPI
 package import Glibc
 internal import POSIX
 
-/// An ICMP packet as a raw socket delivers it, behind its IP header (RFC 791, RFC 792).
+/// An ICMP packet as a raw socket delivers it, behind its IP header (RFC 791, RFC 792). ICMPv6 (RFC 4443)
+/// gets the types and codes of ICMP.
 package struct ICMPPacket {
     static let echoReply: UInt8 = 0
     static let unreachable: UInt8 = 3
     static let echoRequest: UInt8 = 8
     static let timeExceeded: UInt8 = 11
 
-    package let source: IPv4Address
-    package let destination: IPv4Address
+    package let source: AnyIPAddress
+    package let destination: AnyIPAddress
     let type: UInt8
     let code: UInt8
     package let identifier: UInt16
@@ -20,15 +21,48 @@ package struct ICMPPacket {
     let payload: ArraySlice<UInt8>
 
     package init?(_ bytes: [UInt8]) {
-        guard let first = bytes.first, first >> 4 == 4, case let header = Int(first & 15) * 4, header >= 20,
-            bytes.count >= header + 8, let source = IPv4Address(networkBytes: bytes[12..<16]),
-            let destination = IPv4Address(networkBytes: bytes[16..<20])
+        guard let first = bytes.first, [4, 6].contains(first >> 4) else { return nil }
+        let (header, start, length) = first >> 4 == 4 ? (Int(first & 15) * 4, 12, 4) : (40, 8, 16)
+        guard header >= 20, bytes.count >= header + 8,
+            let source = AnyIPAddress(networkBytes: bytes[start...].prefix(length)),
+            let destination = AnyIPAddress(networkBytes: bytes[(start + length)...].prefix(length))
         else { return nil }
         (self.source, self.destination) = (source, destination)
-        (type, code) = (bytes[header], bytes[header + 1])
+        (type, code) =
+            switch (source.family, bytes[header], bytes[header + 1]) {
+            case (.v4, let type, let code): (type, code)
+            case (_, 1, let code): (Self.unreachable, [1: 13, 3: 1, 4: 3][code] ?? code)
+            case (_, 2, _): (Self.unreachable, 4)
+            case (_, let type, _):
+                ([3: Self.timeExceeded, 128: Self.echoRequest, 129: Self.echoReply][type] ?? .max, 0)
+            }
         identifier = UInt16(bytes[header + 4]) << 8 | UInt16(bytes[header + 5])
         sequence = UInt16(bytes[header + 6]) << 8 | UInt16(bytes[header + 7])
         payload = bytes[(header + 8)...]
+    }
+
+    /// A raw socket needs CAP_NET_RAW, the other one a group in net.ipv4.ping_group_range.
+    /// - Returns: the descriptor, or -1.
+    package static func openSocket(_ family: IPFamily, isRaw: Bool = true) -> Int32 {
+        socket(
+            family.number, Int32((isRaw ? SOCK_RAW : SOCK_DGRAM).rawValue | SOCK_CLOEXEC.rawValue),
+            Int32(family == .v4 ? IPPROTO_ICMP : IPPROTO_ICMPV6))
+    }
+
+    /// Reads a waiting packet. The kernel leaves IPv6's header out, so a header with only the source stands in.
+    package static func receive(from socket: Int32) -> [UInt8]? {
+        var (buffer, name) = ([UInt8](repeating: 0, count: 2_048), sockaddr_in6())
+        var length = socklen_t(MemoryLayout<sockaddr_in6>.size)
+        let count = withUnsafeMutablePointer(to: &name) {
+            $0.withMemoryRebound(to: sockaddr.self, capacity: 1) {
+                recvfrom(socket, &buffer, buffer.count, Int32(MSG_DONTWAIT), $0, &length)
+            }
+        }
+        guard count >= 0 else { return nil }
+        guard name.sin6_family == AF_INET6 else { return Array(buffer[..<count]) }
+        var header = [0x60] + [UInt8](repeating: 0, count: 39)
+        withUnsafeBytes(of: name.sin6_addr) { header.replaceSubrange(8..<24, with: $0) }
+        return header + buffer[..<count]
     }
 
     package var isEchoReply: Bool { type == Self.echoReply }
@@ -38,12 +72,17 @@ package struct ICMPPacket {
 
     /// An echo request without an IP header.
     /// - Parameter padding: zeros at the end that make it longer.
-    package static func request(identifier: UInt16, sequence: UInt16 = 1, padding: Int = 0) -> [UInt8] {
+    package static func request(identifier: UInt16, sequence: UInt16 = 1, padding: Int = 0, family: IPFamily = .v4)
+        -> [UInt8]
+    {
         var packet: [UInt8] = [
-            echoRequest, 0, 0, 0, UInt8(identifier >> 8), UInt8(identifier & 0xFF), UInt8(sequence >> 8),
+            family == .v4 ? echoRequest : 128, 0, 0, 0, UInt8(identifier >> 8), UInt8(identifier & 0xFF),
+            UInt8(sequence >> 8),
             UInt8(sequence & 0xFF),
         ]
         packet += Array("felt trace".utf8) + [UInt8](repeating: 0, count: padding)
+        // The kernel computes ICMPv6's checksum.
+        guard family == .v4 else { return packet }
         var sum: UInt32 = 0
         for index in stride(from: 0, to: packet.count, by: 2) {
             sum += UInt32(packet[index]) << 8 | (index + 1 < packet.count ? UInt32(packet[index + 1]) : 0)
@@ -67,19 +106,17 @@ package struct ProbeResult: Codable, Hashable, Sendable {
 /// Sends one ICMP echo request and waits for its answer.
 package enum EchoProbe {
     /// - Parameter limit: seconds to wait for the answer.
-    package static func run(to target: IPv4Address, limit: Double) -> ProbeResult {
+    package static func run(to target: AnyIPAddress, limit: Double) -> ProbeResult {
         func failed(_ message: String) -> ProbeResult {
             ProbeResult(target: "\(target)", ok: false, message: message)
         }
-        // A raw socket needs CAP_NET_RAW, the other one a group in net.ipv4.ping_group_range.
-        let raw = socket(AF_INET, Int32(SOCK_RAW.rawValue | SOCK_CLOEXEC.rawValue), Int32(IPPROTO_ICMP))
+        let raw = ICMPPacket.openSocket(target.family)
         let isRaw = raw >= 0
-        let number =
-            isRaw ? raw : socket(AF_INET, Int32(SOCK_DGRAM.rawValue | SOCK_CLOEXEC.rawValue), Int32(IPPROTO_ICMP))
+        let number = isRaw ? raw : ICMPPacket.openSocket(target.family, isRaw: false)
         guard number >= 0 else { return failed("no packet could be sent: \(errorText(errno)); run leasectl as root") }
         let descriptor = Descriptor(owning: number)
         let identifier = UInt16.random(in: 0 ... .max)
-        let packet = ICMPPacket.request(identifier: identifier)
+        let packet = ICMPPacket.request(identifier: identifier, family: target.family)
         let start = ContinuousClock.now
         let sent = target.withSocketAddress { sendto(descriptor.number, packet, packet.count, 0, $0, $1) }
         guard sent == packet.count else { return failed("no packet could be sent: \(errorText(errno))") }
@@ -89,11 +126,11 @@ package enum EchoProbe {
             guard left > 0, poll(&waited, 1, Int32(left.rounded(.up))) != 0 else {
                 return failed("no answer within \(limit) s")
             }
-            var buffer = [UInt8](repeating: 0, count: 2_048)
-            let count = recv(descriptor.number, &buffer, buffer.count, Int32(MSG_DONTWAIT))
-            if count < 0, errno == EINTR || errno == EAGAIN { continue }
-            guard count >= 0 else { return failed(errorText(errno)) }
-            switch meaning(of: Array(buffer[..<count]), target: target, identifier: isRaw ? identifier : nil) {
+            guard let bytes = ICMPPacket.receive(from: descriptor.number) else {
+                if errno == EINTR || errno == EAGAIN { continue }
+                return failed(errorText(errno))
+            }
+            switch meaning(of: bytes, target: target, identifier: isRaw ? identifier : nil) {
             case .answer:
                 let hundredths = ((ContinuousClock.now - start) / .microseconds(10)).rounded()
                 return ProbeResult(
@@ -113,8 +150,10 @@ package enum EchoProbe {
 
     /// - Parameter identifier: that of the request. Nil if the kernel chose it: then it delivers no IP header, and only
     ///   answers to this socket.
-    static func meaning(of bytes: [UInt8], target: IPv4Address, identifier: UInt16?) -> Meaning {
-        guard let identifier else { return bytes.first == ICMPPacket.echoReply ? .answer : .other }
+    static func meaning(of bytes: [UInt8], target: AnyIPAddress, identifier: UInt16?) -> Meaning {
+        guard let identifier else {
+            return (ICMPPacket(bytes)?.type ?? bytes.first) == ICMPPacket.echoReply ? .answer : .other
+        }
         guard let packet = ICMPPacket(bytes) else { return .other }
         if packet.isEchoReply { return packet.source == target && packet.identifier == identifier ? .answer : .other }
         // An error carries the beginning of our request.
@@ -152,7 +191,7 @@ package enum TestPacket {
         if let source {
             var on: Int32 = 1
             setsockopt(number, Int32(IPPROTO_IP), IP_TRANSPARENT, &on, socklen_t(MemoryLayout<Int32>.size))
-            guard source.withSocketAddress({ bind(number, $0, $1) }) == 0 else { return false }
+            guard AnyIPAddress.v4(source).withSocketAddress({ bind(number, $0, $1) }) == 0 else { return false }
         }
         return send(on: descriptor.number, to: target)
     }
@@ -160,20 +199,15 @@ package enum TestPacket {
     /// Sends on a socket that may belong to another network namespace.
     @discardableResult
     package static func send(on descriptor: Int32, to target: IPv4Address) -> Bool {
-        target.withSocketAddress(port: port) { sendto(descriptor, text, text.count, 0, $0, $1) } == text.count
+        AnyIPAddress.v4(target).withSocketAddress(port: port) { sendto(descriptor, text, text.count, 0, $0, $1) }
+            == text.count
     }
 }
 
-extension IPv4Address {
+extension AnyIPAddress {
     package func withSocketAddress<Result>(
         port: UInt16 = 0, _ body: (UnsafePointer<sockaddr>, socklen_t) -> Result
     ) -> Result {
-        var name = sockaddr_in()
-        name.sin_family = sa_family_t(AF_INET)
-        name.sin_port = port.bigEndian
-        name.sin_addr.s_addr = bits.bigEndian
-        return withUnsafePointer(to: &name) {
-            $0.withMemoryRebound(to: sockaddr.self, capacity: 1) { body($0, socklen_t(MemoryLayout<sockaddr_in>.size)) }
-        }
+        SocketAddress(Endpoint(address: self, port: port)).withPointer(body)
     }
 }

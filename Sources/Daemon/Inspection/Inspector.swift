@@ -9,7 +9,7 @@ package struct Inspector {
     private let wanted: DataplaneInfo
     private let leases: [LeaseInfo]
     private let isRunning: Bool
-    private let network: IPv4Block?
+    private let networks: [AnyIPBlock]
     /// Node names, by subnet, first address and MAC address.
     private let nodes: [String: String]
 
@@ -20,12 +20,14 @@ package struct Inspector {
     package init(wanted: DataplaneInfo, leases: [LeaseInfo], isRunning: Bool) throws(NetlinkError) {
         kernel = try KernelReader()
         (self.wanted, self.leases, self.isRunning) = (wanted, leases, isRunning)
-        network = try? IPv4Block(parsing: wanted.network)
+        networks = [wanted.network, wanted.ipv6Network ?? ""].compactMap { try? AnyIPBlock(parsing: $0) }
         var nodes: [String: String] = [:]
         for lease in leases.reversed() {
             nodes[lease.subnet] = lease.node
+            if let subnet = lease.ipv6Subnet { nodes[subnet] = lease.node }
             if let base = lease.block?.base { nodes["\(base)"] = lease.node }
         }
+        for route in wanted.routes { if let via = route.via, nodes[via] == nil { nodes[via] = nodes[route.subnet] } }
         for neighbour in wanted.neighbours { nodes[neighbour.mac] = nodes[neighbour.address] }
         self.nodes = nodes
     }
@@ -33,42 +35,47 @@ package struct Inspector {
     // MARK: Trace
 
     /// Follows a packet from this machine to an address, step by step.
-    package func trace(_ address: IPv4Address) throws(NetlinkError) -> TraceInfo {
+    package func trace(_ address: AnyIPAddress) throws(NetlinkError) -> TraceInfo {
         let found = try kernel.socket.route(to: address)
         let actual = found.map(kernel.text)
-        guard network?.contains(address) == true else {
+        let network = networks[address.family]
+        guard network?.contains(address) == true || leases.contains(where: { $0.contains(address) }) else {
             let step = TraceStep(
-                "route", expected: "outside \(wanted.network): as this machine routes it", actual: actual,
+                "route", expected: "outside \(network?.description ?? wanted.network): as this machine routes it",
+                actual: actual,
                 problem: found == nil ? "this machine has no route to \(address)" : nil,
                 remedy: "add one, such as a default route")
             return TraceInfo(address, kind: "outside", steps: [step])
         }
-        guard let owner = leases.first(where: { $0.contains(address) }) else {
+        guard let owner = leases.first(where: { $0.contains(address) }), let subnet = owner.block(in: address.family)
+        else {
             let step = TraceStep(
                 "route", expected: "no node holds a subnet with \(address)", actual: actual,
                 problem: "nobody holds \(address)", remedy: "see `leasectl list` for who holds what")
             return TraceInfo(address, kind: "unowned", steps: [step])
         }
-        if owner.isSelf { return TraceInfo(address, kind: "own", owner: owner, steps: [localStep(found, owner)]) }
-        return TraceInfo(address, kind: "peer", owner: owner, steps: try peerSteps(found, owner))
+        if owner.isSelf { return TraceInfo(address, kind: "own", owner: owner, steps: [localStep(found, subnet)]) }
+        return TraceInfo(address, kind: "peer", owner: owner, steps: try peerSteps(found, subnet, owner))
     }
 
-    private func localStep(_ found: Route?, _ owner: LeaseInfo) -> TraceStep {
+    private func localStep(_ found: Route?, _ subnet: AnyIPBlock) -> TraceStep {
         let overlay = wanted.allTunnels.compactMap(\.device)
         let isLocal =
             found.map { route in
-                route.gateway == nil && owner.block?.contains(route.destination) == true
+                route.gateway == nil && subnet.contains(route.destination)
                     && (!overlay.contains(kernel.name(of: route.interfaceIndex)) || route.type != Route.unicast)
             } ?? false
         return TraceStep(
-            "route", expected: "\(owner.subnet) on a device of this machine, without a gateway",
+            "route", expected: "\(subnet) on a device of this machine, without a gateway",
             actual: found.map(kernel.text),
-            problem: isLocal ? nil : "no device of this machine carries \(owner.subnet)",
-            remedy: "start a container: its runtime makes the bridge with \(owner.subnet)'s first address")
+            problem: isLocal ? nil : "no device of this machine carries \(subnet)",
+            remedy: "start a container: its runtime makes the bridge with \(subnet)'s first address")
     }
 
-    private func peerSteps(_ found: Route?, _ owner: LeaseInfo) throws(NetlinkError) -> [TraceStep] {
-        guard let (route, tunnel) = wanted.path(to: owner.subnet) else {
+    private func peerSteps(_ found: Route?, _ subnet: AnyIPBlock, _ owner: LeaseInfo) throws(NetlinkError)
+        -> [TraceStep]
+    {
+        guard let (route, tunnel) = wanted.path(to: "\(subnet)") else {
             let remedy = "see `leasectl status` on both nodes; their backends, networks and addresses must fit"
             return [wanted.skippedStep(to: owner, actual: found.map(kernel.text), remedy: remedy)]
         }
@@ -86,9 +93,13 @@ package struct Inspector {
     private func check(
         _ step: TunnelTraits.Step, _ route: DataplaneInfo.Route, _ device: Link?, _ owner: LeaseInfo
     ) throws(NetlinkError) -> TraceStep {
+        let family: IPFamily = route.via?.contains(":") == true ? .v6 : .v4
+        let question = family == .v4 ? "ARP" : "neighbour discovery"
         func neighbour() throws(NetlinkError) -> Neighbour? {
             guard let device else { return nil }
-            return try kernel.socket.neighbours(of: device.index).first { $0.address.description == route.via }
+            return try kernel.socket.neighbours(of: device.index, family: family).first {
+                $0.address.description == route.via
+            }
         }
         let expected = wanted.neighbours.first { $0.address == route.via }
         switch step {
@@ -98,8 +109,9 @@ package struct Inspector {
             // The kernel sends no ARP request before the first packet.
             let isFailed = found.map { $0.mac == nil } ?? false
             return TraceStep(
-                "neighbour", expected: "\(gateway) answers ARP on \(wanted.underlay.name)",
-                actual: found?.text ?? "not asked yet", problem: isFailed ? "\(gateway) does not answer ARP" : nil,
+                "neighbour", expected: "\(gateway) answers \(question) on \(wanted.underlay.name)",
+                actual: found?.text ?? "not asked yet",
+                problem: isFailed ? "\(gateway) does not answer \(question)" : nil,
                 remedy: "see that the machine is up and on this link")
         case .neighbour:
             return entryStep(
@@ -128,7 +140,7 @@ package struct Inspector {
         if device?.isUp != true {
             let name = route.device ?? "the device"
             problem = device == nil ? "there is no device \(name)" : "\(name) is down"
-        } else if let found, !isRight(found), try kernel.routes(into: network).contains(where: isRight) {
+        } else if let found, !isRight(found), try kernel.routes(into: networks).contains(where: isRight) {
             problem = "another route or a policy rule comes before ours"
             remedy = "remove it (ip route del \(kernel.text(found))), or the rule that leads to it (ip rule)"
         } else if found.map(isRight) != true {
@@ -154,12 +166,15 @@ package struct Inspector {
         to host: String, isTunnel: Bool, needed: UInt32, _ device: Link?
     ) throws(NetlinkError) -> TraceStep {
         let underlay = wanted.underlay
-        let way = isTunnel ? "src \(underlay.address)" : "without a gateway"
+        let isOtherFamily = host.contains(":") != underlay.address.contains(":")
+        let way =
+            isTunnel && isOtherFamily
+            ? "from the other family's address" : isTunnel ? "src \(underlay.address)" : "without a gateway"
         let expected = "\(host) dev \(underlay.name) \(way), MTU at least \(needed)"
         func step(_ actual: String?, _ problem: String?, _ remedy: String? = nil) -> TraceStep {
             TraceStep("underlay", expected: expected, actual: actual, problem: problem, remedy: remedy)
         }
-        guard let target = try? IPv4Address(parsing: host) else { return step(nil, "\(host) is not IPv4") }
+        guard let target = try? AnyIPAddress(parsing: host) else { return step(nil, "\(host) is not an address") }
         guard let link = try link(underlay.name) else {
             return step(nil, "there is no device \(underlay.name)", "bring it back, or name another with --iface")
         }
@@ -225,33 +240,43 @@ package struct Inspector {
     }
 
     package func routeRows() throws(NetlinkError) -> [RouteRow] {
-        let actual = try kernel.routes(into: network).map { ($0.destination.description, kernel.text($0)) }
+        let actual = try kernel.routes(into: networks).map { ($0.destination.description, kernel.text($0)) }
         return rows("route", expected: wanted.routes.map { ($0.subnet, wanted.text($0)) }, actual: actual)
     }
 
-    /// The device whose neighbours and forwarding entries Felt keeps.
-    private var neighbourDevice: String? {
-        wanted.allTunnels.first { $0.steps.contains(TunnelTraits.Step.neighbour.rawValue) }?.device
+    /// The devices whose neighbours and forwarding entries Felt keeps.
+    private var neighbourDevices: [String] {
+        wanted.allTunnels.filter { $0.steps.contains(TunnelTraits.Step.neighbour.rawValue) }.compactMap(\.device)
     }
 
     private func addressRows() throws(NetlinkError) -> [RouteRow] {
-        guard let device = neighbourDevice else { return [] }
-        let addresses = try link(device).map { link throws(NetlinkError) in
-            try kernel.socket.addresses(of: link.index).filter { $0.prefixLength == 32 }.map { "\($0.address)/32" }
+        var rows: [RouteRow] = []
+        for device in neighbourDevices {
+            let all =
+                try link(device).map { link throws(NetlinkError) in try kernel.socket.allAddresses(of: link.index) }
+                ?? []
+            for family in networks.map(\.family) {
+                let addresses = all.filter { $0.isSingle && $0.address.family == family }.map(\.block.description)
+                let own = (family == .v4 ? wanted.address : wanted.ipv6Address).map { "\($0)/\(family.bitWidth)" }
+                let found = addresses.first { $0 == own } ?? addresses.first
+                if own != nil || found != nil {
+                    rows.append(RouteRow("address", device, node: nil, expected: own, actual: found))
+                }
+            }
         }
-        let own = wanted.address.map { "\($0)/32" }
-        guard own != nil || addresses?.isEmpty == false else { return [] }
-        let found = addresses?.first { $0 == own } ?? addresses?.first
-        return [RouteRow("address", device, node: nil, expected: own, actual: found)]
+        return rows
     }
 
     private func entryRows() throws(NetlinkError) -> [RouteRow] {
-        guard let device = neighbourDevice else { return [] }
         var neighbours: [Neighbour] = []
         var forwarding: [ForwardingEntry] = []
-        if let link = try link(device) {
-            neighbours = try kernel.socket.neighbours(of: link.index).filter(ObservedState.isOurs)
-            forwarding = try kernel.socket.forwardingEntries(of: link.index).filter(ObservedState.isOurs)
+        for device in neighbourDevices {
+            guard let link = try link(device) else { continue }
+            for network in networks {
+                neighbours += try kernel.socket.neighbours(of: link.index, family: network.family).filter(
+                    ObservedState.isOurs)
+            }
+            forwarding += try kernel.socket.forwardingEntries(of: link.index).filter(ObservedState.isOurs)
         }
         return rows(
             "neighbour", expected: wanted.neighbours.map { ($0.address, $0.text) },
@@ -284,9 +309,9 @@ package struct Inspector {
         for (object, texts) in present {
             rows += texts.map { RouteRow(kind, object, node: nodes[object], expected: nil, actual: $0) }
         }
-        func order(_ row: RouteRow) -> (UInt32, String, String) {
-            let base = (try? IPv4Block(parsing: row.object))?.base ?? (try? IPv4Address(parsing: row.object))
-            return (base?.bits ?? 0, row.object, row.expected ?? row.actual ?? "")
+        func order(_ row: RouteRow) -> (AnyIPAddress, String, String) {
+            let base = (try? AnyIPBlock(parsing: row.object))?.base ?? (try? AnyIPAddress(parsing: row.object))
+            return (base ?? .unspecified, row.object, row.expected ?? row.actual ?? "")
         }
         return rows.sorted { order($0) < order($1) }
     }
@@ -307,12 +332,12 @@ package struct TraceInfo: Codable, Hashable, Sendable {
     /// What feltd's own probes have found.
     package var path: PathInfo?
 
-    init(_ address: IPv4Address, kind: String, owner: LeaseInfo? = nil, steps: [TraceStep]) {
+    init(_ address: AnyIPAddress, kind: String, owner: LeaseInfo? = nil, steps: [TraceStep]) {
         self.address = address.description
         self.kind = kind
         self.owner = owner?.node
         ownerID = owner?.nodeID
-        subnet = owner?.subnet
+        subnet = owner?.block(in: address.family)?.description
         publicIP = owner?.publicIP
         path = owner?.path
         self.steps = steps
@@ -354,8 +379,10 @@ final class KernelReader {
     init() throws(NetlinkError) { socket = try NetlinkSocket() }
 
     /// Felt's routes in the main table that lie in the cluster's network.
-    func routes(into network: IPv4Block?) throws(NetlinkError) -> [Route] {
-        try socket.routes(routeProtocol: DesiredState.routeProtocol) { network?.contains($0.destination) == true }
+    func routes(into networks: [AnyIPBlock]) throws(NetlinkError) -> [Route] {
+        try socket.allRoutes(routeProtocol: DesiredState.routeProtocol) { route in
+            networks.contains { $0.contains(route.destination) }
+        }
     }
 
     func name(of device: Int32) -> String {
@@ -366,7 +393,7 @@ final class KernelReader {
     }
 
     func text(_ route: Route) -> String {
-        var text = route.type == Route.blackhole ? "blackhole " : ""
+        var text = [Route.blackhole: "blackhole ", Route.unreachable: "unreachable "][route.type] ?? ""
         text += route.destination.prefixLength == 0 ? "default" : "\(route.destination)"
         if route.typeOfService != 0 { text += " tos 0x\(route.typeOfService.hexadecimal)" }
         if let gateway = route.gateway { text += " via \(gateway)" }

@@ -35,13 +35,19 @@ package struct StoredCluster {
         var vtepMAC: MACAddress?
         if case .vxlan(_, let address)? = record?.backend { vtepMAC = address }
         let isSelf = claimant.nodeID == state.own?.nodeID
-        return LeaseInfo(
+        var info = LeaseInfo(
             subnet: claimant.claim.subnet, node: record?.name ?? claimant.nodeID.short,
             nodeID: claimant.nodeID.description, publicIP: record?.publicIP ?? .unspecified,
             backend: record?.backend.kind.label ?? "", vtepMAC: vtepMAC,
             leaseClass: LeaseClass(rawValue: claimant.claim.claimClass.label), liveness: .unreachable, isSelf: isSelf,
             seq: record?.version.sequence ?? 0, claimEpoch: claimant.claim.epoch, tenure: claimant.claim.tenure,
             heldSeconds: isSelf ? state.own.map { Int(clamping: $0.tenureSeconds) } : nil)
+        if record?.hasIPv6 == true { info.ipv6Subnet = ipv6Pool?.subnet(beside: claimant.claim.subnet)?.description }
+        return info
+    }
+
+    private var ipv6Pool: IPv6Pool? {
+        state.settings.flatMap { settings in state.clusterID.map { IPv6Pool(settings, clusterID: $0) } }
     }
 
     package var members: [MemberInfo] {
@@ -78,7 +84,7 @@ package struct StoredCluster {
         if OptionsFile(besideDatabase: path).read()?.requiresEncryption != nil || state.settings?.isAutomatic == true {
             offers.append(.wireGuard)
         }
-        return Ownership(instance: instance, settings: state.settings, offers: offers)
+        return Ownership(instance: instance, settings: state.settings, offers: offers, ipv6Network: ipv6Pool?.network)
     }
 
     /// What the kernel should hold.
@@ -94,15 +100,19 @@ package struct StoredCluster {
         let (kernel, driver) = (try KernelReader(), try DataplaneDriver(readingOnly: true))
         let devices = try driver.devices(of: ownership(of: instance))
         configuration.restoreOffer(record?.wireGuard, options: stored, devices: devices)
-        let request = UnderlayRequest(interfaces: stored?.interface.map { [$0] } ?? [], publicIP: record?.publicIP.v4)
+        let request = UnderlayRequest(interfaces: stored?.interface.map { [$0] } ?? [], publicIP: record?.publicIP)
         let underlay =
             try underlay(of: devices, kernel) ?? UnderlaySelector.select(request)
         let options =
             try stored
             ?? DataplaneOptions(
-                leftBy: configuration, devices: devices, routes: kernel.routes(into: settings.pool.network),
+                leftBy: configuration, devices: devices,
+                routes: kernel.routes(into: [AnyIPBlock(settings.pool.network)]),
                 underlay: underlay)
         configuration.apply(options)
+        if let record, let clusterID = state.clusterID {
+            configuration.followIPv6(of: record, among: table, clusterID: clusterID)
+        }
         let paths = PathsFile(besideDatabase: path).read()
         var input = PlanInput(
             configuration, underlay: underlay, table: table, own: own.nodeID,
@@ -122,9 +132,10 @@ package struct StoredCluster {
         guard let bound = devices.compactMap(\.tunnelBinding).first, case let local = bound.source,
             let link = try kernel.socket.link(index: bound.link)
         else { return nil }
-        let address = try kernel.socket.addresses(of: link.index).first { $0.address == local }
+        let address = try kernel.socket.addresses(of: link.index, family: local.family).first { $0.address == local }
         return Underlay(
-            interfaceIndex: link.index, name: link.name, address: local, prefixLength: address?.prefixLength ?? 32,
+            interfaceIndex: link.index, name: link.name, address: local,
+            prefixLength: address?.prefixLength ?? local.family.bitWidth,
             mtu: link.mtu)
     }
 }

@@ -7,20 +7,31 @@ struct Invitation: CustomStringConvertible {
     /// This machine's token. Nil in an insecure cluster.
     private let token: JoinToken?
 
-    init(token: String?) { self.token = token.flatMap { try? JoinToken(parsing: $0) } }
+    /// Each machine turns IPv6 on for itself.
+    private let options: String
+
+    init(token: String?, hasIPv6: Bool = false) {
+        options = hasIPv6 ? " --ipv6" : ""
+        self.token = token.flatMap { try? JoinToken(parsing: $0) }
+    }
 
     /// How to add the next machine.
     var description: String {
-        guard let token else { return "To add a machine, run there:\n  sudo feltd up --insecure --join ADDRESS" }
+        guard let token else {
+            return "To add a machine, run there:\n  sudo feltd up\(options) --insecure --join ADDRESS"
+        }
         let text = """
             To add a machine, run there (keep this line secret):
-              echo \(token.text) | sudo feltd up --join -
+              echo \(token.text) | sudo feltd up\(options) --join -
             The token leads to \(Self.list(token.seeds)).
             """
-        guard token.seeds.allSatisfy({ $0.address.v4?.isPrivate == true }) else { return text }
+        guard token.seeds.allSatisfy({ $0.address.isPrivate || $0.address.family == .v6 }),
+            token.seeds.first?.address.isPrivate != false
+        else { return text }
+        let kind = token.seeds.allSatisfy(\.address.isPrivate) ? "private" : "private and IPv6"
         return """
             \(text)
-            It has only private addresses. If machines join over the Internet, first run here:
+            It has only \(kind) addresses. If machines join over the Internet, first run here:
               sudo feltd up --public-ip ADDRESS
             """
     }

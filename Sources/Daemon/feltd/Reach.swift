@@ -50,8 +50,8 @@ struct Reach {
 
     /// A machine without containers answers only at its tunnel's address, and with host-gw only at its own.
     private static func answersPing(_ peer: LeaseInfo) -> Bool {
-        guard let subnet = peer.block else { return false }
-        let own = peer.lacksDevice ? try? IPv4Address(parsing: peer.publicIP) : nil
+        guard let subnet = peer.block(in: .v4) else { return false }
+        let own = peer.lacksDevice ? try? AnyIPAddress(parsing: peer.publicIP) : nil
         return [own ?? subnet.base, subnet.base.advanced(by: 1)].contains { EchoProbe.run(to: $0, limit: 0.5).ok }
     }
 }

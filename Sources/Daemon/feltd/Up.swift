@@ -137,7 +137,8 @@ private struct Newcomer {
             let status = try client.call(ControlMethods.status)
             let leases = try client.call(ControlMethods.list)
             let peers = leases.filter { !$0.isSelf && $0.liveness == .alive }
-            let invitation = Invitation(token: try? client.call(ControlMethods.token).token)
+            let invitation = Invitation(
+                token: try? client.call(ControlMethods.token).token, hasIPv6: status.pool.ipv6Network != nil)
             if peers.isEmpty, let problem = invitation.problem(joining: settings.joins, status) {
                 return .failure(StartFailure(problem))
             }
@@ -167,12 +168,13 @@ private struct Newcomer {
         let notes = ((status.settingWarnings ?? []) + (status.dataplane.notes ?? [])).map {
             "\nNote: \($0.subject) \($0.message)"
         }.joined()
+        let lease = (status.lease ?? "none") + (status.pool.ipv6Subnet.map { " (IPv6: \($0))" } ?? "")
         let encryption = status.dataplane.encryption.map { "\nEncryption: \($0)." } ?? ""
         let dnsmasq = (status.names == nil ? nil : Dnsmasq.problem).map {
             "\nNote: \($0), so containers' names do not resolve here; \(Dnsmasq.advice), then run `feltd up` again"
         }
         return """
-            \(status.node) has the subnet \(status.lease ?? "none")\(reach.clause).\(reach.exceptions)\(encryption)\(notes)\
+            \(status.node) has the subnet \(lease)\(reach.clause).\(reach.exceptions)\(encryption)\(notes)\
             \(dnsmasq ?? "")
 
             \(invitation)

@@ -5,16 +5,15 @@ internal import Netlink
 /// A network of other machines on one of this machine's Ethernet interfaces. A route to a peer's subnet in it would cut
 /// them off.
 package struct LAN: Hashable, Sendable {
-    var block: IPv4Block
+    var block: AnyIPBlock
     var interface: String
 
     /// - Parameter own: the subnet that this machine's containers use.
-    static func all(overlapping network: IPv4Block, besides own: IPv4Block?, _ netlink: inout NetlinkSocket)
+    static func all(overlapping network: AnyIPBlock, besides own: AnyIPBlock?, _ netlink: inout NetlinkSocket)
         throws(NetlinkError) -> [LAN]
     {
-        let blocks = try netlink.addresses().compactMap { entry in
-            IPv4Block(containing: entry.address, prefixLength: entry.prefixLength).map { (entry.interfaceIndex, $0) }
-        }.filter { $1.prefixLength <= 30 && $1.overlaps(network) && own?.contains($1) != true }
+        let blocks = try netlink.addresses(family: network.family).map { ($0.interfaceIndex, $0.block) }
+            .filter { $1.prefixLength <= $1.family.bitWidth - 2 && $1.overlaps(network) && own?.contains($1) != true }
         guard !blocks.isEmpty else { return [] }
         let links = try netlink.links()
         let outward = bridges(among: links)
@@ -34,10 +33,11 @@ package struct LAN: Hashable, Sendable {
     /// Throws if the network overlaps a LAN.
     /// - Parameter lease: the address that a former lease has given this machine's containers.
     package static func check(_ pool: SubnetPool, besides lease: IPv4Address?) throws(DataplaneError) {
-        let own = lease.flatMap { IPv4Block(containing: $0, prefixLength: pool.subnetLength) }
+        let own = lease.flatMap { AnyIPBlock(containing: .v4($0), prefixLength: pool.subnetLength) }
         guard var netlink = try? NetlinkSocket(),
-            let lan = try? all(overlapping: pool.network, besides: own, &netlink).first
+            let lan = try? all(overlapping: AnyIPBlock(pool.network), besides: own, &netlink).first,
+            let block = lan.block.v4
         else { return }
-        throw .networkIsUnderlay(pool.network, lan: lan.block, on: lan.interface)
+        throw .networkIsUnderlay(pool.network, lan: block, on: lan.interface)
     }
 }

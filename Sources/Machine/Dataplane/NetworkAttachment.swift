@@ -18,17 +18,20 @@ package struct NetworkAttachment: Hashable, Sendable {
 
     /// How the kernel sends to another machine.
     package struct Exit: Hashable, Sendable {
-        package var source: IPv4Address
+        package var source: AnyIPAddress
         package var isOnLink: Bool
 
-        package init(source: IPv4Address, isOnLink: Bool) { (self.source, self.isOnLink) = (source, isOnLink) }
+        package init(source: AnyIPAddress, isOnLink: Bool) { (self.source, self.isOnLink) = (source, isOnLink) }
     }
 
     package var underlay: Underlay
     /// The underlay's address first, and those of VPNs last. None of a container bridge or an overlay.
     package var addresses: [Address]
     /// By destination. Only routes that leave from a selectable address.
-    package var exits: [IPv4Address: Exit] = [:]
+    package var exits: [AnyIPAddress: Exit] = [:]
+
+    /// The link-local IPv6 address of the underlay's interface.
+    package var linkLocal: AnyIPAddress?
 
     /// Whether another address could be the underlay.
     package var hasChoice: Bool { addresses.dropFirst().contains(where: \.isSelectable) }
@@ -36,7 +39,7 @@ package struct NetworkAttachment: Hashable, Sendable {
 
 extension NetworkAttachment {
     /// Reads this thread's namespace, and the routes to the destinations if there is a choice.
-    package init(_ request: UnderlayRequest, destinations: Set<IPv4Address>) throws(UnderlaySelectionError) {
+    package init(_ request: UnderlayRequest, destinations: Set<AnyIPAddress>) throws(UnderlaySelectionError) {
         let selector: UnderlaySelector
         do { selector = try UnderlaySelector(reading: request) } catch { throw .netlink(error) }
         self = try selector.attachment(request)
@@ -52,19 +55,19 @@ extension NetworkAttachment {
         }
     }
 
-    private func exit(of route: Route, to destination: IPv4Address) -> Exit? {
+    private func exit(of route: Route, to destination: AnyIPAddress) -> Exit? {
         guard route.type == Route.unicast else { return nil }
         let own = addresses.filter { $0.isSelectable && $0.hasCarrier }.map(\.underlay)
             .filter { $0.interfaceIndex == route.interfaceIndex }
-        let nextHop = route.gateway?.v4 ?? destination
+        let nextHop = route.gateway ?? destination
         let source = own.first { $0.isOnLink(nextHop) } ?? own.first { $0.address == route.preferredSource }
         return source.map { Exit(source: $0.address, isOnLink: $0.isOnLink(destination)) }
     }
 }
 
 extension Underlay {
-    fileprivate func isOnLink(_ other: IPv4Address) -> Bool {
-        IPv4Block(containing: address, prefixLength: prefixLength)?.contains(other) == true
+    fileprivate func isOnLink(_ other: AnyIPAddress) -> Bool {
+        lan.contains(other)
     }
 }
 
@@ -74,7 +77,7 @@ extension UnderlaySelector {
     func attachment(_ request: UnderlayRequest) throws(UnderlaySelectionError) -> NetworkAttachment {
         let chosen = try select(request)
         let byIndex = Dictionary(links.map { ($0.index, $0) }, uniquingKeysWith: { $1 })
-        let entries = addresses.filter { entry in
+        let entries = IPFamily.allCases.flatMap { restricted(to: $0).addresses }.filter { entry in
             guard entry.address != chosen.address, entry.isGlobal, let link = byIndex[entry.interfaceIndex] else {
                 return false
             }
@@ -88,20 +91,29 @@ extension UnderlaySelector {
             let link = byIndex[candidate.interfaceIndex]
             let isStable = !found.contains {
                 $0.underlay.interfaceIndex == candidate.interfaceIndex
-                    && (candidate.prefixLength == 32 || $0.underlay.isOnLink(candidate.address))
+                    && $0.underlay.address.family == candidate.address.family
+                    && (candidate.prefixLength == candidate.address.family.bitWidth
+                        || $0.underlay.isOnLink(candidate.address))
             }
             var keeping = request
             keeping.kept = candidate.address
             let isSelectable = candidate == chosen || isStable && (try? select(keeping)) == candidate
+            // An interface that the operator has chosen comes with both families.
+            let isCompanion =
+                candidate.interfaceIndex == chosen.interfaceIndex && candidate.address.family == .v6
+                && !request.interfaces.contains("\(chosen.address)")
             found.append(
                 NetworkAttachment.Address(
                     underlay: candidate, hasCarrier: link?.hasCarrier == true,
                     isTunnel: ["wireguard", "tun"].contains(link?.kind), isStable: isStable,
-                    isAllowed: request.isEmpty || isSelectable, isSelectable: isSelectable))
+                    isAllowed: request.isEmpty || isSelectable || isCompanion, isSelectable: isSelectable))
         }
         let rest = found.dropFirst()
         return NetworkAttachment(
-            underlay: chosen, addresses: [found[0]] + rest.filter { !$0.isTunnel } + rest.filter(\.isTunnel))
+            underlay: chosen, addresses: [found[0]] + rest.filter { !$0.isTunnel } + rest.filter(\.isTunnel),
+            linkLocal: addresses.filter {
+                $0.interfaceIndex == chosen.interfaceIndex && $0.address.v6?.isLinkLocal == true
+            }.map(\.address).min())
     }
 
     /// Whether other machines may be behind the link, and not only containers, guests or an overlay.
@@ -111,7 +123,7 @@ extension UnderlaySelector {
         switch link.kind {
         case "bridge":
             return links.contains { $0.master == link.index && !(inner + ["veth", "tun"]).contains($0.kind) }
-        case "veth": return entry.prefixLength < 32
+        case "veth": return !entry.isSingle
         default: return !inner.contains(link.kind)
         }
     }

@@ -5,13 +5,13 @@ package import Netlink
 package struct Underlay: Hashable, Sendable {
     package var interfaceIndex: Int32
     package var name: String
-    package var address: IPv4Address
+    package var address: AnyIPAddress
     /// The address and this prefix length give the LAN.
     package var prefixLength: Int
     /// Bytes.
     package var mtu: UInt32
 
-    package init(interfaceIndex: Int32, name: String, address: IPv4Address, prefixLength: Int = 32, mtu: UInt32) {
+    package init(interfaceIndex: Int32, name: String, address: AnyIPAddress, prefixLength: Int = 32, mtu: UInt32) {
         self.interfaceIndex = interfaceIndex
         self.name = name
         self.address = address
@@ -19,10 +19,12 @@ package struct Underlay: Hashable, Sendable {
         self.mtu = mtu
     }
 
-    /// The LAN, if it overlaps the block.
-    func lan(overlapping block: IPv4Block) -> IPv4Block? {
-        IPv4Block(containing: address, prefixLength: prefixLength).flatMap { $0.overlaps(block) ? $0 : nil }
+    package var lan: AnyIPBlock {
+        AnyIPBlock(containing: address, prefixLength: prefixLength) ?? AnyIPBlock(only: address)
     }
+
+    /// The LAN, if it overlaps the block.
+    func lan(overlapping block: IPv4Block) -> IPv4Block? { lan.v4.flatMap { $0.overlaps(block) ? $0 : nil } }
 }
 
 /// The operator's choice of the underlay: flannel's --iface, --iface-regex, --iface-can-reach and --public-ip.
@@ -31,18 +33,21 @@ package struct UnderlayRequest: Hashable, Sendable {
     package var interfaces: [String]
     /// Each is tried on all addresses, then on all names.
     package var patterns: [String]
-    package var canReach: IPv4Address?
-    package var publicIP: IPv4Address?
+    package var canReach: AnyIPAddress?
+    package var publicIP: AnyIPAddress?
     /// Machines to join. Without a default route, the route to them decides.
-    package var seeds: [IPv4Address]
+    package var seeds: [AnyIPAddress]
     /// Names of the overlay's own tunnels that do not begin with `flannel`.
     package var ownDevices: [String]
     /// The address by which peers know this machine. It stays while it exists and the other options allow it.
-    package var kept: IPv4Address?
+    package var kept: AnyIPAddress?
+    /// False once the machine has had IPv4: it then waits for a lost address to return.
+    package var allowsIPv6 = true
 
     package init(
-        interfaces: [String] = [], patterns: [String] = [], canReach: IPv4Address? = nil, publicIP: IPv4Address? = nil,
-        seeds: [IPv4Address] = [], ownDevices: [String] = []
+        interfaces: [String] = [], patterns: [String] = [], canReach: AnyIPAddress? = nil,
+        publicIP: AnyIPAddress? = nil,
+        seeds: [AnyIPAddress] = [], ownDevices: [String] = []
     ) {
         self.interfaces = interfaces
         self.patterns = patterns
@@ -91,7 +96,7 @@ package enum UnderlaySelectionError: Error, Hashable, Sendable, CustomStringConv
         case .noDefaultRoute(let existing):
             "there is no default route to select the interface by; there are \(existing); choose one with --iface"
         case .noAddress(let interface):
-            "interface \(quoted(interface)) has no IPv4 address; give it one, or choose another with --iface"
+            "interface \(quoted(interface)) has no IP address; give it one, or choose another with --iface"
         case .badPattern(let pattern):
             "--iface-regex \(quoted(pattern)) is not a regular expression; correct it or use --iface"
         case .netlink(let error): error.description
@@ -103,6 +108,7 @@ package enum UnderlaySelectionError: Error, Hashable, Sendable, CustomStringConv
 /// --iface-can-reach. Without these options it is the interface that has --public-ip, or else the default route's. On
 /// an isolated site without a default route, it is the interface that leads to the seeds, or the only one.
 /// Unlike flannel, it prefers an address that is in use to the default route and to other addresses of its interface.
+/// IPv6 is the underlay only of a machine whose IPv4 leads nowhere, or if the operator names an IPv6 address.
 package struct UnderlaySelector {
     let links: [Link]
     let addresses: [InterfaceAddress]
@@ -110,6 +116,7 @@ package struct UnderlaySelector {
     let defaultInterface: Int32?
     /// The route to the address of --iface-can-reach.
     let reached: Route?
+    var defaultIPv6Interface: Int32?
 }
 
 extension UnderlaySelector {
@@ -124,23 +131,57 @@ extension UnderlaySelector {
         var socket = try NetlinkSocket()
         let links = try socket.links().filter { !request.isTunnelOfFelt($0) }
         let indices = Set(links.map(\.index))
-        let defaults = try socket.routes { route in
+        let defaults = try socket.allRoutes { route in
             route.destination.prefixLength == 0 && route.type == Route.unicast && indices.contains(route.interfaceIndex)
         }
-        var defaultInterface = defaults.min { $0.metric < $1.metric }?.interfaceIndex
+        var exits = Dictionary(grouping: defaults, by: \.destination.family).compactMapValues {
+            $0.min { $0.metric < $1.metric }?.interfaceIndex
+        }
         let loopback = links.first(where: \.isLoopback)?.index
-        for seed in request.seeds where defaultInterface == nil {
+        for seed in request.seeds where exits[seed.family] == nil {
             let found = try socket.lookup(seed)?.interfaceIndex
             // A seed may be this machine itself.
-            if found != loopback || seed.isLoopback { defaultInterface = found }
+            if found != loopback || seed.isLoopback { exits[seed.family] = found }
         }
-        let addresses = try socket.addresses().filter { indices.contains($0.interfaceIndex) }
+        let addresses = try socket.allAddresses().filter { indices.contains($0.interfaceIndex) }
         var reached: Route?
         if let target = request.canReach { reached = try socket.lookup(target) }
-        self.init(links: links, addresses: addresses, defaultInterface: defaultInterface, reached: reached)
+        self.init(
+            links: links, addresses: addresses, defaultInterface: exits[.v4], reached: reached,
+            defaultIPv6Interface: exits[.v6])
     }
 
     func select(_ request: UnderlayRequest) throws(UnderlaySelectionError) -> Underlay {
+        let (ipv4, ipv6) = (restricted(to: .v4), restricted(to: .v6))
+        if request.publicIP?.family == .v6 { return try ipv6.selectInFamily(request) }
+        guard request.allowsIPv6, request.publicIP == nil, let other = try? ipv6.selectInFamily(request) else {
+            return try ipv4.selectInFamily(request)
+        }
+        if let found = try? ipv4.selectInFamily(request), !found.address.isLinkLocal || request.kept == found.address,
+            defaultInterface != nil || defaultIPv6Interface == nil || !request.isEmpty || request.kept == found.address
+        {
+            return found
+        }
+        let beside = ipv4.addresses.first { $0.interfaceIndex == other.interfaceIndex && $0.isGlobal }
+        return try ipv4.usable(request.isEmpty ? beside?.address : nil) ?? other
+    }
+
+    /// Keeps the addresses of one family that peers may be told, IPv6's best first.
+    func restricted(to family: IPFamily) -> UnderlaySelector {
+        var own = addresses.filter { $0.address.family == family }
+        if family == .v6 {
+            let stable = own.filter { $0.isGlobal && !$0.isTemporary && !$0.isTentative }
+            let renewed = Set(stable.filter { !$0.isDeprecated }.map(\.interfaceIndex))
+            own = stable.filter { !$0.isDeprecated || !renewed.contains($0.interfaceIndex) }.sorted {
+                $0.rank < $1.rank
+            }
+        }
+        return UnderlaySelector(
+            links: links, addresses: own, defaultInterface: family == .v4 ? defaultInterface : defaultIPv6Interface,
+            reached: reached?.destination.family == family ? reached : nil)
+    }
+
+    private func selectInFamily(_ request: UnderlayRequest) throws(UnderlaySelectionError) -> Underlay {
         let kept = try usable(request.kept)
         if request.isEmpty { return try byDefault(publicIP: request.publicIP, kept: kept) }
         var withoutAddress: UnderlaySelectionError?
@@ -155,20 +196,24 @@ extension UnderlaySelector {
             if let found = try matching(pattern, kept: kept) { return found }
         }
         if let reached, let link = links.first(where: { $0.index == reached.interfaceIndex }) {
-            return try underlay(link, at: reached.preferredSource)
+            // The kernel may prefer a temporary address.
+            let source = reached.preferredSource.flatMap { source in
+                source.family == .v4 || addresses.contains { $0.address == source } ? source : nil
+            }
+            return try underlay(link, at: source)
         }
         throw withoutAddress ?? .notFound(request: request, existing: existing)
     }
 
     /// A lost carrier does not count: the address works again when the cable is back.
-    private func usable(_ address: IPv4Address?) throws(UnderlaySelectionError) -> Underlay? {
+    private func usable(_ address: AnyIPAddress?) throws(UnderlaySelectionError) -> Underlay? {
         guard let entry = addresses.first(where: { $0.address == address }), entry.isGlobal,
             let link = links.first(where: { $0.index == entry.interfaceIndex }), link.isUp
         else { return nil }
         return try underlay(link, at: address)
     }
 
-    private func byDefault(publicIP: IPv4Address?, kept: Underlay?) throws(UnderlaySelectionError) -> Underlay {
+    private func byDefault(publicIP: AnyIPAddress?, kept: Underlay?) throws(UnderlaySelectionError) -> Underlay {
         if let publicIP, let owner = try owner(of: publicIP) { return owner }
         if let kept { return kept }
         guard let link = links.first(where: { $0.index == defaultInterface }) ?? onlyLink else {
@@ -186,7 +231,7 @@ extension UnderlaySelector {
         let ports = outer.filter { $0.kind != "bridge" }
         // The ptp plugin of CNI gives its end of a container's link an address without a LAN.
         let connected = ports.filter { port in
-            addresses.contains { $0.interfaceIndex == port.index && $0.prefixLength < 32 }
+            addresses.contains { $0.interfaceIndex == port.index && !$0.isSingle }
         }
         let candidates = connected.isEmpty ? ports : connected
         if candidates.count == 1 { return candidates[0] }
@@ -198,7 +243,7 @@ extension UnderlaySelector {
     }
 
     private func named(_ text: String, kept: Underlay?) throws(UnderlaySelectionError) -> Underlay? {
-        if let address = try? IPv4Address(parsing: text) { return try owner(of: address) }
+        if let address = try? AnyIPAddress(parsing: text) { return try owner(of: address) }
         if kept?.name == text { return kept }
         guard let link = links.first(where: { $0.name == text }) else { return nil }
         return try underlay(link)
@@ -218,7 +263,7 @@ extension UnderlaySelector {
         return nil
     }
 
-    private func owner(of address: IPv4Address) throws(UnderlaySelectionError) -> Underlay? {
+    private func owner(of address: AnyIPAddress) throws(UnderlaySelectionError) -> Underlay? {
         guard let entry = addresses.first(where: { $0.address == address }),
             let link = links.first(where: { $0.index == entry.interfaceIndex })
         else { return nil }
@@ -226,15 +271,15 @@ extension UnderlaySelector {
     }
 
     /// - Parameter address: by default the link's best.
-    func underlay(_ link: Link, at address: IPv4Address? = nil) throws(UnderlaySelectionError) -> Underlay {
+    func underlay(_ link: Link, at address: AnyIPAddress? = nil) throws(UnderlaySelectionError) -> Underlay {
         guard let address = address ?? best(of: link) else { throw .noAddress(interface: link.name) }
-        let prefixLength = addresses.first { $0.address == address }?.prefixLength ?? 32
+        let prefixLength = addresses.first { $0.address == address }?.prefixLength ?? address.family.bitWidth
         return Underlay(
             interfaceIndex: link.index, name: link.name, address: address, prefixLength: prefixLength, mtu: link.mtu)
     }
 
     /// Global addresses first, then permanent ones, then the kernel's order.
-    private func best(of link: Link) -> IPv4Address? {
+    private func best(of link: Link) -> AnyIPAddress? {
         addresses.filter { $0.interfaceIndex == link.index }
             .enumerated().min { ($0.element.rank, $0.offset) < ($1.element.rank, $1.offset) }?.element.address
     }
@@ -253,5 +298,5 @@ extension InterfaceAddress {
     /// Addresses of scope link (RT_SCOPE_LINK, linux/rtnetlink.h) or narrower do not work beyond the link.
     var isGlobal: Bool { !address.isLinkLocal && scope < 253 }
 
-    fileprivate var rank: Int { (isGlobal ? 0 : 2) + (isPermanent ? 0 : 1) }
+    fileprivate var rank: Int { (isGlobal ? 0 : 4) + (address.v6?.isPrivate == true ? 2 : 0) + (isPermanent ? 0 : 1) }
 }

@@ -5,22 +5,27 @@ internal import Glibc
 /// Changes the elements of nftables' sets, and the kernel's tracked connections, without starting a program. It
 /// belongs to the network namespace of the thread that made it. Make a new one after an error.
 package struct FirewallSocket: ~Copyable {
-    /// An address, or a concatenation of addresses.
-    package typealias Element = [IPv4Address]
+    /// An address of the table's family, and perhaps a second one of either.
+    package typealias Element = [AnyIPAddress]
 
     private var socket: NetlinkSocket
 
     /// A request with this many pairs of addresses fits the socket's buffer.
-    private static let mostElements = 1_024
-    private static var ipv4: nfgenmsg { nfgenmsg(nfgen_family: UInt8(AF_INET), version: 0, res_id: 0) }
+    private static let mostElements = 512
+    private let family: IPFamily
+    private var header: nfgenmsg { nfgenmsg(nfgen_family: UInt8(family.number), version: 0, res_id: 0) }
 
-    package init() throws(NetlinkError) { socket = try NetlinkSocket(family: NETLINK_NETFILTER) }
+    package init(_ family: IPFamily) throws(NetlinkError) {
+        socket = try NetlinkSocket(family: NETLINK_NETFILTER)
+        self.family = family
+    }
 
-    // MARK: Sets in tables of the family ip
+    // MARK: Sets
 
     package mutating func elements(of set: String, in table: String) throws(NetlinkError) -> Set<Element> {
+        let length = family.bitWidth / 8
         let lists: [[Element]] = try socket.dump(
-            "set \(set)", Self.type(NFT_MSG_GETSETELEM), Self.ipv4, nil, answer: Self.type(NFT_MSG_NEWSETELEM),
+            "set \(set)", Self.type(NFT_MSG_GETSETELEM), header, nil, answer: Self.type(NFT_MSG_NEWSETELEM),
             names: [table, set]
         ) { message in
             let list = message.payload.aligned(from: 4).nested(NFTA_SET_ELEM_LIST_ELEMENTS.rawValue)
@@ -29,7 +34,7 @@ package struct FirewallSocket: ~Copyable {
                     guard let key = element.value.nested(NFTA_SET_ELEM_KEY.rawValue, NFTA_DATA_VALUE.rawValue) else {
                         return nil
                     }
-                    return (0..<key.count / 4).compactMap { IPv4Address(networkBytes: key[$0 * 4..<$0 * 4 + 4]) }
+                    return [key.prefix(length), key.dropFirst(length)].compactMap { AnyIPAddress(networkBytes: $0) }
                 }
             }
         }
@@ -48,12 +53,12 @@ package struct FirewallSocket: ~Copyable {
         _ kind: nf_tables_msg_types, _ elements: [Element], _ set: String, _ table: String
     ) throws(NetlinkError) {
         for start in stride(from: 0, to: elements.count, by: Self.mostElements) {
-            try socket.transact("change the set \(set)", Self.type(kind), Self.ipv4) { message in
+            try socket.transact("change the set \(set)", Self.type(kind), header) { message in
                 message.put(Int(NFTA_SET_ELEM_LIST_TABLE.rawValue), bytes: Array(table.utf8) + [0])
                 message.put(Int(NFTA_SET_ELEM_LIST_SET.rawValue), bytes: Array(set.utf8) + [0])
                 message.nest(Int(NFTA_SET_ELEM_LIST_ELEMENTS.rawValue)) {
                     for element in elements[start...].prefix(Self.mostElements) {
-                        let key = element.map(\.bits.bigEndian).withUnsafeBytes { [UInt8]($0) }
+                        let key = element.flatMap(\.networkBytes)
                         message.nest(Int(NFTA_LIST_ELEM.rawValue)) {
                             message.nest(Int(NFTA_SET_ELEM_KEY.rawValue)) {
                                 message.put(Int(NFTA_DATA_VALUE.rawValue), bytes: key)
@@ -71,17 +76,20 @@ package struct FirewallSocket: ~Copyable {
 
     /// Forgets the flows from a subnet out of the network that were neither translated nor answered. Only a flow's
     /// first packet passes the rules for NAT, so these would stay dead for as long as they send.
-    package mutating func forgetUnansweredFlows(from subnet: IPv4Block, leaving network: IPv4Block) throws(NetlinkError)
+    package mutating func forgetUnansweredFlows(from subnet: AnyIPBlock, leaving network: AnyIPBlock)
+        throws(NetlinkError)
     {
         // IPCTNL_MSG_CT_NEW, GET and DELETE, and CTA_* (linux/netfilter/nfnetlink_conntrack.h).
         let (new, get, delete) = (0x100, 0x101, 0x102)
         let (original, status, addresses): (UInt32, UInt32, UInt32) = (1, 3, 1)
         // IPS_SEEN_REPLY and IPS_SRC_NAT (linux/netfilter/nf_conntrack_common.h).
         let isAlive: UInt32 = 0x12
-        let tuples: [[UInt8]] = try socket.dump("connections", get, Self.ipv4, nil, answer: new) { message in
+        // CTA_IP_V4_SRC or CTA_IP_V6_SRC. The destination is next.
+        let first: UInt32 = family == .v4 ? 1 : 3
+        let tuples: [[UInt8]] = try socket.dump("connections", get, header, nil, answer: new) { message in
             let flow = message.payload.aligned(from: 4)
-            guard let tuple = flow.nested(original), let source = tuple.nested(addresses, 1)?.ipv4,
-                let destination = tuple.nested(addresses, 2)?.ipv4, subnet.contains(source),
+            guard let tuple = flow.nested(original), let source = tuple.nested(addresses, first)?.ip,
+                let destination = tuple.nested(addresses, first + 1)?.ip, subnet.contains(source),
                 !network.contains(destination), let bits = flow.nested(status)?.integer(at: 0, as: UInt32.self),
                 UInt32(bigEndian: bits) & isAlive == 0
             else { return nil }
@@ -89,7 +97,7 @@ package struct FirewallSocket: ~Copyable {
         }
         for tuple in tuples {
             do {
-                try socket.change("forget a connection", delete, Self.ipv4) {
+                try socket.change("forget a connection", delete, header) {
                     $0.put(Int(original) | Int(NLA_F_NESTED), bytes: tuple)
                 }
             } catch {

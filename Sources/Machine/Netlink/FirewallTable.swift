@@ -3,7 +3,7 @@ internal import Glibc
 
 /// A table of nftables. iptables-nft has tables of the same kind.
 package struct FirewallTable: Hashable, Sendable {
-    /// NFPROTO_*: 1 for inet, 2 for ip.
+    /// NFPROTO_*: 1 for inet, 2 for ip, 10 for ip6.
     package var family: UInt8
     package var name: String
 

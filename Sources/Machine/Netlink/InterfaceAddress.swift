@@ -2,41 +2,59 @@ package import Addressing
 internal import CNetlink
 internal import Glibc
 
-/// An IPv4 address of a device.
+/// An address of a device.
 package struct InterfaceAddress: Hashable, Sendable {
     package var interfaceIndex: Int32
-    package var address: IPv4Address
+    package var address: AnyIPAddress
     package var prefixLength: Int
     /// RT_SCOPE_* (linux/rtnetlink.h): 0 global, 253 link, 254 host.
     package var scope: UInt8 = 0
     /// The address never expires. False for one from DHCP.
     package var isPermanent = true
+    /// The kernel replaces it every day or so (RFC 8981).
+    package var isTemporary = false
+    /// Its prefix is being withdrawn.
+    package var isDeprecated = false
+    /// The kernel still checks whether another machine has it, or has found one.
+    package var isTentative = false
+
+    /// Whether it comes without a LAN.
+    package var isSingle: Bool { prefixLength == address.family.bitWidth }
+    package var block: AnyIPBlock {
+        AnyIPBlock(containing: address, prefixLength: prefixLength) ?? AnyIPBlock(only: address)
+    }
 }
 
 extension InterfaceAddress {
-    package init(interfaceIndex: Int32, address: IPv4Address, prefixLength: Int) {
+    package init(interfaceIndex: Int32, address: AnyIPAddress, prefixLength: Int) {
         self.init(interfaceIndex: interfaceIndex, address: address, prefixLength: prefixLength, scope: 0)
     }
 
-    /// Decodes RTM_NEWADDR or RTM_DELADDR. Nil if it is not an IPv4 address.
+    /// Decodes RTM_NEWADDR or RTM_DELADDR. Nil if it is not an IP address.
     package init?(_ message: NetlinkMessage) {
-        guard let header = message.header(ifaddrmsg.self), Int32(header.ifa_family) == AF_INET,
-            let index = Int32(exactly: header.ifa_index), header.ifa_prefixlen <= 32
+        guard let header = message.header(ifaddrmsg.self),
+            let index = Int32(exactly: header.ifa_index)
         else { return nil }
-        var local: IPv4Address?
-        var peer: IPv4Address?
+        var local: AnyIPAddress?
+        var peer: AnyIPAddress?
         var flags = UInt32(header.ifa_flags)
         for (type, value) in message.attributes(after: MemoryLayout<ifaddrmsg>.size) {
             switch Int(type) {
-            case IFA_LOCAL: local = value.ipv4
-            case IFA_ADDRESS: peer = value.ipv4
+            case IFA_LOCAL: local = value.ip
+            case IFA_ADDRESS: peer = value.ip
             case IFA_FLAGS: flags = value.integer(at: 0, as: UInt32.self) ?? flags
             default: break
             }
         }
-        guard let address = local ?? peer else { return nil }
+        guard let address = local ?? peer, address.family.number == Int32(header.ifa_family),
+            Int(header.ifa_prefixlen) <= address.family.bitWidth
+        else { return nil }
         self.init(
             interfaceIndex: index, address: address, prefixLength: Int(header.ifa_prefixlen), scope: header.ifa_scope,
             isPermanent: flags & UInt32(IFA_F_PERMANENT) != 0)
+        guard address.family == .v6 else { return }
+        isTemporary = flags & UInt32(IFA_F_TEMPORARY) != 0
+        isDeprecated = flags & UInt32(IFA_F_DEPRECATED) != 0
+        isTentative = flags & UInt32(IFA_F_TENTATIVE) != 0
     }
 }

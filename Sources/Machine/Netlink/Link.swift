@@ -82,7 +82,7 @@ package struct VXLANParameters: Hashable, Sendable {
     /// The index of the link that carries the tunnel. 0 if the routes decide.
     package var link: Int32
     /// The source address of the outer packets.
-    package var local: IPv4Address?
+    package var local: AnyIPAddress?
     /// The UDP port of the tunnel.
     package var port: UInt16
     package var learning = false
@@ -107,11 +107,11 @@ package struct VXLANParameters: Hashable, Sendable {
 
 extension VXLANParameters {
     package init(
-        vni: UInt32, link: Int32, local: IPv4Address?, port: UInt16, learning: Bool, gbp: Bool, udpChecksum: Bool
+        vni: UInt32, link: Int32, local: AnyIPAddress?, port: UInt16, learning: Bool, gbp: Bool, udpChecksum: Bool
     ) {
         self.init(
             vni: vni, link: link, local: local, port: port, learning: learning, gbp: gbp, udpChecksum: udpChecksum,
-            isOverIPv6: false)
+            isOverIPv6: local?.family == .v6)
     }
 
     /// Decodes IFLA_INFO_DATA of a device of kind "vxlan" (linux/if_link.h).
@@ -121,12 +121,13 @@ extension VXLANParameters {
             switch Int(type) {
             case IFLA_VXLAN_ID: vni = value.integer(at: 0, as: UInt32.self) ?? 0
             case IFLA_VXLAN_LINK: link = value.integer(at: 0, as: Int32.self) ?? 0
-            case IFLA_VXLAN_LOCAL: local = value.ipv4
+            case IFLA_VXLAN_LOCAL: local = value.ip
             case IFLA_VXLAN_PORT: port = value.integer(at: 0, as: UInt16.self).map(UInt16.init(bigEndian:)) ?? 0
             case IFLA_VXLAN_LEARNING: learning = value.isOn
             case IFLA_VXLAN_GBP: gbp = true
             case IFLA_VXLAN_UDP_CSUM: udpChecksum = value.isOn
-            case IFLA_VXLAN_GROUP6, IFLA_VXLAN_LOCAL6: isOverIPv6 = true
+            case IFLA_VXLAN_LOCAL6: (local, isOverIPv6) = (value.ip, true)
+            case IFLA_VXLAN_GROUP6: (hasOtherFeatures, isOverIPv6) = (true, true)
             case IFLA_VXLAN_GROUP: hasOtherFeatures = hasOtherFeatures || value.contains { $0 != 0 }
             case IFLA_VXLAN_PROXY, IFLA_VXLAN_RSC, IFLA_VXLAN_L2MISS, IFLA_VXLAN_L3MISS, IFLA_VXLAN_REMCSUM_TX:
                 hasOtherFeatures = hasOtherFeatures || value.isOn

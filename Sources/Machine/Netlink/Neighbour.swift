@@ -7,8 +7,8 @@ internal import Glibc
 package struct ForwardingEntry: Hashable, Sendable {
     package var interfaceIndex: Int32
     package var mac: MACAddress
-    /// The tunnel endpoint. Nil if there is none, or if it is not IPv4.
-    package var destination: IPv4Address?
+    /// The tunnel endpoint. Nil if there is none.
+    package var destination: AnyIPAddress?
     /// The entry never expires (NUD_PERMANENT).
     package var isPermanent = true
     /// The endpoint's UDP port, if it differs from the device's.
@@ -18,7 +18,7 @@ package struct ForwardingEntry: Hashable, Sendable {
     /// The link to the endpoint, if it differs from the device's.
     package var link: Int32?
 
-    package init(interfaceIndex: Int32, mac: MACAddress, destination: IPv4Address?) {
+    package init(interfaceIndex: Int32, mac: MACAddress, destination: AnyIPAddress?) {
         (self.interfaceIndex, self.mac, self.destination) = (interfaceIndex, mac, destination)
     }
 
@@ -33,7 +33,7 @@ package struct ForwardingEntry: Hashable, Sendable {
         isPermanent = header.ndm_state & UInt16(NUD_PERMANENT) != 0
         for (type, value) in attributes {
             switch Int(type) {
-            case NDA_DST: destination = value.ipv4
+            case NDA_DST: destination = value.ip
             case NDA_PORT: port = value.integer(at: 0, as: UInt16.self).map(UInt16.init(bigEndian:))
             case NDA_VNI: vni = value.integer(at: 0, as: UInt32.self)
             case NDA_IFINDEX: link = value.integer(at: 0, as: Int32.self)
@@ -63,7 +63,7 @@ package struct Neighbour: Hashable, Sendable {
         else { return nil }
         let attributes = message.attributes(after: MemoryLayout<ndmsg>.size)
         guard let address = attributes.first(where: { Int($0.type) == NDA_DST })?.value.ip,
-            address.family == Int32(header.ndm_family)
+            address.family.number == Int32(header.ndm_family)
         else { return nil }
         let mac = attributes.first { Int($0.type) == NDA_LLADDR }?.value.mac
         self.init(interfaceIndex: header.ndm_ifindex, address: address, mac: mac)

@@ -3,8 +3,8 @@ internal import CNetlink
 internal import Glibc
 internal import POSIX
 
-/// A subscription to the kernel's changes of links, IPv4 addresses, IPv4 routes, neighbours, forwarding entries and
-/// IPv4 settings, in the network namespace of the thread that made it. One thread reads it; any thread may cancel it.
+/// A subscription to the kernel's changes of links, addresses, routes, neighbours, forwarding entries and
+/// IP settings, in the network namespace of the thread that made it. One thread reads it; any thread may cancel it.
 package struct NetlinkMonitor: ~Copyable {
     private let socket: NotificationSocket
     package var cancellation: Cancellation { socket.cancellation }
@@ -12,7 +12,8 @@ package struct NetlinkMonitor: ~Copyable {
     package let gate: NotificationGate
 
     private static let groups = [
-        RTNLGRP_LINK, RTNLGRP_IPV4_IFADDR, RTNLGRP_IPV4_ROUTE, RTNLGRP_NEIGH, RTNLGRP_IPV4_NETCONF,
+        RTNLGRP_LINK, RTNLGRP_IPV4_IFADDR, RTNLGRP_IPV4_ROUTE, RTNLGRP_NEIGH, RTNLGRP_IPV4_NETCONF, RTNLGRP_IPV6_IFADDR,
+        RTNLGRP_IPV6_ROUTE, RTNLGRP_IPV6_NETCONF,
     ]
 
     /// Subscribes. Read the kernel's state afterwards, so that no change is missed.
@@ -78,9 +79,9 @@ extension NetlinkMessage {
     /// Whether our rules may have to be repaired. Another firewall's new chain or rule may drop or masquerade, and a
     /// rule that iptables deletes may be ours.
     func concernsRules(of ownTable: String) -> Bool {
-        // NFNL_SUBSYS_NFTABLES, and NFPROTO_INET or NFPROTO_IPV4. Attribute 1 names the table in each message, after
+        // NFNL_SUBSYS_NFTABLES, and NFPROTO_INET, IPV4 or IPV6. Attribute 1 names the table in each message, after
         // the four bytes of nfgenmsg (linux/netfilter/nfnetlink.h, nf_tables.h).
-        guard type >> 8 == 10, let family = payload.first, family == 1 || family == 2,
+        guard type >> 8 == 10, let family = payload.first, [1, 2, 10].contains(family),
             let table = attributes(after: 4).first(where: { $0.type == 1 })?.value.text
         else { return false }
         return switch type & 0xFF {
@@ -93,7 +94,7 @@ extension NetlinkMessage {
         case _ where family == 1 && table == ownTable + "-names": true
         // firewalld removes and adds rules of its own table when its settings change.
         case let kind where family == 1 && table == "firewalld": [2, 5, 8].contains(kind)
-        case let kind where family == 2:
+        case let kind where family != 1:
             // NFT_MSG_DELTABLE, DELCHAIN, NEWRULE and DELRULE.
             table == ownTable || table.hasPrefix(ownTable + "-")
                 || ["filter", "raw"].contains(table) && [2, 5, 6, 8].contains(kind)

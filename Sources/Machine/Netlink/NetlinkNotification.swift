@@ -10,7 +10,7 @@ package enum NetlinkNotification: Hashable, Sendable {
     case forwarding(ForwardingEntry)
     /// The object is gone.
     indirect case removed(NetlinkNotification)
-    /// An IPv4 setting of a device changed, such as forwarding or rp_filter (RTM_NEWNETCONF).
+    /// An IP setting of a device changed, such as forwarding or rp_filter (RTM_NEWNETCONF).
     /// - Parameter interfaceIndex: -1 stands for all devices, -2 for the default of new ones (linux/netconf.h).
     case setting(interfaceIndex: Int32)
     /// Notifications were lost (ENOBUFS, or a malformed message): read everything again.
@@ -48,7 +48,7 @@ package enum NetlinkNotification: Hashable, Sendable {
 extension NetlinkMessage {
     /// The device of RTM_NEWNETCONF: netconfmsg is one byte, and NETCONFA_IFINDEX is attribute 1.
     fileprivate var settingsInterface: Int32? {
-        guard payload.first.map({ Int32($0) == AF_INET }) == true else { return nil }
+        guard payload.first.map({ [AF_INET, AF_INET6].contains(Int32($0)) }) == true else { return nil }
         for (type, value) in attributes(after: 1) where type == 1 { return value.integer(at: 0, as: Int32.self) }
         return nil
     }

@@ -109,23 +109,45 @@ package struct NetlinkSocket: ~Copyable {
         try dump("links", RTM_GETLINK, ifinfomsg(), (IFLA_EXT_MASK, Self.skipStatistics)) { Link($0) }
     }
 
-    /// The IPv4 addresses of one device, or of all.
-    package mutating func addresses(of interfaceIndex: Int32? = nil) throws(NetlinkError) -> [InterfaceAddress] {
+    /// The addresses of one family on one device, or on all.
+    package mutating func addresses(of interfaceIndex: Int32? = nil, family: IPFamily = .v4) throws(NetlinkError)
+        -> [InterfaceAddress]
+    {
         var header = ifaddrmsg()
-        header.ifa_family = UInt8(AF_INET)
+        header.ifa_family = UInt8(family.number)
         header.ifa_index = UInt32(bitPattern: interfaceIndex ?? 0)
         return try dump("addresses", RTM_GETADDR, header, nil) { message in
-            InterfaceAddress(message).flatMap { interfaceIndex ?? $0.interfaceIndex == $0.interfaceIndex ? $0 : nil }
+            InterfaceAddress(message).flatMap {
+                interfaceIndex ?? $0.interfaceIndex == $0.interfaceIndex && $0.address.family == family ? $0 : nil
+            }
         }
+    }
+
+    /// The addresses of both families.
+    package mutating func allAddresses(of interfaceIndex: Int32? = nil) throws(NetlinkError) -> [InterfaceAddress] {
+        var all: [InterfaceAddress] = []
+        for family in IPFamily.inKernel { all += try addresses(of: interfaceIndex, family: family) }
+        return all
+    }
+
+    /// The main table's routes of both families.
+    package mutating func allRoutes(routeProtocol: UInt8? = nil, where isWanted: (Route) -> Bool) throws(NetlinkError)
+        -> [Route]
+    {
+        var all: [Route] = []
+        for family in IPFamily.inKernel {
+            all += try routes(family: family, routeProtocol: routeProtocol, where: isWanted)
+        }
+        return all
     }
 
     /// The routes of one family and table, of one protocol or of all, that satisfy `isWanted`.
     package mutating func routes(
-        family: Int32 = IPv4Address.family, table: UInt32 = Route.mainTable, routeProtocol: UInt8? = nil,
+        family: IPFamily = .v4, table: UInt32 = Route.mainTable, routeProtocol: UInt8? = nil,
         where isWanted: (Route) -> Bool = { _ in true }
     ) throws(NetlinkError) -> [Route] {
         var header = rtmsg()
-        header.rtm_family = UInt8(family)
+        header.rtm_family = UInt8(family.number)
         header.rtm_protocol = routeProtocol ?? 0
         do {
             return try dump("routes", RTM_GETROUTE, header, (Int(RTA_TABLE.rawValue), table)) { message in
@@ -142,10 +164,10 @@ package struct NetlinkSocket: ~Copyable {
 
     /// The neighbours of one device and family that satisfy `isWanted`.
     package mutating func neighbours(
-        of interfaceIndex: Int32, family: Int32 = IPv4Address.family,
+        of interfaceIndex: Int32, family: IPFamily = .v4,
         where isWanted: (Neighbour) -> Bool = { _ in true }
     ) throws(NetlinkError) -> [Neighbour] {
-        try dumpNeighbours(family, of: interfaceIndex) { message in
+        try dumpNeighbours(family.number, of: interfaceIndex) { message in
             Neighbour(message).flatMap { $0.interfaceIndex == interfaceIndex && isWanted($0) ? $0 : nil }
         }
     }
@@ -237,32 +259,34 @@ package struct NetlinkSocket: ~Copyable {
     }
 
     /// How the kernel would send a packet to an address. Nil if the address is unreachable.
-    package mutating func lookup(_ address: IPv4Address) throws(NetlinkError) -> Route? {
+    package mutating func lookup(_ address: AnyIPAddress) throws(NetlinkError) -> Route? {
         try route(to: address, flags: 0)
     }
 
     /// How the kernel would send a packet to an address out of one device. Nil if none of the device's routes leads
     /// there: then the kernel would treat the address as on-link.
-    package mutating func lookup(_ address: IPv4Address, over device: Int32) throws(NetlinkError) -> Route? {
+    package mutating func lookup(_ address: AnyIPAddress, over device: Int32) throws(NetlinkError) -> Route? {
         guard try route(to: address, device: device, flags: RTM_F_FIB_MATCH) != nil else { return nil }
         return try route(to: address, device: device, flags: 0)
     }
 
     /// The entry of the kernel's tables that a packet to an address uses. Nil if there is none, or if it refuses the
     /// packet (blackhole, unreachable, prohibit).
-    package mutating func route(to address: IPv4Address, from source: IPv4Address? = nil) throws(NetlinkError) -> Route?
+    package mutating func route(to address: AnyIPAddress, from source: AnyIPAddress? = nil) throws(NetlinkError)
+        -> Route?
     {
         try route(to: address, from: source, flags: RTM_F_FIB_MATCH)
     }
 
     private mutating func route(
-        to address: IPv4Address, from source: IPv4Address? = nil, device: Int32 = 0, flags: Int32
+        to address: AnyIPAddress, from source: AnyIPAddress? = nil, device: Int32 = 0, flags: Int32
     ) throws(NetlinkError) -> Route? {
         var header = rtmsg()
-        header.rtm_family = UInt8(AF_INET)
-        header.rtm_dst_len = 32
-        header.rtm_src_len = source == nil ? 0 : 32
-        header.rtm_flags = UInt32(RTM_F_LOOKUP_TABLE | flags)
+        header.rtm_family = UInt8(address.family.number)
+        header.rtm_dst_len = UInt8(address.family.bitWidth)
+        header.rtm_src_len = UInt8(source?.family.bitWidth ?? 0)
+        // IPv6 always names the table, and refuses the flag.
+        header.rtm_flags = UInt32(address.family == .v4 ? RTM_F_LOOKUP_TABLE | flags : flags)
         let answer = try ask("look up a route", RTM_GETROUTE, header) { message in
             message.put(Int(RTA_DST.rawValue), address)
             if let source { message.put(Int(RTA_SRC.rawValue), source) }
@@ -349,6 +373,11 @@ package struct NetlinkSocket: ~Copyable {
             throw NetlinkError(operation: operation, code: error.code)
         }
     }
+}
+
+extension IPFamily {
+    /// A kernel may be built or booted without IPv6.
+    package static let inKernel: [IPFamily] = Files.exists("/proc/sys/net/ipv6") ? [.v4, .v6] : [.v4]
 }
 
 /// A request that the kernel refused, or a netlink socket that failed.

@@ -13,13 +13,13 @@ package final class NotificationGate: Sendable {
         package var requester: UInt32
         /// Only neighbours and forwarding entries of this device pass. Nil: all do.
         package var deviceIndex: Int32?
-        /// Only routes into this network and default routes pass. Nil: all do.
-        package var network: IPv4Block?
+        /// Only routes into these networks and default routes pass, judged by their first 32 bits. Empty: all do.
+        package var networks: [AnyIPBlock]
 
-        package init(requester: UInt32, deviceIndex: Int32? = nil, network: IPv4Block? = nil) {
+        package init(requester: UInt32, deviceIndex: Int32? = nil, networks: [AnyIPBlock] = []) {
             self.requester = requester
             self.deviceIndex = deviceIndex
-            self.network = network
+            self.networks = networks
         }
     }
 
@@ -69,15 +69,18 @@ extension NotificationGate.Rule {
                 code.drop()
             }
         }
-        if let network {
+        if !networks.isEmpty {
             code.skipUnless([RTM_NEWROUTE, RTM_DELROUTE]) { code in
                 code.load(byte: Offset.destinationLength)
                 code.accept(ifEqual: 0)
                 code.findAttribute(UInt32(RTA_DST.rawValue), from: Offset.routeAttributes)
                 code.accept(ifEqual: 0)
                 code.loadWordOfAttribute()
-                code.mask(network.prefixLength == 0 ? 0 : .max << UInt32(32 - network.prefixLength))
-                code.accept(ifEqual: network.base.bits)
+                // Each mask shortens the loaded word further.
+                for network in networks.sorted(by: { $0.prefixLength > $1.prefixLength }) {
+                    code.mask(~(UInt32.max >> network.prefixLength))
+                    code.accept(ifEqual: network.base.networkBytes.prefix(4).reduce(0) { $0 << 8 | UInt32($1) })
+                }
                 code.drop()
             }
         }

@@ -93,7 +93,9 @@ extension RequestBuffer {
                 message.nest(IFLA_INFO_DATA) {
                     message.put(IFLA_VXLAN_ID, parameters.vni)
                     if parameters.link != 0 { message.put(IFLA_VXLAN_LINK, parameters.link) }
-                    if let local = parameters.local { message.put(IFLA_VXLAN_LOCAL, local) }
+                    if let local = parameters.local {
+                        message.put(parameters.isOverIPv6 ? IFLA_VXLAN_LOCAL6 : IFLA_VXLAN_LOCAL, local)
+                    }
                     message.put(IFLA_VXLAN_PORT, port: parameters.port)
                     message.put(IFLA_VXLAN_LEARNING, UInt8(parameters.learning ? 1 : 0))
                     message.put(IFLA_VXLAN_UDP_CSUM, UInt8(parameters.udpChecksum ? 1 : 0))
@@ -125,19 +127,21 @@ extension RequestBuffer {
 
     private mutating func append(_ entry: InterfaceAddress, type: Int, flags: Int32, sequence: UInt32) {
         var header = ifaddrmsg()
-        header.ifa_family = UInt8(AF_INET)
+        header.ifa_family = UInt8(entry.address.family.number)
         header.ifa_prefixlen = UInt8(truncatingIfNeeded: entry.prefixLength)
         header.ifa_scope = entry.scope
         header.ifa_index = UInt32(bitPattern: entry.interfaceIndex)
         append(type: type, flags: flags, sequence: sequence, header: header) { message in
             message.put(IFA_LOCAL, entry.address)
             message.put(IFA_ADDRESS, entry.address)
+            // Duplicate address detection would make it unusable for a second.
+            if entry.address.family == .v6 { message.put(IFA_FLAGS, UInt32(IFA_F_NODAD | IFA_F_NOPREFIXROUTE)) }
         }
     }
 
     private mutating func append(_ entry: Neighbour, type: Int, flags: Int32, sequence: UInt32) {
         var header = ndmsg()
-        header.ndm_family = UInt8(entry.address.family)
+        header.ndm_family = UInt8(entry.address.family.number)
         header.ndm_ifindex = entry.interfaceIndex
         header.ndm_state = UInt16(NUD_PERMANENT)
         append(type: type, flags: flags, sequence: sequence, header: header) { message in
@@ -163,7 +167,7 @@ extension RequestBuffer {
 
     private mutating func append(_ route: Route, type: Int, flags: Int32, sequence: UInt32) {
         var header = rtmsg()
-        header.rtm_family = UInt8(route.destination.base.family)
+        header.rtm_family = UInt8(route.destination.base.family.number)
         header.rtm_dst_len = UInt8(truncatingIfNeeded: route.destination.prefixLength)
         header.rtm_tos = route.typeOfService
         header.rtm_table = route.table < 256 ? UInt8(route.table) : 0
@@ -174,7 +178,12 @@ extension RequestBuffer {
         append(type: type, flags: flags, sequence: sequence, header: header) { message in
             message.put(Int(RTA_DST.rawValue), route.destination.base)
             if route.table >= 256 { message.put(Int(RTA_TABLE.rawValue), route.table) }
-            if let gateway = route.gateway { message.put(Int(RTA_GATEWAY.rawValue), gateway) }
+            if let gateway = route.gateway, gateway.family != route.destination.family {
+                let family = withUnsafeBytes(of: sa_family_t(gateway.family.number)) { Array($0) }
+                message.put(Int(RTA_VIA.rawValue), bytes: family + gateway.networkBytes)
+            } else if let gateway = route.gateway {
+                message.put(Int(RTA_GATEWAY.rawValue), gateway)
+            }
             if route.interfaceIndex != 0 { message.put(Int(RTA_OIF.rawValue), route.interfaceIndex) }
             if route.metric != 0 { message.put(Int(RTA_PRIORITY.rawValue), route.metric) }
             if let source = route.preferredSource { message.put(Int(RTA_PREFSRC.rawValue), source) }

@@ -20,13 +20,12 @@ package struct Route: Hashable, Sendable {
     /// RTN_*; 1 unicast.
     package var type = Self.unicast
     package var typeOfService: UInt8 = 0
-    package var preferredSource: IPv4Address?
+    package var preferredSource: AnyIPAddress?
     /// The largest packet, in bytes (RTAX_MTU). Nil: the device's.
     package var mtu: UInt32?
     /// The segment size that this host's TCP announces, in bytes (RTAX_ADVMSS).
     package var advertisedMSS: UInt32?
-    /// The gateway has an IPv6 address (RTA_VIA).
-    package var hasIPv6Gateway = false
+
     /// The route has attributes that this type lacks, such as several next hops, a next-hop object or other metrics.
     package var hasOtherAttributes = false
 
@@ -40,13 +39,15 @@ package struct Route: Hashable, Sendable {
     package static let bootProtocol = UInt8(RTPROT_BOOT)
     /// RTN_BLACKHOLE.
     package static let blackhole: UInt8 = 6
+    /// RTN_UNREACHABLE.
+    package static let unreachable: UInt8 = 7
 
     /// The kernel made the route for an address of the device (RTPROT_KERNEL).
     package var isConnected: Bool { routeProtocol == UInt8(RTPROT_KERNEL) }
 
     /// Whether the address of a lookup belongs to another host that this device reaches without a gateway.
     package func isDirect(over interfaceIndex: Int32) -> Bool {
-        type == Self.unicast && gateway == nil && !hasIPv6Gateway && self.interfaceIndex == interfaceIndex
+        type == Self.unicast && gateway == nil && self.interfaceIndex == interfaceIndex
     }
 }
 
@@ -90,7 +91,7 @@ extension Route {
         let family = Int32(header.rtm_family)
         let zero: AnyIPAddress = family == AF_INET6 ? .v6(IPv6Address(bits: 0)) : .unspecified
         let base = attributes.first { UInt32($0.type) == RTA_DST.rawValue }?.value.ip ?? zero
-        guard base.family == family,
+        guard base.family.number == family,
             let destination = AnyIPBlock(containing: base, prefixLength: Int(header.rtm_dst_len))
         else { return nil }
         self.init(
@@ -100,17 +101,20 @@ extension Route {
         for (type, value) in attributes {
             switch UInt32(type) {
             case RTA_GATEWAY.rawValue: gateway = value.ip
-            case RTA_PREFSRC.rawValue: preferredSource = value.ipv4
+            case RTA_PREFSRC.rawValue: preferredSource = value.ip
             case RTA_OIF.rawValue: interfaceIndex = value.integer(at: 0, as: Int32.self) ?? 0
             case RTA_PRIORITY.rawValue: metric = value.integer(at: 0, as: UInt32.self) ?? 0
             case RTA_TABLE.rawValue: table = value.integer(at: 0, as: UInt32.self) ?? table
             case RTA_METRICS.rawValue: readMetrics(AttributeList(value))
-            case RTA_VIA.rawValue: hasIPv6Gateway = true
+            // A gateway of the other family follows that family's number.
+            case RTA_VIA.rawValue: gateway = AnyIPAddress(networkBytes: value.dropFirst(2))
             case RTA_MULTIPATH.rawValue, RTA_NH_ID.rawValue, RTA_ENCAP.rawValue,
                 RTA_FLOW.rawValue:
                 hasOtherAttributes = true
             default: break
             }
         }
+        // IPv6 puts these on the loopback device.
+        if [Self.blackhole, Self.unreachable].contains(type) { interfaceIndex = 0 }
     }
 }

@@ -106,19 +106,17 @@ package struct WireGuardSocket: ~Copyable {
         let flags = keepsSubnets ? 0 : WGPEER_F_REPLACE_ALLOWEDIPS.rawValue
         let added = keepsSubnets ? peer.subnets.subtracting(present?.subnets ?? []) : peer.subnets
         try set(index, "set a WireGuard peer", peer.publicKey, flags) { message in
-            if let endpoint, case .v4(let address) = endpoint.address {
-                var socketAddress = sockaddr_in()
-                socketAddress.sin_family = sa_family_t(AF_INET)
-                socketAddress.sin_port = endpoint.port.bigEndian
-                socketAddress.sin_addr.s_addr = address.bits.bigEndian
-                let bytes = withUnsafeBytes(of: socketAddress) { Array($0) }
+            if let endpoint {
+                let bytes = SocketAddress(endpoint).withPointer {
+                    Array(UnsafeRawBufferPointer(start: $0, count: Int($1)))
+                }
                 message.put(Int(WGPEER_A_ENDPOINT.rawValue), bytes: bytes)
             }
             message.put(Int(WGPEER_A_PERSISTENT_KEEPALIVE_INTERVAL.rawValue), peer.keepalive)
             message.nest(Int(WGPEER_A_ALLOWEDIPS.rawValue)) {
                 for subnet in added.sorted().prefix(Self.mostSubnets) {
                     message.nest(0) {
-                        message.put(Int(WGALLOWEDIP_A_FAMILY.rawValue), UInt16(subnet.base.family))
+                        message.put(Int(WGALLOWEDIP_A_FAMILY.rawValue), UInt16(subnet.family.number))
                         message.put(Int(WGALLOWEDIP_A_IPADDR.rawValue), subnet.base)
                         message.put(Int(WGALLOWEDIP_A_CIDR_MASK.rawValue), UInt8(subnet.prefixLength))
                     }
@@ -178,7 +176,7 @@ extension WireGuardPeer {
         for (type, value) in attributes {
             switch UInt32(type) {
             case WGPEER_A_PUBLIC_KEY.rawValue: publicKey = Array(value)
-            case WGPEER_A_ENDPOINT.rawValue: endpoint = Endpoint(socketAddress: value)
+            case WGPEER_A_ENDPOINT.rawValue: endpoint = SocketAddress(bytes: value).endpoint
             case WGPEER_A_PERSISTENT_KEEPALIVE_INTERVAL.rawValue:
                 keepalive = value.integer(at: 0, as: UInt16.self) ?? 0
             case WGPEER_A_LAST_HANDSHAKE_TIME.rawValue:
@@ -191,16 +189,6 @@ extension WireGuardPeer {
             default: break
             }
         }
-    }
-}
-
-extension Endpoint {
-    /// Nil unless the bytes are an IPv4 `sockaddr_in`.
-    fileprivate init?(socketAddress bytes: UnsafeRawBufferPointer) {
-        guard bytes.integer(at: 0, as: sa_family_t.self) == sa_family_t(AF_INET),
-            let port = bytes.integer(at: 2, as: UInt16.self), let address = bytes.integer(at: 4, as: UInt32.self)
-        else { return nil }
-        self.init(address: .v4(IPv4Address(bits: UInt32(bigEndian: address))), port: UInt16(bigEndian: port))
     }
 }
 

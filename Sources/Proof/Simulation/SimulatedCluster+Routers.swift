@@ -43,7 +43,7 @@ extension SimulatedCluster {
 
     func localAddresses(of index: Int) -> [LocalAddress] {
         let hasLAN = nodes[index].router.map { routers[$0].kind != .firewall } ?? false
-        return nodes[index].endpoint.address.v4.map { [LocalAddress($0, prefixLength: hasLAN ? 24 : 32)] } ?? []
+        return nodes[index].endpoint.address.v4.map { [LocalAddress(.v4($0), prefixLength: hasLAN ? 24 : 32)] } ?? []
     }
 
     /// Takes a packet through the routers.

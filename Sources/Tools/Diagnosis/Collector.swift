@@ -13,7 +13,7 @@ package struct Collector {
     private let database: String
     private let instance: Instance
     private let files: HostFiles
-    private let suspect: IPv4Address?
+    private let suspect: AnyIPAddress?
     private let nameFiles: NameFiles
     private let connect: () throws(ControlClientError) -> ControlClient
 
@@ -21,7 +21,7 @@ package struct Collector {
     ///   - suspect: a machine whose gossip and VXLAN packets a firewall here may drop, even if it seems reachable.
     ///   - connect: connects to the daemon.
     package init(
-        database: String, instance: Instance, files: HostFiles, suspect: IPv4Address?, nameFiles: NameFiles,
+        database: String, instance: Instance, files: HostFiles, suspect: AnyIPAddress?, nameFiles: NameFiles,
         connect: @escaping () throws(ControlClientError) -> ControlClient
     ) {
         (self.database, self.instance, self.files, self.suspect) = (database, instance, files, suspect)
@@ -203,7 +203,12 @@ package struct Collector {
                     block: destination, device: name, text: "\(route.destination)\(way)", leadsAway: leadsAway,
                     containers: isContainer ? 1 : 0))
         }
-        let addresses = try socket.addresses()
+        let addresses = try socket.allAddresses()
+        if let subnet = facts.status?.pool.ipv6Subnet.flatMap({ try? AnyIPBlock(parsing: $0) }),
+            let own = facts.ownSubnet, !facts.tunnels.isEmpty
+        {
+            facts.ipv6 = IPv6Facts(subnet: subnet, beside: own, links: links, addresses: addresses)
+        }
         if let underlay, !addresses.contains(where: { "\($0.address)" == underlay.address }) {
             facts.lostAddress = underlay.address + (underlay.prefixLength.map { "/\($0)" } ?? "")
         }
@@ -214,7 +219,7 @@ package struct Collector {
         }.map(\.name)
         for address in addresses where !single.contains(address.interfaceIndex) {
             guard let name = names[address.interfaceIndex], !own.contains(name),
-                let block = IPv4Block(containing: address.address, prefixLength: address.prefixLength)
+                let block = address.block.v4
             else { continue }
             let ports = links.count { $0.master == address.interfaceIndex }
             facts.addresses.append(
@@ -320,16 +325,16 @@ package struct Collector {
         var netlink = try? NetlinkSocket()
         return peers.compactMap { member in
             guard let place = try? HostPort(parsing: member.address), let port = place.port,
-                let gossip = try? IPv4Address(parsing: place.host)
+                let gossip = try? AnyIPAddress(parsing: place.host)
             else { return nil }
             let lease = leases[member.nodeID]
             var report = PathReport(
                 node: member.node, nodeID: member.nodeID,
-                address: lease.flatMap { try? IPv4Address(parsing: $0.publicIP) } ?? gossip,
+                address: lease.flatMap { try? AnyIPAddress(parsing: $0.publicIP) } ?? gossip,
                 liveness: member.liveness, heardSeconds: lease?.lastSeenSeconds, gossipAddress: gossip,
                 gossipPort: port, largeBytes: Int(wanted?.underlay.mtu ?? 1_500))
             report.verdict = member.path
-            if let hop = member.path?.nextHop.flatMap({ try? IPv4Address(parsing: $0) }), hop != report.address {
+            if let hop = member.path?.nextHop.flatMap({ try? AnyIPAddress(parsing: $0) }), hop != report.address {
                 (report.address, report.gossipAddress, report.isIndirect) = (hop, hop, member.path?.kind != .lan)
             }
             if netlink != nil { report.isRouted = (try? netlink?.lookup(report.address)) != nil }
@@ -346,6 +351,7 @@ package struct Collector {
             if tunnel == used || route?.mtu == nil { report.largeBytes = Int(tunnel.outerSize(route)) }
             (report.tunnelKind, report.tunnelTitle) = (tunnel.kind, tunnel.title)
             if tunnel == used { report.tunnelAddress = lease?.block?.base }
+            if tunnel == used, facts.ipv6 != nil { report.ipv6Gateway = lease?.block(in: .v6)?.base.advanced(by: 1) }
             report.bypassesTunnel = tunnel == used && !tunnel.encrypted && facts.ownSubnet == nil
             if let port = tunnel.port {
                 let learned = tunnel.encrypted ? peer?.endpoint.flatMap { try? HostPort(parsing: $0) }?.port : nil
@@ -424,14 +430,17 @@ package struct Collector {
         var subjects: [FirewallTrace.Subject] = []
         let hasTunnelTrouble = facts.paths.contains { $0.lacksTunnel && $0.isLive }
         if facts.lost.contains(.toContainers) || hasTunnelTrouble {
-            subjects.append(.init(traffic: .toContainers, destination: facts.ownSubnet, port: TestPacket.port))
+            subjects.append(
+                .init(
+                    traffic: .toContainers, destination: facts.ownSubnet.map { AnyIPBlock($0) }, port: TestPacket.port))
         }
         if facts.lost.contains(.fromContainers) || hasTunnelTrouble {
-            subjects.append(.init(traffic: .fromContainers, source: facts.ownSubnet, port: TestPacket.port))
+            subjects.append(
+                .init(traffic: .fromContainers, source: facts.ownSubnet.map { AnyIPBlock($0) }, port: TestPacket.port))
         }
         /// The packets from a machine and those to it.
-        func add(_ traffic: Traffic, _ address: IPv4Address, here: UInt16, there: UInt16) {
-            let machine = IPv4Block(containing: address, prefixLength: 32)
+        func add(_ traffic: Traffic, _ address: AnyIPAddress, here: UInt16, there: UInt16) {
+            let machine = AnyIPBlock(only: address)
             subjects.append(.init(traffic: traffic, source: machine, port: here))
             subjects.append(.init(traffic: traffic, destination: machine, port: there))
         }

@@ -59,7 +59,7 @@ final class ContainerProbe {
     func unrouted() -> [IPv4Address] {
         guard !isSpare, var netlink = try? NetlinkSocket() else { return [] }
         return targets.filter { target in
-            (try? netlink.route(to: target)).map { !subnet.contains($0.destination) } ?? true
+            (try? netlink.route(to: .v4(target))).map { !subnet.contains($0.destination) } ?? true
         }
     }
 
@@ -121,7 +121,7 @@ private struct Container {
     private static func bridges(of subnet: IPv4Block, _ netlink: inout NetlinkSocket) -> Set<Int32> {
         let addresses = (try? netlink.addresses()) ?? []
         return Set(
-            addresses.filter { subnet.contains($0.address) && $0.address != subnet.base }.map(\.interfaceIndex))
+            addresses.filter { subnet.contains($0.address) && $0.address.v4 != subnet.base }.map(\.interfaceIndex))
     }
 
     /// Whether a bridge with an address of the subnet takes packets: one without ports does not.
@@ -151,7 +151,7 @@ private struct Container {
         var netlink = try? NetlinkSocket()
         // The addresses of the tunnel and of the containers' gateway belong to machines, even if this one has lost them.
         let machines = Set(
-            ((try? netlink?.addresses()) ?? []).map(\.address) + [subnet.base, subnet.base.advanced(by: 1)])
+            ((try? netlink?.addresses()) ?? []).compactMap(\.address.v4) + [subnet.base, subnet.base.advanced(by: 1)])
         var seen = [Files.place(of: own)]
         var found: [Container] = []
         for path in named + processes {
@@ -163,7 +163,7 @@ private struct Container {
             else { continue }
             if var netlink = try? NetlinkSocket(),
                 // With a machine's address, a namespace is another machine of a test lab.
-                let inside = try? netlink.addresses().map(\.address).filter(subnet.contains),
+                let inside = try? netlink.addresses().compactMap(\.address.v4).filter(subnet.contains),
                 let address = inside.first, machines.isDisjoint(with: inside)
             {
                 let socket = Glibc.socket(AF_INET, Int32(SOCK_DGRAM.rawValue | SOCK_CLOEXEC.rawValue), 0)

@@ -24,7 +24,8 @@ package enum Diagnosis {
         one(KernelChecks.forwarding), KernelChecks.reversePath, one(KernelChecks.deviceMTU),
         one(BridgeChecks.cut), one(BridgeChecks.missingNetwork),
         FirewallChecks.drops, FirewallChecks.lost,
-        KernelChecks.entries, DaemonChecks.refused, DaemonChecks.skipped, DaemonChecks.settings,
+        IPv6Checks.machine, IPv6Checks.paths, KernelChecks.entries, DaemonChecks.refused, DaemonChecks.skipped,
+        DaemonChecks.settings,
         one(ManagerChecks.udev), one(ManagerChecks.networkd), one(ManagerChecks.networkdRoutes),
         one(ManagerChecks.networkManager), one(ManagerChecks.dhcpcd),
         one(PathChecks.ownAddress), PathChecks.unreachable, PathChecks.gossip, PathChecks.vxlan, PathChecks.wireGuard,
@@ -120,6 +121,7 @@ package struct Facts: Sendable {
     var counted: [String: UInt64] = [:]
     var network: IPv4Block?
     var ownSubnet: IPv4Block?
+    var ipv6: IPv6Facts?
     var backend: String?
     var carriesPackets: Bool { backend.flatMap(BackendKind.init(named:))?.carriesPackets != false }
     /// The UDP port of this node's WireGuard device.
@@ -248,7 +250,7 @@ struct PathReport {
     var node: String
     var nodeID: String
     /// The peer's address on the underlay.
-    var address: IPv4Address
+    var address: AnyIPAddress
     /// Whether that address is its router's or a relay's.
     var isIndirect = false
     /// What feltd's own probes have found.
@@ -258,7 +260,7 @@ struct PathReport {
     var liveness: Liveness
     /// Seconds since the peer was last heard. Nil if it was not heard since the daemon's start.
     var heardSeconds: Double?
-    var gossipAddress: IPv4Address
+    var gossipAddress: AnyIPAddress
     var gossipPort: UInt16 = 0
     var gossip = Port.silent
     /// The peer's end of the tunnel. Nil if packets go there without one.
@@ -285,4 +287,7 @@ struct PathReport {
     var tunnelAddress: IPv4Address?
     /// Whether that device answers a ping.
     var answersTunnel: Bool?
+    /// The first address of the peer's IPv6 subnet, and whether only IPv4 reaches its device.
+    var ipv6Gateway: AnyIPAddress?
+    var losesIPv6 = false
 }

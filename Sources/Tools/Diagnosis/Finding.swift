@@ -163,7 +163,9 @@ enum DropIn {
             """)
 
     static func networkManager(_ device: String) -> Remedy {
-        let devices = names(device, "flannel.* flannel-wg*").split(separator: " ").map { "interface-name:\($0)" }
+        let devices = names(device, "flannel.* flannel-v6.* flannel-wg*").split(separator: " ").map {
+            "interface-name:\($0)"
+        }
         return .file(
             path: "/etc/NetworkManager/conf.d/50-felt.conf",
             contents: """

@@ -9,14 +9,17 @@ struct FirewallTrace {
     /// UDP packets to follow.
     struct Subject {
         var traffic: Traffic
-        var source: IPv4Block?
-        var destination: IPv4Block?
+        var source: AnyIPBlock?
+        var destination: AnyIPBlock?
         var port: UInt16
 
         /// The condition in nft's syntax.
         fileprivate var condition: String {
-            func text(_ block: IPv4Block) -> String { block.prefixLength == 32 ? "\(block.base)" : "\(block)" }
-            let parts = [source.map { "ip saddr \(text($0))" }, destination.map { "ip daddr \(text($0))" }]
+            func text(_ block: AnyIPBlock) -> String {
+                block.prefixLength == block.family.bitWidth ? "\(block.base)" : "\(block)"
+            }
+            let ip = (source ?? destination)?.family == .v6 ? "ip6" : "ip"
+            let parts = [source.map { "\(ip) saddr \(text($0))" }, destination.map { "\(ip) daddr \(text($0))" }]
             return (parts.compactMap(\.self) + ["udp dport \(port)"]).joined(separator: " ")
         }
 
@@ -78,8 +81,8 @@ struct FirewallTrace {
 
 /// A dropped packet in the output of `nft monitor trace`.
 struct TracedDrop: Equatable {
-    var source: IPv4Address
-    var destination: IPv4Address
+    var source: AnyIPAddress
+    var destination: AnyIPAddress
     var port: UInt16
     var chain: String
     var rule: String?
@@ -110,8 +113,8 @@ struct TracedDrop: Equatable {
         func value(_ name: String) -> Substring? {
             text.firstRange(of: name).map { text[$0.upperBound...].prefix { $0 != " " } }
         }
-        guard let source = value(" ip saddr ").flatMap({ try? IPv4Address(parsing: $0) }),
-            let destination = value(" ip daddr ").flatMap({ try? IPv4Address(parsing: $0) }),
+        guard let source = (value(" ip saddr ") ?? value(" ip6 saddr ")).flatMap({ try? AnyIPAddress(parsing: $0) }),
+            let destination = (value(" ip daddr ") ?? value(" ip6 daddr ")).flatMap({ try? AnyIPAddress(parsing: $0) }),
             let port = value(" udp dport ").flatMap({ UInt16($0) })
         else { return nil }
         return TracedDrop(source: source, destination: destination, port: port, chain: "")

@@ -24,11 +24,12 @@ struct PathProber: ~Copyable {
     /// says so even if a firewall accepts no pings to the machine itself.
     private enum Kind: Int {
         case small, large, tunnel, size
-        case hop = 15
+        case ipv6 = 14
+        case hop
     }
 
     private struct Ping {
-        var address: IPv4Address
+        var address: AnyIPAddress
         var sequence: UInt16
         var bytes = 0
         var hops: Int32 = 64
@@ -36,6 +37,8 @@ struct PathProber: ~Copyable {
 
     private var reports: [PathReport]
     private let raw: Descriptor
+    /// Not open on a kernel without IPv6.
+    private let rawIPv6: Descriptor
     private let identifier = UInt16.random(in: 0 ... .max)
     private var answered: Set<UInt16> = []
 
@@ -48,11 +51,14 @@ struct PathProber: ~Copyable {
     }
 
     private init(_ reports: [PathReport]) throws(DoctorFailure) {
-        let number = socket(AF_INET, Int32(SOCK_RAW.rawValue | SOCK_CLOEXEC.rawValue), Int32(IPPROTO_ICMP))
+        let number = ICMPPacket.openSocket(.v4)
         guard number >= 0 else { throw DoctorFailure("no ping can be sent: \(errorText(errno))") }
         // Sets DF, and ignores path MTUs that the kernel remembers: a packet leaves whole or not at all.
         var discover = IP_PMTUDISC_PROBE
         setsockopt(number, Int32(IPPROTO_IP), IP_MTU_DISCOVER, &discover, socklen_t(MemoryLayout<Int32>.size))
+        let other = ICMPPacket.openSocket(.v6)
+        setsockopt(other, Int32(IPPROTO_IPV6), IPV6_MTU_DISCOVER, &discover, socklen_t(MemoryLayout<Int32>.size))
+        rawIPv6 = Descriptor(owning: other)
         raw = Descriptor(owning: number)
         self.reports = Array(reports.prefix(Self.mostPeers))
     }
@@ -73,7 +79,10 @@ struct PathProber: ~Copyable {
             pings.append(Ping(address: report.address, sequence: sequence(index, .small)))
             pings.append(
                 Ping(address: report.address, sequence: sequence(index, .large), bytes: report.largeBytes))
-            if let tunnel = report.tunnelAddress {
+            if let gateway = report.ipv6Gateway {
+                pings.append(Ping(address: gateway, sequence: sequence(index, .ipv6)))
+            }
+            if let tunnel = report.tunnelAddress.map(AnyIPAddress.v4) {
                 pings.append(Ping(address: tunnel, sequence: sequence(index, .tunnel)))
                 // Where a container may be.
                 pings.append(Ping(address: tunnel.advanced(by: 2), sequence: sequence(index, .hop), hops: 1))
@@ -92,6 +101,9 @@ struct PathProber: ~Copyable {
             if let vxlan = port.vxlan { reports[index].vxlan = vxlan.answer }
             reports[index].answers = answered.contains(sequence(index, .small))
             reports[index].answersLarge = answered.contains(sequence(index, .large))
+            reports[index].losesIPv6 =
+                reports[index].ipv6Gateway != nil && answered.contains(sequence(index, .tunnel))
+                && !answered.contains(sequence(index, .ipv6))
             if reports[index].tunnelAddress != nil {
                 reports[index].answersTunnel = [.tunnel, .hop].contains { answered.contains(sequence(index, $0)) }
                 // The hop answers from the machine's own address, which may pass where a container's does not.
@@ -133,11 +145,9 @@ struct PathProber: ~Copyable {
                 isSentAgain = true
                 for ping in pings where awaited[ping.sequence] != nil { send(ping) }
             }
-            var waited = pollfd(fd: raw.number, events: Int16(POLLIN), revents: 0)
-            guard poll(&waited, 1, 50) > 0 else { continue }
-            var buffer = [UInt8](repeating: 0, count: 2_048)
-            let count = recv(raw.number, &buffer, buffer.count, Int32(MSG_DONTWAIT))
-            guard count > 0, let packet = ICMPPacket(Array(buffer[..<count])),
+            var waited = [raw.number, rawIPv6.number].map { pollfd(fd: $0, events: Int16(POLLIN), revents: 0) }
+            guard poll(&waited, 2, 50) > 0, let ready = waited.first(where: { $0.revents != 0 }),
+                let packet = ICMPPacket.receive(from: ready.fd).flatMap(ICMPPacket.init),
                 let echo = packet.isEchoReply ? packet : packet.expiredRequest, echo.identifier == identifier,
                 awaited[echo.sequence] == (packet.isEchoReply ? echo.source : echo.destination)
             else { continue }
@@ -148,11 +158,15 @@ struct PathProber: ~Copyable {
 
     /// A packet that the kernel refuses to send does not reach the peer either.
     private func send(_ ping: Ping) {
+        let family = ping.address.family
         let packet = ICMPPacket.request(
-            identifier: identifier, sequence: ping.sequence, padding: max(0, ping.bytes - Self.headers))
+            identifier: identifier, sequence: ping.sequence,
+            padding: max(0, ping.bytes - Self.headers - Int(family.extraHeader)), family: family)
         var hops = ping.hops
         setsockopt(raw.number, Int32(IPPROTO_IP), IP_TTL, &hops, socklen_t(MemoryLayout<Int32>.size))
-        _ = ping.address.withSocketAddress { sendto(raw.number, packet, packet.count, 0, $0, $1) }
+        _ = ping.address.withSocketAddress {
+            sendto(family == .v4 ? raw.number : rawIPv6.number, packet, packet.count, 0, $0, $1)
+        }
     }
 }
 
@@ -163,10 +177,10 @@ private final class PortProbe {
     private var code: Int32 = 0
 
     /// Nil for port 0.
-    init?(_ address: IPv4Address, _ port: UInt16) {
+    init?(_ address: AnyIPAddress, _ port: UInt16) {
         guard port != 0 else { return nil }
         let type = Int32(SOCK_DGRAM.rawValue | SOCK_CLOEXEC.rawValue | SOCK_NONBLOCK.rawValue)
-        let number = Glibc.socket(AF_INET, type, 0)
+        let number = Glibc.socket(address.family.number, type, 0)
         guard number >= 0 else { return nil }
         socket = Descriptor(owning: number)
         if address.withSocketAddress(port: port, { connect(number, $0, $1) }) == 0 { send() }

@@ -65,8 +65,16 @@ package struct FlannelDocument {
                     + "vxlan first")
         }
         do { settings = try Self.clusterSettings(backend, taking: &values) } catch { throw config.error("\(error)") }
+        // flannel draws a machine's two subnets independently, so its IPv6 leases cannot be kept.
+        let ipv6 = ["ipv6", "ipv6-network"].filter { values.removeValue(forKey: $0) != nil }.compactMap {
+            flannel.settings[$0]
+        }
         nodeSettings = values
-        leftOut = (flannel.unsupported + flannel.leftOut).map { "leave out \($0.key): \($0.text)" }
+        leftOut =
+            (flannel.unsupported + flannel.leftOut).map { "leave out \($0.key): \($0.text)" }
+            + ipv6.map {
+                "leave out \($0.key): IPv6 leases are not taken over; feltd --ipv6 gives containers new addresses"
+            }
         try readLeases(of: config.name, in: dump)
     }
 

@@ -208,7 +208,8 @@ enum NodeTable {
         return """
             <tr class="\(row.classes)" data-node="\(row.nodeID.html)"><td>\(row.state.icon(isSelf: row.isSelf))\
             <span class="word">\(state)</span></td><td class="node">\(row.name.cut(64).html)</td>\
-            <td class="subnet">\((lease?.subnet ?? "–").html)</td>\(path(row.path))\
+            <td class="subnet">\((lease?.subnet ?? "–").html)\
+            \(lease?.ipv6Subnet.map { "<br><small>\($0.html)</small>" } ?? "")</td>\(path(row.path))\
             <td class="number">\(row.roundTrip.map(milliseconds) ?? "–")</td>\
             <td class="wide">\(row.address.html)</td><td class="wide">\((lease?.leaseClass.rawValue ?? "–").html)</td>\
             <td class="wide number">\(held)</td><td class="wide number">\(heard)</td>\

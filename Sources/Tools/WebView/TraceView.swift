@@ -10,7 +10,8 @@ enum TraceView {
         let state = NodeState(owner.liveness)
         let roundTrip = snapshot.members.first { $0.nodeID == owner.nodeID }?.rttMilliseconds
         var facts = [
-            ("Subnet", owner.subnet), ("Owner", owner.node), ("Endpoint", owner.publicIP), ("Backend", owner.backend),
+            ("Subnet", trace.prefix ?? owner.subnet), ("Owner", owner.node), ("Endpoint", owner.publicIP),
+            ("Backend", owner.backend),
             ("Class", owner.leaseClass.rawValue),
         ]
         if let path = owner.path { facts.append(("Path", path.isProven ? path.details : path.words)) }
@@ -75,9 +76,12 @@ struct TraceResult: Codable, Sendable {
     }
 
     /// The owner's subnet if the address is in it. Its machine's public address is reached without the overlay.
-    var subnet: String? {
-        guard let owner, let target = try? IPv4Address(parsing: address), owner.contains(target) else { return nil }
-        return owner.subnet
+    var subnet: String? { prefix == nil ? nil : owner?.subnet }
+
+    /// The same in the address's family.
+    var prefix: String? {
+        guard let owner, let target = try? AnyIPAddress(parsing: address), owner.contains(target) else { return nil }
+        return owner.block(in: target.family)?.description
     }
 
     /// - Parameter wanted: what the kernel should hold for the subnet.
@@ -86,7 +90,11 @@ struct TraceResult: Codable, Sendable {
         switch wanted {
         case .success(let wanted):
             let member = snapshot.members.first { $0.nodeID == owner.nodeID }
-            steps = TraceSteps(owner: owner, member: member, wanted: wanted, kernel: status.dataplane).all
+            steps =
+                TraceSteps(
+                    owner: owner, subnet: prefix ?? owner.subnet, member: member, wanted: wanted,
+                    kernel: status.dataplane
+                ).all
         case .failure(let error): problem = "feltd does not tell the steps: \(error.message)"
         }
     }
@@ -96,15 +104,16 @@ struct TraceResult: Codable, Sendable {
 /// refused it.
 private struct TraceSteps {
     let owner: LeaseInfo
+    let subnet: String
     let member: MemberInfo?
     let wanted: DataplaneInfo
     let kernel: StatusInfo.Dataplane
 
     var all: [TraceStep] {
         guard !owner.isSelf else {
-            return [.init("route", expected: "\(owner.subnet) on a device of this machine", actual: nil)]
+            return [.init("route", expected: "\(subnet) on a device of this machine", actual: nil)]
         }
-        guard let (route, tunnel) = wanted.path(to: owner.subnet) else {
+        guard let (route, tunnel) = wanted.path(to: subnet) else {
             return [wanted.skippedStep(to: owner, actual: nil)]
         }
         let first = step("route", wanted.text(route), ["route \(route.subnet)", "device", "dataplane"])

@@ -232,7 +232,7 @@ struct ImportCommand: ParsableCommand {
     private func ownAddresses() throws -> [IPv4Address] {
         guard let publicIP else {
             var socket = try NetlinkSocket()
-            return try socket.addresses().map(\.address).filter { !$0.isLoopback }.sorted()
+            return try socket.addresses().compactMap(\.address.v4).filter { !$0.isLoopback }.sorted()
         }
         do {
             return [try IPv4Address(parsing: publicIP)]

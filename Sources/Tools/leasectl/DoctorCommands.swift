@@ -42,9 +42,9 @@ struct Doctor: ParsableCommand {
         _ = try suspect()
     }
 
-    private func suspect() throws -> IPv4Address? {
+    private func suspect() throws -> AnyIPAddress? {
         do {
-            return try from.map { try IPv4Address(parsing: $0) }
+            return try from.map { try AnyIPAddress(parsing: $0) }
         } catch {
             throw ValidationError("--from: \(error)")
         }
@@ -154,7 +154,8 @@ struct Cleanup: ParsableCommand {
         let found = try driver.leftovers(of: ownership)
         let network = settings?.pool.network
         let devices = found.compactMap { if case .deleteLink(_, let name) = $0 { name } else { nil } }
-        let rules = try FirewallKeeper.clean(network, of: options.instance, devices: devices, dryRun: true)
+        let rules = try FirewallKeeper.clean(
+            network, ipv6Network: ownership.ipv6Network, of: options.instance, devices: devices, dryRun: true)
         var rows = found.map(removal)
         rows += rules.map { Removal(kind: "firewall", object: $0, staysForFlannel: forFlannel ? false : nil) }
         var refused: [ChangeFailure] = []
@@ -162,7 +163,8 @@ struct Cleanup: ParsableCommand {
             refused = try Progress.during("\(forFlannel ? "handing over" : "removing") \(rows.count) things") {
                 let failures =
                     try forFlannel ? driver.handOverToFlannel(found).failures : driver.cleanup(ownership).failures
-                _ = try FirewallKeeper.clean(network, of: options.instance, devices: devices)
+                _ = try FirewallKeeper.clean(
+                    network, ipv6Network: ownership.ipv6Network, of: options.instance, devices: devices)
                 BootRules(stateDirectory: Files.parent(of: options.database)).remove()
                 options.nameFiles.removeHosts()
                 if forFlannel { try releaseClaim() }

@@ -8,13 +8,13 @@ internal import Inspection
 extension GlobalOptions {
     /// Compares the kernel with what feltd or, while it is down, its database says.
     /// - Parameter address: reads only the entries for the subnet of this address.
-    fileprivate func inspector(for address: IPv4Address? = nil) throws -> Inspector {
+    fileprivate func inspector(for address: AnyIPAddress? = nil) throws -> Inspector {
         let (leases, stored) = try leases()
         if let stored {
             return try Inspector(wanted: stored.dataplane(of: instance), leases: leases, isRunning: false)
         }
         // An address that nobody holds still needs the cluster's network.
-        let subnet = address.map { address in leases.first { $0.contains(address) }?.subnet ?? "\(address)/32" }
+        let subnet = address.map { address in leases.first { $0.contains(address) }?.subnet ?? "0.0.0.0/32" }
         let wanted = try connect().call(ControlMethods.dataplane, LeaseSelection(subnet: subnet))
         return try Inspector(wanted: wanted, leases: leases, isRunning: true)
     }
@@ -22,19 +22,28 @@ extension GlobalOptions {
     /// Finds where packets for a node or a container go.
     /// - Parameter text: an address, a container's name, or what selects a lease: then its gateway's address is returned.
     /// - Returns: the address, and the lease that contains it. Nil if nobody holds it.
-    fileprivate func destination(_ text: String) throws -> (address: IPv4Address, lease: LeaseInfo?) {
+    fileprivate func destination(_ text: String, ipv6: Bool) throws -> (address: AnyIPAddress, lease: LeaseInfo?) {
         let leases = try leases().leases
-        if let address = try? IPv4Address(parsing: text) { return (address, leases.first { $0.contains(address) }) }
+        if let address = try? AnyIPAddress(parsing: text) { return (address, leases.first { $0.contains(address) }) }
         do {
             let lease = try LeaseSelection(parsing: text).pick(from: leases)
-            return (try IPv4Block(parsing: lease.subnet).base.advanced(by: 1), lease)
+            guard let subnet = lease.block(in: ipv6 || text == lease.ipv6Subnet ? .v6 : .v4) else {
+                throw ControlError(.conflict, "\(lease.node) has no IPv6 subnet; run `feltd up --ipv6` there")
+            }
+            return (subnet.base.advanced(by: 1), lease)
         } catch let error as ControlError where error.code != .conflict {
             guard let containers = try? containers(called: text) else { throw error }
             guard let container = containers.first else {
                 throw error.code == .notFound
                     ? ControlError(.notFound, "\(error), and for containers `leasectl names`") : error
             }
-            return try destination(container.address)
+            guard
+                let address = containers.map(\.address).first(where: { $0.contains(":") == ipv6 })
+                    ?? (ipv6 ? nil : container.address)
+            else {
+                throw ControlError(.notFound, "\(quoted(text)) has no IPv6 address; see `leasectl names`")
+            }
+            return try destination(address, ipv6: ipv6)
         }
     }
 }
@@ -58,13 +67,15 @@ struct Trace: ParsableCommand {
     @OptionGroup(visibility: .hidden) var options: GlobalOptions
     @Flag(help: "Send a ping, too.")
     var probe = false
+    @Flag(name: [.customShort("6"), .customLong("ipv6")], help: "Use the IPv6 address of the node or container.")
+    var ipv6 = false
     @Argument(
         help: ArgumentHelp("A node's name or nodeID, or a container's name or address.", valueName: "node|container"),
         completion: Completion.nodes)
     var target: String
 
     func run() throws {
-        let target = try options.destination(self.target).address
+        let target = try options.destination(self.target, ipv6: ipv6).address
         var trace = try options.inspector(for: target).trace(target)
         if probe {
             trace.probe = Progress.during("sending a packet to \(trace.owner ?? "\(target)")") {
@@ -78,12 +89,13 @@ struct Trace: ParsableCommand {
 
     /// Pings the owner's gateway, the first address of its subnet. A node without containers has no gateway address:
     /// only its VXLAN device answers, at the subnet's base.
-    private func probe(_ trace: TraceInfo, _ target: IPv4Address) -> ProbeResult? {
-        guard let subnet = trace.subnet.flatMap({ try? IPv4Block(parsing: $0) }) else {
+    private func probe(_ trace: TraceInfo, _ target: AnyIPAddress) -> ProbeResult? {
+        guard let subnet = trace.subnet.flatMap({ try? AnyIPBlock(parsing: $0) }) else {
             return trace.kind == "outside" ? EchoProbe.run(to: target, limit: pingLimit) : nil
         }
         var result = EchoProbe.run(to: subnet.base.advanced(by: 1), limit: pingLimit)
-        guard !result.ok, trace.kind == "peer", trace.steps.contains(where: { $0.name == "fdb" }) else { return result }
+        guard !result.ok, subnet.family == .v4, trace.kind == "peer", trace.steps.contains(where: { $0.name == "fdb" })
+        else { return result }
         let base = EchoProbe.run(to: subnet.base, limit: pingLimit)
         result.message +=
             base.ok
@@ -128,6 +140,8 @@ struct Ping: ParsableCommand {
     @OptionGroup(visibility: .hidden) var options: GlobalOptions
     @Option(name: .shortAndLong, help: ArgumentHelp("How many packets, one a second.", valueName: "number"))
     var count = 1
+    @Flag(name: [.customShort("6"), .customLong("ipv6")], help: "Use the IPv6 address of the node or container.")
+    var ipv6 = false
     @Argument(
         help: ArgumentHelp("A node's name or nodeID, or a container's name or address.", valueName: "node|container"),
         completion: Completion.nodes)
@@ -138,7 +152,7 @@ struct Ping: ParsableCommand {
     }
 
     func run() throws {
-        let (address, holder) = try options.destination(target)
+        let (address, holder) = try options.destination(target, ipv6: ipv6)
         guard let lease = holder else {
             throw ControlError(.notFound, "nobody holds \(address); see `leasectl list`")
         }
@@ -155,14 +169,14 @@ struct Ping: ParsableCommand {
         if !isAnswered { throw ExitCode(Status.unhealthy) }
     }
 
-    private func ping(_ address: IPv4Address, _ lease: LeaseInfo) -> ProbeResult {
+    private func ping(_ address: AnyIPAddress, _ lease: LeaseInfo) -> ProbeResult {
         var result = EchoProbe.run(to: address, limit: pingLimit)
-        guard !result.ok, !lease.isSelf, let base = lease.block?.base, address == base.advanced(by: 1) else {
+        guard !result.ok, !lease.isSelf, let base = lease.block(in: .v4)?.base, address == base.advanced(by: 1) else {
             return result
         }
         // A node without containers has no gateway address. Its VXLAN device has the subnet's base.
         let device = EchoProbe.run(to: base, limit: pingLimit)
-        guard !device.ok, let machine = try? IPv4Address(parsing: lease.publicIP) else { return device }
+        guard !device.ok, let machine = try? AnyIPAddress(parsing: lease.publicIP) else { return device }
         result.message +=
             EchoProbe.run(to: machine, limit: pingLimit).ok
             ? "; its machine answers at \(machine): `leasectl doctor` says why" : ", nor from its machine at \(machine)"

@@ -64,6 +64,7 @@ struct List: ParsableCommand {
         let isEncrypted = isWide && leases.contains { $0.wireGuard != nil }
         let hasPaths = leases.contains { $0.path != nil }
         let pathColumns: [Table.Column] = hasPaths ? ["TUNNEL", "TRAFFIC", "MTU", "PROVEN", .state("PATH")] : []
+        let hasIPv6 = leases.contains { $0.ipv6Subnet != nil }
         let rows = leases.map { lease in
             // The state of an owner that does not answer matters more than the class of its claim.
             let state =
@@ -78,18 +79,19 @@ struct List: ParsableCommand {
                 ] + (isEncrypted ? encryption(lease.wireGuard) : []) + (hasPaths ? path(lease.path) : [])
                 : [subnet, lease.node, state, lease.publicIP, age]
         }
-        return Table(
-            columns: isWide
-                ? [
-                    "SUBNET", "NODE", .state("STATE"), .state("CLASS"), .state("LIVENESS"), "ENDPOINT", "BACKEND",
-                    "VTEPMAC", "AGE", "SEEN", "EPOCH", "NODEID",
-                ] + (isEncrypted ? ["WIREGUARD", "HANDSHAKE", "RECEIVED", "SENT"] : []) + pathColumns
-                    // At most 80 characters with the blanks between.
-                : [
-                    .init("SUBNET", longest: 20), .init("NODE", longest: 20), .state("STATE", longest: 12),
-                    .init("ENDPOINT", longest: 15), .init("AGE", longest: 5),
-                ],
-            rows: rows)
+        let columns: [Table.Column] =
+            isWide
+            ? [
+                "SUBNET", "NODE", .state("STATE"), .state("CLASS"), .state("LIVENESS"), "ENDPOINT", "BACKEND",
+                "VTEPMAC", "AGE", "SEEN", "EPOCH", "NODEID",
+            ] + (isEncrypted ? ["WIREGUARD", "HANDSHAKE", "RECEIVED", "SENT"] : []) + pathColumns
+                // Without IPv6, at most 80 characters with the blanks between.
+            : [
+                .init("SUBNET", longest: 20), .init("NODE", longest: 20), .state("STATE", longest: 12),
+                .init("ENDPOINT", longest: 39), .init("AGE", longest: 5),
+            ]
+        guard hasIPv6 else { return Table(columns: columns, rows: rows) }
+        return Table(columns: columns + ["IPV6"], rows: zip(rows, leases).map { $0 + [$1.ipv6Subnet ?? "-"] })
     }
 }
 
@@ -185,11 +187,12 @@ struct ShowStatus: ParsableCommand {
         let state = status.state + (status.ready ? ", ready" : ", not ready")
         let counts =
             "\(peers.alive) alive, \(peers.suspect) suspect, \(peers.unreachable) unreachable, \(peers.left) left"
+        let lease = (status.lease ?? "none") + (pool.ipv6Subnet.map { ", \($0)" } ?? "")
         let sync = "\(plane.inSync ? "in sync" : "not in sync"), \(plane.desired) entries"
         var facts: [Table.Fact] = [
             ("Node", "\(status.node) (\(status.nodeID.prefix(8)))", .plain), ("Cluster", status.cluster, .plain),
             ("State", state, status.ready ? Tone(state: status.state) : .bad),
-            ("Lease", status.lease ?? "none", .plain),
+            ("Lease", lease, .plain),
             ("Backend", plane.automatic == true ? "auto" : status.backend, .plain),
             ("Peers", counts, peers.unreachable > 0 ? .bad : peers.suspect > 0 ? .doubtful : .good),
             (

@@ -13,8 +13,8 @@ import Testing
         var underlay: UInt32 = 1
         var pings = 0
 
-        static func address(_ network: UInt32, _ host: UInt32 = 1) -> IPv4Address {
-            IPv4Address(bits: 0x0A00_0000 | network << 8 | host)
+        static func address(_ network: UInt32, _ host: UInt32 = 1) -> AnyIPAddress {
+            .v4(IPv4Address(bits: 0x0A00_0000 | network << 8 | host))
         }
 
         mutating func run(_ peers: [UnderlayTrial.Peer], working: [UInt32]) {
@@ -24,7 +24,7 @@ import Testing
             while let next = trial.nextDeadline {
                 now = next
                 for effect in trial.handle(.tick, at: now) {
-                    if case .move(let address) = effect { underlay = address.bits >> 8 & 255 }
+                    if case .move(let address) = effect { underlay = (address.v4?.bits ?? 0) >> 8 & 255 }
                     guard case .ping(let node, let endpoint) = effect, let target = endpoint.address.v4 else {
                         continue
                     }
@@ -40,7 +40,7 @@ import Testing
     private func peer(_ host: UInt32, in networks: [UInt32], isReached: Bool = true) -> UnderlayTrial.Peer {
         let routes = networks.map {
             UnderlayTrial.Route(
-                endpoint: Endpoint(address: .v4(Bench.address($0, host)), port: 8473),
+                endpoint: Endpoint(address: Bench.address($0, host), port: 8473),
                 exit: .init(source: Bench.address($0), isOnLink: true))
         }
         return UnderlayTrial.Peer(nodeID: NodeID(bits: UInt128(host)), routes: routes, isReached: isReached)

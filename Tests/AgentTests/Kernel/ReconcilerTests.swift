@@ -20,7 +20,7 @@ import Testing
             situation = Reconciler.Situation(mayBegin: true, holding: .subnet(try Self.subnet()))
             reconciler = Reconciler(
                 underlay: Underlay(
-                    interfaceIndex: 2, name: "eth0", address: try IPv4Address(parsing: "192.0.2.1"), prefixLength: 24,
+                    interfaceIndex: 2, name: "eth0", address: try AnyIPAddress(parsing: "192.0.2.1"), prefixLength: 24,
                     mtu: 1_500))
         }
 

@@ -56,7 +56,7 @@ import Testing
         let main = try UDPSocket(binding: Endpoint(address: localhost, port: 0))
         let branch = try #require(main.branch(at: 3, mask: 2))
         let (sender, source) = (try #require(UDPSocket.onLoopback()), IPv4Address(bits: 0x7F40_0007))
-        for flags: UInt8 in [2, 0] { sender.send([70, 76, 1, flags], to: main.localEndpoint, from: source) }
+        for flags: UInt8 in [2, 0] { sender.send([70, 76, 1, flags], to: main.localEndpoint, from: .v4(source)) }
         for (socket, flags) in [(main, UInt8(0)), (branch, 2)] {
             var received: [ReceivedDatagram] = []
             socket.receive(
@@ -65,7 +65,7 @@ import Testing
                     return -1
                 }, datagrams: { received += $0 }, unreachable: { _ in })
             try #require(received.map(\.bytes) == [[70, 76, 1, flags]])
-            #expect(received[0].source.address == .v4(source) && received[0].destination == localhost.v4)
+            #expect(received[0].source.address == .v4(source) && received[0].destination == localhost)
         }
         #expect(throws: SocketError.self) { try UDPSocket(binding: main.localEndpoint) }
     }

@@ -122,9 +122,9 @@ import Testing
             beforeSleep: {
                 rounds += 1
                 if received.count >= 2 || rounds > 100 { receiver.stop() }
-                receiver.send(Array(initiation(1)), to: ports[0], from: own)
-                sender.send(Array(initiation(9)), to: ports[1], from: other)
-                sender.send(Array(initiation(2)), to: ports[1], from: own)
+                receiver.send(Array(initiation(1)), to: ports[0], from: .v4(own))
+                sender.send(Array(initiation(9)), to: ports[1], from: .v4(other))
+                sender.send(Array(initiation(2)), to: ports[1], from: .v4(own))
                 return 300
             }, datagrams: { received += $0.map(\.bytes) }, unreachable: { _ in })
         #expect(Set(received) == [Array(initiation(2))])

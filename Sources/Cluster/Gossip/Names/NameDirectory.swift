@@ -11,12 +11,12 @@ package struct NameDirectory: Sendable {
     package struct Machine: Equatable, Sendable {
         package var list: SignedDocument
         package var name: String
-        /// The subnet that is routed to it.
-        package var subnet: IPv4Block?
+        /// The subnets that are routed to it.
+        package var subnets: [AnyIPBlock]
         package var isLive: Bool
 
-        package init(list: SignedDocument, name: String, subnet: IPv4Block?, isLive: Bool) {
-            (self.list, self.name, self.subnet, self.isLive) = (list, name, subnet, isLive)
+        package init(list: SignedDocument, name: String, subnets: [AnyIPBlock], isLive: Bool) {
+            (self.list, self.name, self.subnets, self.isLive) = (list, name, subnets, isLive)
         }
     }
 
@@ -34,6 +34,7 @@ package struct NameDirectory: Sendable {
     package static let mostNames = 20_000
     /// More might not fit 512 bytes, and a resolver that retries over TCP does not reach Felt.
     package static let mostAddresses = 16
+    package static let mostIPv6Addresses = 10
 
     private let own: NodeID
     package private(set) var listings: [NodeID: Listing] = [:]
@@ -67,18 +68,23 @@ package struct NameDirectory: Sendable {
             changed.insert(node)
         }
         for (node, machine) in machines where listings[node] == nil {
-            let published = NameList(encoded: machine.list.body, in: machine.subnet).entries.count
+            let published = NameList(encoded: machine.list.body, in: machine.subnets).entries.count
             listings[node] = Listing(machine: machine, label: NameLabel(machine: machine.name), published: published)
         }
         let share = share
         for (node, listing) in listings where listing.entries.count != min(listing.published, share) {
-            let entries = NameList(encoded: listing.machine.list.body, in: listing.machine.subnet).entries.prefix(share)
+            let entries = NameList(encoded: listing.machine.list.body, in: listing.machine.subnets).entries.prefix(
+                share)
             affected.formUnion((listing.entries + entries).lazy.map(\.label))
             listings[node]?.entries = Array(entries)
             listings[node]?.answers = Array(repeating: (false, false), count: entries.count)
             changed.insert(node)
         }
-        return affected.isEmpty ? changed : changed.union(select(affected))
+        for family in IPFamily.allCases
+        where !affected.isEmpty && machines.values.contains(where: { $0.subnets[family] != nil }) {
+            changed.formUnion(select(affected, in: family))
+        }
+        return changed
     }
 
     /// A machine's names in the format of hosts(5): a file for each eighth of its subnet that has any, named after
@@ -87,16 +93,24 @@ package struct NameDirectory: Sendable {
     /// dnsmasq reads a changed file whole, and searches all names for each line. It also skips a line that another file
     /// has, and would lose it with that file. So the files are short, and an address always stays in the same one.
     package func hosts(of node: NodeID, suffix: String) -> [String: String] {
-        guard let listing = listings[node], let subnet = listing.machine.subnet else { return [:] }
-        let mask = ~(UInt32.max >> (subnet.prefixLength + 3))
+        guard let listing = listings[node] else { return [:] }
+        let length = (listing.machine.subnets[.v4]?.prefixLength ?? 0) + 3
         var files: [String: String] = [:]
         for (entry, answers) in zip(listing.entries, listing.answers) {
             var names = answers.short ? " \(entry.label).\(suffix)" : ""
             if answers.full, let machine = listing.label { names = " \(entry.label).\(machine).\(suffix)" + names }
-            let file = "\(IPv4Address(bits: entry.address.bits & mask))"
+            let file = Self.file(for: entry.address, length: min(length, 32))
             if !names.isEmpty { files[file, default: ""] += "\(entry.address)\(names)\n" }
         }
         return files
+    }
+
+    /// Runtimes count IPv6 addresses up from the start of the subnet, so the last byte spreads them.
+    private static func file(for address: AnyIPAddress, length: Int) -> String {
+        switch address {
+        case .v4(let address): "\(IPv4Address(bits: address.bits & ~(.max >> length)))"
+        case .v6(let address): "\(IPv6Address(bits: address.bits & (.max << 64 | 0xE0)))"
+        }
     }
 
     /// The most names of one machine with which the cluster keeps its limit.
@@ -112,13 +126,18 @@ package struct NameDirectory: Sendable {
 
     /// Chooses the addresses for these names.
     /// - Returns: the machines for which the choice has changed.
-    private mutating func select(_ labels: Set<NameLabel>) -> Set<NodeID> {
+    private mutating func select(_ labels: Set<NameLabel>, in family: IPFamily) -> Set<NodeID> {
+        let most = family == .v4 ? Self.mostAddresses : Self.mostIPv6Addresses
         let seed = UInt64(truncatingIfNeeded: own.bits >> 64)
+        var live: Set<NameLabel> = []
         var candidates: [(label: NameLabel, rank: UInt64, node: NodeID, place: Int)] = []
         for (node, listing) in listings {
             let tier: UInt64 = node == own ? 0 : listing.machine.isLive ? 1 : 2
             for (place, entry) in listing.entries.enumerated() where labels.contains(entry.label) {
-                let rank = tier << 62 | Mixing.mix(seed ^ UInt64(entry.address.bits)) >> 2
+                if listing.machine.isLive { live.insert(entry.label) }
+                guard entry.address.family == family else { continue }
+                let bits = entry.address.v6?.bits ?? UInt128(entry.address.v4?.bits ?? 0)
+                let rank = tier << 62 | Mixing.mix(seed ^ UInt64(truncatingIfNeeded: bits ^ bits >> 32)) >> 2
                 candidates.append((entry.label, rank, node, place))
             }
         }
@@ -129,14 +148,14 @@ package struct NameDirectory: Sendable {
         while let first = rest.first {
             let group = rest.prefix { $0.label == first.label }
             rest = rest.dropFirst(group.count)
-            let isAnyLive = listings[first.node]?.machine.isLive
+            let isAnyLive = live.contains(first.label)
             var counts: [NameLabel?: Int] = [:]
             for (position, (_, _, node, place)) in group.enumerated() {
                 let machine = listings[node]?.label
                 counts[machine, default: 0] += 1
                 let answers = (
-                    short: position < Self.mostAddresses && listings[node]?.machine.isLive == isAnyLive,
-                    full: counts[machine, default: 0] <= Self.mostAddresses
+                    short: position < most && listings[node]?.machine.isLive == isAnyLive,
+                    full: counts[machine, default: 0] <= most
                 )
                 guard let former = listings[node]?.answers[place], former != answers else { continue }
                 listings[node]?.answers[place] = answers

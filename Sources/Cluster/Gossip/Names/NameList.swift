@@ -37,9 +37,9 @@ package struct NameLabel: Hashable, Sendable, CustomStringConvertible {
 package struct NameList: Sendable {
     package struct Entry: Hashable, Sendable {
         package var label: NameLabel
-        package var address: IPv4Address
+        package var address: AnyIPAddress
 
-        fileprivate var encodedLength: Int { 6 + label.description.utf8.count }
+        fileprivate var encodedLength: Int { 2 + address.family.bitWidth / 8 + label.description.utf8.count }
     }
 
     /// Bytes of an encoded list.
@@ -52,13 +52,13 @@ package struct NameList: Sendable {
     package private(set) var problems: [String] = []
 
     /// Reads a peer's list. Skips repeated entries, malformed labels, and addresses outside the peer's subnet.
-    package init(encoded: [UInt8], in subnet: IPv4Block?) {
+    package init(encoded: [UInt8], in subnets: [AnyIPBlock]) {
         var reader = ByteReader(encoded)
         var seen: Set<Entry> = []
         while let address = try? reader.address(), let length = try? reader.integer(UInt8.self),
             let bytes = try? reader.slice(Int(length))
         {
-            guard let address = address.v4, subnet?.contains(address) == true, let label = NameLabel(exactly: bytes)
+            guard subnets[address.family]?.contains(address) == true, let label = NameLabel(exactly: bytes)
             else { continue }
             let entry = Entry(label: label, address: address)
             if seen.insert(entry).inserted { entries.append(entry) }
@@ -67,14 +67,14 @@ package struct NameList: Sendable {
 
     /// Reads texts with lines of `ADDRESS NAME…`. Short texts come first, so that a long one cannot displace them.
     /// - Parameter sources: the texts, by what problems call them.
-    package init(sources: [String: String], in subnet: IPv4Block?) {
+    package init(sources: [String: String], in subnets: [AnyIPBlock]) {
         var seen: Set<Entry> = []
         var room = Self.longest
         for (source, text) in sources.sorted(by: { ($0.value.utf8.count, $0.key) < ($1.value.utf8.count, $1.key) }) {
             var (faults, excess) = (0, 0)
             let lines = text.split(omittingEmptySubsequences: false, whereSeparator: \.isNewline)
             for (number, line) in zip(1..., lines) {
-                let (found, problem) = Self.parse(line, in: subnet)
+                let (found, problem) = Self.parse(line, in: subnets)
                 if let problem {
                     faults += 1
                     if faults <= Self.mostProblems { problems.append("\(source), line \(number): \(problem)") }
@@ -99,13 +99,14 @@ package struct NameList: Sendable {
         entries.sort { ($0.address, $0.label.description) < ($1.address, $1.label.description) }
     }
 
-    private static func parse(_ line: Substring, in subnet: IPv4Block?) -> (entries: [Entry], problem: String?) {
+    private static func parse(_ line: Substring, in subnets: [AnyIPBlock]) -> (entries: [Entry], problem: String?) {
         let words = line.split(whereSeparator: \.isWhitespace).prefix { !$0.hasPrefix("#") }
         guard let first = words.first else { return ([], nil) }
-        guard let address = try? IPv4Address(parsing: first) else {
-            return ([], "\(quoted(String(first))) is not an IPv4 address; write ADDRESS NAME…")
+        guard let address = try? AnyIPAddress(parsing: first) else {
+            return ([], "\(quoted(String(first))) is not an IP address; write ADDRESS NAME…")
         }
         guard words.count > 1 else { return ([], "\(address) has no name; write ADDRESS NAME…") }
+        let subnet = subnets[address.family]
         guard subnet?.contains(address) == true else {
             let own = subnet?.description ?? "it has none"
             return ([], "\(address) is outside this machine's subnet (\(own)); name only its own containers")
@@ -120,7 +121,7 @@ package struct NameList: Sendable {
     package var encoded: [UInt8] {
         var writer = ByteWriter()
         for entry in entries {
-            writer.address(.v4(entry.address))
+            writer.address(entry.address)
             writer.text(entry.label.description)
         }
         return writer.bytes

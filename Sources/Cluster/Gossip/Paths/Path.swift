@@ -24,6 +24,8 @@ package enum PathRank: Comparable, Hashable, Sendable {
     case translated
     /// Through another VPN.
     case tunnelled
+    /// IPv6 between two nodes that are better off with IPv4.
+    case spareIPv6
     case relayed
     /// Through a member that passes on gossip, but not the containers' packets (--no-relay).
     case gossipOnly
@@ -61,19 +63,19 @@ package struct PathStatus: Hashable, Sendable {
 
 /// An address of this machine at which peers may reach it.
 package struct LocalAddress: Hashable, Sendable {
-    package var address: IPv4Address
+    package var address: AnyIPAddress
     package var prefixLength: Int
     /// Whether the interface belongs to another VPN.
     package var isTunnel: Bool
 
-    package init(_ address: IPv4Address, prefixLength: Int, isTunnel: Bool = false) {
+    package init(_ address: AnyIPAddress, prefixLength: Int, isTunnel: Bool = false) {
         self.address = address
         self.prefixLength = prefixLength
         self.isTunnel = isTunnel
     }
 
-    func isOnLink(_ other: IPv4Address) -> Bool {
-        IPv4Block(containing: address, prefixLength: prefixLength)?.contains(other) == true
+    func isOnLink(_ other: AnyIPAddress) -> Bool {
+        AnyIPBlock(containing: address, prefixLength: prefixLength)?.contains(other) == true
     }
 }
 
@@ -97,13 +99,19 @@ struct Surroundings: Sendable {
     var endpoints: [Endpoint] = []
     var addresses: [LocalAddress] = []
     var isBehindNAT = false
+    var offersWireGuard = false
     /// The cluster's network. No path may lead through the overlay itself.
     var overlay: IPv4Block?
     /// The translated endpoints at which peers see this node, the latest first.
     private(set) var observed: [Endpoint] = []
 
     func isOwn(_ address: AnyIPAddress) -> Bool {
-        endpoints.contains { $0.address == address } || addresses.contains { .v4($0.address) == address }
+        endpoints.contains { $0.address == address } || addresses.contains { $0.address == address }
+    }
+
+    /// Whether this node has an address of the endpoint's family. True until its record is known.
+    func hasFamily(of endpoint: Endpoint) -> Bool {
+        endpoints.isEmpty || endpoints.contains { $0.address.family == endpoint.address.family }
     }
 
     /// Whether another machine can be at the endpoint. Private addresses repeat, so a peer may have this machine's.
@@ -111,20 +119,20 @@ struct Surroundings: Sendable {
         guard endpoint.port != 0, endpoint.port != endpoints.first?.port || !isOwn(endpoint.address) else {
             return false
         }
-        switch endpoint.address {
-        case .v4(let address):
-            let isOnLoopback = address.isLoopback && endpoints.first?.address.v4?.isLoopback == true
-            let isInOverlay = overlay?.contains(address) == true && !addresses.contains { $0.isOnLink(address) }
-            return isOnLoopback || address.isUsableUnicast && !isInOverlay
-        case .v6(let address):
-            return endpoints.contains { $0.address.v4 == nil } && !address.isMulticast && !address.isUnspecified
-        }
+        let address = endpoint.address
+        let isOnLoopback = address.isLoopback && endpoints.first?.address.isLoopback == true
+        let isInOverlay = overlay?.contains(address) == true && !addresses.contains { $0.isOnLink(address) }
+        return hasFamily(of: endpoint) && (isOnLoopback || address.isUsableUnicast && !isInOverlay)
     }
 
-    /// - Parameter published: the endpoints in the peer's record.
-    func rank(of endpoint: Endpoint, published: [Endpoint]) -> PathRank {
+    func rank(of endpoint: Endpoint, to peer: PeerPaths.Published) -> PathRank {
+        let (address, published) = (endpoint.address, peer.endpoints)
         guard published.contains(endpoint) else { return .translated }
-        guard let address = endpoint.address.v4 else { return .ipv6 }
+        if address.family == .v6, let own = endpoints.first?.address.v4, let other = published.first?.address.v4 {
+            // Only WireGuard can follow the path, and its longer header pays only where it avoids NAT.
+            let avoidsNAT = (own.isPrivate || other.isPrivate) && !address.isPrivate
+            return offersWireGuard && peer.offersWireGuard && avoidsNAT ? .ipv6 : .spareIPv6
+        }
         if addresses.contains(where: { !$0.isTunnel && $0.isOnLink(address) }) { return .lan }
         // Mesh VPNs give each machine a single address of the shared address space.
         let isInVPN = addresses.contains {
@@ -132,7 +140,7 @@ struct Surroundings: Sendable {
         }
         // The first endpoint may be the operator's choice.
         if isInVPN, endpoint != published.first { return .tunnelled }
-        return address.isPrivate ? .privateNetwork : .publicIPv4
+        return address.isPrivate ? .privateNetwork : address.family == .v6 ? .ipv6 : .publicIPv4
     }
 
     /// Notes that a peer sees this node at `endpoint`, and no longer at `former`.

@@ -92,7 +92,7 @@ struct PathTable: Sendable {
             if addresses != surroundings.addresses { planReview(now) }
             // A peer that saw this node at a former address of its own did not see a router.
             let lost = Set(surroundings.addresses.map(\.address)).subtracting(addresses.map(\.address))
-            for (node, found) in findings where found.seenAs?.address.v4.map(lost.contains) == true {
+            for (node, found) in findings where (found.seenAs?.address).map(lost.contains) == true {
                 findings[node]?.seenAs = nil
             }
             surroundings.addresses = addresses
@@ -189,7 +189,7 @@ struct PathTable: Sendable {
 
     private func rank(of path: Path, to peer: PeerPaths) -> PathRank {
         switch path {
-        case .direct(let endpoint): surroundings.rank(of: endpoint, published: peer.published.endpoints)
+        case .direct(let endpoint): surroundings.rank(of: endpoint, to: peer.published)
         case .relayed(let relay): peers[relay]?.published.relaysPackets == true ? .relayed : .gossipOnly
         }
     }
@@ -213,7 +213,7 @@ struct PathTable: Sendable {
     /// Whether nothing speaks against the first endpoint in the peer's record, so that no search is needed.
     private func isPlain(_ peer: PeerPaths) -> Bool {
         guard !surroundings.isBehindNAT, !peer.published.isBehindNAT, let first = peer.published.endpoints.first,
-            peer.path == .direct(first), !peer.hasMoved
+            peer.path == .direct(first), !peer.hasMoved, surroundings.hasFamily(of: first)
         else { return false }
         return peer.published.endpoints.count == 1 || surroundings.mayBePeer(first) && isBest(peer)
     }
@@ -249,7 +249,7 @@ struct PathTable: Sendable {
             planReview(now)
         }
         (surroundings.endpoints, surroundings.overlay) = (record.endpoints, overlay)
-        surroundings.isBehindNAT = record.isBehindNAT
+        (surroundings.isBehindNAT, surroundings.offersWireGuard) = (record.isBehindNAT, record.wireGuard != nil)
         guard record.isBehindNAT else { return }
         nextKeepalive = nextKeepalive ?? now
         nextReconnect = nextReconnect ?? now + Self.reconnectInterval
@@ -334,6 +334,7 @@ struct PathTable: Sendable {
         guard path != former.path || !former.works else { return }
         if path != former.path || former.isLost || !isPlain(peer) { effects.append(.changed(node)) }
         if carriesPackets(peer) { findings[node]?.relayPort = nil }
+        if peer.mayPassFirewall { nextKeepalive = nextKeepalive ?? now + Self.keepaliveInterval }
         if peer.isLive, searches[node] == nil, !isBest(peer) { search(for: node, now) }
         guard path.endpoint != nil else { return loseRelay(node, now) }
         // The peer may be the relay that other searches have lacked.
@@ -610,7 +611,8 @@ struct PathTable: Sendable {
     /// Keeps the routers' mappings, also for peers that are down: then a peer that returns needs no introduction.
     private mutating func sendKeepalives(_ now: Instant) {
         var endpoints: Set<Endpoint> = []
-        for (node, peer) in peers.all where surroundings.isBehindNAT || findings[node]?.wasIntroduced == true {
+        for (node, peer) in peers.all
+        where surroundings.isBehindNAT || peer.mayPassFirewall || findings[node]?.wasIntroduced == true {
             let isGuess = peer.lastDirect == nil && peer.published.isBehindNAT
             if let endpoint = peer.path.endpoint, !isGuess, rank(of: peer.path, to: peer) != .lan {
                 endpoints.insert(endpoint)

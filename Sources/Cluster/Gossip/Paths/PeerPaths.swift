@@ -11,6 +11,7 @@ struct PeerPaths: Sendable {
         let provesPaths: Bool
         let relaysPackets: Bool
         let hasRelayPorts: Bool
+        let offersWireGuard: Bool
 
         init(_ record: NodeRecord) {
             publicKey = record.publicKey
@@ -20,6 +21,7 @@ struct PeerPaths: Sendable {
             provesPaths = record.provesPaths
             relaysPackets = record.relaysPackets
             hasRelayPorts = record.isRelay
+            offersWireGuard = record.wireGuard != nil
         }
     }
 
@@ -59,6 +61,8 @@ struct PeerPaths: Sendable {
     var works: Bool { if case .proven = evidence { true } else { false } }
     var worksDirectly: Bool { works && path.endpoint != nil }
     var isLost: Bool { evidence == .lost || evidence == .failed }
+    /// An IPv6 router may admit only answers, and no translated address reveals that.
+    var mayPassFirewall: Bool { lastDirect?.address.v6?.isPrivate == false }
 
     /// Whether the peer sends from this address according to its record, or has proven that it does.
     func isKnown(at source: Endpoint) -> Bool {

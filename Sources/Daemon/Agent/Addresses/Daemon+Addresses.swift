@@ -10,12 +10,12 @@ struct AddressState: Sendable {
     fileprivate(set) var attachment: NetworkAttachment
     fileprivate var own: OwnAddresses?
     /// Addresses of this machine that `own` lacks, and when a datagram last arrived there.
-    fileprivate var unlisted: [IPv4Address: Instant] = [:]
+    fileprivate var unlisted: [AnyIPAddress: Instant] = [:]
     /// The first endpoint in the record of the last instance.
     fileprivate let knownAs: Endpoint?
     fileprivate var trial: UnderlayTrial
     /// The address that a trial has chosen for the next selection.
-    fileprivate var chosen: IPv4Address?
+    fileprivate var chosen: AnyIPAddress?
     fileprivate var discovery: Discovery
     fileprivate var multicast: Multicast
     /// The errno of the last attempt to join the groups, or 0.
@@ -34,7 +34,16 @@ struct AddressState: Sendable {
     }
 
     fileprivate var local: [LocalAddress] {
-        (own?.local ?? []) + unlisted.keys.sorted().map { LocalAddress($0, prefixLength: 32) }
+        (own?.local ?? []) + unlisted.keys.sorted().map { LocalAddress($0, prefixLength: $0.family.bitWidth) }
+    }
+
+    /// The underlay, and the other family on its interface.
+    fileprivate var underlayLANs: [Underlay] {
+        let first = attachment.underlay
+        return [first]
+            + (own?.lans ?? []).filter {
+                $0.interfaceIndex == first.interfaceIndex && $0.address.family != first.address.family
+            }.prefix(1)
     }
 
     var nextDeadline: Instant? { [trial.nextDeadline, discovery.nextDeadline].lazy.compactMap(\.self).min() }
@@ -58,12 +67,18 @@ extension Daemon {
         let own = OwnAddresses(addresses.attachment, context.configuration, overlay: gossip.settings?.pool.network)
         let (former, formerLocal, now) = (addresses.own, addresses.local, clock.now)
         addresses.own = own
+        context.transport.publish(own.endpoints.map(\.address))
         addresses.unlisted = addresses.unlisted.filter { !own.contains($0.key) && now - $0.value < .seconds(5) }
         if addresses.local != formerLocal { feedGossip(.addresses(addresses.local)) }
         if let record = gossip.ledger?.own, record.endpoints != own.endpoints, let first = own.endpoints.first {
             feedGossip(
                 .ledger(
                     .located(endpoint: first, publicIP: first.address, backend: record.backend, others: own.endpoints)))
+        }
+        if let record = gossip.ledger?.own, record.hasIPv6, let address = addresses.attachment.linkLocal,
+            record.linkLocal != address
+        {
+            feedGossip(.ledger(.linkLocal(address)))
         }
         if let record = gossip.ledger?.table[nodeID] { feedStoreKeeper(.published(record)) }
         joinGroups()
@@ -78,7 +93,7 @@ extension Daemon {
         let present = gossip.members.isEmpty ? nil : reconciler.underlay.address
         let kept = addresses.chosen.take() ?? present
         let peers = addresses.own?.hasChoice == true ? Array(gossip.members.all.keys) : []
-        let destinations = Set(peers.flatMap { endpointsInUse(of: $0) }.compactMap(\.address.v4))
+        let destinations = Set(peers.flatMap { endpointsInUse(of: $0) }.map(\.address))
         let worker = context.dataplane
         Task { [weak self] in
             let outcome = await worker.attachment(keeping: kept, destinations: destinations)
@@ -86,7 +101,7 @@ extension Daemon {
         }
     }
 
-    private func selected(_ outcome: Result<NetworkAttachment, UnderlaySelectionError>, destinations: Set<IPv4Address>)
+    private func selected(_ outcome: Result<NetworkAttachment, UnderlaySelectionError>, destinations: Set<AnyIPAddress>)
     {
         defer { feedReconciler(.underlaySelected(outcome.map(\.underlay))) }
         guard !isStopping, case .success(let attachment) = outcome else { return }
@@ -95,11 +110,12 @@ extension Daemon {
         var peers: [UnderlayTrial.Peer] = []
         for node in addresses.own?.hasChoice == true ? Array(gossip.members.all.keys) : [] {
             let (endpoints, path) = (endpointsInUse(of: node), gossip.path(to: node, at: clock.now))
-            guard destinations.isSuperset(of: endpoints.compactMap(\.address.v4)) else {
+            guard destinations.isSuperset(of: endpoints.map(\.address)) else {
                 return feedTrial(.peersChanged)
             }
-            let routes = endpoints.compactMap { endpoint in
-                endpoint.address.v4.flatMap { attachment.exits[$0] }
+            let routes = endpoints.filter { $0.address.family == attachment.underlay.address.family }.compactMap {
+                endpoint in
+                attachment.exits[endpoint.address]
                     .map { UnderlayTrial.Route(endpoint: endpoint, exit: $0) }
             }
             let works = path?.path.endpoint != nil && (path?.isProven == true || path?.evidence == .untested)
@@ -163,7 +179,7 @@ extension Daemon {
         for effect in addresses.discovery.handle(input, situation, at: clock.now) {
             switch effect {
             case .announce:
-                multicast([.announcement], to: Discovery.announcementGroup, into: [addresses.attachment.underlay])
+                multicast([.announcement], to: Discovery.announcementGroup, into: addresses.underlayLANs)
             case .search:
                 multicast(
                     isJoining ? [.announcement] : gossip.rollCall, to: Discovery.searchGroup(of: context.clusterID),
@@ -174,8 +190,10 @@ extension Daemon {
     }
 
     private func multicast(_ messages: [GossipMessage], to group: IPv4Address, into lans: [Underlay]) {
-        for lan in lans where !messages.isEmpty && addresses.multicast.direct(group, into: lan) {
-            feedGossip(.carry(messages, to: Endpoint(address: .v4(group), port: context.bindPort)))
+        for lan in lans where !messages.isEmpty {
+            let group = Multicast.Membership(group, in: lan).group
+            guard addresses.multicast.direct(group, into: lan) else { continue }
+            feedGossip(.carry(messages, to: Endpoint(address: group, port: context.bindPort)))
         }
     }
 
@@ -183,11 +201,10 @@ extension Daemon {
         var wanted: Set<Multicast.Membership> = []
         for lan in addresses.own?.lans ?? [] where context.configuration.searchesLANs {
             wanted.insert(
-                .init(group: Discovery.searchGroup(of: context.clusterID), interfaceIndex: lan.interfaceIndex))
+                .init(Discovery.searchGroup(of: context.clusterID), in: lan))
         }
         if context.configuration.discovers {
-            let index = addresses.attachment.underlay.interfaceIndex
-            wanted.insert(.init(group: Discovery.announcementGroup, interfaceIndex: index))
+            wanted.formUnion(addresses.underlayLANs.map { .init(Discovery.announcementGroup, in: $0) })
         }
         let code = addresses.multicast.listen(to: wanted)
         guard code != addresses.multicastFailure else { return }

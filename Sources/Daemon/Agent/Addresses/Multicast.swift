@@ -5,7 +5,7 @@ internal import Glibc
 /// The multicast groups of the gossip socket (ip(7)).
 struct Multicast: Sendable {
     struct Membership: Hashable {
-        var group: IPv4Address
+        var group: AnyIPAddress
         var interfaceIndex: Int32
     }
 
@@ -18,32 +18,58 @@ struct Multicast: Sendable {
         for (option, value) in [(IP_MULTICAST_TTL, Int32(1)), (IP_MULTICAST_LOOP, 0), (IP_MULTICAST_ALL, 0)] {
             UDPSocket.set(socket.descriptor, Int32(IPPROTO_IP), option, value)
         }
+        for option in [IPV6_MULTICAST_LOOP, IPV6_MULTICAST_ALL] {
+            UDPSocket.set(socket.descriptor, Int32(IPPROTO_IPV6), option, 0)
+        }
     }
 
     /// Joins these groups and leaves all others.
     /// - Returns: the errno of a call that failed. 0 if none did.
     mutating func listen(to wanted: Set<Membership>) -> Int32 {
-        for former in joined.subtracting(wanted) { _ = request(IP_DROP_MEMBERSHIP, former) }
+        for former in joined.subtracting(wanted) { _ = change(former, joins: false) }
         joined.formIntersection(wanted)
         var failure: Int32 = 0
         for membership in wanted.subtracting(joined) {
-            let code = request(IP_ADD_MEMBERSHIP, membership)
+            let code = change(membership, joins: true)
             if code == 0 || code == EADDRINUSE { joined.insert(membership) } else { failure = code }
         }
         return failure
     }
 
     /// Makes the next datagrams for a group leave into this LAN. False if the interface is gone.
-    func direct(_ group: IPv4Address, into lan: Underlay) -> Bool {
-        request(IP_MULTICAST_IF, Membership(group: group, interfaceIndex: lan.interfaceIndex), from: lan.address) == 0
+    func direct(_ group: AnyIPAddress, into lan: Underlay) -> Bool {
+        guard group.family == .v4 else {
+            return UDPSocket.set(socket.descriptor, Int32(IPPROTO_IPV6), IPV6_MULTICAST_IF, lan.interfaceIndex)
+        }
+        return request(IP_MULTICAST_IF, Membership(group: group, interfaceIndex: lan.interfaceIndex), from: lan.address)
+            == 0
     }
 
-    private func request(_ option: Int32, _ membership: Membership, from source: IPv4Address? = nil) -> Int32 {
+    private func change(_ membership: Membership, joins: Bool) -> Int32 {
+        guard let group = membership.group.v6 else {
+            return request(joins ? IP_ADD_MEMBERSHIP : IP_DROP_MEMBERSHIP, membership)
+        }
+        // An ipv6_mreq.
+        let request = group.networkBytes + withUnsafeBytes(of: membership.interfaceIndex) { Array($0) }
+        let option = joins ? IPV6_JOIN_GROUP : IPV6_LEAVE_GROUP
+        return setsockopt(socket.descriptor, Int32(IPPROTO_IPV6), option, request, socklen_t(request.count)) == 0
+            ? 0 : errno
+    }
+
+    private func request(_ option: Int32, _ membership: Membership, from source: AnyIPAddress? = nil) -> Int32 {
         var request = ip_mreqn()
-        request.imr_multiaddr.s_addr = membership.group.bits.bigEndian
-        request.imr_address.s_addr = source?.bits.bigEndian ?? 0
+        request.imr_multiaddr.s_addr = membership.group.v4?.bits.bigEndian ?? 0
+        request.imr_address.s_addr = source?.v4?.bits.bigEndian ?? 0
         request.imr_ifindex = membership.interfaceIndex
         let length = socklen_t(MemoryLayout<ip_mreqn>.size)
         return setsockopt(socket.descriptor, Int32(IPPROTO_IP), option, &request, length) == 0 ? 0 : errno
+    }
+}
+
+extension Multicast.Membership {
+    /// In an IPv6 LAN, the group is the link-local one in ff12::/96 that ends like the IPv4 group.
+    init(_ group: IPv4Address, in lan: Underlay) {
+        let ipv6 = IPv6Address(bits: 0xFF12 << 112 | UInt128(group.bits))
+        self.init(group: lan.address.family == .v4 ? .v4(group) : .v6(ipv6), interfaceIndex: lan.interfaceIndex)
     }
 }

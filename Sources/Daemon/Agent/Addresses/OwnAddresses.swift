@@ -2,6 +2,7 @@ internal import Addressing
 internal import Dataplane
 internal import Gossip
 internal import LeaseLedger
+internal import Netlink
 
 /// What a node uses each address of its machine for.
 struct OwnAddresses: Equatable, Sendable {
@@ -23,10 +24,18 @@ struct OwnAddresses: Equatable, Sendable {
         let outer = attachment.addresses.filter {
             $0.underlay == underlay || overlay?.contains($0.underlay.address) != true
         }
-        let allowed = outer.filter { $0.isAllowed && (bound == nil || bound == .v4($0.underlay.address)) }
+        let usesIPv6 = configuration.listeningAddress(over: underlay).family == .v6
+        let allowed = outer.filter {
+            $0.isAllowed && (bound == nil || bound == $0.underlay.address)
+                && (usesIPv6 || $0.underlay.address.family == .v4)
+        }
         let stable = allowed.filter(\.isStable)
-        let first = configuration.publicIP ?? .v4(underlay.address)
-        let others = stable.map { AnyIPAddress.v4($0.underlay.address) }.filter { $0 != first }
+        let first = configuration.publicIP ?? underlay.address
+        var others = stable.map(\.underlay.address).filter { $0 != first }
+        // IPv6 gets the last place, and those that IPv4 leaves.
+        let (ipv4, room) = (others.filter { $0.family == .v4 }, NodeRecord.mostEndpoints - 2)
+        let ipv6 = others.filter { $0.family == .v6 }
+        others = Array(ipv4.prefix(room)) + ipv6 + Array(ipv4.dropFirst(room))
         endpoints = ([first] + others).prefix(NodeRecord.mostEndpoints).map {
             Endpoint(address: $0, port: configuration.bindPort)
         }
@@ -36,17 +45,25 @@ struct OwnAddresses: Equatable, Sendable {
                 $0.underlay.address, prefixLength: $0.underlay.prefixLength,
                 isTunnel: $0.underlay != underlay && ($0.isTunnel || !allowed.contains($0)))
         }
-        lans = stable.filter { $0.hasCarrier && !$0.isTunnel && $0.underlay.prefixLength < 32 }
-            .prefix(Self.mostLANs).map(\.underlay)
+        lans = stable.filter {
+            $0.hasCarrier && !$0.isTunnel && ($0.underlay.prefixLength < 32 || $0.underlay.address.family == .v6)
+        }
+        .prefix(Self.mostLANs).map(\.underlay)
         hasChoice = attachment.hasChoice && bound == nil
     }
 
-    func contains(_ address: IPv4Address) -> Bool { local.contains { $0.address == address } }
+    func contains(_ address: AnyIPAddress) -> Bool { local.contains { $0.address == address } }
 }
 
 extension FeltdConfiguration {
     /// The only address on which gossip listens. Nil if it listens on all.
-    var boundAddress: AnyIPAddress? { bindAddress == .v4(IPv4Address(bits: 0)) ? nil : bindAddress }
+    var boundAddress: AnyIPAddress? { bindAddress?.isUnspecified == true ? nil : bindAddress }
+
+    /// :: stands for both families. An insecure cluster relies on NAT or a firewall, which IPv6 might bypass.
+    func listeningAddress(over underlay: Underlay) -> AnyIPAddress {
+        let usesIPv6 = underlay.address.family == .v6 || (bindAddress.map { $0.family == .v6 } ?? !insecure)
+        return boundAddress ?? (usesIPv6 && IPFamily.inKernel.contains(.v6) ? IPFamily.v6 : .v4).unspecified
+    }
 
     /// Whether the node searches its LANs for missing peers. Multicast does not reach a socket with an address.
     var searchesLANs: Bool { allowsMulticast && !insecure && boundAddress == nil }
@@ -77,12 +94,14 @@ extension JoinToken {
     /// This node's endpoints, then the first of each peer, then the second, as far as there is room.
     /// Peers with a public address come first.
     static func seeds(own: [Endpoint], peers: [[Endpoint]]) -> [Endpoint] {
-        func isPublic(_ peer: [Endpoint]) -> Bool { peer.first?.address.v4?.isPrivate == false }
+        func isPublic(_ peer: [Endpoint]) -> Bool { peer.first?.address.isPrivate == false }
         let ranked = peers.filter(isPublic) + peers.filter { !isPublic($0) }
         let theirs = (0...NodeRecord.mostEndpoints).flatMap { place in
             ranked.compactMap { $0.dropFirst(place).first }
         }
+        // A new machine may have only one family.
+        let firsts = IPFamily.allCases.compactMap { family in (own + theirs).first { $0.address.family == family } }
         var seen: Set<Endpoint> = []
-        return Array((own + theirs).filter { $0.port != 0 && seen.insert($0).inserted }.prefix(mostSeeds))
+        return Array((own + firsts + theirs).filter { $0.port != 0 && seen.insert($0).inserted }.prefix(mostSeeds))
     }
 }

@@ -26,7 +26,7 @@ struct UnderlayTrial: Sendable {
     enum Input {
         /// A peer's record or path has changed.
         case peersChanged
-        case surveyed([Peer], underlay: IPv4Address, addresses: [IPv4Address])
+        case surveyed([Peer], underlay: AnyIPAddress, addresses: [AnyIPAddress])
         case heard(NodeID, from: Endpoint)
         case tick
     }
@@ -35,7 +35,7 @@ struct UnderlayTrial: Sendable {
         /// Read the routes to the peers, and answer with `surveyed`.
         case survey
         case ping(NodeID, at: Endpoint)
-        case move(to: IPv4Address)
+        case move(to: AnyIPAddress)
     }
 
     private struct Trial {
@@ -46,14 +46,14 @@ struct UnderlayTrial: Sendable {
     }
 
     private let nodeID: NodeID
-    private var underlay: IPv4Address?
+    private var underlay: AnyIPAddress?
     private var trial: Trial?
     private var nextSurvey: Instant?
     private var restsUntil = Instant.zero
     /// A peer that has answered through the underlay. No trial is needed while its routes stay the same.
     private var witness: Peer?
     /// The address in the LAN that the machine has shared with its peers. It returns there after an outage.
-    private var home: IPv4Address?
+    private var home: AnyIPAddress?
 
     private static let interval = Duration.milliseconds(200)
     private static let rounds = 4
@@ -84,7 +84,7 @@ struct UnderlayTrial: Sendable {
         return []
     }
 
-    private mutating func consider(_ peers: [Peer], addresses: [IPv4Address], _ now: Instant) {
+    private mutating func consider(_ peers: [Peer], addresses: [AnyIPAddress], _ now: Instant) {
         let served = peers.filter { peer in peer.routes.allSatisfy { $0.exit.source == underlay } }
         let neighbours = served.filter { $0.routes[0].exit.isOnLink }
         if neighbours.contains(where: \.isReached), home.map(addresses.contains) != true { home = underlay }
@@ -114,7 +114,7 @@ struct UnderlayTrial: Sendable {
 
     private mutating func decide(_ ended: Trial, _ now: Instant) -> [Effect] {
         trial = nil
-        var votes: [IPv4Address: Int] = [:]
+        var votes: [AnyIPAddress: Int] = [:]
         for peer in ended.peers {
             // One answer keeps the underlay, but a move takes two.
             let answered = peer.routes.filter {

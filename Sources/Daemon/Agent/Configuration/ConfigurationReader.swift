@@ -88,8 +88,22 @@ final class ConfigurationReader {
 
     /// A network for containers.
     func network() throws(ConfigurationError) -> IPv4Block {
+        guard try !text().contains(":") else {
+            throw fail("\(quoted(try text())) is not an IPv4 network; for IPv6, use --ipv6 or --ipv6-network")
+        }
         let network = try block()
         do { try network.checkRoutable() } catch { object(error.description) }
+        return network
+    }
+
+    func ipv6Network() throws(ConfigurationError) -> AnyIPBlock {
+        let text = try text()
+        let network =
+            text.contains(":") ? try parsed { text throws(AddressError) in try AnyIPBlock(parsing: text) } : nil
+        guard let network, network.isRoutableIPv6 else {
+            throw fail(
+                "\(quoted(text)) is neither a private nor a public IPv6 network; give one such as fd12:3456:789a::/48")
+        }
         return network
     }
 
@@ -98,9 +112,9 @@ final class ConfigurationReader {
     }
 
     /// Networks. An address stands for itself alone.
-    func blocks() throws(ConfigurationError) -> [IPv4Block] {
-        let texts = try texts().map { $0.contains("/") ? $0 : $0 + "/32" }
-        do { return try texts.map { try IPv4Block(parsing: $0) } } catch { throw fail("\(error)") }
+    func blocks() throws(ConfigurationError) -> [AnyIPBlock] {
+        let texts = try texts().map { $0.contains("/") ? $0 : $0 + ($0.contains(":") ? "/128" : "/32") }
+        do { return try texts.map { try AnyIPBlock(parsing: $0) } } catch { throw fail("\(error)") }
     }
 
     func address() throws(ConfigurationError) -> IPv4Address {

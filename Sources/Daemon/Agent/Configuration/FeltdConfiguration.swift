@@ -41,12 +41,14 @@ package struct FeltdConfiguration: Sendable {
     package var udpChecksum = true
     package var blackhole = false
     package var forwards = false
+    /// Whether containers get IPv6.
+    package var wantsIPv6 = false
     package var joins: [JoinTarget] = []
     package var joinTimeout = Duration.seconds(3)
     package var name = "localhost"
     package var interfaces: [String] = []
     package var interfaceExpressions: [String] = []
-    package var canReach: IPv4Address?
+    package var canReach: AnyIPAddress?
     package var publicIP: AnyIPAddress?
     package var bindAddress: AnyIPAddress?
     package var bindPort: UInt16 = 8473
@@ -66,7 +68,7 @@ package struct FeltdConfiguration: Sendable {
     /// Whether to add rules to other firewalls so that peers can reach this machine's containers.
     package var keepsRuntimeRules = true
     /// Addresses outside the cluster that may reach containers.
-    package var allowedSources: [IPv4Block] = []
+    package var allowedSources: [AnyIPBlock] = []
     package var filtersTunnels = true
     package var tracksTunnel = false
     package var forwardsContainers = false
@@ -198,7 +200,25 @@ extension FeltdConfiguration {
                 chosen[.discover]?.input ?? Setting.discover.flag,
                 "hears nothing on \(bindAddress) alone: multicast comes to 0.0.0.0; leave the address of --bind out")
         }
+        try checkIPv6(settings, chosen)
         try checkKeys(chosen)
+    }
+
+    private func checkIPv6(_ settings: NetworkSettings, _ chosen: [Setting: NamedValue]) throws(ConfigurationError) {
+        let (pool, least) = (settings.pool, IPFamily.v6.leastMTU)
+        if let network = request.ipv6Network, network.prefixLength > pool.longestIPv6Prefix,
+            request.network != nil || token == nil && !hasState
+        {
+            throw ConfigurationError(
+                chosen[.ipv6Network]?.input ?? Setting.ipv6Network.flag,
+                "\(network) is too small: each /\(pool.subnetLength) of \(pool.network) needs a /64; give a /\(pool.longestIPv6Prefix) or larger, or a smaller --network"
+            )
+        }
+        if wantsIPv6, let mtu, mtu < least {
+            throw ConfigurationError(
+                chosen["mtu"]?.input ?? "--mtu",
+                "an MTU of \(mtu) is too small for IPv6, which needs \(least); raise it, or leave --ipv6 out")
+        }
     }
 
     /// Whether this node offers WireGuard to its peers. It can do so whatever the cluster's backend is.

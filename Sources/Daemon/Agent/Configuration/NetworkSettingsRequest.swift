@@ -13,6 +13,7 @@ package struct NetworkSettingsRequest: Hashable, Sendable {
     package var vni: UInt32?
     package var vxlanPort: UInt16?
     package var directRouting: Bool?
+    package var ipv6Network: AnyIPBlock?
 
     package init() {}
 
@@ -20,7 +21,7 @@ package struct NetworkSettingsRequest: Hashable, Sendable {
     package var named: UInt8 {
         let isNamed = [
             network != nil, subnetLength != nil, subnetMin != nil, subnetMax != nil, backend != nil, vni != nil,
-            vxlanPort != nil, directRouting != nil,
+            vxlanPort != nil, directRouting != nil, ipv6Network != nil,
         ]
         return UInt8(isNamed.count { $0 })
     }
@@ -35,6 +36,9 @@ package struct NetworkSettingsRequest: Hashable, Sendable {
             backend: backend ?? .vxlan, vni: vni ?? 1, vxlanPort: vxlanPort ?? 8472,
             directRouting: directRouting ?? false)
         settings.isAutomatic = isAutomatic
+        if let ipv6Network, ipv6Network.prefixLength <= settings.pool.longestIPv6Prefix {
+            settings.ipv6Network = ipv6Network
+        }
         return settings
     }
 
@@ -54,6 +58,7 @@ package struct NetworkSettingsRequest: Hashable, Sendable {
                 settings.backend.label), line(.vni, vni, settings.vni),
             line(.vxlanPort, vxlanPort, settings.vxlanPort),
             line(.directRouting, directRouting, settings.directRouting),
+            line(.ipv6Network, ipv6Network?.description, settings.ipv6Network?.description ?? "derived by --ipv6"),
         ].compactMap(\.self)
     }
 }

@@ -24,6 +24,13 @@ extension Setting {
         Row(.subnetMax, .text("address"), "Last subnet to lease (default: the last of the network).") {
             $0.request.subnetMax = try $1.address()
         },
+        Row(
+            .ipv6Network, .text("cidr"),
+            "A new cluster's IPv6 network, with a /64 for each subnet (default: a private one). Implies --ipv6."
+        ) {
+            ($0.request.ipv6Network, $0.wantsIPv6) = (try $1.ipv6Network(), true)
+        },
+        Row("ipv6", .flag, "Give this machine's containers IPv6 beside IPv4.") { $0.wantsIPv6 = try $1.flag() },
         Row(.subnet, .text("cidr"), "Hold this subnet and no other.") { $0.pinnedSubnet = try $1.block() },
         Row(.observer, .flag, "Only route to the other nodes; hold no subnet.") { $0.isObserver = try $1.flag() },
         Row(
@@ -80,7 +87,9 @@ extension Setting {
         Row("blackhole", .flag, "Drop packets for unused addresses of this node's subnet.") {
             $0.blackhole = try $1.flag()
         },
-        Row("ip-forward", .flag, "Turn IPv4 forwarding on.") { $0.forwards = try $1.flag() },
+        Row("ip-forward", .flag, "Turn IPv4 forwarding on, and with --ipv6 that of IPv6.") {
+            $0.forwards = try $1.flag()
+        },
         Row(
             .join, .list("host[:port]|file:path|-"),
             "Nodes to join, or the token that `leasectl token` prints: in a file of mode 0600, or (-) on "
@@ -97,12 +106,15 @@ extension Setting {
             $0.interfaceExpressions = try $1.expressions()
         },
         Row("iface-can-reach", .text("address"), "The interface whose route reaches this address.") {
-            $0.canReach = try $1.address()
+            $0.canReach = try $1.anyAddress()
         },
         Row("public-ip", .text("address"), "The address at which peers reach this node.") {
             $0.publicIP = try $1.publicAddress()
         },
-        Row(.bind, .text("address[:port]"), "Where to listen for gossip (default: 0.0.0.0:8473).") {
+        Row(
+            .bind, .text("address[:port]"),
+            "Where to listen for gossip (default: [::]:8473, which includes IPv4; with --insecure 0.0.0.0:8473)."
+        ) {
             ($0.bindAddress, $0.bindPort) = try $1.bind(defaultPort: $0.bindPort)
         },
         Row(.discover, .flag, "Find nodes with the same key on the local network, by multicast.") {
@@ -172,6 +184,7 @@ extension Setting {
     package static let instance: Setting = "instance"
     package static let stateDir: Setting = "state-dir"
     package static let network: Setting = "network"
+    package static let ipv6Network: Setting = "ipv6-network"
     package static let subnetLen: Setting = "subnet-len"
     package static let subnetMin: Setting = "subnet-min"
     package static let subnetMax: Setting = "subnet-max"

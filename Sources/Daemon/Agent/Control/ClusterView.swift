@@ -123,6 +123,7 @@ struct ClusterView: Sendable {
                 var info = lease(claimant, record, members[claimant.nodeID])
                 info.wireGuard = record.wireGuard.flatMap { tunnels[$0.publicKey] }
                 info.path = verdicts.path(to: claimant.nodeID)
+                if record.hasIPv6 { info.ipv6Subnet = ipv6Pool?.subnet(beside: claimant.claim.subnet)?.description }
                 return info
             },
             others: flannel.leases.map { ($0.subnet, LeaseInfo($0, backend: gossip.settings?.backend ?? .vxlan)) })
@@ -226,7 +227,9 @@ struct ClusterView: Sendable {
             pool: StatusInfo.Pool(
                 total: ledger?.pool.count ?? 0, used: used ?? 0, network: ledger?.pool.network.description,
                 first: ledger?.pool.subnet(at: 0)?.description,
-                last: ledger.flatMap { $0.pool.subnet(at: $0.pool.count - 1)?.description }),
+                last: ledger.flatMap { $0.pool.subnet(at: $0.pool.count - 1)?.description },
+                ipv6Network: usableIPv6Pool?.network.description,
+                ipv6Subnet: ledger?.heldClaim.flatMap { usableIPv6Pool?.subnet(beside: $0.subnet)?.description }),
             dataplane: dataplane,
             store: StatusInfo.Store(
                 path: context.storePath, writes: context.store.writes, problem: storeKeeper.problem,

@@ -40,9 +40,10 @@ extension ClusterView {
             sharedPort: dataplane.wireGuard?.sharing)
         // In an insecure cluster, every host that reaches the port is a member.
         if !context.configuration.insecure, let own = gossip.ledger?.own {
-            situation.firewall?.runtimes.pathAddresses = own.endpoints.compactMap(\.address.v4)
+            situation.firewall?.runtimes.pathAddresses = own.endpoints.map(\.address)
             situation.firewall?.runtimes.pathPorts = runtimes.ports.filter { $0 != settings.vxlanPort }
         }
+        situation.firewall?.ipv6 = FirewallPlan.IPv6(dataplane, underlay: reconciler.underlay)
         situation.firewall?.runtimes.namePort = context.names.servedPort
         situation.firewall?.forwardsContainers = dataplane.forwardsContainers
         situation.firewall?.untracked = context.configuration.tracksTunnel ? nil : reconciler.underlay.address
@@ -51,6 +52,13 @@ extension ClusterView {
             allowed: context.configuration.allowedSources)
         situation.firewall?.filter?.clampsSegments = reconciler.hasSeenNarrowPath || !prober.routeMTUs.isEmpty
         return situation
+    }
+
+    var ipv6Pool: IPv6Pool? { gossip.settings.map { IPv6Pool($0, clusterID: context.clusterID) } }
+
+    /// Nil unless this machine's containers can use IPv6 now.
+    var usableIPv6Pool: IPv6Pool? {
+        reconciler.report?.plan?.configuration.hasIPv6 ?? context.firstRecord.hasIPv6 ? ipv6Pool : nil
     }
 
     var holding: Reconciler.Situation.Holding {
@@ -69,6 +77,9 @@ extension ClusterView {
         var dataplane = context.dataplaneConfiguration(
             settings: settings, vtepMAC: vtepMAC, ownSubnet: gossip.ledger?.heldClaim?.subnet)
         dataplane.forwardsContainers = context.configuration.forwardsContainers
+        dataplane.followIPv6(
+            of: gossip.ledger?.own ?? context.firstRecord, among: gossip.ledger?.table ?? RecordTable(),
+            clusterID: context.clusterID)
         dataplane.flannelGateways = flannel.gateways
         if gossip.ledger?.own.isBehindNAT == true { dataplane.wireGuard?.keepalive = 25 }
         return dataplane

@@ -92,7 +92,9 @@ extension Daemon {
     ) {
         if case .success = outcome, reconciler.report == nil { verifyRestored() }
         // A tunnel's device may be new, or another program may have changed ip_forward.
-        if context.configuration.forwardsContainers, depth > .changes { checkInterfaces() }
+        if context.configuration.forwardsContainers || context.firstRecord.hasIPv6, depth > .changes {
+            checkInterfaces()
+        }
         // Not earlier: the reconciliation recognises flannel's routes by the leases.
         if case .success = outcome { saveFlannelLeases() }
         let wasNarrow = reconciler.hasSeenNarrowPath
@@ -140,7 +142,10 @@ extension Daemon {
 
     private func publishLease(_ subnet: IPv4Block, mtu: UInt32) {
         guard let network = gossip.settings?.pool.network else { return }
-        let lease = LeaseForRuntimes(network: network, subnet: subnet, mtu: mtu, masquerades: context.masquerades)
+        var lease = LeaseForRuntimes(network: network, subnet: subnet, mtu: mtu, masquerades: context.masquerades)
+        if let pool = view.usableIPv6Pool {
+            (lease.ipv6Network, lease.ipv6Subnet) = (pool.network, pool.subnet(beside: subnet))
+        }
         var published: IPv4Block?
         do {
             // `write` compares with the file itself, so a deleted file is written again.

@@ -47,6 +47,7 @@ actor DataplaneWorker {
         let bridge: String?
         /// The network that the subnet file names.
         let former: IPv4Block?
+        let formerIPv6: AnyIPBlock?
     }
 
     /// The first resource of this network that another program or the LAN uses already. Nil if there is none, or if
@@ -67,7 +68,7 @@ actor DataplaneWorker {
                     subnetFile: machine.subnetFile))
             // After the claim only this daemon uses the subnet file, so the former network was its own.
             if let former, !former.overlaps(network) {
-                try driver.removeFormer(former, of: configuration.instance)
+                try driver.removeFormer(former, ipv6Network: machine.formerIPv6, of: configuration.instance)
                 try driver.checkSubnetFile(machine.subnetFile, of: former, written: machine.lease)
             }
             try driver.checkFlannel(configuration, written: machine.lease)
@@ -102,14 +103,17 @@ actor DataplaneWorker {
     var requester: UInt32 { (try? openedDriver().requester) ?? 0 }
 
     /// Without a default route, the route to one of these machines selects the underlay.
-    func prefer(wayTo peers: [IPv4Address]) { request.seeds += peers }
+    func prefer(wayTo peers: [AnyIPAddress]) { request.seeds += peers }
 
     /// - Parameter kept: the address by which peers know this machine. Nil if it is the same as before.
     func attachment(
-        keeping kept: IPv4Address?, destinations: Set<IPv4Address> = []
+        keeping kept: AnyIPAddress?, destinations: Set<AnyIPAddress> = []
     ) -> Result<NetworkAttachment, UnderlaySelectionError> {
         request.kept = kept ?? request.kept
-        return Result { () throws(UnderlaySelectionError) in try NetworkAttachment(request, destinations: destinations)
+        return Result { () throws(UnderlaySelectionError) in
+            let attachment = try NetworkAttachment(request, destinations: destinations)
+            if attachment.underlay.address.family == .v4 { request.allowsIPv6 = false }
+            return attachment
         }
     }
 

@@ -35,6 +35,11 @@ extension Daemon {
 
     private func updateNames() {
         guard let ledger = gossip.ledger else { return }
+        // A machine without IPv6 must not answer with addresses that its containers cannot reach.
+        let pool = view.usableIPv6Pool
+        func subnets(_ subnet: IPv4Block?, of record: NodeRecord) -> [AnyIPBlock] {
+            subnet.map { [AnyIPBlock($0), record.hasIPv6 ? pool?.subnet(beside: $0) : nil].compactMap(\.self) } ?? []
+        }
         var machines: [NodeID: NameDirectory.Machine] = [:]
         for list in gossip.documents(of: .names) {
             let node = list.stamp.id.author
@@ -43,11 +48,14 @@ extension Daemon {
             let isOwner = subnet.flatMap { ledger.table.destination(of: $0) }?.nodeID == node
             let isUnknown = gossip.isAssumed(node) && .now < context.names.graceEnd
             let isLive = isUnknown ? !context.storedAbsences.contains(node) : gossip.isLive(node)
-            machines[node] = .init(list: list, name: record.record.name, subnet: isOwner ? subnet : nil, isLive: isLive)
+            machines[node] = .init(
+                list: list, name: record.record.name, subnets: subnets(isOwner ? subnet : nil, of: record.record),
+                isLive: isLive)
         }
         context.names.update(
             NameKeeper.Situation(
-                network: ledger.pool.network, ownSubnet: ledger.heldClaim?.subnet, underlay: reconciler.underlay.name,
+                network: ledger.pool.network, ownSubnets: subnets(ledger.heldClaim?.subnet, of: ledger.own),
+                underlay: reconciler.underlay.name,
                 machines: machines))
     }
 }

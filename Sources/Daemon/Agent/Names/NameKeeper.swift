@@ -14,7 +14,7 @@ struct NameKeeper {
     /// What the daemon knows.
     struct Situation: Equatable, Sendable {
         var network: IPv4Block
-        var ownSubnet: IPv4Block?
+        var ownSubnets: [AnyIPBlock]
         var underlay: String
         var machines: [NodeID: NameDirectory.Machine]
     }
@@ -56,10 +56,10 @@ struct NameKeeper {
     }
 
     mutating func keepFiles(_ situation: Situation) {
-        let mayDiffer = watch?.consumeChanges() != false || hasFailed || situation.ownSubnet != last?.ownSubnet
+        let mayDiffer = watch?.consumeChanges() != false || hasFailed || situation.ownSubnets != last?.ownSubnets
         var problems: [String] = []
         do throws(SystemFailure) {
-            if mayDiffer { try readSources(in: situation.ownSubnet) }
+            if mayDiffer { try readSources(in: situation.ownSubnets) }
             let changed = directory.update(situation.machines)
             if !changed.isEmpty { status.revision = .random(in: .min ... .max) }
             try store.write(directory, changed: changed)
@@ -74,7 +74,7 @@ struct NameKeeper {
         status.own = directory.listings[own]?.entries.count ?? 0
     }
 
-    private mutating func readSources(in subnet: IPv4Block?) throws(SystemFailure) {
+    private mutating func readSources(in subnets: [AnyIPBlock]) throws(SystemFailure) {
         for folder in [files.sources, files.hosts, files.lists] { try Files.makeDirectories(folder) }
         do {
             if watch == nil { watch = try FolderWatch() }
@@ -83,7 +83,7 @@ struct NameKeeper {
         } catch {
             watch = nil
         }
-        let (list, problems) = store.readSources(in: subnet)
+        let (list, problems) = store.readSources(in: subnets)
         (ownList, sourceProblems) = (list.encoded, problems)
     }
 
@@ -91,7 +91,7 @@ struct NameKeeper {
     mutating func keepDiversion(to port: UInt16, _ situation: Situation, isDoubted: Bool) {
         let wanted = NameDiversion(
             instance: instance, suffix: status.suffix, port: port, network: situation.network,
-            ownSubnet: situation.ownSubnet, underlay: situation.underlay)
+            ownSubnets: situation.ownSubnets, underlay: situation.underlay)
         if isDoubted { diversionDue = diversionChecked + .seconds(1) }
         guard wanted != diversion || diversionDue.map({ $0 <= .now }) == true else { return }
         (diversion, diversionChecked, diversionDue) = (wanted, .now, nil)

@@ -74,7 +74,10 @@ extension ClusterView {
             path = ProvenPath(gossipAt: endpoint, to: record, over: underlay)
             path?.isCurrent = status.isProven && status.path == .direct(endpoint)
         case .framed:
-            let mtu = max(underlay.mtu, FrameRelay.overhead) - FrameRelay.overhead
+            // Either leg may take IPv6.
+            let family: IPFamily = own.address(in: .v6) ?? record.address(in: .v6) == nil ? .v4 : .v6
+            let overhead = FrameRelay.overhead + family.extraHeader
+            let mtu = max(underlay.mtu, overhead) - overhead
             path = frames.endpoint(of: record.nodeID).map { ProvenPath(endpoint: $0, kind: .relayed, mtu: mtu) }
             path?.isCurrent = status.isProven
         case .guessed(let endpoint):

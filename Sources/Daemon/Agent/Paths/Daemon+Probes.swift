@@ -49,7 +49,7 @@ extension Daemon {
             var target = Prober.Target(subnet: peer.subnet, endpoint: endpoint, mtu: Int(path.widestMTU))
             target.mayLackAddress = plan.probesBridges
             target.underlay = [
-                Endpoint(address: .v4(plan.underlay.address), port: 0),
+                Endpoint(address: plan.underlay.address, port: 0),
                 Endpoint(address: path.address ?? .unspecified, port: path.port ?? 0),
             ]
             targets[peer.nodeID] = target
@@ -68,7 +68,7 @@ extension Daemon {
             address: address.map { .v4($0) } ?? .unspecified, port: address == nil ? 0 : context.bindPort)
         guard probeSocket?.endpoint != wanted || checksAddress else { return }
         // The underlay's address is gossip's.
-        let isUsable = address.map { $0 != plan.underlay.address && PathEnd.isOwnAddress($0) } ?? true
+        let isUsable = address.map { $0 != plan.underlay.address.v4 && PathEnd.isOwnAddress($0) } ?? true
         guard probeSocket?.endpoint != wanted || !isUsable else { return }
         probeSocket.take()?.stop()
         guard isUsable, let socket = ProbeSocket(binding: wanted, beside: context.transport.socket),

@@ -38,7 +38,7 @@ struct PathVerdicts {
             planned: planned[node]?.first { $0.subnet == subnet }?.path)
         var info = view.gossip.isLive(node) ? pair.verdict : .down
         (info.nextHop, info.mtu) = (pair.nextHop?.description, pair.route?.mtu)
-        (info.tunnel, info.encrypted) = (pair.route?.tunnel.label, pair.route?.isEncrypted)
+        (info.tunnel, info.encrypted) = (pair.route?.tunnel.tunnelLabel, pair.route?.isEncrypted)
         info.testing = view.prober.isTesting(node)
         info.fault = info.kind == .missing && record.provesPaths && view.gossip.members[node]?.liveness == .alive
         return info
@@ -88,6 +88,11 @@ private struct Pair {
                 let fix = command("modprobe wireguard", on: side) + "   # Linux 5.6 or later; then restart feltd"
                 return missing(.skipped, side, "it gets no route: \(reason)", fix: fix)
             }
+            if case .noCommonFamily = reason {
+                return missing(
+                    .skipped, nil, "it gets no route: \(reason)",
+                    fix: "feltd up --backend wireguard   # on both machines")
+            }
             if reason != .notEncrypted, let translation { return translation }
             return missing(.skipped, nil, "it gets no route: \(reason)", fix: "leasectl trace \(peer.nodeID)")
         }
@@ -122,10 +127,9 @@ private struct Pair {
     }
 
     private func proven(at time: Instant) -> PathInfo {
-        let lan = IPv4Block(containing: plan.underlay.address, prefixLength: plan.underlay.prefixLength)
         let isNear =
             nextHop == status.path.endpoint?.address
-            ? status.rank == .lan : nextHop?.v4.flatMap { lan?.contains($0) } == true
+            ? status.rank == .lan : nextHop.map { plan.underlay.lan.contains($0) } == true
         var info = PathInfo(relay != nil ? .relayed : isNear ? .lan : .direct)
         (info.via, info.provenSeconds) = (relay.map(view.name), (view.now - time).inSeconds)
         if !followsGossip { info.gossipVia = status.path.relay.map(view.name) }

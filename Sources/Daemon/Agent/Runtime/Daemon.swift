@@ -87,6 +87,7 @@ actor Daemon {
         if let writeFailure {
             awaitStore(writeFailure)
         } else {
+            context.transport.publish(context.firstRecord.endpoints.map(\.address))
             feedGossip(.start)
             publishAddresses()
             startAudits()
@@ -286,7 +287,9 @@ extension Daemon {
                 ["seed": "\(seed)"])
         }
         unresolvedSeeds = unresolved
-        feedGossip(.seeds(endpoints))
+        let families = Set((gossip.ledger?.own ?? context.firstRecord).endpoints.map(\.address.family))
+        let reachable = endpoints.filter { families.contains($0.address.family) }
+        feedGossip(.seeds(reachable.isEmpty ? endpoints : reachable))
     }
 
     private func settled(_ settings: NetworkSettings) {

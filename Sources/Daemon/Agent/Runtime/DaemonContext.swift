@@ -55,6 +55,7 @@ struct DaemonContext: Sendable {
             ownSubnet: ownSubnet)
         dataplane.apply(configuration.dataplaneOptions)
         dataplane.wireGuard = wireGuard(in: settings)
+        (dataplane.ipv6Pool, dataplane.hasIPv6) = (IPv6Pool(settings, clusterID: clusterID), firstRecord.hasIPv6)
         return dataplane
     }
 
@@ -72,7 +73,7 @@ struct DaemonContext: Sendable {
             isMember: isMember, underlay: underlay, subnetFile: subnetFile.path,
             lease: subnetFile.address.map { FlannelSetup(address: $0, place: subnetFile.path) },
             bridge: configuration.cniConfiguration.map { _ in configuration.instance.bridge },
-            former: subnetFile.network)
+            former: subnetFile.network, formerIPv6: subnetFile.ipv6Network)
         let conflict = await dataplane.conflict(plan, on: machine)
         return conflict.map { StartFailure("\($0)", status: StartFailure.usage) }
     }

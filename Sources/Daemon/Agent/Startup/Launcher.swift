@@ -17,6 +17,11 @@ package struct Launcher: Sendable {
     package static var release: String { ControlProtocol.release }
 
     package init(configuration: FeltdConfiguration, log: Logger) {
+        var configuration = configuration
+        if configuration.wantsIPv6, let problem = IPFamily.ipv6Problem {
+            configuration.wantsIPv6 = false
+            configuration.warnings.append(ConfigurationError("--ipv6", problem))
+        }
         self.configuration = configuration
         self.log = log
     }
@@ -55,7 +60,7 @@ package struct Launcher: Sendable {
             firewall: FirewallWorker(instance: configuration.instance, stateDirectory: configuration.stateDirectory),
             relay: configuration.relayPorts.map { PacketRelay(ports: $0) }, attachment: attachment, state: store.state,
             writeFailure: store.problem)
-        let socket = try bind()
+        let socket = try bind(over: attachment.underlay)
         guard let loop = EventLoop(socket: socket) else { throw StartFailure("no file descriptors are left") }
         loop.start()
         var retirement: IdentityFile.Retirement?
@@ -140,11 +145,11 @@ package struct Launcher: Sendable {
         let problem: StoreError?
     }
 
-    private func bind() throws(StartFailure) -> UDPSocket {
-        let any = AnyIPAddress.v4(IPv4Address(bits: 0))
+    private func bind(over underlay: Underlay) throws(StartFailure) -> UDPSocket {
         do {
             return try UDPSocket(
-                binding: Endpoint(address: configuration.bindAddress ?? any, port: configuration.bindPort))
+                binding: Endpoint(address: configuration.listeningAddress(over: underlay), port: configuration.bindPort)
+            )
         } catch {
             throw StartFailure("\(error)", status: error.isPortTaken ? StartFailure.usage : 1)
         }
@@ -153,8 +158,9 @@ package struct Launcher: Sendable {
     private var underlayRequest: UnderlayRequest {
         UnderlayRequest(
             interfaces: configuration.interfaces, patterns: configuration.interfaceExpressions,
-            canReach: configuration.canReach, publicIP: configuration.publicIP?.v4,
-            seeds: seeds.compactMap { try? IPv4Address(parsing: $0.host) },
+            canReach: configuration.canReach,
+            publicIP: configuration.publicIP ?? configuration.boundAddress?.v6.map { .v6($0) },
+            seeds: seeds.compactMap { try? AnyIPAddress(parsing: $0.host) },
             ownDevices: [configuration.device, configuration.instance.wireGuardDevice].compactMap { $0 })
     }
 
@@ -165,20 +171,29 @@ package struct Launcher: Sendable {
     ) async throws(StartFailure) -> NetworkAttachment? {
         var hasSaid = false
         var knowsPeers = false
-        var kept: IPv4Address?
+        var kept: AnyIPAddress?
         var hasRecalled = false
+        // At boot, router advertisements often come before DHCP's answer.
+        let awaitsIPv4Until = ContinuousClock.now + .seconds(30)
         while true {
             switch await worker.attachment(keeping: kept) {
-            case .success(let attachment) where attachment.hasChoice && !hasRecalled:
+            case .success(let attachment)
+            where (attachment.hasChoice || attachment.underlay.address.family == .v6) && !hasRecalled:
                 hasRecalled = true
                 control.wait(for: ControlProtocol.disk)
                 kept = await storedUnderlay()
+            case .success(let attachment)
+            where attachment.underlay.address.family == .v6 && kept?.family == .v4 && underlayRequest.publicIP == nil
+                && .now < awaitsIPv4Until:
+                control.wait(for: "an IPv4 address, which this machine had before")
+                try? await Task.sleep(for: .milliseconds(500))
+                if stop.isRaised { return nil }
             case .success(let attachment):
                 let underlay = attachment.underlay
                 log.info(
                     "the underlay is \(underlay.name) \(underlay.address)", id: "underlay",
                     ["interface": underlay.name, "address": "\(underlay.address)", "mtu": "\(underlay.mtu)"])
-                try checkMTU(underlay)
+                try await checkMTU(underlay)
                 return attachment
             case .failure(.noDefaultRoute) where !knowsPeers:
                 knowsPeers = true
@@ -209,34 +224,34 @@ package struct Launcher: Sendable {
     }
 
     /// The address by which peers knew this node when it last ran. Nil if it had none.
-    private func storedUnderlay() async -> IPv4Address? {
+    private func storedUnderlay() async -> AnyIPAddress? {
         let (reader, publicIP) = (
             LeaseStoreReader(stateDirectory: configuration.stateDirectory), configuration.publicIP
         )
         return await onAnotherThread {
             guard let state = try? reader.readAll(), !state.peers.isEmpty else { return nil }
-            return state.own?.record?.record.endpoints.first { $0.address != publicIP }?.address.v4
+            return state.own?.record?.record.endpoints.first { $0.address != publicIP }?.address
         }
     }
 
     /// The addresses of the peers that this node knew when it last ran.
-    private func storedPeers() async -> [IPv4Address] {
+    private func storedPeers() async -> [AnyIPAddress] {
         let reader = LeaseStoreReader(stateDirectory: configuration.stateDirectory)
         return await onAnotherThread {
-            ((try? reader.readAll().peers) ?? []).compactMap { $0.record.record.publicIP.v4 }
+            ((try? reader.readAll().peers) ?? []).map(\.record.record.publicIP)
         }
     }
 
     /// The addresses of the machines that --join names, as far as this machine knows them without a network.
-    private func resolvedSeeds() async -> [IPv4Address] {
-        var addresses: [IPv4Address] = []
+    private func resolvedSeeds() async -> [AnyIPAddress] {
+        var addresses: [AnyIPAddress] = []
         for seed in seeds where (try? AnyIPAddress(parsing: seed.host)) == nil {
-            addresses += await Resolver.resolve(seed, defaultPort: 0).compactMap(\.address.v4)
+            addresses += await Resolver.resolve(seed, defaultPort: 0).map(\.address)
         }
         return addresses
     }
 
-    private func checkMTU(_ underlay: Underlay) throws(StartFailure) {
+    private func checkMTU(_ underlay: Underlay) async throws(StartFailure) {
         guard let settings = try? configuration.request.resolved(),
             configuration.request.backend?.carriesPackets != false
         else {
@@ -254,7 +269,11 @@ package struct Launcher: Sendable {
         } catch {
             throw StartFailure("\(error)", status: StartFailure.usage)
         }
-        if plan.lacksCommonDevice, let publicIP = configuration.publicIP, publicIP != .v4(underlay.address) {
+        // A member goes on with IPv4.
+        if configuration.wantsIPv6, let problem = plan.ipv6MTUProblem(over: underlay), await !hasRunBefore {
+            throw StartFailure("--ipv6: \(problem)", status: StartFailure.usage)
+        }
+        if plan.lacksCommonDevice, let publicIP = configuration.publicIP, publicIP != underlay.address {
             throw StartFailure(
                 "--public-ip \(publicIP) is not the address of \(underlay.name) (\(underlay.address)): host-gw routes by "
                     + "the interface's own address; leave --public-ip out or use vxlan", status: StartFailure.usage)

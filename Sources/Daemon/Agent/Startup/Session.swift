@@ -151,7 +151,7 @@ extension Launcher {
         _ identity: NodeIdentity, _ own: OwnState, _ session: Session, _ settings: NetworkSettings,
         _ vtepMAC: MACAddress, _ fingerprint: UInt64, sequence: UInt64, security: NodeSecurity?
     ) -> NodeRecord {
-        let publicIP = configuration.publicIP ?? .v4(session.attachment.underlay.address)
+        let publicIP = configuration.publicIP ?? session.attachment.underlay.address
         var record = NodeRecord(
             nodeID: identity.nodeID, publicKey: identity.publicKey,
             version: RecordVersion(sequence: sequence, runNonce: 0), name: configuration.name,
@@ -161,6 +161,7 @@ extension Launcher {
             software: String(Self.release.prefix(NodeRecord.longestSoftware)), claim: own.claim,
             pin: own.record?.record.pin, security: security)
         record.endpoints = OwnAddresses(session.attachment, configuration, overlay: settings.pool.network).endpoints
+        if configuration.wantsIPv6 { (record.hasIPv6, record.linkLocal) = (true, session.attachment.linkLocal) }
         record.isRelay = session.relay != nil
         (record.provesPaths, record.relaysPackets) = (true, configuration.relays)
         let former = own.record?.record

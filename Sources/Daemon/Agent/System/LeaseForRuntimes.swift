@@ -9,6 +9,10 @@ struct LeaseForRuntimes: Hashable, Sendable {
     var mtu: UInt32
     /// Whether feltd masquerades. Otherwise the bridge plugin does, by the same rule as flannel's own plugin.
     var masquerades: Bool
+    var ipv6Network: AnyIPBlock?
+    var ipv6Subnet: AnyIPBlock?
+
+    fileprivate var subnets: [AnyIPBlock] { [AnyIPBlock(subnet), ipv6Subnet].compactMap(\.self) }
 }
 
 /// subnet.env in flannel's format, from which container runtimes configure their bridge.
@@ -41,6 +45,8 @@ package struct SubnetFile: Sendable {
     /// The network that the file names. Nil if there is no file, or if it names none.
     var network: IPv4Block? { value(of: "FLANNEL_NETWORK").flatMap { try? IPv4Block(parsing: String($0)) } }
 
+    var ipv6Network: AnyIPBlock? { value(of: "FLANNEL_IPV6_NETWORK").flatMap { try? AnyIPBlock(parsing: $0) } }
+
     /// The subnet's first address. Nil as above.
     var address: IPv4Address? {
         value(of: "FLANNEL_SUBNET")?.split(separator: "/").first.flatMap { try? IPv4Address(parsing: String($0)) }
@@ -51,13 +57,12 @@ package struct SubnetFile: Sendable {
     }
 
     static func text(of lease: LeaseForRuntimes) -> String {
-        """
-        FLANNEL_NETWORK=\(lease.network)
-        FLANNEL_SUBNET=\(lease.subnet.base.advanced(by: 1))/\(lease.subnet.prefixLength)
-        FLANNEL_MTU=\(lease.mtu)
-        FLANNEL_IPMASQ=\(lease.masquerades)
-
-        """
+        let families = zip([AnyIPBlock(lease.network), lease.ipv6Network].compactMap(\.self), lease.subnets).map {
+            network, subnet in
+            let key = network.family == .v4 ? "FLANNEL" : "FLANNEL_IPV6"
+            return "\(key)_NETWORK=\(network)\n\(key)_SUBNET=\(subnet.base.advanced(by: 1))/\(subnet.prefixLength)\n"
+        }
+        return families.joined() + "FLANNEL_MTU=\(lease.mtu)\nFLANNEL_IPMASQ=\(lease.masquerades)\n"
     }
 }
 
@@ -96,7 +101,9 @@ package struct CNIFile: Sendable {
     /// Without CHECK, because the portmap plugin up to 1.1.1 wrongly reports an error once a port is published. Nomad
     /// leaves the loopback interface to the list; other runtimes have set it up already.
     private func text(of lease: LeaseForRuntimes) -> String {
-        head + """
+        let ranges = lease.subnets.map { #"[{ "subnet": "\#($0)" }]"# }.joined(separator: ", ")
+        let routes = lease.subnets.map { #"{ "dst": "\#($0.family.unspecified)/0" }"# }.joined(separator: ", ")
+        return head + """
 
                   "isGateway": true,
                   "forceAddress": true,
@@ -105,8 +112,8 @@ package struct CNIFile: Sendable {
                   "mtu": \(lease.mtu),
                   "ipam": {
                     "type": "host-local",
-                    "ranges": [[{ "subnet": "\(lease.subnet)" }]],
-                    "routes": [{ "dst": "0.0.0.0/0" }]
+                    "ranges": [\(ranges)],
+                    "routes": [\(routes)]
                   }
                 },
                 { "type": "portmap", "capabilities": { "portMappings": true } },

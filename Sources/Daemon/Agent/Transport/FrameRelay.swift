@@ -79,7 +79,8 @@ final class FrameRelay: Sendable {
         let action = state.withLock { state -> FrameRouter.Action in
             // No other local program can send from the device's port, or from gossip's, which stands in for it.
             let isFromDevice = [state.devicePort, transport.socket.localEndpoint.port].contains(packet.source.port)
-            guard isFromDevice, packet.source.address.v4?.isLoopback == true, let address = packet.destination else {
+            guard isFromDevice, packet.source.address.v4?.isLoopback == true, let address = packet.destination?.v4
+            else {
                 return .drop
             }
             return state.router.route(packet: packet.bytes, sentTo: address)
@@ -96,7 +97,7 @@ final class FrameRelay: Sendable {
             state.withLock { $0.relayed = ($0.relayed.packets + 1, $0.relayed.bytes + UInt64(datagram.bytes.count)) }
         case .deliver(let packet, let address):
             guard let port = state.withLock({ $0.devicePort }) else { return }
-            loopback()?.send(packet, to: Endpoint(address: Self.localhost, port: port), from: address)
+            loopback()?.send(packet, to: Endpoint(address: Self.localhost, port: port), from: .v4(address))
         case .drop: state.withLock { $0.dropped += 1 }
         }
     }

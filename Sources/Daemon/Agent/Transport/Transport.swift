@@ -15,7 +15,9 @@ final class Transport: Sendable {
     private let refusals = Mutex(Refusals())
     /// The address of this machine to which each peer sends. A router admits answers only from there, and the kernel may
     /// choose another one.
-    private let replySources = Mutex<[Endpoint: IPv4Address]>([:])
+    private let replySources = Mutex<[Endpoint: AnyIPAddress]>([:])
+    /// This node's published addresses, the underlay's first.
+    private let published = Mutex<[AnyIPAddress]>([])
     private let incompatible = Mutex(IncompatiblePeers())
     private let log: Logger
     private let clock = BootClock()
@@ -62,8 +64,27 @@ final class Transport: Sendable {
             if socket.send(bytes, to: endpoint, from: source) == 0 { return }
             replySources.withLock { $0[endpoint] = nil }
         }
+        let own = published.withLock { $0 }
+        if let source = Self.source(for: endpoint.address, among: own),
+            socket.send(bytes, to: endpoint, from: source) == 0
+        {
+            return
+        }
         let code = socket.send(bytes, to: endpoint)
-        if code != 0 { logRefusal(code, endpoint) }
+        // The other family is only tried, and often has no route.
+        if code != 0, own.first?.family ?? endpoint.address.family == endpoint.address.family {
+            logRefusal(code, endpoint)
+        }
+    }
+
+    func publish(_ addresses: [AnyIPAddress]) { published.withLock { $0 = addresses } }
+
+    /// For IPv6 the kernel may choose a temporary address, which peers would take for a router's.
+    private static func source(for destination: AnyIPAddress, among own: [AnyIPAddress]) -> AnyIPAddress? {
+        guard let target = destination.v6 else { return nil }
+        let all = own.compactMap(\.v6)
+        let best = all.first { $0.bits >> 64 == target.bits >> 64 } ?? all.first { $0.isPrivate == target.isPrivate }
+        return (best ?? all.first).map { .v6($0) }
     }
 
     /// Lets the kernel choose the source for an endpoint again: the route there may now leave by another interface.
@@ -184,5 +205,5 @@ struct OpenedDatagram: Hashable, Sendable {
     /// Meaningless in an insecure cluster.
     var key: KeyID
     /// The address of this machine at which it arrived.
-    var destination: IPv4Address?
+    var destination: AnyIPAddress?
 }

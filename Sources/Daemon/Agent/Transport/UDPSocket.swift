@@ -3,7 +3,8 @@ internal import Glibc
 internal import POSIX
 internal import Synchronization
 
-/// The gossip socket. Sending never blocks. One thread receives (`receive`), any thread may send.
+/// The gossip socket. At :: it serves both families. Sending never blocks. One thread receives (`receive`), any
+/// thread may send.
 package final class UDPSocket: Sendable {
     package let descriptor: Int32
     package let localEndpoint: Endpoint
@@ -37,13 +38,14 @@ package final class UDPSocket: Sendable {
             Self.set(descriptor, SOL_SOCKET, SO_RCVBUF, Self.receiveBuffer)
         }
         // ICMP errors go to the error queue, with the destination that they concern (ip(7)).
-        if family == AF_INET {
-            Self.set(descriptor, Int32(IPPROTO_IP), IP_RECVERR, 1)
-            Self.set(descriptor, Int32(IPPROTO_IP), IP_PKTINFO, 1)
-            // Allow fragments and do not set DF: gossip must get through even if a tunnel reduces the path's MTU.
-            Self.set(descriptor, Int32(IPPROTO_IP), IP_MTU_DISCOVER, IP_PMTUDISC_DONT)
-        } else {
-            Self.set(descriptor, Int32(IPPROTO_IPV6), IPV6_V6ONLY, 1)
+
+        Self.set(descriptor, Int32(IPPROTO_IP), IP_RECVERR, 1)
+        Self.set(descriptor, Int32(IPPROTO_IP), IP_PKTINFO, 1)
+        // Allow fragments and do not set DF: gossip must get through even if a tunnel reduces the path's MTU.
+        Self.set(descriptor, Int32(IPPROTO_IP), IP_MTU_DISCOVER, IP_PMTUDISC_DONT)
+        if family == AF_INET6 {
+            Self.set(descriptor, Int32(IPPROTO_IPV6), IPV6_V6ONLY, 0)
+            Self.set(descriptor, Int32(IPPROTO_IPV6), IPV6_RECVPKTINFO, 1)
             Self.set(descriptor, Int32(IPPROTO_IPV6), IPV6_RECVERR, 1)
         }
         prepare(descriptor)
@@ -88,7 +90,7 @@ package final class UDPSocket: Sendable {
     /// - Parameter source: an address of this machine. By default the kernel chooses one.
     /// - Returns: the errno with which the kernel refused the datagram. 0 if it was sent, or if there is no room at the
     ///   moment.
-    @discardableResult package func send(_ bytes: [UInt8], to endpoint: Endpoint, from source: IPv4Address? = nil)
+    @discardableResult package func send(_ bytes: [UInt8], to endpoint: Endpoint, from source: AnyIPAddress? = nil)
         -> Int32
     {
         var envelope = Envelope(address: SocketAddress(endpoint), source: source)
@@ -98,7 +100,7 @@ package final class UDPSocket: Sendable {
         for _ in 0..<64 {
             let sent = bytes.withUnsafeBytes { buffer in
                 envelope.withMessage(UnsafeMutableRawBufferPointer(mutating: buffer)) { message in
-                    if source == nil { message.msg_controllen = 0 }
+                    message.msg_controllen = source.map { Envelope.space(for: $0.family) } ?? 0
                     return sendmsg(descriptor, &message, Int32(MSG_NOSIGNAL))
                 }
             }
@@ -214,11 +216,10 @@ package final class UDPSocket: Sendable {
                 }
             }
             guard received >= 0 else { return }
-            // sock_extended_err follows its 16-byte cmsghdr, and IP_PKTINFO may come first. Its first field is the errno.
-            let code = control.withUnsafeBytes { bytes in
-                let hasInfo = bytes.loadUnaligned(as: cmsghdr.self).cmsg_type == IP_PKTINFO
-                return bytes.loadUnaligned(fromByteOffset: (hasInfo ? Envelope.controlSpace : 0) + 16, as: UInt32.self)
-            }
+            // The first field of sock_extended_err is the errno.
+            let error =
+                control.controlMessage(IPPROTO_IP, IP_RECVERR) ?? control.controlMessage(IPPROTO_IPV6, IPV6_RECVERR)
+            let code = error.flatMap { $0.count < 4 ? nil : $0.withUnsafeBytes { $0.loadUnaligned(as: UInt32.self) } }
             guard code == UInt32(ECONNREFUSED), let endpoint = address.endpoint else { continue }
             counts.withLock { $0.unreachable += 1 }
             unreachable(endpoint)
@@ -230,10 +231,10 @@ package final class UDPSocket: Sendable {
 package struct ReceivedDatagram: Hashable, Sendable {
     package var bytes: [UInt8]
     package var source: Endpoint
-    /// The address of this machine to which it was sent. Nil over IPv6.
-    package var destination: IPv4Address?
+    /// The address of this machine to which it was sent. Nil for an IPv6 group.
+    package var destination: AnyIPAddress?
 
-    package init(bytes: [UInt8], source: Endpoint, destination: IPv4Address? = nil) {
+    package init(bytes: [UInt8], source: Endpoint, destination: AnyIPAddress? = nil) {
         self.bytes = bytes
         self.source = source
         self.destination = destination
@@ -243,32 +244,41 @@ package struct ReceivedDatagram: Hashable, Sendable {
 /// The peer's and this machine's address of a datagram, as sendmsg(2) and recvmsg(2) take them (IP_PKTINFO, ip(7)).
 private struct Envelope {
     var address: SocketAddress
-    private var control = (header: cmsghdr(), info: in_pktinfo(), padding: UInt32(0))
+    /// Room for the messages of both families.
+    private var control = [UInt8](repeating: 0, count: space(for: .v4) + space(for: .v6))
 
-    /// CMSG_SPACE of an in_pktinfo.
-    static let controlSpace = 32
+    /// CMSG_SPACE of an in_pktinfo or an in6_pktinfo.
+    static func space(for family: IPFamily) -> Int { family == .v4 ? 32 : 40 }
 
-    init(address: SocketAddress, source: IPv4Address?) {
+    init(address: SocketAddress, source: AnyIPAddress?) {
         self.address = address
         guard let source else { return }
-        control.header.cmsg_len = MemoryLayout<cmsghdr>.size + MemoryLayout<in_pktinfo>.size
-        (control.header.cmsg_level, control.header.cmsg_type) = (Int32(IPPROTO_IP), IP_PKTINFO)
-        control.info.ipi_spec_dst.s_addr = source.bits.bigEndian
+        let (level, type) = source.family == .v4 ? (IPPROTO_IP, IP_PKTINFO) : (IPPROTO_IPV6, IPV6_PKTINFO)
+        // in_pktinfo has an interface's index before the address, and both have four bytes after it.
+        let zeros: [UInt8] = [0, 0, 0, 0]
+        let info = (source.family == .v4 ? zeros : []) + source.networkBytes + zeros
+        var header = cmsghdr()
+        (header.cmsg_len, header.cmsg_level, header.cmsg_type) = (
+            MemoryLayout<cmsghdr>.size + info.count, Int32(level), type
+        )
+        control.replaceSubrange(..<header.cmsg_len, with: withUnsafeBytes(of: header) { Array($0) } + info)
     }
 
-    var local: IPv4Address? {
-        guard control.header.cmsg_type == IP_PKTINFO else { return nil }
-        return IPv4Address(bits: UInt32(bigEndian: control.info.ipi_spec_dst.s_addr))
+    var local: AnyIPAddress? {
+        let bytes =
+            control.controlMessage(IPPROTO_IP, IP_PKTINFO)?.dropFirst(4).prefix(4)
+            ?? control.controlMessage(IPPROTO_IPV6, IPV6_PKTINFO)?.prefix(16)
+        return bytes.flatMap { AnyIPAddress(networkBytes: $0) }.flatMap { $0.isMulticast ? nil : $0 }
     }
 
     mutating func withMessage(_ buffer: UnsafeMutableRawBufferPointer, _ call: (inout msghdr) -> Int) -> Int {
         var part = iovec(iov_base: buffer.baseAddress, iov_len: buffer.count)
         var message = msghdr()
-        (message.msg_namelen, message.msg_iovlen, message.msg_controllen) = (address.length, 1, Self.controlSpace)
+        (message.msg_namelen, message.msg_iovlen, message.msg_controllen) = (address.length, 1, control.count)
         var name = address.storage
         defer { (address.storage, address.length) = (name, message.msg_namelen) }
         return withUnsafeMutableBytes(of: &name) { name in
-            withUnsafeMutableBytes(of: &control) { control in
+            control.withUnsafeMutableBytes { control in
                 withUnsafeMutablePointer(to: &part) { part in
                     (message.msg_name, message.msg_control) = (name.baseAddress, control.baseAddress)
                     message.msg_iov = part
@@ -276,6 +286,23 @@ private struct Envelope {
                 }
             }
         }
+    }
+}
+
+extension [UInt8] {
+    /// The data of one of the control messages in these bytes (cmsg(3)).
+    fileprivate func controlMessage(_ level: Int, _ type: Int32) -> ArraySlice<UInt8>? {
+        let size = MemoryLayout<cmsghdr>.size
+        var rest = self[...]
+        while rest.count >= size {
+            let header = rest.withUnsafeBytes { $0.loadUnaligned(as: cmsghdr.self) }
+            guard header.cmsg_len >= size else { break }
+            if header.cmsg_level == level, header.cmsg_type == type {
+                return rest.prefix(header.cmsg_len).dropFirst(size)
+            }
+            rest = rest.dropFirst((header.cmsg_len + 7) & ~7)
+        }
+        return nil
     }
 }
 
@@ -295,6 +322,7 @@ extension UDPSocket {
         let branch = try? UDPSocket(binding: localEndpoint) {
             Self.set($0, SOL_SOCKET, SO_REUSEPORT, 1)
             Self.set($0, Int32(IPPROTO_IP), IP_MULTICAST_ALL, 0)
+            Self.set($0, Int32(IPPROTO_IPV6), IPV6_MULTICAST_ALL, 0)
         }
         // Each is a sock_filter (linux/filter.h): load a byte, jump if a bit is set, return the index of a socket.
         let instructions: [(code: UInt16, ifTrue: UInt8, ifFalse: UInt8, value: UInt32)] = [
@@ -329,61 +357,6 @@ package struct SocketError: Error, Hashable, Sendable, CustomStringConvertible {
     }
 }
 
-/// Endpoints in the kernel's representation (ip(7), ipv6(7)).
-struct SocketAddress {
-    var storage = sockaddr_storage()
-    var length: socklen_t
-
-    init() { length = socklen_t(MemoryLayout<sockaddr_storage>.size) }
-
-    init(_ endpoint: Endpoint) {
-        switch endpoint.address {
-        case .v4(let address):
-            var socket = sockaddr_in()
-            socket.sin_family = sa_family_t(AF_INET)
-            socket.sin_port = endpoint.port.bigEndian
-            socket.sin_addr.s_addr = address.bits.bigEndian
-            length = socklen_t(MemoryLayout<sockaddr_in>.size)
-            withUnsafeBytes(of: socket) { source in
-                withUnsafeMutableBytes(of: &storage) { $0.copyMemory(from: source) }
-            }
-        case .v6(let address):
-            var socket = sockaddr_in6()
-            socket.sin6_family = sa_family_t(AF_INET6)
-            socket.sin6_port = endpoint.port.bigEndian
-            withUnsafeMutableBytes(of: &socket.sin6_addr) { $0.copyBytes(from: address.networkBytes) }
-            length = socklen_t(MemoryLayout<sockaddr_in6>.size)
-            withUnsafeBytes(of: socket) { source in
-                withUnsafeMutableBytes(of: &storage) { $0.copyMemory(from: source) }
-            }
-        }
-    }
-
-    var endpoint: Endpoint? {
-        withUnsafeBytes(of: storage) { bytes -> Endpoint? in
-            switch Int32(storage.ss_family) {
-            case AF_INET where length >= MemoryLayout<sockaddr_in>.size:
-                let socket = bytes.loadUnaligned(as: sockaddr_in.self)
-                let address = IPv4Address(bits: UInt32(bigEndian: socket.sin_addr.s_addr))
-                return Endpoint(address: .v4(address), port: UInt16(bigEndian: socket.sin_port))
-            case AF_INET6 where length >= MemoryLayout<sockaddr_in6>.size:
-                let socket = bytes.loadUnaligned(as: sockaddr_in6.self)
-                guard let address = withUnsafeBytes(of: socket.sin6_addr, { IPv6Address(networkBytes: $0) }) else {
-                    return nil
-                }
-                return Endpoint(address: .v6(address), port: UInt16(bigEndian: socket.sin6_port))
-            default: return nil
-            }
-        }
-    }
-
-    func withPointer<Result>(_ body: (UnsafePointer<sockaddr>, socklen_t) -> Result) -> Result {
-        withUnsafePointer(to: storage) { pointer in
-            pointer.withMemoryRebound(to: sockaddr.self, capacity: 1) { body($0, length) }
-        }
-    }
-}
-
 /// Resolves host names on a separate thread, because a resolver may take long.
 package enum Resolver {
     /// The addresses of `host`, at most 16. Empty if the name is unknown, or cannot be resolved now.
@@ -398,19 +371,16 @@ package enum Resolver {
 
     private static func lookUp(_ name: String, _ port: UInt16) -> [Endpoint] {
         var hints = addrinfo()
-        hints.ai_family = AF_INET
+        hints.ai_family = AF_UNSPEC
         hints.ai_socktype = Int32(SOCK_DGRAM.rawValue)
         var first: UnsafeMutablePointer<addrinfo>?
         guard getaddrinfo(name, nil, &hints, &first) == 0, let first else { return [] }
         defer { freeaddrinfo(first) }
         var found: [Endpoint] = []
         for entry in sequence(first: first, next: { $0.pointee.ai_next }) {
-            guard let pointer = entry.pointee.ai_addr,
-                entry.pointee.ai_addrlen >= socklen_t(MemoryLayout<sockaddr_in>.size)
-            else { continue }
-            let socket = UnsafeRawPointer(pointer).loadUnaligned(as: sockaddr_in.self)
-            let address = IPv4Address(bits: UInt32(bigEndian: socket.sin_addr.s_addr))
-            let endpoint = Endpoint(address: .v4(address), port: port)
+            let bytes = UnsafeRawBufferPointer(start: entry.pointee.ai_addr, count: Int(entry.pointee.ai_addrlen))
+            guard let address = SocketAddress(bytes: bytes).endpoint?.address else { continue }
+            let endpoint = Endpoint(address: address, port: port)
             if !found.contains(endpoint), found.count < 16 { found.append(endpoint) }
         }
         return found

@@ -23,7 +23,9 @@ package struct FlannelConfiguration: Sendable {
     private static let overheads: [String: Int64] = ["vxlan": 50, "wireguard": 80]
 
     package init(_ object: [JSONValue.Member]) throws(Note) {
-        for field in try Field.all(in: object) {
+        let fields = try Field.all(in: object)
+        let hasIPv6 = try fields.first { $0.name == "enableipv6" }?.isOn() == true
+        for field in fields {
             switch field.name {
             case "network": settings["network"] = try field.network()
             case "subnetlen": settings["subnet-len"] = try field.number(in: 1...30)
@@ -31,14 +33,18 @@ package struct FlannelConfiguration: Sendable {
             case "subnetmax": settings["subnet-max"] = try field.address()
             case "enableipv4": if try !field.isOn() { throw field.note("IPv4 cannot be turned off; write true") }
             case "enableipv6":
-                if try field.isOn() { unsupported.append(field.note("IPv6 subnets are not supported yet")) }
+                if hasIPv6 { settings["ipv6"] = field.note("true") }
+            case "ipv6network" where hasIPv6: settings["ipv6-network"] = try field.network(.v6)
             case "ipv6network", "ipv6subnetlen", "ipv6subnetmin", "ipv6subnetmax":
-                leftOut.append(field.note("IPv6 is off"))
+                leftOut.append(
+                    field.note(hasIPv6 ? "each machine gets the /64 that matches its IPv4 subnet" : "IPv6 is off"))
             case "enablenftables": leftOut.append(field.note("Felt always uses nftables"))
             case "backend": try readBackend(field)
             default:
                 unsupported.append(
-                    field.note("unknown key; Felt reads Network, SubnetLen, SubnetMin, SubnetMax, Backend"))
+                    field.note(
+                        "unknown key; Felt reads Network, SubnetLen, SubnetMin, SubnetMax, EnableIPv6, IPv6Network, Backend"
+                    ))
             }
         }
         guard settings["network"] != nil else {
@@ -132,12 +138,13 @@ package struct FlannelConfiguration: Sendable {
         }
 
         /// Clears host bits, as Go's ParseCIDR does.
-        func network() throws(Note) -> Note {
+        func network(_ family: IPFamily = .v4) throws(Note) -> Note {
             let text = try text()
             let parts = text.split(separator: "/", omittingEmptySubsequences: false)
-            guard parts.count == 2, let address = try? IPv4Address(parsing: parts[0]), let length = Int(parts[1]),
-                let block = IPv4Block(containing: address, prefixLength: length)
-            else { throw note("\(quoted(text)) is not an IPv4 network; write it as ADDRESS/LENGTH") }
+            guard parts.count == 2, let address = try? AnyIPAddress(parsing: parts[0]), address.family == family,
+                let length = Int(parts[1]),
+                let block = AnyIPBlock(containing: address, prefixLength: length)
+            else { throw note("\(quoted(text)) is not an \(family) network; write it as ADDRESS/LENGTH") }
             return note(block.description)
         }
 

@@ -1,3 +1,4 @@
+internal import Addressing
 internal import Glibc
 internal import Netlink
 package import POSIX
@@ -14,11 +15,11 @@ package enum FirewallCommand {
     /// Runs a script atomically.
     package static func apply(_ script: String) throws(FirewallError) { _ = try run(["nft", "-f", "-"], script) }
 
-    /// A table of family ip. Nil if there is none.
-    static func listing(of table: String) throws(FirewallError) -> NFTListing? {
-        guard hasTable(where: { $0.family == 2 && $0.name == table }) else { return nil }
+    /// Nil if there is no such table.
+    static func listing(of table: String, _ family: IPFamily = .v4) throws(FirewallError) -> NFTListing? {
+        guard hasTable(where: { $0.family == family.number && $0.name == table }) else { return nil }
         do {
-            return try NFTListing.read(["table", "ip", table])
+            return try NFTListing.read(["table", family.keyword, table])
         } catch .refused, .notUnderstood {
             // It is gone, or damaged: nft 1.0.6 cannot print a dormant table. Either way it is written anew.
             return nil

@@ -1,9 +1,28 @@
 package import Addressing
+internal import LeaseLedger
 internal import Netlink
 
 /// The rules that this network needs in the machine's firewalls.
 package struct FirewallPlan: Hashable, Sendable {
-    package var network: IPv4Block { runtimes.network }
+    /// What differs in the rules for IPv6.
+    package struct IPv6: Hashable, Sendable {
+        let network: AnyIPBlock
+        let ownSubnet: AnyIPBlock?
+        /// Off without --ipv6.
+        let forwarding: Forwarding
+        /// Where VXLAN and plain routes end. Nil unless this node or a peer has IPv6 alone.
+        let underlayAddress: AnyIPAddress?
+
+        package init?(_ configuration: DataplaneConfiguration, underlay: Underlay) {
+            guard let pool = configuration.ipv6Pool else { return nil }
+            (network, ownSubnet) = (pool.network, configuration.ownPrefixes[.v6])
+            forwarding = ownSubnet == nil ? .off : configuration.forwards ? .on : .forContainers
+            underlayAddress = underlay.address.family == .v6 ? underlay.address : configuration.secondAddress
+        }
+    }
+
+    package var network: AnyIPBlock { runtimes.network }
+    package var ipv6: IPv6?
     /// --ip-masq.
     package var masquerades: Bool
     package var runtimes: RuntimeRules
@@ -14,7 +33,7 @@ package struct FirewallPlan: Hashable, Sendable {
     /// --forward-containers.
     package var forwardsContainers = false
     /// The address at which VXLAN may stay out of connection tracking. Nil with --track-tunnel.
-    package var untracked: IPv4Address?
+    package var untracked: AnyIPAddress?
 
     /// Whether the rules have to be tried before the devices and routes. WireGuard's first packet opens this site's
     /// router only for the port that it leaves from, and a route that is removed must not let cleartext out.
@@ -28,6 +47,24 @@ package struct FirewallPlan: Hashable, Sendable {
         self.keepsRuntimes = keepsRuntimes
         self.sharedPort = sharedPort
     }
+
+    /// The same plan for IPv6. Nil if neither the containers nor the paths use it.
+    fileprivate var forIPv6: FirewallPlan? {
+        guard let ipv6 else { return nil }
+        var plan = self
+        plan.runtimes.pathAddresses.removeAll { $0.family == .v4 }
+        if filter?.ingress.networks[.v6] == nil {
+            guard ipv6.underlayAddress != nil || !plan.runtimes.pathAddresses.isEmpty else { return nil }
+            (plan.runtimes.devices, plan.runtimes.usesPlainRoutes, plan.runtimes.bridge) = ([], false, nil)
+        }
+        (plan.runtimes.network, plan.runtimes.ownSubnet) = (ipv6.network, ipv6.ownSubnet)
+        plan.runtimes.opensUnderlay = ipv6.underlayAddress != nil
+        plan.masquerades = ipv6.network.base.isPrivate
+        plan.untracked = untracked == nil ? nil : ipv6.underlayAddress
+        plan.filter?.network = ipv6.network
+        plan.filter?.hasVXLAN = ipv6.underlayAddress != nil
+        return plan
+    }
 }
 
 /// Keeps the rules of a plan in place, and does not touch them if they are.
@@ -37,11 +74,12 @@ package struct FirewallKeeper {
     private let instance: Instance
     private let members: MemberSets
     private var bootRules: BootRules?
-    private var firewalld = FirewalldKeeper()
+    private var firewalld: [IPFamily: FirewalldKeeper] = [:]
+    private var bootScripts: [IPFamily: String] = [:]
     /// What the last check began with.
-    private var checked: (plan: FirewallPlan, interfaces: Interfaces)?
-    /// Whether unwanted rules of an earlier instance have been looked for.
-    private var hasSwept = false
+    private var checked: [IPFamily: (plan: FirewallPlan, interfaces: Interfaces)] = [:]
+    /// The families in which unwanted rules of an earlier instance have been looked for.
+    private var swept: Set<IPFamily> = []
 
     package init(instance: Instance, members: MemberSets = MemberSets(), bootRules: BootRules? = nil) {
         (self.instance, self.members, self.bootRules) = (instance, members, bootRules)
@@ -49,13 +87,35 @@ package struct FirewallKeeper {
 
     /// Whether the machine's interfaces need other rules than at the last check. Starts no program.
     package var isOutdated: Bool {
-        guard let (plan, interfaces) = checked else { return false }
-        return (try? Interfaces(for: plan, beside: Array(interfaces.networks.dropFirst()))) != interfaces
+        checked.values.contains { plan, interfaces in
+            (try? Interfaces(for: plan, beside: Array(interfaces.networks.dropFirst()))) != interfaces
+        }
     }
 
     /// Checks the rules and repairs those that differ from the plan.
     /// - Returns: whether anything was changed.
     package mutating func keep(_ plan: FirewallPlan) throws(FirewallError) -> Bool {
+        var results = [Result { () throws(FirewallError) in try keepFamily(of: plan) }]
+        if let ipv6 = plan.forIPv6 {
+            results.append(Result { () throws(FirewallError) in try keepFamily(of: ipv6) })
+        } else if checked[.v6] != nil || !swept.contains(.v6) {
+            results.append(Result { () throws(FirewallError) in try withdrawIPv6(of: plan) })
+        }
+        // A table that could not be written says nothing about the next boot.
+        if let ipv4 = bootScripts[.v4] { try bootRules?.keep(ipv4 + (bootScripts[.v6] ?? "")) }
+        return try results.map { result throws(FirewallError) in try result.get() }.contains(true)
+    }
+
+    private mutating func withdrawIPv6(of plan: FirewallPlan) throws(FirewallError) -> Bool {
+        try? members[.v6].keep([], in: "")
+        let removed = try Self.cleanIPv6(plan.runtimes.identity, plan.ipv6?.network, of: instance)
+        (checked[.v6], bootScripts[.v6], firewalld[.v6]) = (nil, nil, nil)
+        swept.insert(.v6)
+        return !removed.isEmpty
+    }
+
+    private mutating func keepFamily(of plan: FirewallPlan) throws(FirewallError) -> Bool {
+        let family = plan.network.family
         var isChanged = false
         var problem: FirewallError?
         /// A problem with one step must not keep the others from working.
@@ -68,17 +128,24 @@ package struct FirewallKeeper {
                 return false
             }
         }
-        let (others, interfaces) = (OtherFirewalls(), try self.interfaces(for: plan))
-        checked = (plan, interfaces)
+        let (others, interfaces) = (OtherFirewalls(family), try self.interfaces(for: plan))
+        checked[family] = (plan, interfaces)
         var rules = TrafficRules(
-            network: plan.network, ownSubnet: plan.runtimes.ownSubnet, masquerades: plan.masquerades,
+            identity: plan.runtimes.identity, network: plan.network, ownSubnet: plan.runtimes.ownSubnet,
+            masquerades: plan.masquerades,
             guardedInterface: plan.keepsRuntimes && others.hasFirewalld ? plan.runtimes.underlay : nil,
             sharedPort: plan.sharedPort, filter: plan.filter, interfaces: interfaces)
+        if family == .v6 { rules.published = plan.runtimes.pathAddresses }
         attempt {
             rules.keepsSources = try plan.keepsRuntimes && others.masquerade()
             return false
         }
-        if plan.filter?.vxlan.isEmpty == false, others.passUntrackedPackets { rules.untracked = plan.untracked }
+        if plan.filter?.vxlan.isEmpty == false, plan.untracked?.family == family, others.passUntrackedPackets {
+            rules.untracked = plan.untracked
+        }
+        // Forwarding ends before the chain that guards it, and begins after it.
+        let needsGuard = interfaces.guardsAll
+        if !needsGuard { attempt { try checked[family]?.interfaces.ipv6Forwarding?.apply() == true } }
         // Our own table comes first: it guards against what the other steps let in.
         var isGuarded = attempt { try keep(rules) }
         if !isGuarded, case .refused = problem, plan.filter?.admitsOnlyMembers == true {
@@ -88,9 +155,10 @@ package struct FirewallKeeper {
             isGuarded = attempt { try keep(rules) }
         }
         if isGuarded {
+            if needsGuard { attempt { try checked[family]?.interfaces.ipv6Forwarding?.apply() == true } }
             attempt {
                 for name in interfaces.closed { try Forwarding.forContainers.set(on: name) }
-                checked?.interfaces.closed = []
+                checked[family]?.interfaces.closed = []
                 return !interfaces.closed.isEmpty
             }
         }
@@ -98,19 +166,23 @@ package struct FirewallKeeper {
             if others.usesTables {
                 attempt { try plan.runtimes.keepTables(behind: isGuarded ? rules : nil, on: interfaces) }
             }
-            if others.hasFirewalld { attempt { try firewalld.keep(plan.runtimes, on: interfaces) } }
-        } else if !hasSwept {
-            hasSwept = attempt { try !plan.runtimes.remove(among: others).isEmpty }
+            if others.hasFirewalld {
+                attempt { try firewalld[family, default: FirewalldKeeper()].keep(plan.runtimes, on: interfaces) }
+            }
+        } else if !swept.contains(family), attempt({ try !plan.runtimes.remove(among: others).isEmpty }) {
+            swept.insert(family)
         }
         if let problem { throw problem }
         return isChanged
     }
 
     private func interfaces(for plan: FirewallPlan) throws(FirewallError) -> Interfaces {
-        var others: [IPv4Block] = []
+        var others: [AnyIPBlock] = []
         // One network's chain must not take another one's packets for transit.
-        if !Forwarding.isOnForAll {
-            others = RulesTable.names.compactMap { try? FirewallCommand.listing(of: $0)?.network }
+        if plan.network.family == .v4, !Forwarding.isOnForAll {
+            others = RulesTable.names(.v4).compactMap { try? FirewallCommand.listing(of: $0)?.network }.map {
+                AnyIPBlock($0)
+            }
         }
         do { return try Interfaces(for: plan, beside: others.filter { !$0.overlaps(plan.network) }.sorted()) } catch {
             throw .failed("\(error)")
@@ -124,16 +196,38 @@ package struct FirewallKeeper {
     ///   - dryRun: removes nothing.
     /// - Returns: a description of each rule or table.
     package static func clean(
-        _ network: IPv4Block?, of instance: Instance, devices: [String] = [], dryRun: Bool = false
+        _ network: IPv4Block?, ipv6Network: AnyIPBlock? = nil, of instance: Instance, devices: [String] = [],
+        dryRun: Bool = false
     ) throws(FirewallError) -> [String] {
         let others = OtherFirewalls()
         var networks = Set([network].compactMap(\.self))
         if network == nil, others.usesTables { networks = try IPTables.read().networks }
         var found = try NameDiversion.remove(network, of: instance, dryRun: dryRun)
+        found += try cleanIPv6(network, ipv6Network, of: instance, dryRun: dryRun)
         for network in networks {
             found += try RuntimeRules(network: network, devices: devices).remove(among: others, dryRun: dryRun)
         }
         return try removeTable(of: instance, in: network, dryRun: dryRun).map { ["table ip \($0)"] + found } ?? found
+    }
+
+    /// Other firewalls have rules for IPv6 only beside our table, so a machine without one starts no program.
+    private static func cleanIPv6(
+        _ network: IPv4Block?, _ ipv6Network: AnyIPBlock?, of instance: Instance, dryRun: Bool = false
+    ) throws(FirewallError) -> [String] {
+        guard !RulesTable.names(.v6).isEmpty else { return [] }
+        let table = try RulesTable.own(of: instance, in: network, .v6)
+        guard let listing = table.listing else { return [] }
+        var found = ["table ip6 \(table.name)"]
+        if let identity = network ?? listing.network {
+            var rules = RuntimeRules(network: identity, devices: [])
+            rules.network = ipv6Network ?? AnyIPBlock(only: IPFamily.v6.unspecified)
+            found += try rules.remove(among: OtherFirewalls(.v6), dryRun: dryRun)
+        }
+        guard !dryRun else { return found }
+        var forwarding = IPv6Forwarding(wanted: .off, isShared: RulesTable.names(.v6) != [table.name])
+        _ = try forwarding.apply()
+        try FirewallCommand.apply(TableContents.removal(of: table.name, family: "ip6"))
+        return found
     }
 
     /// - Returns: the name of the table. Nil if there is none.
@@ -144,7 +238,9 @@ package struct FirewallKeeper {
             let table = try RulesTable.own(of: instance, in: network)
             guard table.listing != nil else { return nil }
             guard !dryRun else { return table.name }
-            if RulesTable.names == [table.name] { for name in Forwarding.opened { try Forwarding.off.set(on: name) } }
+            if RulesTable.names(.v4) == [table.name] {
+                for name in Forwarding.opened { try Forwarding.off.set(on: name) }
+            }
             try FirewallCommand.apply(TableContents.removal(of: table.name))
             return table.name
         } catch {
@@ -156,7 +252,8 @@ package struct FirewallKeeper {
 
     /// Keeps our own table in place.
     mutating func keep(_ rules: TrafficRules) throws(FirewallError) -> Bool {
-        let table = try RulesTable.own(of: instance, in: rules.network)
+        let (family, members) = (rules.network.family, members[rules.network.family])
+        let table = try RulesTable.own(of: instance, in: rules.identity, family)
         let (contents, sets) = (rules.contents, rules.filter?.sets ?? [])
         let isChanged = table.listing.map(contents.matches) != true
         if isChanged {
@@ -164,7 +261,7 @@ package struct FirewallKeeper {
             let hadFlows = KernelSetting(name: "netfilter/nf_conntrack_count").value ?? 0 > 0
             try FirewallCommand.apply(contents.script(for: table.name) + members.script(for: sets, in: table.name))
             // The flows end by themselves on a kernel that cannot list them.
-            if rules.masquerades, hadFlows, let subnet = rules.ownSubnet, var socket = try? FirewallSocket() {
+            if rules.masquerades, hadFlows, let subnet = rules.ownSubnet, var socket = try? FirewallSocket(family) {
                 try? socket.forgetUnansweredFlows(from: subnet, leaving: rules.network)
             }
         }
@@ -173,11 +270,13 @@ package struct FirewallKeeper {
         if var filter = rules.filter, filter.ingress.refusesCleartext || filter.isAutomatic {
             filter.clampsSegments = false
             let interfaces = Interfaces(uplinks: rules.interfaces.uplinks, overlaps: rules.interfaces.overlaps)
-            var contents = TrafficRules(network: rules.network, filter: filter, interfaces: interfaces).contents
+            var contents = TrafficRules(
+                identity: rules.identity, network: rules.network, filter: filter, interfaces: interfaces
+            ).contents
             if !filter.ingress.refusesCleartext { contents.chains.append(filter.leaving(interfaces)) }
             boot = contents.script(for: table.name)
         }
-        try bootRules?.keep(boot)
+        bootScripts[family] = boot
         return isChanged
     }
 
@@ -185,9 +284,12 @@ package struct FirewallKeeper {
     package static func drops(
         in network: IPv4Block, of instance: Instance
     ) throws(FirewallError) -> [PacketFilter.Drop: UInt64] {
-        let counters = try RulesTable.own(of: instance, in: network).listing?.counters ?? []
+        var counters: [NFTListing.Counter] = []
+        for family in IPFamily.allCases {
+            counters += try RulesTable.own(of: instance, in: network, family).listing?.counters ?? []
+        }
         return counters.reduce(into: [:]) { drops, counter in
-            if let reason = PacketFilter.Drop(rawValue: counter.name) { drops[reason] = counter.packets }
+            if let reason = PacketFilter.Drop(rawValue: counter.name) { drops[reason, default: 0] &+= counter.packets }
         }
     }
 }
@@ -199,15 +301,21 @@ private struct RulesTable {
     var listing: NFTListing?
 
     /// The tables of all Felt networks.
-    static var names: [String] { ((try? FirewallTable.all()) ?? []).filter(\.isFelts).map(\.name) }
+    static func names(_ family: IPFamily) -> [String] {
+        ((try? FirewallTable.all()) ?? []).filter { $0.isFelts && $0.family == family.number }.map(\.name)
+    }
 
     /// The instance's table. If another unnamed network has taken that, a table with this network's name. A table
     /// without rules belongs to nobody.
-    static func own(of instance: Instance, in network: IPv4Block?) throws(FirewallError) -> RulesTable {
-        let common = RulesTable(name: instance.table, listing: try FirewallCommand.listing(of: instance.table))
+    static func own(of instance: Instance, in network: IPv4Block?, _ family: IPFamily = .v4) throws(FirewallError)
+        -> RulesTable
+    {
+        let common = RulesTable(name: instance.table, listing: try FirewallCommand.listing(of: instance.table, family))
         guard instance == .unnamed, let network else { return common }
         let name = "\(instance.table)-\(network.base)-\(network.prefixLength)"
-        if let listing = try FirewallCommand.listing(of: name) { return RulesTable(name: name, listing: listing) }
+        if let listing = try FirewallCommand.listing(of: name, family) {
+            return RulesTable(name: name, listing: listing)
+        }
         return common.listing?.network?.overlaps(network) == false ? RulesTable(name: name, listing: nil) : common
     }
 }

@@ -4,7 +4,7 @@ internal import Addressing
 struct FirewalldZones {
     struct Zone {
         var interfaces: [String] = []
-        var sources: [IPv4Block] = []
+        var sources: [AnyIPBlock] = []
         /// Also single addresses and sets.
         var hasSources = false
         /// False if the administrator has chosen to accept, drop or reject everything.
@@ -15,7 +15,7 @@ struct FirewalldZones {
 
     /// Marks our rich rules: no other program uses this priority. They count after the administrator's, and before the
     /// zone's default.
-    private static let mark = "priority=\"8473\""
+    fileprivate static let mark = "priority=\"8473\""
 
     private var zones: [String: Zone] = [:]
     private var trusted: Zone { zones["trusted"] ?? Zone() }
@@ -29,7 +29,7 @@ struct FirewalldZones {
             } else if words.first == "interfaces:" {
                 zones[name, default: Zone()].interfaces = Array(words.dropFirst())
             } else if words.first == "sources:" {
-                zones[name, default: Zone()].sources = words.compactMap { try? IPv4Block(parsing: $0) }
+                zones[name, default: Zone()].sources = words.compactMap { try? AnyIPBlock(parsing: $0) }
                 zones[name]?.hasSources = words.count > 1
             } else if words.first == "target:" {
                 zones[name, default: Zone()].hasDefaultTarget = words.last == "default"
@@ -54,11 +54,12 @@ struct FirewalldZones {
         if let source, !trusted.sources.contains(source) { changes.append("--add-source=\(source)") }
         // Subnets that this node held before.
         let former = trusted.sources.filter {
-            rules.network.contains($0) && $0 != source && $0.prefixLength == rules.ownSubnet?.prefixLength
+            rules.network.contains($0) && $0 != source
+                && ($0.family == .v6 || $0.prefixLength == rules.ownSubnet?.prefixLength)
         }
         // The node used plain routes until now. An administrator's own entry would stand beside a subnet.
         let hadOnlyNetwork = trusted.sources.filter { rules.network.contains($0) } == [rules.network]
-        if !rules.usesPlainRoutes, source != nil, hadOnlyNetwork,
+        if rules.network.family == .v4, !rules.usesPlainRoutes, source != nil, hadOnlyNetwork,
             rules.devices.contains(where: trusted.interfaces.contains)
         {
             changes.append("--remove-source=\(rules.network)")
@@ -72,23 +73,21 @@ struct FirewalldZones {
     private func portChanges(for rules: RuntimeRules, alternatives: [String]) throws(FirewallError) -> [[String]] {
         var open: [String: [UInt16]] = [:]
         for interface in alternatives { open[try zone(of: interface)] = rules.pathPorts }
-        for (name, zone) in zones where zone.hasSources && !rules.pathPorts.isEmpty { open[name] = rules.ports }
+        for (name, zone) in zones where zone.hasSources && !rules.pathPorts.isEmpty {
+            open[name] = rules.opensUnderlay ? rules.ports : rules.pathPorts
+        }
         open = open.filter { zones[$0.key]?.hasDefaultTarget == true }
-        open[try zone(of: rules.underlay)] = rules.ports
+        if rules.opensUnderlay { open[try zone(of: rules.underlay)] = rules.ports }
         return zones.sorted { $0.key < $1.key }.flatMap { name, zone -> [[String]] in
-            let wanted = (open[name] ?? []).map(Self.richRule)
+            let wanted = (open[name] ?? []).map(rules.richRule)
             let missing = wanted.filter { !zone.richRules.contains($0) }
             // Only gossip's port is certain to be this network's: networks can share VXLAN's.
-            let surplus = rules.ports.prefix(1).map(Self.richRule).filter {
+            let surplus = rules.ports.prefix(1).map(rules.richRule).filter {
                 zone.richRules.contains($0) && !wanted.contains($0)
             }
             return [missing.map { "--add-rich-rule=\($0)" }, surplus.map { "--remove-rich-rule=\($0)" }]
                 .filter { !$0.isEmpty }.map { ["--zone=\(name)"] + $0 }
         }
-    }
-
-    private static func richRule(for port: UInt16) -> String {
-        "rule \(mark) family=\"ipv4\" port port=\"\(port)\" protocol=\"udp\" accept"
     }
 
     /// Our settings, as firewall-cmd's options name them.
@@ -97,7 +96,7 @@ struct FirewalldZones {
             trusted.interfaces.filter(rules.devices.contains).map { "interface=\($0)" }
             + trusted.sources.filter { rules.network.contains($0) }.map { "source=\($0)" }
         let rich = zones.sorted { $0.key < $1.key }.flatMap { name, zone in
-            zone.richRules.map { (zone: name, setting: "rich-rule=\($0)") }
+            zone.richRules.filter { $0.contains(rules.richFamily) }.map { (zone: name, setting: "rich-rule=\($0)") }
         }
         return rich + own.map { (zone: "trusted", setting: $0) }
     }
@@ -126,5 +125,13 @@ struct FirewalldKeeper {
         kept = changes.isEmpty ? table.map { (rules, interfaces.alternatives, $0) } : nil
         for change in changes { _ = try FirewallCommand.run(["firewall-cmd"] + change) }
         return !changes.isEmpty
+    }
+}
+
+extension RuntimeRules {
+    fileprivate var richFamily: String { "family=\"\(network.family.description.lowercased())\"" }
+
+    fileprivate func richRule(for port: UInt16) -> String {
+        "rule \(FirewalldZones.mark) \(richFamily) port port=\"\(port)\" protocol=\"udp\" accept"
     }
 }

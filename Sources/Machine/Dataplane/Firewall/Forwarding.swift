@@ -6,7 +6,7 @@ internal import POSIX
 /// turns that on itself. feltd turns forwarding on for each interface instead, behind a chain that passes only the
 /// containers' packets. The kernel takes any value but 0 as on, so the value itself says which interfaces need that
 /// chain. Turning ip_forward on sets them all to 1.
-package enum Forwarding: Int {
+package enum Forwarding: Int, Sendable {
     case off, on, forContainers
 
     package init(of interface: String) { self = Self.setting(interface).value.flatMap(Self.init(rawValue:)) ?? .on }

@@ -33,7 +33,10 @@ struct IPTables {
     private(set) var chains: [String: [String: String]] = [:]
     private(set) var rules: [Rule] = []
 
-    init(saved text: String) {
+    private let family: IPFamily
+
+    init(saved text: String, _ family: IPFamily = .v4) {
+        self.family = family
         var table = ""
         for line in text.split(separator: "\n") {
             if line.hasPrefix("*") {
@@ -47,13 +50,15 @@ struct IPTables {
         }
     }
 
-    static func read() throws(FirewallError) -> IPTables { IPTables(saved: try FirewallCommand.run(["iptables-save"])) }
+    static func read(_ family: IPFamily = .v4) throws(FirewallError) -> IPTables {
+        IPTables(saved: try FirewallCommand.run(["\(family.keyword)tables-save"]), family)
+    }
 
     /// Makes `wanted` the only rules with this mark.
     /// - Returns: whether anything was changed.
     func replace(_ mark: String, by wanted: [Rule]) throws(FirewallError) -> Bool {
         guard let script = self.script(wanted: wanted, mark: mark) else { return false }
-        _ = try FirewallCommand.run(["iptables-restore", "--wait", "5", "--noflush"], script)
+        _ = try FirewallCommand.run(["\(family.keyword)tables-restore", "--wait", "5", "--noflush"], script)
         return true
     }
 
@@ -73,13 +78,22 @@ struct IPTables {
         }
     }
 
+    /// Whether the administrator limits who may use one of our UDP ports.
+    func restricts(_ port: UInt16, of ports: [UInt16]) -> Bool {
+        admitsChosenHosts(to: port, of: ports)
+            || rules.contains { rule in
+                rule.table == "filter" && ["DROP", "REJECT"].contains(rule.target)
+                    && rule.ports.contains { $0.contains(port) }
+            }
+    }
+
     /// The conditions under which Docker drops packets to and from its internal networks within this one.
-    func isolation(in network: IPv4Block) -> [String] {
+    func isolation(in network: AnyIPBlock) -> [String] {
         rules.compactMap { rule in
             // CHAIN ! -s SUBNET -o BRIDGE -j DROP, and the same for the other direction.
             let words = rule.text.split(separator: " ")
             guard rule.table == "filter", rule.chain.hasPrefix("DOCKER"), words.count == 8, words[1] == "!",
-                rule.target == "DROP", let subnet = try? IPv4Block(parsing: words[3]), network.contains(subnet)
+                rule.target == "DROP", let subnet = try? AnyIPBlock(parsing: words[3]), network.contains(subnet)
             else { return nil }
             return words[1...5].joined(separator: " ")
         }

@@ -6,12 +6,12 @@ struct Interfaces: Hashable, Sendable {
     /// An address of this machine in a LAN that overlaps the cluster's network.
     struct Overlap: Hashable, Sendable {
         var name: String
-        var address: IPv4Address
-        var lan: IPv4Block
+        var address: AnyIPAddress
+        var lan: AnyIPBlock
     }
 
     /// The Felt networks on this machine.
-    var networks: [IPv4Block] = []
+    var networks: [AnyIPBlock] = []
     /// They lead to other machines, even if they are bridges: the underlay, those with a default route, and bridges
     /// with a port that belongs to no container or virtual machine.
     var uplinks: [String] = []
@@ -27,33 +27,46 @@ struct Interfaces: Hashable, Sendable {
     var guardedBridges: [String] = []
     /// Those of `guarded` that do not forward yet.
     var closed: [String] = []
+    /// Whether all interfaces forward only for Felt, or are about to. IPv6 has one switch for all.
+    var guardsAll = false
+    var ipv6Forwarding: IPv6Forwarding?
 }
 
 extension Interfaces {
-    /// - Parameter networks: those of the other Felt networks on this machine.
-    init(for plan: FirewallPlan, beside networks: [IPv4Block]) throws(NetlinkError) {
-        let networks = [plan.network] + networks
-        self.init(networks: networks)
+    /// - Parameter networks: the other Felt networks on this machine, if the plan is for IPv4.
+    init(for plan: FirewallPlan, beside networks: [AnyIPBlock]) throws(NetlinkError) {
         var netlink = try NetlinkSocket()
+        let family = plan.network.family
+        let others = family == .v4 ? networks : try IPv6Forwarding.networks(&netlink).filter { $0 != plan.network }
+        let networks = [plan.network] + others
+        self.init(networks: networks)
         let links = try netlink.links().filter { !$0.isLoopback }.sorted { $0.name < $1.name }
-        let addresses = Dictionary(grouping: try netlink.addresses(), by: \.interfaceIndex)
-        let defaults = try netlink.routes { $0.destination.prefixLength <= 1 }.map(\.interfaceIndex)
+        let addresses = Dictionary(
+            grouping: try netlink.allAddresses().filter { $0.address.v6?.isLinkLocal != true }, by: \.interfaceIndex)
+        let defaults = try netlink.allRoutes { $0.destination.prefixLength <= 1 }.map(\.interfaceIndex)
         let outward = LAN.bridges(among: links).union(defaults)
-        let isRouter = Forwarding.isOnForAll
+        let isRouter = family == .v6 || Forwarding.isOnForAll
         for link in links {
             let (own, isTunnel) = (addresses[link.index] ?? [], plan.runtimes.devices.contains(link.name))
             guard !own.isEmpty || isTunnel else { continue }
             let isBridge = link.kind == "bridge"
             let hasContainers = own.contains { plan.runtimes.ownSubnet?.contains($0.address) == true }
+            let inFamily = own.filter { $0.address.family == family }
             let isUplink = link.name == plan.runtimes.underlay || outward.contains(link.index) && !hasContainers
-            let isInside = isBridge || own.allSatisfy { entry in networks.contains { $0.contains(entry.address) } }
-            let isPublished = own.contains { plan.runtimes.pathAddresses.contains($0.address) }
-            if isPublished, link.name != plan.runtimes.underlay { alternatives.append(link.name) }
+            let isInside =
+                isBridge
+                || (inFamily.isEmpty ? own : inFamily).allSatisfy { entry in
+                    plan.runtimes.identity.contains(entry.address) || networks.contains { $0.contains(entry.address) }
+                }
+            let isPublished = inFamily.contains { plan.runtimes.pathAddresses.contains($0.address) }
+            if isPublished, link.name != plan.runtimes.underlay || !plan.runtimes.opensUnderlay {
+                alternatives.append(link.name)
+            }
             if isUplink { uplinks.append(link.name) }
             if isUplink || !isInside { exits.append(link.name) }
             if isBridge, hasContainers { ownBridges.append(link.name) }
-            for entry in own where entry.prefixLength < 32 && (isUplink || !isBridge && !hasContainers && !isTunnel) {
-                guard let lan = IPv4Block(containing: entry.address, prefixLength: entry.prefixLength),
+            for entry in own where !entry.isSingle && (isUplink || !isBridge && !hasContainers && !isTunnel) {
+                guard let lan = AnyIPBlock(containing: entry.address, prefixLength: entry.prefixLength),
                     lan.overlaps(plan.network)
                 else { continue }
                 overlaps.append(Overlap(name: link.name, address: entry.address, lan: lan))
@@ -64,5 +77,17 @@ extension Interfaces {
             if !isTunnel { guarded.append(link.name) }
             if isBridge { guardedBridges.append(link.name) }
         }
+        guard family == .v6 else { return }
+        // A runtime's bridges and the containers' links have no router behind them.
+        let outer = links.filter { link in
+            exits.contains(link.name) || outward.contains(link.index)
+                || addresses[link.index]?.contains { !$0.isPermanent } == true
+                || link.master == nil && !["bridge", "veth", "vxlan", "wireguard"].contains(link.kind)
+        }
+        let forwarding = IPv6Forwarding(
+            wanted: plan.ipv6?.forwarding ?? .off, isShared: !others.isEmpty, links: outer, addresses: addresses,
+            underlay: plan.runtimes.underlay)
+        (ipv6Forwarding, guardsAll) = (forwarding, forwarding.goal == .forContainers)
+        if guardsAll { guardedBridges = links.filter { $0.kind == "bridge" }.map(\.name) }
     }
 }

@@ -1,4 +1,4 @@
-internal import Addressing
+package import Addressing
 internal import Netlink
 internal import Synchronization
 
@@ -9,19 +9,26 @@ internal import Synchronization
 package final class MemberSets: Sendable {
     /// A subnet is in a set as its base address: all have one length, so a mask and a hash lookup find it.
     enum Name: String {
-        /// Pairs of a machine's address and a source that it may use.
-        case senders
+        /// Pairs of a machine's address and an IPv4 or IPv6 source that it may use.
+        case senders, senders6
         /// All members' addresses and subnets.
         case sources
 
-        var declaration: String {
-            "set \(rawValue) { \(self == .senders ? "typeof ip saddr . @th,336,32" : "type ipv4_addr"); }"
+        static func senders(of inner: IPFamily) -> Name { inner == .v4 ? .senders : .senders6 }
+
+        /// The family of the sources in a table of this family.
+        func sourceFamily(in family: IPFamily) -> IPFamily { self == .sources ? family : self == .senders ? .v4 : .v6 }
+
+        func declaration(in family: IPFamily) -> String {
+            let source = self == .sources ? "" : " . \(sourceFamily(in: family).innerSource)"
+            return "set \(rawValue) { typeof \(family.keyword) saddr\(source); }"
         }
     }
 
     private typealias Elements = Set<FirewallSocket.Element>
 
     private struct State: ~Copyable {
+        let family: IPFamily
         var ingress: Ingress?
         var keepsUnknown = true
         var table = ""
@@ -33,16 +40,24 @@ package final class MemberSets: Sendable {
         var socket: FirewallSocket?
     }
 
-    private let state = Mutex(State())
+    private let state: Mutex<State>
+    /// The sets of the IPv6 table. Nil if these are they.
+    private let ipv6: MemberSets?
 
     /// A record with more addresses would make too many pairs.
     private static let mostAddresses = 16
 
-    package init() {}
+    package init(_ family: IPFamily = .v4) {
+        state = Mutex(State(family: family))
+        ipv6 = family == .v4 ? MemberSets(.v6) : nil
+    }
+
+    subscript(family: IPFamily) -> MemberSets { family == .v6 ? ipv6 ?? self : self }
 
     /// A failure is left to the keeper, which the change that caused it has called.
     /// - Parameter keepsUnknown: whether elements that an earlier instance left stay, as its routes do.
     package func admit(_ ingress: Ingress, keepsUnknown: Bool) {
+        ipv6?.admit(ingress, keepsUnknown: keepsUnknown)
         state.withLock { state in
             let isCurrent = state.ingress == ingress && state.keepsUnknown == keepsUnknown
             guard !isCurrent || state.present.count < state.names.count else { return }
@@ -53,6 +68,7 @@ package final class MemberSets: Sendable {
 
     /// The members until the first call of `admit`.
     package func begin(with ingress: Ingress) {
+        ipv6?.begin(with: ingress)
         state.withLock { if $0.ingress == nil { $0.ingress = ingress } }
     }
 
@@ -68,17 +84,18 @@ package final class MemberSets: Sendable {
     func script(for names: [Name], in table: String) -> String {
         state.withLock { state in
             var script = ""
-            if state.socket == nil { state.socket = try? FirewallSocket() }
+            if state.socket == nil { state.socket = try? FirewallSocket(state.family) }
             for name in names {
-                var elements = Self.elements(of: name, state.ingress)
+                var elements = Self.elements(of: name, in: state.family, state.ingress)
                 if state.keepsUnknown, let left = try? state.socket?.elements(of: name.rawValue, in: table) {
                     elements.formUnion(left)
                 }
                 let words = elements.map { element in
-                    element.enumerated().map { $0 == 0 ? "\($1)" : "\($1.bits)" }.joined(separator: " . ")
+                    element.enumerated().map { $0 == 0 ? "\($1)" : $1.asNumber }.joined(separator: " . ")
                 }
                 if !words.isEmpty {
-                    script += "add element ip \(table) \(name.rawValue) { \(words.joined(separator: ", ")) }\n"
+                    script +=
+                        "add element \(state.family.keyword) \(table) \(name.rawValue) { \(words.joined(separator: ", ")) }\n"
                 }
             }
             return script
@@ -88,9 +105,9 @@ package final class MemberSets: Sendable {
     private static func synchronise(_ state: inout State) throws(NetlinkError) {
         guard !state.names.isEmpty else { return }
         var socket: FirewallSocket
-        if let open = state.socket.take() { socket = open } else { socket = try FirewallSocket() }
+        if let open = state.socket.take() { socket = open } else { socket = try FirewallSocket(state.family) }
         for name in state.names {
-            let wanted = elements(of: name, state.ingress)
+            let wanted = elements(of: name, in: state.family, state.ingress)
             let present: Elements
             if let cached = state.present.removeValue(forKey: name) {
                 present = cached
@@ -107,17 +124,20 @@ package final class MemberSets: Sendable {
         state.socket = consume socket
     }
 
-    private static func elements(of name: Name, _ ingress: Ingress?) -> Elements {
+    private static func elements(of name: Name, in family: IPFamily, _ ingress: Ingress?) -> Elements {
         guard let ingress else { return [] }
-        let networks = ingress.networks.compactMap(\.v4)
+        let (networks, inner) = (ingress.networks, name.sourceFamily(in: family))
         var elements = Elements()
         for member in ingress.members {
-            let machine = member.addresses.compactMap(\.v4).prefix(mostAddresses)
+            let addresses = member.addresses.prefix(mostAddresses)
+            let machine = addresses.filter { $0.family == family }
             // A member states its addresses itself, and must not pass for another one's container.
             let sources =
-                member.prefixes.compactMap(\.v4?.base)
-                + machine.filter { address in !networks.contains { $0.contains(address) } }
-            for source in sources { elements.formUnion(name == .sources ? [[source]] : machine.map { [$0, source] }) }
+                member.prefixes.map(\.base)
+                + addresses.filter { address in !networks.contains { $0.contains(address) } }
+            for source in sources where source.family == inner {
+                elements.formUnion(name == .sources ? [[source]] : machine.map { [$0, source] })
+            }
         }
         return elements
     }

@@ -53,6 +53,20 @@ struct TableContents {
     }
 }
 
+extension IPFamily {
+    /// The name of its tables and of its header in nft. "tables" after it names its iptables.
+    var keyword: String { self == .v4 ? "ip" : "ip6" }
+
+    /// The source address within a VXLAN packet. Offsets are bits from the UDP header, which VXLAN's, Ethernet's and the
+    /// inner IP header follow (RFC 7348 §5).
+    var innerSource: String { self == .v4 ? "@th,336,32" : "@th,304,128" }
+}
+
+extension AnyIPAddress {
+    /// As nft compares it with raw bytes of a packet.
+    var asNumber: String { v4.map { "\($0.bits)" } ?? "0x" + networkBytes.map(\.hexadecimal).joined() }
+}
+
 extension String {
     /// The start of an interface's name that nft and iptables read as it is. They have no escapes for the rest.
     var plainInterfacePrefix: Substring { prefix { $0.isASCII && $0 > " " && !"\"'\\*+".contains($0) } }
@@ -64,6 +78,7 @@ extension String {
 /// The output of `nft --json list` (libnftables-json(5)).
 struct NFTListing: Decodable {
     struct Chain: Decodable {
+        var family: String
         var table: String
         var type: String?
         var hook: String?

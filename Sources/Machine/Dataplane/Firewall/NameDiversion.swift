@@ -8,7 +8,7 @@ package struct NameDiversion: Hashable, Sendable {
     private let suffix: String
     private let port: UInt16
     private let network: IPv4Block
-    private let ownSubnet: IPv4Block?
+    private let ownSubnets: [AnyIPBlock]
     private let underlay: String
 
     /// The bytes of UDP's and DNS's headers, which the question's name follows (RFC 1035 §4.1).
@@ -19,10 +19,10 @@ package struct NameDiversion: Hashable, Sendable {
     private static let bridges = ["br-*", "docker0", "podman*", "cni-podman*"]
 
     package init(
-        instance: Instance, suffix: String, port: UInt16, network: IPv4Block, ownSubnet: IPv4Block?, underlay: String
+        instance: Instance, suffix: String, port: UInt16, network: IPv4Block, ownSubnets: [AnyIPBlock], underlay: String
     ) {
         (table, self.suffix, self.port) = (Self.table(of: instance), suffix, port)
-        (self.network, self.ownSubnet, self.underlay) = (network, ownSubnet, underlay)
+        (self.network, self.ownSubnets, self.underlay) = (network, ownSubnets, underlay)
     }
 
     /// Loads the table unless it is in place. Blocks until nft has ended.
@@ -56,7 +56,8 @@ package struct NameDiversion: Hashable, Sendable {
     /// NAT decides once for each flow. Felt's queries get a conntrack zone of their own, so that a resolver can send
     /// them and others from one socket.
     private var contents: TableContents {
-        let containers = (ownSubnet.map { ["ip saddr \($0)"] } ?? []) + Self.bridges.map { "iifname \"\($0)\"" }
+        let containers =
+            ownSubnets.map { "\($0.family.keyword) saddr \($0)" } + Self.bridges.map { "iifname \"\($0)\"" }
         let redirect = ["udp dport 53 ct original zone \(port) redirect to :\(port)"]
         let chains: [TableContents.Chain] = [
             .init(

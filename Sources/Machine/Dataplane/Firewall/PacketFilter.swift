@@ -3,7 +3,7 @@ internal import LeaseLedger
 
 /// Who may send packets into the cluster's network, and by which way they may leave.
 ///
-/// The rules name no member. `MemberSets` keeps those in two sets, so a join changes no rule.
+/// The rules name no member. `MemberSets` keeps those in sets, so a join changes no rule.
 package struct PacketFilter: Hashable, Sendable {
     /// Why packets were dropped. Each reason has a counter of this name.
     package enum Drop: String, CaseIterable, Sendable {
@@ -28,24 +28,32 @@ package struct PacketFilter: Hashable, Sendable {
     /// Whether some path is narrow. The chain for that costs every forwarded packet some time.
     package var clampsSegments = false
     let ingress: Ingress
-    private let network: IPv4Block
-    private let subnetLength: Int
+    /// Its family is that of the table.
+    var network: AnyIPBlock
+    /// Whether VXLAN's outer packets have that family.
+    var hasVXLAN = true
+    private let ipv4SubnetLength: Int
     let isAutomatic: Bool
-    private let ownSubnet: IPv4Block?
-    /// --allow-from.
-    let allowed: [IPv4Block]
 
-    package init(_ configuration: DataplaneConfiguration, admitsOnlyMembers: Bool = true, allowed: [IPv4Block] = []) {
-        (self.admitsOnlyMembers, self.allowed) = (admitsOnlyMembers, allowed)
+    /// --allow-from.
+    private let allAllowed: [AnyIPBlock]
+    var allowed: [AnyIPBlock] { allAllowed.filter { $0.family == network.family } }
+
+    package init(_ configuration: DataplaneConfiguration, admitsOnlyMembers: Bool = true, allowed: [AnyIPBlock] = []) {
+        (self.admitsOnlyMembers, allAllowed) = (admitsOnlyMembers, allowed)
         isAutomatic = configuration.isAutomatic
-        (ingress, ownSubnet) = (Ingress(configuration), configuration.ownSubnet)
-        (network, subnetLength) = (configuration.settings.pool.network, configuration.settings.pool.subnetLength)
+        ingress = Ingress(configuration)
+        (network, ipv4SubnetLength) = (
+            AnyIPBlock(configuration.settings.pool.network), configuration.settings.pool.subnetLength
+        )
     }
 
     /// The sets that the rules use. WireGuard checks its peers' sources itself.
     var sets: [MemberSets.Name] {
         guard admitsOnlyMembers else { return [] }
-        return !vxlan.isEmpty ? [.senders, .sources] : ingress.acceptsPlainRoutes ? [.sources] : []
+        return !vxlan.isEmpty
+            ? ingress.networks.map { .senders(of: $0.family) } + [.sources]
+            : ingress.acceptsPlainRoutes ? [.sources] : []
     }
 
     func chains(on interfaces: Interfaces) -> [TableContents.Chain] {
@@ -57,16 +65,19 @@ package struct PacketFilter: Hashable, Sendable {
     }
 
     private var devices: [String] { ingress.devices.map(\.asInterface) }
-    private var own: [IPv4Block] { ownSubnet.map { [$0] } ?? [] }
+    private var own: [AnyIPBlock] { ingress.ownPrefixes.filter { $0.family == network.family } }
+    private var ip: String { network.family.keyword }
     private static let answers = ["ct direction reply accept", "ct state related accept"]
-    private static func mask(_ length: Int) -> UInt32 { .max << UInt32(32 - length) }
+    private func subnetMask(_ family: IPFamily) -> AnyIPAddress {
+        family.mask(family == .v4 ? ipv4SubnetLength : IPv6Pool.subnetLength)
+    }
 
     /// Makes TCP fit a route with a smaller MTU than the containers', even where ICMP is lost.
     private var segments: Chain {
         Chain(
             name: "segments", hook: "filter hook forward priority mangle",
             rules: ["saddr", "daddr"].map {
-                "tcp flags & (syn | rst) == syn ip \($0) \(network) tcp option maxseg size set rt mtu"
+                "tcp flags & (syn | rst) == syn \(ip) \($0) \(network) tcp option maxseg size set rt mtu"
             })
     }
 
@@ -75,36 +86,43 @@ package struct PacketFilter: Hashable, Sendable {
     /// The conditions for this network's VXLAN packets. Other networks may share the port.
     var vxlan: [String] {
         ingress.tunnels.compactMap { tunnel in
-            guard let vni = tunnel.vni, let port = tunnel.port else { return nil }
+            guard hasVXLAN, tunnel.kind == .vxlan, let vni = tunnel.vni, let port = tunnel.port else { return nil }
             return "udp dport \(port) @th,96,24 \(vni)"
         }
     }
 
-    /// Only here are both sources known: the machine's, and the one inside. Offsets are bits from the UDP header, which
-    /// VXLAN's, Ethernet's and the inner IP header follow (RFC 7348 §5).
+    /// Only here are both sources known: the machine's, and the one inside.
     private var encapsulated: [Chain] {
         guard !vxlan.isEmpty else { return [] }
-        let (etherType, source) = ("@th,224,16", "@th,336,32")
-        func isFrom(_ block: IPv4Block) -> String {
-            block.prefixLength == 0 ? "" : "\(source) & \(Self.mask(block.prefixLength)) == \(block.base.bits)"
+        let outer = Chain(
+            name: "outer", hook: "filter hook input priority filter - 10", rules: vxlan.map { "\($0) goto frames" })
+        let etherType = "@th,224,16"
+        let ipv6 = ingress.networks[.v6].map { [Chain(name: "frames6", rules: frames(of: $0))] } ?? []
+        let others = ipv6.map { "\(etherType) 0x86dd goto \($0.name)" } + ["\(etherType) != 0x0800 drop"]
+        return [outer, Chain(name: "frames", rules: others + (ingress.networks[.v4].map(frames) ?? []))] + ipv6
+    }
+
+    /// The rules for VXLAN packets that carry the family of this network.
+    private func frames(of inner: AnyIPBlock) -> [String] {
+        let (family, source) = (inner.family, inner.family.innerSource)
+        let senders = MemberSets.Name.senders(of: family).rawValue
+        func isFrom(_ block: AnyIPBlock) -> String {
+            block.prefixLength == 0
+                ? "" : "\(source) & \(family.mask(block.prefixLength).asNumber) == \(block.base.asNumber)"
         }
         var rules = [
-            "\(etherType) != 0x0800 drop",
-            "\(isFrom(network)) ip saddr . \(source) & \(Self.mask(subnetLength)) @senders accept",
-            "ip saddr . \(source) @senders accept",
+            "\(isFrom(inner)) \(ip) saddr . \(source) & \(subnetMask(family).asNumber) @\(senders) accept",
+            "\(ip) saddr . \(source) @\(senders) accept",
         ]
-        rules += allowed.flatMap {
-            ["ip saddr @sources \(isFrom($0)) accept", "ip saddr \($0) ip saddr != @sources accept"]
-        }
-        return [
-            Chain(
-                name: "outer", hook: "filter hook input priority filter - 10", rules: vxlan.map { "\($0) goto frames" }),
-            Chain(name: "frames", rules: rules + [Drop.strangers.verdict]),
-        ]
+        rules += allAllowed.filter { $0.family == family }.map { "\(ip) saddr @sources \(isFrom($0)) accept" }
+        rules += allowed.map { "\(ip) saddr \($0) \(ip) saddr != @sources accept" }
+        return rules + [Drop.strangers.verdict]
     }
 
     private var tunnelled: Chain {
-        Chain(name: "tunnelled", rules: own.map { "ip daddr \($0) accept" } + Self.answers + [Drop.misdirected.verdict])
+        Chain(
+            name: "tunnelled", rules: own.map { "\(ip) daddr \($0) accept" } + Self.answers + [Drop.misdirected.verdict]
+        )
     }
 
     // MARK: Other interfaces
@@ -112,19 +130,24 @@ package struct PacketFilter: Hashable, Sendable {
     /// Before destinations are translated, so that published ports and masqueraded connections are not affected.
     private func arriving(_ interfaces: Interfaces) -> [Chain] {
         var all = devices.map { "iifname \($0) \(admitsOnlyMembers ? "goto tunnelled" : "accept")" }
-        all.append("ip daddr \(network) goto untunnelled")
-        all += (ingress.refusesCleartext || isAutomatic ? [network] : own).map { "ip saddr \($0) goto untunnelled" }
+        all.append("\(ip) daddr \(network) goto untunnelled")
+        all += (ingress.refusesCleartext || isAutomatic ? [network] : own).map { "\(ip) saddr \($0) goto untunnelled" }
 
         var direct = ["iifname \"lo\" accept"]
+        if network.family == .v6 {
+            // IPv6's counterpart of ARP passes these chains.
+            direct.append("icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } fib daddr type local accept")
+        }
         for overlap in interfaces.overlaps {
-            direct.append("ip daddr \(overlap.address) accept")
-            direct.append("ip daddr \(overlap.lan) fib daddr oifname \(overlap.name.asInterface) accept")
-            direct.append("iifname \(overlap.name.asInterface) ip saddr \(overlap.lan) ip daddr != \(network) accept")
+            direct.append("\(ip) daddr \(overlap.address) accept")
+            direct.append("\(ip) daddr \(overlap.lan) fib daddr oifname \(overlap.name.asInterface) accept")
+            direct.append(
+                "iifname \(overlap.name.asInterface) \(ip) saddr \(overlap.lan) \(ip) daddr != \(network) accept")
         }
         direct += interfaces.uplinks.map { "iifname \($0.asInterface) goto outside" }
         // This machine's containers, of any network.
         direct.append("meta iifkind \"bridge\" accept")
-        direct += own.map { "ip saddr \($0) fib saddr . iif oif exists accept" } + ["goto outside"]
+        direct += own.map { "\(ip) saddr \($0) fib saddr . iif oif exists accept" } + ["goto outside"]
         return [
             Chain(name: "arriving", hook: "filter hook prerouting priority dstnat - 10", rules: all),
             Chain(name: "untunnelled", rules: direct), outside,
@@ -132,25 +155,25 @@ package struct PacketFilter: Hashable, Sendable {
     }
 
     private var outside: Chain {
-        var rules = ingress.refusesCleartext ? ["ip saddr \(network) \(Drop.cleartext.verdict)"] : []
+        var rules = ingress.refusesCleartext ? ["\(ip) saddr \(network) \(Drop.cleartext.verdict)"] : []
         guard admitsOnlyMembers else { return Chain(name: "outside", rules: rules) }
-        rules += own.map { "ip saddr \($0) \(Drop.outsiders.verdict)" }
+        rules += own.map { "\(ip) saddr \($0) \(Drop.outsiders.verdict)" }
         if ingress.acceptsPlainRoutes {
-            let mask = IPv4Address(bits: Self.mask(subnetLength))
-            rules += ["ip saddr \(network) ip saddr & \(mask) @sources accept", "ip saddr @sources accept"]
+            let mask = subnetMask(network.family)
+            rules += ["\(ip) saddr \(network) \(ip) saddr & \(mask) @sources accept", "\(ip) saddr @sources accept"]
         }
-        rules += allowed.map { "ip saddr \($0) accept" }
+        rules += allowed.map { "\(ip) saddr \($0) accept" }
         // The connections of a banned machine's containers end with the ban.
-        rules += Self.answers.map { "ip saddr != \(network) \($0)" }
+        rules += Self.answers.map { "\(ip) saddr != \(network) \($0)" }
         return Chain(name: "outside", rules: rules + [Drop.outsiders.verdict])
     }
 
     /// Without a route into the tunnel, a packet for a peer would follow the default route.
     func leaving(_ interfaces: Interfaces) -> TableContents.Chain {
-        var rules = ["ip daddr != \(network) accept"] + (devices + ["\"lo\""]).map { "oifname \($0) accept" }
-        rules += interfaces.overlaps.map { "oifname \($0.name.asInterface) ip daddr \($0.lan) accept" }
+        var rules = ["\(ip) daddr != \(network) accept"] + (devices + ["\"lo\""]).map { "oifname \($0) accept" }
+        rules += interfaces.overlaps.map { "oifname \($0.name.asInterface) \(ip) daddr \($0.lan) accept" }
         rules += interfaces.uplinks.map { "oifname \($0.asInterface) \(Drop.cleartext.verdict)" }
-        rules += ["meta oifkind \"bridge\" accept"] + own.map { "ip daddr \($0) accept" }
+        rules += ["meta oifkind \"bridge\" accept"] + own.map { "\(ip) daddr \($0) accept" }
         return Chain(
             name: "leaving", hook: "filter hook postrouting priority filter", rules: rules + [Drop.cleartext.verdict])
     }

@@ -8,9 +8,12 @@ package import Addressing
 /// overlay, and exist only if there is another firewall. What the administrator has decided counts: rules for our UDP
 /// ports, and those in DOCKER-USER and of `ufw route`.
 package struct RuntimeRules: Hashable, Sendable {
-    package var network: IPv4Block
+    /// The cluster's IPv4 network, which marks the rules of both families.
+    package let identity: IPv4Block
+    /// Its family is that of the rules.
+    package var network: AnyIPBlock
     /// This node's subnet. Nil if it is unknown.
-    package var ownSubnet: IPv4Block?
+    package var ownSubnet: AnyIPBlock?
     /// The tunnels' devices.
     package var devices: [String]
     /// Whether peers' packets may also arrive on the machine's own interface, without a tunnel.
@@ -18,9 +21,11 @@ package struct RuntimeRules: Hashable, Sendable {
     /// UDP ports at which peers reach this node, on `underlay`. Gossip's is the first.
     package var ports: [UInt16]
     package var underlay: String
+    /// False if no peer depends on this family. Then `underlay` counts as one of the other interfaces.
+    var opensUnderlay = true
     /// The node's published addresses, and the ports at which a path may end there: all but VXLAN's. On other interfaces
     /// than `underlay`, they override only a firewall's default.
-    package var pathAddresses: [IPv4Address] = []
+    package var pathAddresses: [AnyIPAddress] = []
     package var pathPorts: [UInt16] = []
     /// The bridge of the containers that --cni-conf configures. Docker and podman add rules for theirs.
     package var bridge: String?
@@ -31,8 +36,8 @@ package struct RuntimeRules: Hashable, Sendable {
         network: IPv4Block, ownSubnet: IPv4Block? = nil, devices: [String], usesPlainRoutes: Bool = false,
         ports: [UInt16] = [], underlay: String = "", bridge: String? = nil
     ) {
-        self.network = network
-        self.ownSubnet = ownSubnet
+        (identity, self.network) = (network, AnyIPBlock(network))
+        self.ownSubnet = ownSubnet.map { AnyIPBlock($0) }
         self.devices = devices
         self.usesPlainRoutes = usesPlainRoutes
         self.ports = ports
@@ -44,8 +49,14 @@ package struct RuntimeRules: Hashable, Sendable {
     /// - Parameter own: what our own table has. Nil if it is not in place.
     /// - Returns: whether anything was changed.
     func keepTables(behind own: TrafficRules?, on interfaces: Interfaces) throws(FirewallError) -> Bool {
-        let tables = try IPTables.read()
-        return try tables.replace(mark, by: forwarding(tables, own, interfaces) + local(tables, interfaces))
+        let tables = try IPTables.read(network.family)
+        var open = ports.filter { !tables.admitsChosenHosts(to: $0, of: ports) }
+        // A port that the administrator has restricted for IPv4 must not be open to everyone over IPv6.
+        if network.family == .v6, OtherFirewalls(.v4).usesTables {
+            let ipv4 = try IPTables.read(.v4)
+            open.removeAll { ipv4.restricts($0, of: ports) }
+        }
+        return try tables.replace(mark, by: forwarding(tables, own, interfaces) + local(tables, interfaces, open: open))
     }
 
     /// Removes our rules from iptables and our settings from firewalld.
@@ -53,8 +64,10 @@ package struct RuntimeRules: Hashable, Sendable {
     func remove(among firewalls: OtherFirewalls, dryRun: Bool = false) throws(FirewallError) -> [String] {
         var found: [String] = []
         if firewalls.usesTables {
-            let tables = try IPTables.read()
-            found = tables.rules.filter { $0.text.contains(mark) }.map { "iptables -t \($0.table) -A \($0.text)" }
+            let tables = try IPTables.read(network.family)
+            found = tables.rules.filter { $0.text.contains(mark) }.map {
+                "\(network.family.keyword)tables -t \($0.table) -A \($0.text)"
+            }
             if !dryRun { _ = try tables.replace(mark, by: []) }
         }
         if firewalls.hasFirewalld {
@@ -71,7 +84,7 @@ package struct RuntimeRules: Hashable, Sendable {
     // MARK: iptables
 
     /// Distinguishes our rules from others', and those of two networks from each other.
-    private var mark: String { "-m comment \(IPTables.mark)\(network)\"" }
+    private var mark: String { "-m comment \(IPTables.mark)\(identity)\"" }
 
     /// In the format of iptables-save.
     private func rule(_ chain: String, _ condition: String, to target: String = "ACCEPT", isLast: Bool = false)
@@ -117,7 +130,7 @@ package struct RuntimeRules: Hashable, Sendable {
             ([bridge] + exits).map { "-i \(bridge) -o \($0)" } + ["-i", "-o"].map { "\($0) \(bridge) \(answers),DNAT" }
         }
         rules += accept(cluster + bridges, in: "FORWARD")
-        guard own?.masquerades == true, let ownSubnet else { return rules }
+        guard own?.masquerades == true || own?.isPublic == true, let ownSubnet else { return rules }
         // A way out for all containers, however they are attached, as flannel gives them.
         return rules
             + (exits.map { "-s \(ownSubnet) -o \($0)" } + ["-d \(ownSubnet) \(answers)"]).map {
@@ -126,12 +139,15 @@ package struct RuntimeRules: Hashable, Sendable {
     }
 
     /// For feltd's own packets and the tunnels'.
-    private func local(_ tables: IPTables, _ interfaces: Interfaces) -> [IPTables.Rule] {
+    private func local(_ tables: IPTables, _ interfaces: Interfaces, open: [UInt16]) -> [IPTables.Rule] {
         let udp = "-p udp -m udp"
         let queries = namePort.map { ["\(udp) --dport \($0) -m conntrack --ctstate DNAT"] } ?? []
         // Between the ends of a path, for feltd's probes, `leasectl ping` and doctor.
-        let probes =
-            [8, 0].map { "-p icmp -m icmp --icmp-type \($0)" } + ports.prefix(1).map { "\(udp) --dport \($0)" }
+        let pings =
+            network.family == .v4
+            ? [8, 0].map { "-p icmp -m icmp --icmp-type \($0)" }
+            : [128, 129].map { "-p ipv6-icmp -m icmp6 --icmpv6-type \($0)" }
+        let probes = pings + ports.prefix(1).map { "\(udp) --dport \($0)" }
         func paths(_ direction: String) -> [String] {
             let paths =
                 plain(devices).map { "\(direction) \($0)" } + (usesPlainRoutes ? ["-s \(network) -d \(network)"] : [])
@@ -141,7 +157,7 @@ package struct RuntimeRules: Hashable, Sendable {
         if tables.chains["filter"]?["OUTPUT"] == "DROP" {
             // A peer behind NAT has another port.
             let own = ports.map { "--dport \($0)" } + ports.prefix(1).map { "--sport \($0)" }
-            let outer = plain([underlay]).flatMap { name in own.map { "-o \(name) \(udp) \($0)" } }
+            let outer = plain(opensUnderlay ? [underlay] : []).flatMap { name in own.map { "-o \(name) \(udp) \($0)" } }
             // doctor's test packets, which it would take for containers' packets that are dropped.
             let tests = ["-d \(network) \(udp) --dport 33434"]
             rules += (outer + paths("-o") + tests + queries).map { rule("OUTPUT", $0) }
@@ -150,8 +166,10 @@ package struct RuntimeRules: Hashable, Sendable {
             }
         }
         if tables.filters("filter", "INPUT", besides: mark) {
-            let open = ports.filter { !tables.admitsChosenHosts(to: $0, of: ports) }
-            let outer = plain([underlay]).flatMap { name in open.map { "-i \(name) \(udp) --dport \($0)" } }
+
+            let outer = plain(opensUnderlay ? [underlay] : []).flatMap { name in
+                open.map { "-i \(name) \(udp) --dport \($0)" }
+            }
             rules += (outer + paths("-i") + queries).map { rule("INPUT", $0) }
             rules += plain(interfaces.alternatives).flatMap { name in
                 open.filter(pathPorts.contains).map { rule("INPUT", "-i \(name) \(udp) --dport \($0)", isLast: true) }

@@ -3,9 +3,12 @@ package import Addressing
 /// The rules for the traffic of containers and of WireGuard, as our own nftables table. It is replaced atomically. A
 /// drop in another table is final; `RuntimeRules` handles those.
 package struct TrafficRules: Hashable, Sendable {
-    package var network: IPv4Block
+    /// The cluster's IPv4 network, which marks the tables of both families.
+    var identity: IPv4Block
+    /// Its family is that of the table.
+    package var network: AnyIPBlock
     /// Nil for an observer.
-    package var ownSubnet: IPv4Block?
+    package var ownSubnet: AnyIPBlock?
     /// --ip-masq, with flannel's meaning: traffic within the cluster keeps its source address, and traffic that leaves
     /// the cluster gets the machine's. Multicast, and packets that another program has marked with 0x4000, are not
     /// changed.
@@ -22,7 +25,9 @@ package struct TrafficRules: Hashable, Sendable {
     var filter: PacketFilter?
     var interfaces = Interfaces()
     /// The address at which VXLAN's own packets stay out of connection tracking. Nil if they are tracked.
-    var untracked: IPv4Address?
+    var untracked: AnyIPAddress?
+    /// This node's published IPv6 addresses.
+    var published: [AnyIPAddress] = []
 
     /// Gossip and WireGuard use one UDP port towards peers, so that a router needs one mapping for both, and a firewall
     /// one rule. Bytes 2 to 4 are zero in WireGuard's packets, and never in gossip's. Other
@@ -36,29 +41,35 @@ package struct TrafficRules: Hashable, Sendable {
     }
 
     private typealias Chain = TableContents.Chain
+    private var ip: String { network.family.keyword }
+    /// Whether the Internet routes the containers' addresses, so that nothing may translate them.
+    var isPublic: Bool { network.base.v6?.isPrivate == false }
 
     var contents: TableContents {
         let counters = PacketFilter.Drop.allCases.map { "counter \($0.rawValue) { }" }
         return TableContents(
-            network: network, declarations: counters + (filter?.sets ?? []).map(\.declaration),
+            network: identity, declarations: counters + (filter?.sets ?? []).map { $0.declaration(in: network.family) },
             chains: [translation, sharing, untracking, besideFirewalld, transit, filter?.chains(on: interfaces) ?? []]
-                .flatMap(\.self))
+                .flatMap(\.self), family: ip)
     }
 
     private var translation: [Chain] {
         guard let ownSubnet else { return [] }
+        let (peers, multicast) = (
+            isPublic ? "" : " \(ip) daddr \(network)", network.family == .v4 ? "224.0.0.0/4" : "ff00::/8"
+        )
         let sources = Chain(
             name: "sources", hook: "nat hook postrouting priority srcnat - 1",
-            rules: ["ip saddr \(ownSubnet) ip daddr \(network) ip daddr != \(ownSubnet) snat to ip saddr"])
+            rules: ["\(ip) saddr \(ownSubnet)\(peers) \(ip) daddr != \(ownSubnet) snat to \(ip) saddr"])
         let masquerade = Chain(
             name: "postrtg", hook: "nat hook postrouting priority srcnat",
             rules: [
                 "meta mark & 0x00004000 == 0x00004000 return",
-                "ip saddr \(ownSubnet) ip daddr \(network) return",
-                "ip saddr \(network) ip daddr \(ownSubnet) return",
-                "ip saddr != \(network) ip daddr \(ownSubnet) return",
-                "ip saddr \(network) ip daddr != 224.0.0.0/4 masquerade fully-random",
-                "ip saddr != \(network) ip daddr \(network) masquerade fully-random",
+                "\(ip) saddr \(ownSubnet) \(ip) daddr \(network) return",
+                "\(ip) saddr \(network) \(ip) daddr \(ownSubnet) return",
+                "\(ip) saddr != \(network) \(ip) daddr \(ownSubnet) return",
+                "\(ip) saddr \(network) \(ip) daddr != \(multicast) masquerade fully-random",
+                "\(ip) saddr != \(network) \(ip) daddr \(network) masquerade fully-random",
             ])
         return (keepsSources ? [sources] : []) + (masquerades ? [masquerade] : [])
     }
@@ -66,13 +77,19 @@ package struct TrafficRules: Hashable, Sendable {
     /// On the loopback interface, feltd and the device exchange relayed packets by their own ports.
     private var sharing: [Chain] {
         guard let (port, device) = sharedPort.map({ ($0.port, $0.wireGuard) }) else { return [] }
+        // The kernel would send from a temporary address, for which the peer's router is not open.
+        let sources = published.compactMap { address in
+            AnyIPBlock(containing: address, prefixLength: 64).map {
+                "udp sport \(device) ip6 saddr \($0) ip6 saddr != { \(published.map(\.description).joined(separator: ", ")) } ip6 saddr set \(address)"
+            }
+        }
         return [
             Chain(
                 name: "wireguard_in", hook: "filter hook input priority security",
                 rules: ["udp dport \(port) @th,72,24 0x0 iifname != \"lo\" udp dport set \(device)"]),
             Chain(
                 name: "wireguard_out", hook: "filter hook output priority raw",
-                rules: ["udp sport \(device) oifname != \"lo\" udp sport set \(port)"]),
+                rules: sources + ["udp sport \(device) oifname != \"lo\" udp sport set \(port)"]),
         ]
     }
 
@@ -82,7 +99,7 @@ package struct TrafficRules: Hashable, Sendable {
         return [("prerouting", "daddr"), ("output", "saddr")].map { hook, side in
             Chain(
                 name: "untracked_\(hook)", hook: "filter hook \(hook) priority raw",
-                rules: packets.map { "ip \(side) \(untracked) \($0) notrack" })
+                rules: packets.map { "\(ip) \(side) \(untracked) \($0) notrack" })
         }
     }
 
@@ -90,10 +107,10 @@ package struct TrafficRules: Hashable, Sendable {
         guard let underlay = guardedInterface?.asInterface, let ownSubnet else { return [] }
         let forged = Chain(
             name: "forged", hook: "filter hook prerouting priority raw",
-            rules: ["iifname \(underlay) ip saddr \(ownSubnet) drop"])
+            rules: ["iifname \(underlay) \(ip) saddr \(ownSubnet) drop"])
         guard let filter, filter.admitsOnlyMembers, filter.ingress.acceptsPlainRoutes else { return [forged] }
         // With plain routes firewalld trusts all containers, and would pass their packets on to any network.
-        let onward = "iifname \(underlay) ip saddr \(network) ip daddr != \(network) ct direction original"
+        let onward = "iifname \(underlay) \(ip) saddr \(network) \(ip) daddr != \(network) ct direction original"
         let rules = ["ct status dnat accept"] + interfaces.uplinks.map { "oifname \($0.asInterface) accept" }
         return [
             forged,
@@ -105,13 +122,20 @@ package struct TrafficRules: Hashable, Sendable {
 
     /// Keeps the interfaces that forward only for Felt from making the machine a router. See `Forwarding`.
     private var transit: [Chain] {
-        guard !interfaces.guarded.isEmpty else { return [] }
-        var rules = interfaces.networks.map { "ip daddr \($0) accept" } + ["ct direction reply accept"]
+        guard !interfaces.guarded.isEmpty || interfaces.guardsAll else { return [] }
+        var rules = interfaces.networks.map { "\(ip) daddr \($0) accept" } + ["ct direction reply accept"]
+        if interfaces.guardsAll {
+            rules += interfaces.guardedBridges.map { "iifname \($0.asInterface) oifname \($0.asInterface) accept" }
+            rules += interfaces.exits.map { "iifname \($0.asInterface) \(PacketFilter.Drop.transit.verdict)" }
+            rules += interfaces.networks.map { "\(ip) saddr \($0) accept" } + [PacketFilter.Drop.transit.verdict]
+        }
         for name in interfaces.guarded {
             let from = "iifname \(name.asInterface)"
             // With br_netfilter, the frames within a bridge pass this hook.
             if interfaces.guardedBridges.contains(name) { rules.append("\(from) oifname \(name.asInterface) accept") }
-            if !interfaces.exits.contains(name) { rules += interfaces.networks.map { "\(from) ip saddr \($0) accept" } }
+            if !interfaces.exits.contains(name) {
+                rules += interfaces.networks.map { "\(from) \(ip) saddr \($0) accept" }
+            }
             rules.append("\(from) \(PacketFilter.Drop.transit.verdict)")
         }
         return [Chain(name: "routing", hook: "filter hook forward priority filter - 10", rules: rules)]

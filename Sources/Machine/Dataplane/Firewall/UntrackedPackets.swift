@@ -1,16 +1,20 @@
+internal import Addressing
+
 /// Each VXLAN packet counts as new, because no answer comes from its port. So the tunnel can stay out of connection
 /// tracking unless another firewall treats new and untracked UDP packets differently, or may translate them.
 extension OtherFirewalls {
     /// False if in doubt.
     var passUntrackedPackets: Bool {
         // `iptables` is one of two variants, and the other one may have rules too.
-        let programs = [(hasIPTables, "iptables-nft-save"), (Self.hasLegacyTables, "iptables-legacy-save")]
-        for case (true, let program) in programs {
-            guard let saved = try? FirewallCommand.run([program]),
+        let variants = [(hasIPTables, "nft"), (!Self.legacyTables(family).isEmpty, "legacy")]
+        for case (true, let variant) in variants {
+            guard let saved = try? FirewallCommand.run(["\(family.keyword)tables-\(variant)-save"]),
                 !IPTables(saved: saved).rules.contains(where: \.needsTracking)
             else { return false }
         }
-        return !hasTables || (try? NFTListing.read(["ruleset"], as: Ruleset.self))?.needsTracking == false
+        return !hasTables
+            || (try? NFTListing.read(["ruleset"], as: Ruleset.self))?.needsTracking(besides: family == .v4 ? .v6 : .v4)
+                == false
     }
 }
 
@@ -37,11 +41,12 @@ private struct Ruleset: Decodable {
         var table: String
         var expr: [Words]
 
-        var needsTracking: Bool {
+        func needsTracking(besides other: IPFamily) -> Bool {
             let isOtherProtocol = expr.contains {
-                $0.all.contains("==") && !$0.all.contains("udp") && !$0.all.isDisjoint(with: ["tcp", "icmp", "ip6"])
+                $0.all.contains("==") && !$0.all.contains("udp")
+                    && !$0.all.isDisjoint(with: ["tcp", "icmp", "icmpv6", other.keyword])
             }
-            guard family != "ip6", !table.hasPrefix("felt"), !isOtherProtocol else { return false }
+            guard family != other.keyword, !table.hasPrefix("felt"), !isOtherProtocol else { return false }
             let namesPort = expr.contains { $0.all.contains("dport") }
             return expr.map(\.all).contains { words in
                 guard words.contains("ct") else { return !namesPort && !words.isDisjoint(with: ["dnat", "snat"]) }
@@ -58,7 +63,9 @@ private struct Ruleset: Decodable {
     struct Object: Decodable { var rule: Rule? }
 
     var nftables: [Object]
-    var needsTracking: Bool { nftables.contains { $0.rule?.needsTracking == true } }
+    func needsTracking(besides other: IPFamily) -> Bool {
+        nftables.contains { $0.rule?.needsTracking(besides: other) == true }
+    }
 }
 
 /// The keys and strings of a JSON value, at any depth.

@@ -41,7 +41,7 @@ package final class DataplaneDriver {
     ) throws(DataplaneError) -> ReconcileReport {
         applied = nil
         var (input, report) = (input, ReconcileReport())
-        let configuration = input.configuration
+        var configuration: DataplaneConfiguration { input.configuration }
         guard configuration.changesKernel else {
             report.effectiveMTU = try configuration.effectiveMTU(over: input.underlay)
             return report
@@ -49,7 +49,7 @@ package final class DataplaneDriver {
         try configuration.checkDeviceName(over: input.underlay)
         input.underlay = try current(input.underlay)
         report.effectiveMTU = try configuration.effectiveMTU(over: input.underlay)
-        report.notes = [configuration.mtuNote(over: input.underlay)].compactMap(\.self)
+        report.notes = [configuration.mtuNote(over: input.underlay), input.dropUnusableIPv6()].compactMap(\.self)
         // Entries name a device by its index, so the devices come first.
         var devices: [BackendKind: Link] = [:]
         for tunnel in Tunnels.all {
@@ -110,14 +110,14 @@ package final class DataplaneDriver {
 
     /// Call this before the firewall's rules replace those of the boot. A failure is left to `reconcile`.
     package func raiseFence(_ configuration: DataplaneConfiguration) throws(DataplaneError) {
-        guard let fence = DesiredState.fence(configuration) else { return }
-        _ = try kernel.withSocket { try $0.commit([.addRoute(fence)]) }
+        _ = try kernel.withSocket { try $0.commit(DesiredState.fences(configuration).map { .addRoute($0) }) }
     }
 
     /// The plan that a reconciliation would carry out now. Changes nothing.
     package func plan(_ input: PlanInput) throws(DataplaneError) -> NetworkPlan {
         var input = input
         if input.configuration.changesKernel { input.underlay = try current(input.underlay) }
+        _ = input.dropUnusableIPv6()
         var devices: [BackendKind: Link] = [:]
         for tunnel in input.configuration.tunnels {
             if let name = tunnel.device { devices[tunnel.kind] = try kernel.link(named: name) }
@@ -127,9 +127,11 @@ package final class DataplaneDriver {
 
     private func evidence(_ input: PlanInput, _ devices: [BackendKind: Link]) throws(DataplaneError) -> KernelEvidence {
         var evidence = KernelEvidence()
-        let (network, own) = (input.configuration.settings.pool.network, input.configuration.ownSubnet)
-        evidence.lans = try kernel.withSocket { try LAN.all(overlapping: network, besides: own, &$0) }
-            .map(\.block).filter { $0.prefixLength > network.prefixLength }
+        for network in input.configuration.networks {
+            let own = input.configuration.ownPrefixes[network.family]
+            evidence.lans += try kernel.withSocket { try LAN.all(overlapping: network, besides: own, &$0) }
+                .map(\.block).filter { $0.prefixLength > network.prefixLength }
+        }
         for tunnel in input.configuration.tunnels {
             try keepers[tunnel.kind]?.gather(&evidence, input, device: devices[tunnel.kind])
         }
@@ -162,7 +164,7 @@ package final class DataplaneDriver {
         // The first address is the bridge's own, which the local table delivers.
         guard let own = configuration.ownSubnet, case let container = own.base.advanced(by: 2) else { return nil }
         return try kernel.withSocket { socket in
-            guard let route = try socket.route(to: container), route.leadsAway(from: own, overlay: devices) else {
+            guard let route = try socket.route(to: .v4(container)), route.leadsAway(from: own, overlay: devices) else {
                 return nil
             }
             let device = try socket.link(index: route.interfaceIndex)?.name ?? "?"
@@ -191,7 +193,7 @@ package final class DataplaneDriver {
         if keepsUnknown { changes = desired.withoutRemovalsOfUnknown(changes, ownSubnet: configuration.ownSubnet) }
         try kernel.send(changes, report: &report)
         // The kernel drops the routes through a device with the device's last address.
-        guard desired.address == nil, !observed.addresses.isEmpty else { return }
+        guard desired.addresses.isEmpty, !observed.addresses.isEmpty else { return }
         guard changes.contains(where: { if case .removeAddress = $0 { true } else { false } }) else { return }
         let left = try kernel.withSocket { try $0.observe(plan, devices: devices) }
         try kernel.send(difference(desired, left, network: network), report: &report)
@@ -209,7 +211,7 @@ package final class DataplaneDriver {
     package func leftovers(of ownership: Ownership) throws(DataplaneError) -> [KernelChange] {
         try kernel.withSocket { socket in
             let found = try socket.tunnelDevices(of: ownership)
-            let routes = try socket.routes(routeProtocol: DesiredState.routeProtocol) {
+            let routes = try socket.allRoutes(routeProtocol: DesiredState.routeProtocol) {
                 ownership.owns($0, among: found)
             }
             let routed = Set(routes.map(\.interfaceIndex))
@@ -228,12 +230,14 @@ package final class DataplaneDriver {
 
     /// Removes the remains of a network that this instance served before it was set up for another one, unless a
     /// running feltd serves that network.
-    package func removeFormer(_ network: IPv4Block, of instance: Instance) throws(DataplaneError) {
+    package func removeFormer(_ network: IPv4Block, ipv6Network: AnyIPBlock? = nil, of instance: Instance)
+        throws(DataplaneError)
+    {
         guard !NetworkClaim.all().contains(where: { $0.network.overlaps(network) }),
             let pool = try? SubnetPool(network: network)
         else { return }
-        _ = try cleanup(Ownership(instance: instance, settings: NetworkSettings(pool: pool)))
-        _ = try? FirewallKeeper.clean(network, of: instance)
+        _ = try cleanup(Ownership(instance: instance, settings: NetworkSettings(pool: pool), ipv6Network: ipv6Network))
+        _ = try? FirewallKeeper.clean(network, ipv6Network: ipv6Network, of: instance)
     }
 
     /// Makes the routes and the device look as if flannel had made them. Traffic is not interrupted. Flannel may run
@@ -244,7 +248,8 @@ package final class DataplaneDriver {
         var others: [KernelChange] = []
         for change in leftovers {
             switch change {
-            case .removeRoute(let route) where route.gateway != nil && route.typeOfService == 0: routes.append(route)
+            case .removeRoute(let route) where route.gateway?.v4 != nil && route.typeOfService == 0:
+                routes.append(route)
             case .deleteLink(let index, let name):
                 others.append(.configureLink(index: index, name: name, settings: LinkSettings(alias: "")))
             default: others.append(change)

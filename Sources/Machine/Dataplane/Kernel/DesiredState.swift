@@ -5,8 +5,9 @@ package import Netlink
 
 /// The kernel entries that carry out a plan.
 package struct DesiredState: Hashable, Sendable {
-    /// The /32 address of the devices: the base of this node's subnet, as flannel has it.
-    package var address: IPv4Address?
+    /// The devices' single addresses: the base of this node's IPv4 subnet, as flannel has it, and the first address of
+    /// its IPv6 subnet, which the containers' bridge has too.
+    package var addresses: [AnyIPAddress] = []
     package var routes: [Route] = []
     package var neighbours: [Neighbour] = []
     package var forwarding: [ForwardingEntry] = []
@@ -21,7 +22,7 @@ package struct DesiredState: Hashable, Sendable {
     package static let blackholeMetric = UInt32.max
 
     package var entryCount: Int {
-        routes.count + neighbours.count + forwarding.count + wireGuardPeers.count + (address == nil ? 1 : 2)
+        routes.count + neighbours.count + forwarding.count + wireGuardPeers.count + (1 + addresses.count)
             * deviceCount
     }
 
@@ -30,23 +31,28 @@ package struct DesiredState: Hashable, Sendable {
         let configuration = plan.configuration
         deviceCount = plan.ingress.devices.count
         guard configuration.changesKernel else { return }
-        if deviceCount > 0 { address = configuration.ownSubnet?.base }
+        if deviceCount > 0 {
+            addresses = configuration.ownPrefixes.map { $0.base.advanced(by: $0.family == .v6 ? 1 : 0) }
+        }
         for tunnel in configuration.offered.reversed() {
             tunnel.addEntries(of: plan, device: devices[tunnel.traits.kind] ?? 0, to: &self)
         }
-        if configuration.blackhole, let own = configuration.ownSubnet { routes.append(Self.blackhole(own)) }
-        if let fence = Self.fence(configuration) { routes.append(fence) }
+        if configuration.blackhole { routes += configuration.ownPrefixes.map { Self.refusal(of: $0, Route.blackhole) } }
+        routes += Self.fences(configuration)
     }
 
-    /// With auto, keeps packets for a peer without a route from following the default route in cleartext.
-    static func fence(_ configuration: DataplaneConfiguration) -> Route? {
-        configuration.isAutomatic ? blackhole(configuration.settings.pool.network) : nil
+    /// They keep packets for a peer without a route from following the default route in cleartext: IPv4 with auto, and
+    /// IPv6 always. IPv6 is refused, so that programs turn to IPv4 at once.
+    static func fences(_ configuration: DataplaneConfiguration) -> [Route] {
+        configuration.networks.filter { $0.family == .v6 || configuration.isAutomatic }.map {
+            refusal(of: $0, $0.family == .v6 ? Route.unreachable : Route.blackhole)
+        }
     }
 
-    private static func blackhole(_ block: IPv4Block) -> Route {
-        Route(
-            destination: block, gateway: nil, interfaceIndex: 0, metric: blackholeMetric, routeProtocol: routeProtocol,
-            type: Route.blackhole)
+    private static func refusal(of block: AnyIPBlock, _ type: UInt8) -> Route {
+        var route = Route(to: block, via: nil, interfaceIndex: 0, routeProtocol: routeProtocol)
+        (route.metric, route.type) = (blackholeMetric, type)
+        return route
     }
 }
 
@@ -57,8 +63,9 @@ extension NetworkPlan {
             for path in peer.standby where path.tunnel == tunnel && path.lane != nil {
                 body(AnyIPBlock(peer.subnet), path)
             }
-            guard case .success(let path) = peer.path, path.tunnel == tunnel else { continue }
-            for prefix in peer.prefixes { body(prefix, path) }
+            for prefix in peer.prefixes {
+                if let path = peer.path(for: prefix.family), path.tunnel == tunnel { body(prefix, path) }
+            }
         }
     }
 
@@ -66,14 +73,15 @@ extension NetworkPlan {
     func route(to prefix: AnyIPBlock, on path: Path, via gateway: AnyIPAddress?, device: Int32) -> Route {
         var route = Route(to: prefix, via: gateway, interfaceIndex: device, routeProtocol: DesiredState.routeProtocol)
         // A tunnel's device has no network of its own in which a gateway could lie.
-        route.isOnLink = gateway != nil && device != underlay.interfaceIndex
-        // IPv6 routes have no scope, and their default metric is 1024 (IP6_RT_PRIO_USER).
+        route.isOnLink = gateway?.family == .v4 && device != underlay.interfaceIndex
+        // IPv6 routes have no scope. Their metric is below that of a bridge with an outdated address (256).
         if gateway == nil, prefix.v4 != nil { route.scope = Route.linkScope }
-        route.metric = prefix.v4.map(metric) ?? 1_024
+        route.metric = prefix.v4.map(metric) ?? 128
         if path.isStandby, let lane = path.lane, let host = AnyIPBlock(containing: prefix.base, prefixLength: 32) {
             (route.destination, route.typeOfService) = (host, lane.typeOfService)
         } else if path.mtu < mtu(of: path.tunnel) {
-            route.limit(toMTU: path.mtu)
+            // Below IPv6's minimum, the tunnel's packets are fragmented.
+            route.limit(toMTU: prefix.family == .v6 ? max(path.mtu, IPFamily.v6.leastMTU) : path.mtu)
         }
         return route
     }

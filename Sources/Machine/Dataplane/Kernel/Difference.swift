@@ -6,7 +6,7 @@ package import Netlink
 package struct ObservedState: Hashable, Sendable {
     /// The tunnels' devices.
     package var devices: [Link] = []
-    /// Their IPv4 addresses.
+    /// Their addresses.
     package var addresses: [InterfaceAddress] = []
     /// Our routes into our network in the main table, in the kernel's order.
     package var routes: [Route] = []
@@ -38,9 +38,15 @@ extension NetlinkSocket {
         var state = ObservedState()
         let routeProtocol = findsForeignRoutes ? nil : DesiredState.routeProtocol
         var places: Set<Route.Place> = []
-        for network in plan.ingress.networks {
-            let found = try routes(family: network.base.family, routeProtocol: routeProtocol) {
-                network.contains($0.destination)
+        let networks = plan.configuration.ownership.networks.filter { IPFamily.inKernel.contains($0.family) }
+        let indices = devices.values.map(\.index)
+        for network in networks {
+            let isInUse = plan.ingress.networks.contains(network)
+            let found = try routes(
+                family: network.family, routeProtocol: isInUse ? routeProtocol : DesiredState.routeProtocol
+            ) {
+                // A cluster that is founded anew keeps the devices, and has another IPv6 network.
+                network.contains($0.destination) || network.family == .v6 && indices.contains($0.interfaceIndex)
             }
             for route in found {
                 let isFirst = !findsForeignRoutes || places.insert(route.place).inserted
@@ -54,10 +60,10 @@ extension NetlinkSocket {
         for tunnel in plan.tunnels {
             guard let device = devices[tunnel.kind] else { continue }
             state.devices.append(device)
-            state.addresses += try addresses(of: device.index)
+            state.addresses += try allAddresses(of: device.index)
             guard tunnel.hasNeighbours else { continue }
-            for network in plan.ingress.networks {
-                state.neighbours += try neighbours(of: device.index, family: network.base.family) {
+            for network in networks {
+                state.neighbours += try neighbours(of: device.index, family: network.family) {
                     ObservedState.isOurs($0)
                 }
             }
@@ -83,6 +89,20 @@ extension Route {
     }
 }
 
+/// Identifies an entry in the table of one device.
+private struct EntryKey<Address: Hashable>: Hashable {
+    let device: Int32
+    let address: Address
+}
+
+extension Neighbour {
+    fileprivate var key: EntryKey<AnyIPAddress> { EntryKey(device: interfaceIndex, address: address) }
+}
+
+extension ForwardingEntry {
+    fileprivate var key: EntryKey<MACAddress> { EntryKey(device: interfaceIndex, address: mac) }
+}
+
 /// The changes that turn `observed` into `desired`, without the devices themselves.
 ///
 /// No packet meets a route without its neighbour and forwarding entry. So neighbours and forwarding entries are added
@@ -91,42 +111,46 @@ extension Route {
 package func difference(_ desired: DesiredState, _ observed: ObservedState, network: IPv4Block) -> [KernelChange] {
     var changes = observed.devices.flatMap { device in
         let addresses = observed.addresses.filter { $0.interfaceIndex == device.index }
-        return addressChanges(desired.address, device, addresses, network: network)
+        return addressChanges(desired.addresses, device, addresses, network: network)
     }
-    var formerNeighbours = Dictionary(grouping: observed.neighbours, by: \.address)
+    var formerNeighbours = Dictionary(grouping: observed.neighbours, by: \.key)
     var altered: [Neighbour] = []
     for wanted in desired.neighbours {
-        let found = formerNeighbours.removeValue(forKey: wanted.address) ?? []
+        let found = formerNeighbours.removeValue(forKey: wanted.key) ?? []
         if found.isEmpty { changes.append(.putNeighbour(wanted)) } else if found != [wanted] { altered.append(wanted) }
     }
-    var formerForwarding = Dictionary(grouping: observed.forwarding, by: \.mac)
+    var formerForwarding = Dictionary(grouping: observed.forwarding, by: \.key)
     var (put, removed): ([ForwardingEntry], [ForwardingEntry]) = ([], [])
     for wanted in desired.forwarding {
-        replace(formerForwarding.removeValue(forKey: wanted.mac) ?? [], by: wanted, &put, &removed)
+        replace(formerForwarding.removeValue(forKey: wanted.key) ?? [], by: wanted, &put, &removed)
     }
-    removed += observed.forwarding.filter { formerForwarding[$0.mac] != nil }
+    removed += observed.forwarding.filter { formerForwarding[$0.key] != nil }
     changes += put.map { .putForwarding($0) }
     changes += altered.map { .putNeighbour($0) }
     changes += routeChanges(desired, observed)
     changes += removed.map { .removeForwarding($0) }
-    changes += observed.neighbours.filter { formerNeighbours[$0.address] != nil }.map { .removeNeighbour($0) }
+    changes += observed.neighbours.filter { formerNeighbours[$0.key] != nil }.map { .removeNeighbour($0) }
     return changes
 }
 
-/// Sets this node's address if the device lacks it.
-func missingAddress(_ wanted: IPv4Address?, on device: Link, _ addresses: [InterfaceAddress]) -> [KernelChange] {
-    guard let wanted, !addresses.contains(where: { $0.address == wanted && $0.prefixLength == 32 }) else { return [] }
-    return [.putAddress(InterfaceAddress(interfaceIndex: device.index, address: wanted, prefixLength: 32))]
+/// Sets the addresses that the device lacks.
+func missingAddresses(_ wanted: [AnyIPAddress], on device: Link, _ addresses: [InterfaceAddress]) -> [KernelChange] {
+    wanted.filter { wanted in !addresses.contains { $0.address == wanted && $0.isSingle } }.map {
+        .putAddress(InterfaceAddress(interfaceIndex: device.index, address: $0, prefixLength: $0.family.bitWidth))
+    }
 }
 
-/// Sets this node's address, and removes former ones: single addresses within the cluster's network.
+/// Sets this node's addresses, and removes former ones: single addresses within the cluster's network, or at the start
+/// of an IPv6 subnet.
 private func addressChanges(
-    _ wanted: IPv4Address?, _ device: Link, _ addresses: [InterfaceAddress], network: IPv4Block
+    _ wanted: [AnyIPAddress], _ device: Link, _ addresses: [InterfaceAddress], network: IPv4Block
 ) -> [KernelChange] {
-    var changes = missingAddress(wanted, on: device, addresses)
-    let own = addresses.filter { $0.prefixLength == 32 }
+    var changes = missingAddresses(wanted, on: device, addresses)
+    let own = addresses.filter {
+        $0.isSingle && ($0.address.v6.map { $0.bits << 64 == 1 << 64 } ?? network.contains($0.address))
+    }
     // Removed last: the kernel drops all routes of a device that loses its last address.
-    for entry in own where entry.address != wanted && network.contains(entry.address) {
+    for entry in own where !wanted.contains(entry.address) {
         changes.append(.removeAddress(entry))
     }
     return changes

@@ -31,7 +31,7 @@ extension DesiredState {
 extension Route {
     fileprivate var isAsOfFlannel: Bool {
         routeProtocol == Self.bootProtocol && type == Self.unicast && table == Self.mainTable && metric == 0
-            && scope == 0 && typeOfService == 0 && preferredSource == nil && !hasOtherAttributes && gateway != nil
+            && scope == 0 && typeOfService == 0 && preferredSource == nil && !hasOtherAttributes && gateway?.v4 != nil
             && mtu == nil && advertisedMSS == nil
     }
 
@@ -75,7 +75,7 @@ extension NetlinkSocket {
             let address = try addresses(of: device.index).first {
                 $0.prefixLength == 32 && network.contains($0.address)
             }
-            if let address { return FlannelSetup(address: address.address, place: device.name) }
+            if let address = address?.address.v4 { return FlannelSetup(address: address, place: device.name) }
         }
         guard let written, network.contains(written.address) else { return nil }
         let routes = try routes { network.contains($0.destination) }

@@ -6,20 +6,22 @@ package import Netlink
 package struct KernelInterest: Hashable, Sendable {
     /// The indices of the tunnels' devices, by name. 0 for one that does not exist.
     private var devices: [String: Int32] = [:]
-    /// The device whose neighbours and forwarding entries are ours.
-    private var deviceIndex: Int32?
+    /// The devices whose neighbours and forwarding entries are ours.
+    private var neighbourDevices: [Int32] = []
     private let underlay: Underlay
-    private let network: IPv4Block
+    private let networks: [AnyIPBlock]
     /// The peers' addresses, if it matters how they are reached.
     private let peers: [AnyIPAddress]
 
     package init(_ input: PlanInput, devices: [BackendKind: Int32]) {
         underlay = input.underlay
-        network = input.configuration.settings.pool.network
-        peers = input.configuration.usesPlainRoutes ? input.peers.map(\.directAddress) : []
+        networks = input.configuration.networks
+        peers =
+            input.configuration.usesPlainRoutes
+            ? input.peers.map(\.directAddress) + input.peers.compactMap(\.ipv6?.address) : []
         for tunnel in input.configuration.tunnels {
             if let name = tunnel.device { self.devices[name] = devices[tunnel.kind] ?? 0 }
-            if tunnel.hasNeighbours { deviceIndex = devices[tunnel.kind] }
+            if tunnel.hasNeighbours, let index = devices[tunnel.kind] { neighbourDevices.append(index) }
         }
     }
 
@@ -27,7 +29,9 @@ package struct KernelInterest: Hashable, Sendable {
     /// - Parameter requester: the port of the socket that changes the entries.
     package func gateRule(requester: UInt32) -> NotificationGate.Rule {
         // Routes outside the network matter if they may lead to peers.
-        NotificationGate.Rule(requester: requester, deviceIndex: deviceIndex, network: peers.isEmpty ? network : nil)
+        NotificationGate.Rule(
+            requester: requester, deviceIndex: neighbourDevices.count == 1 ? neighbourDevices[0] : nil,
+            networks: peers.isEmpty ? networks : [])
     }
 
     package func concerns(_ notification: NetlinkNotification) -> Bool {
@@ -36,13 +40,15 @@ package struct KernelInterest: Hashable, Sendable {
         case .removed(let object): concerns(object)
         case .link(let link):
             isOurs(link.index) || devices[link.name] != nil || link.name == underlay.name
-        case .address(let entry): isOurs(entry.interfaceIndex)
-        case .neighbour(let entry): entry.interfaceIndex == deviceIndex
-        case .forwarding(let entry): entry.interfaceIndex == deviceIndex
+        case .address(let entry):
+            isOurs(entry.interfaceIndex) && entry.address.v6?.isLinkLocal != true
+                || !peers.isEmpty && networks[.v6]?.contains(entry.address) == true
+        case .neighbour(let entry): neighbourDevices.contains(entry.interfaceIndex)
+        case .forwarding(let entry): neighbourDevices.contains(entry.interfaceIndex)
         case .route(let route):
             // The default route, routes into the network, and routes to peers.
             route.destination.prefixLength == 0
-                || route.table == Route.mainTable && network.contains(route.destination)
+                || route.table == Route.mainTable && networks.contains { $0.contains(route.destination) }
                 || peers.contains { route.destination.contains($0) }
         case .setting(let index): isOurs(index) || index == Self.allInterfaces
         }
@@ -64,7 +70,7 @@ package struct KernelInterest: Hashable, Sendable {
         case .overrun: true
         case .route(let route):
             route.routeProtocol != DesiredState.routeProtocol && route.table == Route.mainTable
-                && network.contains(route.destination)
+                && networks.contains { $0.contains(route.destination) }
         default: false
         }
     }

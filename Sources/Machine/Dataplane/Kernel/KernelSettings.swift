@@ -1,4 +1,4 @@
-internal import Addressing
+package import Addressing
 internal import Glibc
 internal import LeaseLedger
 internal import POSIX
@@ -19,6 +19,29 @@ struct KernelSetting {
     /// Fails if /proc/sys is read-only.
     func set(_ value: Int) throws(SystemFailure) {
         try Descriptor(opening: path, flags: O_WRONLY).write(Array("\(value)\n".utf8))
+    }
+}
+
+extension IPFamily {
+    /// Why new devices get no IPv6 on this machine, and what to do. Nil if they do.
+    package static var ipv6Problem: String? {
+        switch KernelSetting(name: "ipv6/conf/default/disable_ipv6").value {
+        case 0: nil
+        case nil: "the kernel has no IPv6, so containers get only IPv4; boot without ipv6.disable=1"
+        default:
+            "net.ipv6.conf.default.disable_ipv6 is set, so containers get only IPv4; set it to 0 for default and all, and restart feltd"
+        }
+    }
+}
+
+extension PlanInput {
+    /// Goes on with IPv4 alone if the kernel would refuse IPv6.
+    /// - Returns: the reason.
+    mutating func dropUnusableIPv6() -> DataplaneNote? {
+        guard configuration.hasIPv6, let problem = IPFamily.ipv6Problem ?? configuration.ipv6MTUProblem(over: underlay)
+        else { return nil }
+        configuration.hasIPv6 = false
+        return DataplaneNote(subject: "--ipv6", message: problem)
     }
 }
 

@@ -13,16 +13,22 @@ package struct Ownership: Hashable, Sendable {
     package var settings: NetworkSettings?
     /// The tunnels that the node offers.
     package var offers: [BackendKind]
+    package var ipv6Network: AnyIPBlock?
 
-    package init(instance: Instance, settings: NetworkSettings?, offers: [BackendKind] = []) {
+    package init(
+        instance: Instance, settings: NetworkSettings?, offers: [BackendKind] = [], ipv6Network: AnyIPBlock? = nil
+    ) {
+        self.ipv6Network = ipv6Network
         self.offers = offers
         self.instance = instance
         self.settings = settings
     }
 
+    var networks: [AnyIPBlock] { [settings.map { AnyIPBlock($0.pool.network) }, ipv6Network].compactMap(\.self) }
+
     /// Whether a route of our protocol is this network's. Without settings, its device decides.
     func owns(_ route: Route, among devices: TunnelDevices) -> Bool {
-        if let settings { return settings.pool.network.contains(route.destination) }
+        if settings != nil { return networks.contains { $0.contains(route.destination) } }
         let isThrough = { (device: Link) in device.index == route.interfaceIndex }
         return instance == .unnamed
             ? !devices.others.contains(where: isThrough) : devices.own.contains(where: isThrough)
@@ -69,7 +75,7 @@ extension Link {
 
 /// The tunnels' devices of this machine by owner.
 struct TunnelDevices {
-    fileprivate(set) var own: [Link] = []
+    var own: [Link] = []
     fileprivate(set) var others: [Link] = []
     /// Their owner is unknown.
     fileprivate(set) var ownerless: [Link] = []
@@ -99,7 +105,7 @@ extension NetlinkSocket {
         var served: [Int32: [IPv4Block]] = [:]
         let tunnels = Set(links.filter(\.mayBeOfFelt).map(\.index))
         for address in try addresses() where address.prefixLength == 32 && tunnels.contains(address.interfaceIndex) {
-            guard let block = IPv4Block(base: address.address, prefixLength: 32) else { continue }
+            guard let block = address.block.v4 else { continue }
             served[address.interfaceIndex, default: []].append(block)
         }
         for route in try routes(routeProtocol: DesiredState.routeProtocol) {

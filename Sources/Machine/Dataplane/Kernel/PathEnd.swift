@@ -22,7 +22,7 @@ package struct PathEnd: Sendable {
         }
         guard let subnet else { return }
         var socket = try NetlinkSocket()
-        let taken = try socket.route(to: subnet.base.advanced(by: 2), from: source)
+        let taken = try socket.route(to: .v4(subnet.base.advanced(by: 2)), from: source.map { .v4($0) })
         guard taken?.routeProtocol != DesiredState.routeProtocol else { return }
         let own = try socket.routes(routeProtocol: DesiredState.routeProtocol) { $0.destination.v4 == subnet }
         lacksRoute = own.isEmpty || taken?.table == Route.mainTable
@@ -31,7 +31,7 @@ package struct PathEnd: Sendable {
 
     package static func isOwnAddress(_ address: IPv4Address) -> Bool {
         var socket = try? NetlinkSocket()
-        return (try? socket?.addresses())?.contains { $0.address == address } == true
+        return (try? socket?.addresses())?.contains { $0.address.v4 == address } == true
     }
 
     /// The MTUs that feltd has given its routes.

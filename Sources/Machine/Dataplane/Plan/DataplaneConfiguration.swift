@@ -31,6 +31,12 @@ package struct DataplaneConfiguration: Hashable, Sendable {
     package var ownSubnet: IPv4Block?
     /// The machines that flannel's leases name, by subnet. They identify flannel's plain routes.
     package var flannelGateways: [IPv4Block: IPv4Address] = [:]
+    /// Known even without --ipv6, so that the entries of an earlier instance can be removed.
+    package var ipv6Pool: IPv6Pool?
+    /// Whether this node's containers have IPv6.
+    package var hasIPv6 = false
+    /// The IPv6 address at which a node with an IPv4 underlay meets peers without IPv4. Nil while there are none.
+    var secondAddress: AnyIPAddress?
 
     package init(
         instance: Instance = .unnamed, settings: NetworkSettings, deviceName: String? = nil, mtu: UInt32? = nil,
@@ -61,7 +67,30 @@ package struct DataplaneConfiguration: Hashable, Sendable {
     /// False if the node only holds a lease.
     package var changesKernel: Bool { settings.backend.carriesPackets }
 
-    package var ownership: Ownership { Ownership(instance: instance, settings: settings, offers: tunnels.map(\.kind)) }
+    package var ownership: Ownership {
+        Ownership(instance: instance, settings: settings, offers: tunnels.map(\.kind), ipv6Network: ipv6Pool?.network)
+    }
+
+    /// The cluster's network in each family that this node's containers have.
+    package var networks: [AnyIPBlock] {
+        [AnyIPBlock(settings.pool.network), hasIPv6 ? ipv6Pool?.network : nil].compactMap(\.self)
+    }
+
+    package var ownPrefixes: [AnyIPBlock] {
+        ownSubnet.map { [AnyIPBlock($0), hasIPv6 ? ipv6Pool?.subnet(beside: $0) : nil].compactMap(\.self) } ?? []
+    }
+
+    /// Takes from the records what concerns IPv6.
+    package mutating func followIPv6(of own: NodeRecord, among table: RecordTable, clusterID: UInt64) {
+        (ipv6Pool, hasIPv6) = (IPv6Pool(settings, clusterID: clusterID), own.hasIPv6)
+        guard own.publicIP.family == .v4, let address = own.address(in: .v6) else { return }
+        let isNeeded = table.all.contains { peer in
+            peer.record.publicIP.family == .v6 && peer.nodeID != own.nodeID
+                && table.standingClaim(of: peer.nodeID) != nil
+                && !(isAutomatic && peer.record.tunnels.contains { $0.kind == .automatic })
+        }
+        secondAddress = isNeeded ? address : nil
+    }
 
     /// Whether the cluster's backend sends packets as they are. Then peers route to a machine's own address, and no
     /// device has the base address of its subnet.
@@ -84,11 +113,22 @@ extension DataplaneConfiguration {
     package static let leastMTU: UInt32 = 576
 
     /// The largest header of the tunnels that this node offers. With auto, a new kernel must not change it.
-    private var largestOverhead: UInt32 { isAutomatic ? WireGuardTunnel.overhead : tunnels.map(\.overhead).max() ?? 0 }
+    private var largestOverhead: UInt32 {
+        isAutomatic ? WireGuardTunnel.overhead : tunnels.filter { $0.kind != .secondVXLAN }.map(\.overhead).max() ?? 0
+    }
 
     /// The largest packet of a pod that the underlay carries, in bytes.
     private func carriedMTU(over underlay: Underlay, overhead: UInt32) -> UInt32 {
-        underlay.mtu > overhead ? underlay.mtu - overhead : 0
+        let headers = overhead > 0 ? overhead + underlay.address.family.extraHeader : 0
+        return underlay.mtu > headers ? underlay.mtu - headers : 0
+    }
+
+    /// Why containers cannot have IPv6 over this underlay. The kernel takes IPv6 off a device with a smaller MTU.
+    package func ipv6MTUProblem(over underlay: Underlay) -> String? {
+        let (least, overhead) = (IPFamily.v6.leastMTU, max(largestOverhead, tunnels.map(\.overhead).max() ?? 0))
+        guard let mtu = try? effectiveMTU(over: underlay, overhead: overhead), mtu < least else { return nil }
+        return
+            "IPv6 needs an MTU of \(least), and \(quoted(underlay.name)) with its \(underlay.mtu) leaves containers \(mtu); raise its MTU, or leave --ipv6 out"
     }
 
     /// A warning if --mtu is larger than the underlay carries.

@@ -1,6 +1,6 @@
 package import Addressing
 package import LeaseLedger
-package import Netlink
+internal import Netlink
 
 /// The part of the plan that says what may come in.
 package struct Ingress: Hashable, Sendable {
@@ -22,8 +22,8 @@ package struct Ingress: Hashable, Sendable {
     package let members: [Member]
 
     package init(_ configuration: DataplaneConfiguration, members: [Member] = []) {
-        networks = [AnyIPBlock(configuration.settings.pool.network)]
-        ownPrefixes = configuration.ownSubnet.map { [AnyIPBlock($0)] } ?? []
+        networks = configuration.networks
+        ownPrefixes = configuration.ownPrefixes
         tunnels = configuration.tunnels
         refusesCleartext = configuration.requiresEncryption
         self.members = members
@@ -32,7 +32,7 @@ package struct Ingress: Hashable, Sendable {
     package var devices: [String] { tunnels.compactMap(\.device) }
 
     /// The UDP ports to which peers send their packets.
-    package var ports: [UInt16] { tunnels.compactMap(\.port) }
+    package var ports: [UInt16] { tunnels.filter { $0.kind != .secondVXLAN }.compactMap(\.port) }
 
     /// Whether containers' packets also arrive on the underlay itself.
     package var acceptsPlainRoutes: Bool { tunnels.contains { $0.device == nil } }

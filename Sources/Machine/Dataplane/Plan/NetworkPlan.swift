@@ -1,7 +1,7 @@
 package import Addressing
 package import DataPath
 package import LeaseLedger
-package import Netlink
+internal import Netlink
 
 /// The network that this node should have: a path to each peer, and what may come in. The kernel's entries, the firewall
 /// and the commands all follow this one value. Deriving it is pure.
@@ -18,6 +18,14 @@ package struct NetworkPlan: Hashable, Sendable {
         package var pending: Path?
         /// Paths that are kept ready. They carry only probes, and what the peer sends.
         package var standby: [Path] = []
+
+        /// The tunnel for IPv6 beside a plain route whose link carries only IPv4.
+        var detour: Path?
+
+        /// The path of one family's packets. Nil if there is none.
+        package func path(for family: IPFamily) -> Path? {
+            (try? path.get()).flatMap { family == .v6 && $0.lane == .plain && $0.ipv6Gateway == nil ? detour : $0 }
+        }
 
         /// The path that a lane's probes take. Nil if there is none.
         package func path(on lane: Lane) -> Path? {
@@ -39,6 +47,7 @@ package struct NetworkPlan: Hashable, Sendable {
         /// The peer's end of the tunnel.
         let offer: BackendData
         let lane: Lane?
+        let ipv6Gateway: AnyIPAddress?
         var measuredMTU: UInt32?
         var isStandby = false
 
@@ -51,6 +60,8 @@ package struct NetworkPlan: Hashable, Sendable {
     /// The MTU of containers, in bytes.
     package let mtu: UInt32
     package let ingress: Ingress
+    /// The source of this machine's own IPv6 packets on plain routes. The kernel might choose a temporary address.
+    let ipv6Source: AnyIPAddress?
     package private(set) var peers: [Peer] = []
     /// Whether some path carries less than the containers' MTU.
     package private(set) var hasNarrowPaths = false
@@ -75,6 +86,7 @@ package struct NetworkPlan: Hashable, Sendable {
 
     package init(_ input: PlanInput, _ evidence: KernelEvidence) throws(DataplaneError) {
         (configuration, underlay, ingress) = (input.configuration, input.underlay, input.ingress)
+        ipv6Source = evidence.ipv6Source
         mtu = try input.configuration.effectiveMTU(over: input.underlay)
         for tunnel in tunnels {
             tunnelMTUs[tunnel.kind] = try configuration.effectiveMTU(over: underlay, overhead: tunnel.overhead)
@@ -93,6 +105,10 @@ package struct NetworkPlan: Hashable, Sendable {
         peers.reserveCapacity(ranks.count)
         for index in ranks.indices.sorted(by: { ranks[$0] < ranks[$1] }) {
             var lease = input.peers[index]
+            if let subnet = lease.ipv6?.subnet, !configuration.hasIPv6 || evidence.lans.contains(where: subnet.overlaps)
+            {
+                lease.ipv6 = nil
+            }
             lease.pairing = Pairing(lease, configuration, underlay, evidence)
             let obstacle = obstacle(to: lease, evidence) ?? holders[lease.subnet.base].map { .sameSubnet(as: $0) }
             var peer = Peer(
@@ -104,6 +120,9 @@ package struct NetworkPlan: Hashable, Sendable {
                 path.measuredMTU = input.routeMTUs[lease.subnet]
                 if path.mtu < mtu { hasNarrowPaths = true }
                 peer.path = .success(path)
+                if lease.ipv6 != nil, peer.path(for: .v6) == nil {
+                    peer.detour = detour(to: lease, among: &usable, evidence)
+                }
             } else {
                 peer.standby = []
             }
@@ -121,15 +140,21 @@ package struct NetworkPlan: Hashable, Sendable {
     private func obstacle(to lease: PeerLease, _ evidence: KernelEvidence) -> SkippedPeer.Reason? {
         let pool = configuration.settings.pool
         guard lease.offer(configuration.settings.backend) != nil else { return .otherBackend(lease.backend) }
-        guard case .v4(let address) = lease.directAddress else { return .notIPv4(lease.directAddress) }
+        let address = lease.directAddress
         guard address.isUsableUnicast else { return .unusableAddress(address) }
         guard !lease.subnet.contains(address) else { return .insideSubnet(address) }
         guard pool.subnetLength == lease.subnet.prefixLength, pool.network.contains(lease.subnet) else {
             return .notOfThePool
         }
         if configuration.ownSubnet?.overlaps(lease.subnet) == true { return .ownSubnet }
-        let lan = underlay.lan(overlapping: lease.subnet) ?? evidence.lans.first { $0.overlaps(lease.subnet) }
+        let lan =
+            underlay.lan(overlapping: lease.subnet)
+            ?? evidence.lans.compactMap(\.v4).first { $0.overlaps(lease.subnet) }
         return lan.map { .underlay($0) }
+    }
+
+    private func hasCommonFamily(_ lease: PeerLease) -> Bool {
+        lease.directAddress.family == underlay.address.family || configuration.secondAddress != nil
     }
 
     /// Asks the tunnels, the preferred one first.
@@ -149,32 +174,47 @@ package struct NetworkPlan: Hashable, Sendable {
             case .standby(let end): peer.standby.append(path(to: end, traits, isStandby: true))
             case .doubted(let end): (peer.path, isDoubted) = (.success(path(to: end, traits)), true)
             // The last tunnel is used untried: there is no other path to lose.
-            case .untried(let end) where index > 0: peer.pending = peer.pending ?? path(to: end, traits)
+            case .untried(let end) where index > 0 && hasCommonFamily(lease):
+                peer.pending = peer.pending ?? path(to: end, traits)
             case .untried(let end), .usable(let end): return peer.path = .success(path(to: end, traits))
             }
         }
     }
 
+    private func detour(to lease: PeerLease, among tunnels: inout [any Tunnel], _ evidence: KernelEvidence) -> Path? {
+        for index in tunnels.indices where tunnels[index].traits.lane == .tunnel {
+            if case .usable(let end) = tunnels[index].reach(lease, from: underlay, evidence) {
+                return path(to: end, tunnels[index].traits)
+            }
+        }
+        return nil
+    }
+
     private func path(to end: RemoteEnd, _ tunnel: TunnelTraits, isStandby: Bool = false) -> Path {
-        let carried = end.proof?.mtu.map {
-            max($0, DataplaneConfiguration.leastMTU + tunnel.overhead) - tunnel.overhead
+        // An encrypted tunnel may take IPv6 to one peer and IPv4 to another.
+        let extra = tunnel.isEncrypted ? end.address?.family.extraHeader ?? 0 : 0
+        let overhead = tunnel.overhead + extra
+        let carried = (end.proof?.mtu ?? (extra > 0 ? underlay.mtu : nil)).map {
+            max($0, DataplaneConfiguration.leastMTU + overhead) - overhead
         }
         return Path(
             tunnel: tunnel.kind, address: end.address, port: end.port,
             widestMTU: min(mtu(of: tunnel.kind), carried ?? .max),
             isEncrypted: tunnel.isEncrypted, isProven: end.proof?.isCurrent == true, offer: end.offer,
-            lane: tunnel.lane, isStandby: isStandby)
+            lane: tunnel.lane, ipv6Gateway: end.ipv6Gateway, isStandby: isStandby)
     }
 }
 
 /// What the kernel knows about the paths to peers.
 package struct KernelEvidence: Hashable, Sendable {
     /// The addresses of peers that the underlay reaches without a gateway.
-    var onLink: Set<IPv4Address> = []
+    var onLink: Set<AnyIPAddress> = []
     /// The prefixes of the peers that have completed a handshake, by public key.
     var handshakes: [[UInt8]: Set<AnyIPBlock>] = [:]
     /// This machine's LANs that are a part of the cluster's network.
-    var lans: [IPv4Block] = []
+    var lans: [AnyIPBlock] = []
+    /// The first address of this node's IPv6 subnet, if the machine has it.
+    var ipv6Source: AnyIPAddress?
     /// Tunnels whose device the kernel refused to create.
     var unavailable: Set<BackendKind> = []
 }

@@ -18,7 +18,9 @@ enum Pairing: Hashable, Sendable {
         }
         let allowsCleartext = !configuration.requiresEncryption && mark == .automatic(requiresEncryption: false)
         let address = peer.directAddress
-        let isOnLink = underlay.isPrivateNeighbour(address) && address.v4.map(evidence.onLink.contains) == true
+        let isOnLink =
+            underlay.isPrivateNeighbour(address) && evidence.onLink.contains(address)
+            && peer.underlayFamily ?? address.family == address.family
         // Private addresses repeat, so behind NAT the peer must have answered at this one.
         let isThere = peer.path.map { $0.kind == .direct } ?? (!peer.involvesNAT || peer.plainRoute != nil)
         self = allowsCleartext && isOnLink && isThere ? .sameLink : .encrypted
@@ -28,9 +30,7 @@ enum Pairing: Hashable, Sendable {
 extension Underlay {
     /// Whether another machine of a private LAN may have the address. A provider's customers share 100.64.0.0/10.
     func isPrivateNeighbour(_ other: AnyIPAddress) -> Bool {
-        guard let other = other.v4, other != address else { return false }
-        return [address, other].allSatisfy { $0.isPrivate && !$0.isShared }
-            && IPv4Block(containing: address, prefixLength: prefixLength)?.contains(other) == true
+        other != address && [address, other].allSatisfy { $0.isPrivate && !$0.isShared } && lan.contains(other)
     }
 }
 

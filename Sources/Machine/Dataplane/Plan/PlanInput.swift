@@ -40,9 +40,15 @@ package struct PlanInput: Hashable, Sendable {
                 .map { subnet in
                     var lease = PeerLease(
                         nodeID: record.nodeID, subnet: subnet,
-                        publicIP: record.publicIPs.first { $0.v4 != nil } ?? record.publicIP, offers: record.tunnels,
+                        publicIP: record.address(seenFrom: underlay), offers: record.tunnels,
                         path: proven, isLive: isLive(record.nodeID))
                     if record.provesPaths { lease.plainRoute = plainRoutes[subnet] }
+                    if configuration.hasIPv6, record.hasIPv6 {
+                        lease.ipv6 = configuration.ipv6Pool?.subnet(beside: subnet).map {
+                            PeerLease.IPv6(subnet: $0, address: record.address(in: .v6), linkLocal: record.linkLocal)
+                        }
+                    }
+                    if record.publicIP != lease.publicIP { lease.underlayFamily = record.publicIP.family }
                     lease.involvesNAT = record.isBehindNAT || isBehindNAT
                     return lease
                 }
@@ -51,6 +57,7 @@ package struct PlanInput: Hashable, Sendable {
             // A newcomer sends nothing before its first claim.
             if record.role == .member, record.claim == nil { continue }
             var addresses = record.publicIPs
+            if let address = record.address(in: .v6), !addresses.contains(address) { addresses.append(address) }
             if let proven, proven.kind != .relayed, !addresses.contains(proven.endpoint.address) {
                 addresses.append(proven.endpoint.address)
             }
@@ -71,6 +78,13 @@ package struct PlanInput: Hashable, Sendable {
 
 /// The lease of another node, and the ways to reach it.
 package struct PeerLease: Hashable, Sendable {
+    struct IPv6: Hashable, Sendable {
+        var subnet: AnyIPBlock
+        /// The machine's own addresses.
+        var address: AnyIPAddress?
+        var linkLocal: AnyIPAddress?
+    }
+
     package var nodeID: NodeID
     package var subnet: IPv4Block
     /// The address that the node publishes for its pods' traffic.
@@ -80,10 +94,14 @@ package struct PeerLease: Hashable, Sendable {
     package var path: ProvenPath?
     /// Whether the node is alive, as far as known. Of two nodes with one MAC address, the live one gets the packets.
     package var isLive: Bool
+    /// Nil unless the containers of both nodes have IPv6.
+    var ipv6: IPv6?
     /// Nil if probes have shown nothing.
     var plainRoute: PlainRouteState?
     /// Whether the peer or this node is behind NAT.
     var involvesNAT = false
+    /// Nil if it is that of `publicIP`.
+    var underlayFamily: IPFamily?
     /// `NetworkPlan` sets it before it asks the tunnels.
     var pairing = Pairing.fixed
 
@@ -96,7 +114,7 @@ package struct PeerLease: Hashable, Sendable {
     }
 
     /// The networks that come with the lease.
-    var prefixes: [AnyIPBlock] { [AnyIPBlock(subnet)] }
+    var prefixes: [AnyIPBlock] { ipv6.map { [AnyIPBlock(subnet), $0.subnet] } ?? [AnyIPBlock(subnet)] }
 
     /// The proven path, unless NAT or a relay lies on it.
     var directPath: ProvenPath? { path?.kind == .direct ? path : nil }
@@ -134,9 +152,23 @@ package struct ProvenPath: Hashable, Sendable {
 
     /// The direct path on which a peer's gossip arrives.
     package init(gossipAt endpoint: Endpoint, to peer: NodeRecord, over underlay: Underlay) {
-        let lan = IPv4Block(containing: underlay.address, prefixLength: underlay.prefixLength)
-        let isOnUnderlay = endpoint == peer.endpoint || endpoint.address.v4.map { lan?.contains($0) == true } == true
+        let usual = peer.address(seenFrom: underlay)
+        let isOnUnderlay =
+            endpoint.address.family == usual.family
+            && (endpoint == peer.endpoint || endpoint.address == usual || underlay.lan.contains(endpoint.address))
         let kind: Kind = !peer.endpoints.contains(endpoint) ? .translated : isOnUnderlay ? .direct : .otherLink
         self.init(endpoint: endpoint, kind: kind)
+    }
+}
+
+extension NodeRecord {
+    /// The node's first address of a family.
+    package func address(in family: IPFamily) -> AnyIPAddress? {
+        publicIPs.first { $0.family == family } ?? endpoints.first { $0.address.family == family }?.address
+    }
+
+    /// Where its VXLAN and plain routes end. A pair uses IPv6 if either underlay does.
+    fileprivate func address(seenFrom underlay: Underlay) -> AnyIPAddress {
+        (underlay.address.family == .v6 ? address(in: .v6) : publicIPs.first { $0.family == .v4 }) ?? publicIP
     }
 }

@@ -18,12 +18,12 @@ package struct SkippedPeer: Hashable, Sendable, CustomStringConvertible {
     package enum Reason: Error, Hashable, Sendable {
         case otherBackend(BackendKind)
         case otherVNI(UInt32)
-        case notIPv4(AnyIPAddress)
-        case notOnLink(IPv4Address)
-        case unusableAddress(IPv4Address)
+        case noCommonFamily(AnyIPAddress)
+        case notOnLink(AnyIPAddress)
+        case unusableAddress(AnyIPAddress)
         /// The peer's tunnel would have to carry its own packets.
-        case insideSubnet(IPv4Address)
-        case ownAddress(IPv4Address)
+        case insideSubnet(AnyIPAddress)
+        case ownAddress(AnyIPAddress)
         case notOfThePool
         case ownSubnet
         /// The LAN of the underlay.
@@ -48,7 +48,8 @@ extension SkippedPeer.Reason: CustomStringConvertible {
         switch self {
         case .otherBackend(let kind): "its backend is \(kind.label)"
         case .otherVNI(let vni): "its VNI is \(vni)"
-        case .notIPv4(let address): "its address \(address) is not IPv4"
+        case .noCommonFamily(let address):
+            "it has only \(address.family), which this machine lacks; with --backend wireguard on both, a member with both families connects them"
         case .notOnLink(let address): "its address \(address) is not on-link"
         case .unusableAddress(let address): "\(address) is not the address of a host"
         case .insideSubnet(let address):

@@ -25,11 +25,17 @@ struct PlainRoutes: Tunnel {
 
     func reach(_ peer: PeerLease, from underlay: Underlay, _ evidence: KernelEvidence) -> Reach {
         guard servesAllPeers || peer.pairing == .sameLink && configuration.triesPlainRoutes else { return .notOffered }
-        guard let offer = peer.offer(settings.backend), let address = peer.directAddress.v4 else { return .notOffered }
+        guard let offer = peer.offer(settings.backend) else { return .notOffered }
+        let address = peer.directAddress
         guard address != underlay.address else { return .unusable(.ownAddress(address)) }
         if case .vxlan(let vni, _) = offer, vni != settings.vni { return .unusable(.otherVNI(vni)) }
         guard evidence.onLink.contains(address) else { return .unusable(.notOnLink(address)) }
-        let end = RemoteEnd(offer: offer, address: .v4(address), proof: peer.directPath)
+        var end = RemoteEnd(offer: offer, address: address, proof: peer.directPath)
+        // Probes test only IPv4, so IPv6 leaves a tunnel only where the link has an IPv6 network. A link-local address
+        // outlasts that network's prefix.
+        if configuration.lacksCommonDevice || peer.ipv6?.address.map(evidence.onLink.contains) == true {
+            end.ipv6Gateway = address.family == .v6 ? address : peer.ipv6?.linkLocal
+        }
         return switch configuration.triesPlainRoutes ? peer.plainRoute ?? configuration.firstPlainRouteState : .works {
         case .works: .usable(end)
         case .doubted: .doubted(end)
@@ -39,9 +45,14 @@ struct PlainRoutes: Tunnel {
 
     func addEntries(of plan: NetworkPlan, device: Int32, to state: inout DesiredState) {
         plan.forEachPrefix(through: Self.kind) { prefix, path in
-            var route = plan.route(to: prefix, on: path, via: path.address, device: plan.underlay.interfaceIndex)
+            let gateway = prefix.family == .v6 ? path.ipv6Gateway : path.address
+            var route = plan.route(to: prefix, on: path, via: gateway, device: plan.underlay.interfaceIndex)
             // The machine's own connections get the address that they would have in a tunnel, and survive a change.
-            if configuration.isAutomatic { route.preferredSource = state.address }
+            if configuration.isAutomatic || prefix.family == .v6 {
+                route.preferredSource = (state.addresses + [plan.ipv6Source].compactMap(\.self)).first {
+                    $0.family == prefix.family
+                }
+            }
             state.routes.append(route)
         }
     }
@@ -54,8 +65,12 @@ struct PlainRoutes: Tunnel {
         func reconcileDevice(_ input: PlanInput, report: inout ReconcileReport) -> Link? { nil }
 
         func gather(_ evidence: inout KernelEvidence, _ input: PlanInput, device: Link?) throws(DataplaneError) {
+            if let gateway = input.configuration.ownPrefixes[.v6]?.base.advanced(by: 1) {
+                let addresses = try kernel.withSocket { try $0.addresses(family: .v6) }
+                evidence.ipv6Source = addresses.first { $0.address == gateway && !$0.isTentative }?.address
+            }
             evidence.onLink = try kernel.withSocket { socket in
-                try Set(input.peers.compactMap(\.directAddress.v4)).filter {
+                try Set(input.peers.map(\.directAddress) + input.peers.compactMap(\.ipv6?.address)).filter {
                     try socket.lookup($0)?.isDirect(over: input.underlay.interfaceIndex) == true
                 }
             }

@@ -5,7 +5,9 @@ package import Netlink
 
 enum Tunnels {
     /// Every kind of tunnel, the preferred one last.
-    static var all: [any Tunnel.Type] { [VXLANTunnel.self, PlainRoutes.self, WireGuardTunnel.self] }
+    static var all: [any Tunnel.Type] {
+        [VXLANTunnel.self, SecondVXLANTunnel.self, PlainRoutes.self, WireGuardTunnel.self]
+    }
 
     /// The kind of tunnel whose devices look like this one.
     static func kind(of device: Link) -> (any Tunnel.Type)? {
@@ -33,7 +35,7 @@ extension Link {
             ?? "\(kind ?? "hardware") mtu \(mtu) \(isUp ? "up" : "down")"
     }
 
-    package var tunnelBinding: (link: Int32, source: IPv4Address)? { Tunnels.kind(of: self)?.binding(of: self) }
+    package var tunnelBinding: (link: Int32, source: AnyIPAddress)? { Tunnels.kind(of: self)?.binding(of: self) }
 }
 
 extension NodeRecord {
@@ -62,7 +64,7 @@ protocol Tunnel {
     static func summary(of device: Link, linkName: (Int32) -> String) -> String?
 
     /// The link and the source address that a device is bound to. Nil if the routes choose them.
-    static func binding(of device: Link) -> (link: Int32, source: IPv4Address)?
+    static func binding(of device: Link) -> (link: Int32, source: AnyIPAddress)?
 
     /// The UDP port of a node's end, if the node offers this tunnel and the tunnel passes NAT and relays.
     static func roamingPort(of node: NodeRecord) -> UInt16?
@@ -88,7 +90,7 @@ protocol Tunnel {
 extension Tunnel {
     static var adoptsDevices: Bool { false }
     static func summary(of device: Link, linkName: (Int32) -> String) -> String? { nil }
-    static func binding(of device: Link) -> (link: Int32, source: IPv4Address)? { nil }
+    static func binding(of device: Link) -> (link: Int32, source: AnyIPAddress)? { nil }
     static func roamingPort(of node: NodeRecord) -> UInt16? { nil }
 
     static func fits(_ device: Link, _ ownership: Ownership) -> Bool {
@@ -125,7 +127,7 @@ package struct TunnelTraits: Hashable, Sendable {
     package var port: UInt16?
     /// Distinguishes networks that share the port.
     package var vni: UInt32?
-    /// Bytes added to each packet.
+    /// Bytes added to each packet on a machine whose underlay is IPv4.
     package var overhead: UInt32 = 0
     package var isEncrypted = false
     package var steps: [Step] = []
@@ -160,6 +162,8 @@ struct RemoteEnd {
     var port: UInt16?
     /// The proven path from which the address comes.
     var proof: ProvenPath?
+    /// The next hop of a plain route for IPv6. Nil if the link is not known to carry it.
+    var ipv6Gateway: AnyIPAddress?
 }
 
 /// Keeps a tunnel's device. `DataplaneDriver` calls the methods in this order, and keeps addresses, routes, neighbours

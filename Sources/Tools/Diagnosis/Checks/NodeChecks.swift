@@ -39,7 +39,7 @@ enum DaemonChecks {
     }
 
     static func settings(_ facts: Facts) -> [Finding] {
-        (facts.status?.settingWarnings ?? []).prefix(8).map { note in
+        (facts.status?.settingWarnings ?? []).filter { $0.subject != "--ipv6" }.prefix(8).map { note in
             Finding(
                 "setting-tolerated", subject: note.subject, what: "\(note.subject): \(note.message)",
                 why: "feltd runs as it did before, but a new machine cannot join with this setting.",

@@ -17,6 +17,8 @@ struct AttachedContainer: Equatable {
     var project: String?
     /// Incus and LXD: the device that has the fixed address.
     var device: String?
+    /// Only an address that stays the same at every start.
+    var ipv6Address: IPv6Address?
 
     var projectOption: [String] { project.map { ["--project", $0] } ?? [] }
 
@@ -27,10 +29,16 @@ struct AttachedContainer: Equatable {
         let moved = subnet.base.advanced(by: address.bits & (subnet.last.bits - subnet.base.bits))
         return [subnet.base, lease.gateway, subnet.last].contains(moved) ? nil : moved
     }
+
+    func ipv6Address(in lease: LeaseVariables) -> IPv6Address? {
+        guard let ipv6Address, let base = lease.ipv6Subnet?.base.v6 else { return nil }
+        return IPv6Address(bits: base.bits | ipv6Address.bits & UInt128(UInt64.max))
+    }
 }
 
 extension AttachedContainer {
-    /// - Parameter words: aliases, and `ip=`, `fixed=` or `mac=` with an address. Later addresses replace earlier ones.
+    /// - Parameter words: aliases, and `ip=`, `ip6=`, `fixed=` or `mac=` with an address. Later addresses replace
+    ///   earlier ones.
     init(name: String, words: [Substring]) {
         self.name = name
         for word in words {
@@ -39,6 +47,7 @@ extension AttachedContainer {
             case ("ip", let text?), ("fixed", let text?):
                 guard let found = try? IPv4Address(parsing: text) else { continue }
                 (address, isFixed) = (found, parts[0] == "fixed")
+            case ("ip6", let text?): ipv6Address = (try? IPv6Address(parsing: text)) ?? ipv6Address
             case ("mac", let text?): if !text.isEmpty { mac = String(text) }
             default: aliases.append(String(word))
             }
@@ -51,11 +60,12 @@ extension AttachedContainer {
         return zip(words, words.dropFirst()).flatMap { option, value -> [Substring] in
             switch option {
             case "--ip": return ["ip=\(value)"]
+            case "--ip6": return ["ip6=\(value)"]
             case "--mac-address": return ["mac=\(value)"]
             case "--network", "--net":
                 guard value.hasPrefix("\(network):") else { return [] }
                 let options = value.dropFirst(network.count + 1).split(separator: ",")
-                return options.filter { $0.hasPrefix("ip=") || $0.hasPrefix("mac=") }
+                return options.filter { $0.hasPrefix("ip=") || $0.hasPrefix("ip6=") || $0.hasPrefix("mac=") }
             default: return []
             }
         }
@@ -81,7 +91,10 @@ struct UnconnectedContainers {
             return
         }
         let lines = containers.map { container in
-            let addresses = [container.address.map { "fixed=\($0)" }, container.mac.map { "mac=\($0)" }]
+            let addresses = [
+                container.address.map { "fixed=\($0)" }, container.mac.map { "mac=\($0)" },
+                container.ipv6Address.map { "ip6=\($0)" },
+            ]
             return ([container.name] + container.aliases + addresses.compactMap(\.self)).joined(separator: " ") + "\n"
         }
         do throws(SystemFailure) {

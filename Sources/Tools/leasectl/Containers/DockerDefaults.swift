@@ -113,15 +113,23 @@ struct DockerDefaults {
             }
             settings["bip"] = .string(present ?? "172.17.0.1/16")
         }
-        settings["default-address-pools"] = .array([
-            .object(["base": .string("\(lease.subnet)"), "size": .number(length)])
-        ])
+        // Earlier releases of Docker cannot divide an IPv6 pool.
+        let ipv6 = release >= 27 ? lease.ipv6Subnet : nil
+        let hadIPv6 =
+            try otherPools(than: lease) == nil
+            && settings["default-address-pools"]?.elements.last?["base"]?.string?.hasSuffix("/64") == true
+        let pools = [("\(lease.subnet)", length)] + (ipv6.map { [("\($0)", 80)] } ?? [])
+        settings["default-address-pools"] = .array(pools.map { .object(["base": .string($0), "size": .number($1)]) })
         if release >= 24 {
             let prefix = "com.docker.network."
             var drivers = settings.given("default-network-opts") ?? .object([:])
             var options = drivers.given("bridge") ?? .object([:])
             options["\(prefix)driver.mtu"] = .string("\(lease.mtu ?? 1_450)")
             if isFirewallOfNftables { options["\(prefix)bridge.gateway_mode_ipv4"] = .string("nat-unprotected") }
+            if ipv6 != nil || hadIPv6 { options["\(prefix)enable_ipv6"] = ipv6.map { _ in .string("true") } }
+            if isFirewallOfNftables, ipv6 != nil {
+                options["\(prefix)bridge.gateway_mode_ipv6"] = .string("nat-unprotected")
+            }
             drivers["bridge"] = options
             settings["default-network-opts"] = drivers
         }

@@ -16,6 +16,7 @@ struct DockerOptions: Equatable {
             options.append(("DOCKER_OPT_IPMASQ", "--ip-masq=\(!byFelt)"))
         }
         if let mtu = lease.mtu { options.append(("DOCKER_OPT_MTU", "--mtu=\(mtu)")) }
+        if let subnet = lease.ipv6Subnet { options.append(("DOCKER_OPT_IPV6", "--ipv6 --fixed-cidr-v6=\(subnet)")) }
         var text = ""
         if individual {
             for (name, value) in options { text += "\(name)=\"\(value)\"\n" }

@@ -12,6 +12,9 @@ struct LeaseVariables: Equatable {
     let subnet: IPv4Block
     /// Nil if the file does not say.
     let network: IPv4Block?
+    /// Nil without IPv6.
+    let ipv6Subnet: AnyIPBlock?
+    let ipv6Network: AnyIPBlock?
     let mtu: UInt32?
     /// Whether feltd masquerades traffic that leaves the cluster's network. Nil if the file does not say.
     let masquerading: Bool?
@@ -29,6 +32,14 @@ struct LeaseVariables: Equatable {
         }
         (gateway, self.subnet) = (address, subnet)
         network = values["FLANNEL_NETWORK"].flatMap { try? IPv4Block(parsing: $0) }
+        ipv6Network = values["FLANNEL_IPV6_NETWORK"].flatMap { try? AnyIPBlock(parsing: $0) }
+        ipv6Subnet = try values["FLANNEL_IPV6_SUBNET"].map { text throws(DocumentError) in
+            let parts = text.split(separator: "/", omittingEmptySubsequences: false)
+            guard parts.count == 2, let address = try? IPv6Address(parsing: parts[0]), let length = Int(parts[1]),
+                let subnet = AnyIPBlock(containing: .v6(address), prefixLength: length)
+            else { throw DocumentError(path, at: "FLANNEL_IPV6_SUBNET", "must be an IPv6 ADDRESS/LENGTH") }
+            return subnet
+        }
         if let given = values["FLANNEL_MTU"] {
             guard let number = UInt32(given), (68...65_535).contains(number) else {
                 throw DocumentError(path, at: "FLANNEL_MTU", "must be a number from 68 to 65535")

@@ -53,7 +53,9 @@ struct NetworkCommand: ParsableCommand {
         if try compose || isForCompose(lease) { return try writeDefaults(lease) }
         let usual = options.instance.name.map { "felt-\($0)" } ?? (runtime.isLikeDocker ? "felt" : "felt0")
         let network = RuntimeNetwork(runtime: runtime, name: name ?? usual, lease: lease)
-        var result = Result(runtime: runtime.rawValue, network: network.name, subnet: "\(lease.subnet)")
+        var result = Result(
+            runtime: runtime.rawValue, network: network.name, subnet: "\(lease.subnet)",
+            ipv6Subnet: lease.ipv6Subnet?.description)
         let unconnected = UnconnectedContainers(
             path: Files.parent(of: options.database) + "/unconnected-\(runtime.rawValue)-\(network.name)")
         // Left by an earlier run that failed.
@@ -210,7 +212,12 @@ struct NetworkCommand: ParsableCommand {
             options.text(
                 Table(
                     columns: ["RUNTIME", "NETWORK", "SUBNET", "STATE"],
-                    rows: [[result.runtime, result.network, result.subnet, result.state.rawValue]]))
+                    rows: [
+                        [
+                            result.runtime, result.network, result.subnet + (result.ipv6Subnet.map { ",\($0)" } ?? ""),
+                            result.state.rawValue,
+                        ]
+                    ]))
         }
         if !result.moved.isEmpty {
             let names = result.moved.joined(separator: ", ")
@@ -237,6 +244,7 @@ struct NetworkCommand: ParsableCommand {
         var runtime: String
         var network: String
         var subnet: String
+        var ipv6Subnet: String?
         var state = State.unchanged
         /// Containers that got an address of the new subnet while running.
         var moved: [String] = []

@@ -105,7 +105,10 @@ struct RuntimeNetwork {
     }
 
     /// The network's label, which lists everything that it was created from.
-    private var label: String { "\(lease.gateway)/\(lease.subnet.prefixLength) mtu \(mtu) nat \(!lease.isMasqueraded)" }
+    private var label: String {
+        "\(lease.gateway)/\(lease.subnet.prefixLength) mtu \(mtu) nat \(!lease.isMasqueraded)"
+            + (lease.ipv6Subnet.map { " ipv6 \($0)" } ?? "")
+    }
     private static let labelName = "felt.lease"
     private var mtu: UInt32 { lease.mtu ?? 1_450 }
 
@@ -172,8 +175,8 @@ struct RuntimeNetwork {
             "{{.Id}}{{with index .NetworkSettings.Networks \"\(name)\"}}{{range .Aliases}} {{.}}{{end}}"
             + " ip={{.IPAddress}} mac={{.MacAddress}}"
             + (runtime == .docker
-                ? "{{with .IPAMConfig}} fixed={{.IPv4Address}}{{end}}{{end}}"
-                : "{{end}} --{{range .Config.CreateCommand}} {{.}}{{end}}")
+                ? "{{with .IPAMConfig}} fixed={{.IPv4Address}} ip6={{.IPv6Address}}{{end}}{{end}}"
+                : " ip6={{.GlobalIPv6Address}}{{end}} --{{range .Config.CreateCommand}} {{.}}{{end}}")
         let all = try runtime.run(["inspect", "--format", format, container]).split(whereSeparator: \.isWhitespace)
         let words = all.prefix { $0 != "--" }
         let asked = Container.addresses(inCommand: Array(all.dropFirst(words.count)), on: name)
@@ -246,6 +249,8 @@ struct RuntimeNetwork {
     func making(isFirewallOfNftables: Bool = false) -> [Step] {
         let program = runtime.program
         let base = ["\(lease.gateway)", "\(lease.subnet)", "\(mtu)"]
+        let ipv6 =
+            lease.ipv6Subnet.map { ["--ipv6", "--subnet", "\($0)", "--gateway", "\($0.base.advanced(by: 1))"] } ?? []
         switch runtime {
         case .docker:
             let prefix = "com.docker.network.bridge."
@@ -254,12 +259,13 @@ struct RuntimeNetwork {
             if lease.isMasqueraded { options.append("\(prefix)enable_ip_masquerade=false") }
             // Docker's nftables rules cannot be combined with feltd's.
             if isFirewallOfNftables { options.append("\(prefix)gateway_mode_ipv4=nat-unprotected") }
+            if isFirewallOfNftables, !ipv6.isEmpty { options.append("\(prefix)gateway_mode_ipv6=nat-unprotected") }
             return [
                 Step(
                     arguments: [
                         program, "network", "create", "--subnet", base[1], "--gateway", base[0], "--label",
                         "\(Self.labelName)=\(label)",
-                    ] + options.flatMap { ["--opt", $0] } + [name])
+                    ] + ipv6 + options.flatMap { ["--opt", $0] } + [name])
             ]
         case .podman:
             // podman refuses a subnet that an interface uses, and the VXLAN device has its base address. In an empty
@@ -269,12 +275,13 @@ struct RuntimeNetwork {
                     arguments: [
                         "unshare", "--net", program, "network", "create", "--subnet", base[1], "--gateway", base[0],
                         "--label", "\(Self.labelName)=\(label)", "--opt", "mtu=\(base[2])",
-                    ] + (lacksNameServer ? ["--disable-dns"] : []) + [name])
+                    ] + ipv6 + (lacksNameServer ? ["--disable-dns"] : []) + [name])
             ]
         case .incus, .lxd:
             return [
                 Step(
-                    arguments: [program, "network", "create", name] + settings + ["ipv6.address=none"])
+                    arguments: [program, "network", "create", name] + settings
+                        + (ipv6.isEmpty ? ["ipv6.address=none"] : []))
             ]
         }
     }
@@ -287,7 +294,11 @@ struct RuntimeNetwork {
     }
 
     private var settings: [String] {
-        [
+        // feltd masquerades IPv6 itself.
+        let ipv6 =
+            lease.ipv6Subnet.map { ["ipv6.address=\($0.base.advanced(by: 1))/\($0.prefixLength)", "ipv6.nat=false"] }
+            ?? []
+        return ipv6 + [
             "ipv4.address=\(lease.gateway)/\(lease.subnet.prefixLength)", "ipv4.nat=\(!lease.isMasqueraded)",
             "bridge.mtu=\(mtu)", "user.\(Self.labelName)=\(label)",
         ]
@@ -297,7 +308,14 @@ struct RuntimeNetwork {
     func moving(_ containers: [Container], isFirewallOfNftables: Bool = false) -> [Step] {
         let program = runtime.program
         guard runtime.isLikeDocker else {
-            var steps = [Step(arguments: [program, "network", "set", name] + settings)]
+            // IPv6 that the user has added stays.
+            let losesIPv6 =
+                lease.ipv6Subnet == nil
+                && (try? runtime.run(["network", "get", name, "user.\(Self.labelName)"]))?.contains(" ipv6 ") == true
+            var steps = [
+                Step(
+                    arguments: [program, "network", "set", name] + settings + (losesIPv6 ? ["ipv6.address=none"] : []))
+            ]
             for container in containers {
                 guard let device = container.device, let address = container.address(in: lease),
                     address != container.address
@@ -332,6 +350,7 @@ struct RuntimeNetwork {
                     options += ["--ip", "\(address)"]
                 }
             }
+            if let address = container.ipv6Address(in: lease) { options += ["--ip6", "\(address)"] }
             if runtime == .podman, let mac = container.mac { options += ["--mac-address", mac] }
             return Step(
                 arguments: [runtime.program, "network", "connect"] + options + [name, container.name],

@@ -98,15 +98,17 @@ extension NamedAddress {
             names.append("\(project)-\(service)")
         }
         let process = (state?["Pid"]?.wholeNumber).flatMap { isRunning($0) ? $0 : nil }
-        return (container["NetworkSettings"]?["Networks"]?.members ?? []).map { network in
+        return (container["NetworkSettings"]?["Networks"]?.members ?? []).flatMap { network in
             // On a project's own network, an alias such as db means only that project's service.
             let isPrivate = project.map { network.key.hasPrefix($0 + "_") } ?? false
             let aliases = (network.value["Aliases"]?.elements ?? []).compactMap(\.string).filter { alias in
                 // The runtime adds the short ID of the container, or of its pod's first one.
                 !isPrivate && !(alias.count == 12 && alias.allSatisfy(\.isHexDigit))
             }
-            return NamedAddress(
-                address: network.value["IPAddress"]?.string ?? "", names: names + aliases, process: process)
+            return ["IPAddress", "GlobalIPv6Address"].compactMap { network.value[$0]?.string }.filter { !$0.isEmpty }
+                .map {
+                    NamedAddress(address: $0, names: names + aliases, process: process)
+                }
         }
     }
 }

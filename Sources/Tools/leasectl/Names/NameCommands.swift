@@ -73,8 +73,8 @@ struct WatchNames: ParsableCommand {
             switch runtime {
             case .docker: try DockerNames()
             case .podman: PodmanNames()
-            case .incus: InstanceNames(runtime: .incus)
-            case .lxd: InstanceNames(runtime: .lxd)
+            case .incus: InstanceNames(runtime: .incus, subnetFile: options.runDirectory + "/subnet.env")
+            case .lxd: InstanceNames(runtime: .lxd, subnetFile: options.runDirectory + "/subnet.env")
             case .cni: CNINames()
             }
         try NameWatcher(runtime.rawValue, source: source, runDirectory: options.runDirectory).run()

@@ -156,14 +156,17 @@ final class NameWatcher {
         guard let network = lease?.network else {
             throw ControlError(.unavailable, "feltd has not written \(subnetFile)")
         }
-        try NameFiles.replace("\(files.sources)/\(runtime)", with: Array(Self.text(of: containers, in: network).utf8))
+        let networks = [AnyIPBlock(network), lease?.ipv6Network].compactMap(\.self)
+        try NameFiles.replace("\(files.sources)/\(runtime)", with: Array(Self.text(of: containers, in: networks).utf8))
         listed = containers
     }
 
     /// One line for each address in the cluster's network. Users choose names and labels, so each must stay one word.
-    static func text(of containers: [NamedAddress], in network: IPv4Block) -> String {
+    static func text(of containers: [NamedAddress], in networks: [AnyIPBlock]) -> String {
         containers.compactMap { container -> String? in
-            guard let address = try? IPv4Address(parsing: container.address), network.contains(address) else {
+            guard let address = try? AnyIPAddress(parsing: container.address),
+                networks[address.family]?.contains(address) == true
+            else {
                 return nil
             }
             let words = container.names.filter { !$0.isEmpty }.map { name in

@@ -8,34 +8,65 @@ final class VXLANKeeper: TunnelKeeper {
     /// The index of the device in use. It stays the same if the device is renamed.
     private var deviceIndex: Int32?
     /// Whether devices of an earlier instance have been looked for.
-    private var hasSwept = false
+    private var hasSwept: Bool
+    /// Whether it serves the `SecondVXLANTunnel`. The first keeper sweeps for both.
+    private let isSecond: Bool
 
-    init(_ kernel: KernelSession) { self.kernel = kernel }
+    init(_ kernel: KernelSession, isSecond: Bool) {
+        (self.kernel, self.isSecond, hasSwept) = (kernel, isSecond, isSecond)
+    }
+
+    private func tunnel(in configuration: DataplaneConfiguration) -> VXLANTunnel? {
+        isSecond ? SecondVXLANTunnel.offered(in: configuration)?.vxlan : VXLANTunnel.offered(in: configuration)
+    }
+
+    /// The machine's VXLAN devices, without that of this network's other keeper.
+    private func devices(_ configuration: DataplaneConfiguration) throws(DataplaneError) -> TunnelDevices {
+        var found = try kernel.withSocket {
+            try $0.tunnelDevices(of: configuration.ownership, kind: VXLANTunnel.deviceKind, known: deviceIndex)
+        }
+        if isSecond || SecondVXLANTunnel.offered(in: configuration) != nil {
+            found.own.removeAll { ($0.vxlan?.isOverIPv6 == true && $0.name != configuration.deviceName) != isSecond }
+        }
+        return found
+    }
 
     func checkConflicts(_ input: PlanInput, others: () -> [NetworkClaim.Contents]) throws(DataplaneError) {
         let configuration = input.configuration
-        guard let desired = try VXLANTunnel.offered(in: configuration)?.device(over: input.underlay) else { return }
+        guard let desired = try tunnel(in: configuration)?.device(over: input.underlay) else { return }
         let port = desired.parameters.port
         if let named = try kernel.withSocket({ try $0.link(named: desired.name) }), named.kind != "vxlan" {
             throw .deviceTaken(named.name)
         }
-        let found = try kernel.withSocket {
-            try $0.tunnelDevices(of: configuration.ownership, kind: VXLANTunnel.deviceKind, known: deviceIndex)
-        }
+        let found = try devices(configuration)
         try found.checkConflicts(for: desired)
         let isOpen = (found.own + found.others + found.ownerless).contains {
-            $0.isUp && $0.vxlan?.port == port && $0.vxlan?.isOverIPv6 == false
+            $0.isUp && $0.vxlan?.port == port && $0.vxlan?.isOverIPv6 == desired.parameters.isOverIPv6
         }
         // The device of another feltd that starts now may have taken the port since the devices were read. They share
         // it.
-        guard isOpen || isUDPPortFree(port) || others().contains(where: { $0.tunnel?.port == port }) else {
+        guard
+            isOpen || desired.parameters.isOverIPv6 || isUDPPortFree(port)
+                || others().contains(where: { $0.tunnel?.port == port })
+        else {
             throw .portTaken(port)
         }
     }
 
     func reconcileDevice(_ input: PlanInput, report: inout ReconcileReport) throws(DataplaneError) -> Link? {
+        do {
+            return try keepDevice(input, report: &report)
+        } catch {
+            // The peers with IPv4 must not depend on the second device.
+            guard isSecond, error.isConflict else { throw error }
+            report.notes.append(DataplaneNote(subject: "VXLAN over IPv6", message: "\(error)"))
+            return nil
+        }
+    }
+
+    private func keepDevice(_ input: PlanInput, report: inout ReconcileReport) throws(DataplaneError) -> Link? {
         let configuration = input.configuration
-        guard let desired = try VXLANTunnel.offered(in: configuration)?.device(over: input.underlay) else {
+        guard let desired = try tunnel(in: configuration)?.device(over: input.underlay) else {
             if !hasSwept || deviceIndex != nil { _ = try find(nil, configuration, report: &report) }
             return nil
         }
@@ -69,9 +100,7 @@ final class VXLANKeeper: TunnelKeeper {
     private func find(
         _ desired: DesiredDevice?, _ configuration: DataplaneConfiguration, report: inout ReconcileReport
     ) throws(DataplaneError) -> Link? {
-        let found = try kernel.withSocket {
-            try $0.tunnelDevices(of: configuration.ownership, kind: VXLANTunnel.deviceKind, known: deviceIndex)
-        }
+        let found = try devices(configuration)
         let device = desired.flatMap { found.candidate(for: $0, index: deviceIndex) }
         do {
             if let desired { try found.checkConflicts(for: desired) }
@@ -163,7 +192,7 @@ extension TunnelDevices {
     fileprivate func checkConflicts(for desired: DesiredDevice) throws(DataplaneError) {
         let wanted = desired.parameters
         for device in others + ownerless.filter({ $0.name != desired.name }) {
-            if let vxlan = device.vxlan, vxlan.port == wanted.port, !vxlan.isOverIPv6 {
+            if let vxlan = device.vxlan, vxlan.port == wanted.port, vxlan.isOverIPv6 == wanted.isOverIPv6 {
                 if !vxlan.sharesPort(with: wanted) {
                     if device.isUp { throw .portNotShared(wanted.port, with: device.name) }
                 } else if vxlan.vni == wanted.vni {

@@ -13,49 +13,62 @@ struct VXLANTunnel: Tunnel {
 
     let traits: TunnelTraits
     private let configuration: DataplaneConfiguration
-    private var endpoints: [MACAddress: (address: IPv4Address, nodeID: NodeID)] = [:]
+    /// The source of the second device. Nil for the first, which has the underlay's.
+    private let local: AnyIPAddress?
+    private var endpoints: [MACAddress: (address: AnyIPAddress, nodeID: NodeID)] = [:]
 
     static func fits(_ device: Link, _ ownership: Ownership) -> Bool {
         device.vxlan?.vni == ownership.settings?.vni && device.vxlan?.port == ownership.settings?.vxlanPort
     }
 
     static func summary(of device: Link, linkName: (Int32) -> String) -> String? {
-        device.vxlan.map {
-            $0.summary(over: linkName($0.link), mac: device.mac?.description, mtu: device.mtu, isUp: device.isUp)
+        device.vxlan.flatMap {
+            $0.isOverIPv6 && $0.link == 0
+                ? nil
+                : $0.summary(over: linkName($0.link), mac: device.mac?.description, mtu: device.mtu, isUp: device.isUp)
         }
     }
 
-    static func binding(of device: Link) -> (link: Int32, source: IPv4Address)? {
-        device.vxlan.flatMap { vxlan in vxlan.local.map { (vxlan.link, $0) } }
+    static func binding(of device: Link) -> (link: Int32, source: AnyIPAddress)? {
+        device.vxlan.flatMap { vxlan in vxlan.isOverIPv6 && vxlan.link == 0 ? nil : vxlan.local.map { (vxlan.link, $0) }
+        }
     }
 
-    static func makeKeeper(_ kernel: KernelSession) -> any TunnelKeeper { VXLANKeeper(kernel) }
+    static func makeKeeper(_ kernel: KernelSession) -> any TunnelKeeper { VXLANKeeper(kernel, isSecond: false) }
 
-    init?(_ configuration: DataplaneConfiguration) {
+    init?(_ configuration: DataplaneConfiguration) { self.init(configuration, from: nil) }
+
+    init?(_ configuration: DataplaneConfiguration, from local: AnyIPAddress?) {
         let settings = configuration.settings
         guard settings.backend == Self.kind else { return nil }
-        self.configuration = configuration
+        (self.configuration, self.local) = (configuration, local)
         // The headers (RFC 7348 §5): Ethernet 14, VXLAN 8, UDP 8, IPv4 20.
         traits = TunnelTraits(
-            kind: Self.kind, title: "VXLAN", device: configuration.deviceName, port: settings.vxlanPort,
-            vni: settings.vni, overhead: 50, steps: [.neighbour, .fdb], lane: .tunnel)
+            kind: local == nil ? Self.kind : .secondVXLAN, title: "VXLAN",
+            device: local == nil ? configuration.deviceName : configuration.secondDeviceName, port: settings.vxlanPort,
+            vni: settings.vni, overhead: 50 + (local?.family.extraHeader ?? 0), steps: [.neighbour, .fdb], lane: .tunnel
+        )
     }
 
     func device(over underlay: Underlay) throws(DataplaneError) -> DesiredDevice {
         let parameters = VXLANParameters(
-            vni: configuration.settings.vni, link: underlay.interfaceIndex, local: underlay.address,
+            vni: configuration.settings.vni, link: local == nil ? underlay.interfaceIndex : 0,
+            local: local ?? underlay.address,
             port: configuration.settings.vxlanPort, learning: configuration.learning, gbp: configuration.gbp,
             udpChecksum: configuration.udpChecksum)
         return DesiredDevice(
-            name: configuration.deviceName, alias: configuration.instance.deviceAlias, parameters: parameters,
+            name: traits.device ?? configuration.deviceName, alias: configuration.instance.deviceAlias,
+            parameters: parameters,
             mac: configuration.vtepMAC, mtu: try configuration.effectiveMTU(over: underlay, overhead: traits.overhead))
     }
 
     mutating func reach(_ peer: PeerLease, from underlay: Underlay, _ evidence: KernelEvidence) -> Reach {
-        guard let offer = peer.offer(Self.kind), case .vxlan(let vni, let mac) = offer,
-            let address = peer.directAddress.v4
-        else { return .notOffered }
-        guard address != underlay.address else { return .unusable(.ownAddress(address)) }
+        guard let offer = peer.offer(Self.kind), case .vxlan(let vni, let mac) = offer else { return .notOffered }
+        let (address, source) = (peer.directAddress, local ?? underlay.address)
+        guard address.family == source.family else {
+            return configuration.secondAddress == nil ? .unusable(.noCommonFamily(address)) : .notOffered
+        }
+        guard address != source else { return .unusable(.ownAddress(address)) }
         guard vni == traits.vni else { return .unusable(.otherVNI(vni)) }
         guard mac.isUnicast else { return .unusable(.unusableMAC(mac)) }
         guard mac != configuration.vtepMAC else { return .unusable(.ownMAC(mac)) }
@@ -64,19 +77,25 @@ struct VXLANTunnel: Tunnel {
         } else {
             endpoints[mac] = (address, peer.nodeID)
         }
-        return .usable(RemoteEnd(offer: offer, address: .v4(address), port: traits.port, proof: peer.directPath))
+        return .usable(RemoteEnd(offer: offer, address: address, port: traits.port, proof: peer.directPath))
+    }
+
+    /// The base of an IPv6 subnet is an anycast address (RFC 4291 §2.6.1), so a link-local address stands in for it.
+    private static func gateway(to prefix: AnyIPBlock) -> AnyIPAddress {
+        prefix.base.v6.map { .v6(IPv6Address(bits: 0xFE80 << 112 | $0.bits >> 64)) } ?? prefix.base
     }
 
     func addEntries(of plan: NetworkPlan, device: Int32, to state: inout DesiredState) {
         var forwarded = Set<MACAddress>(minimumCapacity: plan.peers.count)
-        plan.forEachPrefix(through: Self.kind) { prefix, path in
+        plan.forEachPrefix(through: traits.kind) { prefix, path in
             guard case .vxlan(_, let mac) = path.offer else { return }
-            state.neighbours.append(Neighbour(interfaceIndex: device, address: prefix.base, mac: mac))
+            let gateway = Self.gateway(to: prefix)
+            state.neighbours.append(Neighbour(interfaceIndex: device, address: gateway, mac: mac))
             if forwarded.insert(mac).inserted {
                 state.forwarding.append(
-                    ForwardingEntry(interfaceIndex: device, mac: mac, destination: path.address?.v4))
+                    ForwardingEntry(interfaceIndex: device, mac: mac, destination: path.address))
             }
-            state.routes.append(plan.route(to: prefix, on: path, via: prefix.base, device: device))
+            state.routes.append(plan.route(to: prefix, on: path, via: gateway, device: device))
         }
     }
 }

@@ -1,5 +1,3 @@
-package import Addressing
-
 /// A network of either address family: a base address without host bits, and a prefix length.
 package struct AnyIPBlock: Hashable, Comparable, Sendable, CustomStringConvertible {
     package let base: AnyIPAddress
@@ -19,6 +17,31 @@ package struct AnyIPBlock: Hashable, Comparable, Sendable, CustomStringConvertib
         self.prefixLength = prefixLength
     }
 
+    /// The block of one address.
+    package init(only address: AnyIPAddress) { (base, prefixLength) = (address, address.family.bitWidth) }
+
+    /// Parses ADDRESS/LENGTH. Set host bits are an error, because the writer probably meant another network.
+    package init(parsing text: some StringProtocol) throws(AddressError) {
+        guard text.contains(":") else {
+            self.init(try IPv4Block(parsing: text))
+            return
+        }
+        let parts = text.split(separator: "/", maxSplits: 1, omittingEmptySubsequences: false)
+        guard parts.count == 2, parts[1].first?.isNumber == true, let length = Int(parts[1]) else {
+            throw AddressError(text, "is not an IPv6 network; write it as ADDRESS/LENGTH")
+        }
+        let address = AnyIPAddress.v6(try IPv6Address(parsing: parts[0]))
+        guard let block = Self(containing: address, prefixLength: length) else {
+            throw AddressError(text, "has a prefix length outside 0 to 128")
+        }
+        guard block.base == address else {
+            throw AddressError(text, "is not a network: host bits are set; write \(block)")
+        }
+        self = block
+    }
+
+    package var family: IPFamily { base.family }
+
     /// Nil for an IPv6 network.
     package var v4: IPv4Block? { base.v4.flatMap { IPv4Block(base: $0, prefixLength: prefixLength) } }
 
@@ -29,6 +52,8 @@ package struct AnyIPBlock: Hashable, Comparable, Sendable, CustomStringConvertib
     }
 
     package func contains(_ other: Self) -> Bool { other.prefixLength >= prefixLength && contains(other.base) }
+
+    package func overlaps(_ other: Self) -> Bool { contains(other.base) || other.contains(base) }
 
     package static func < (left: Self, right: Self) -> Bool {
         (left.base, left.prefixLength) < (right.base, right.prefixLength)
@@ -41,7 +66,7 @@ extension IPv4Block {
     package func contains(_ other: AnyIPBlock) -> Bool { AnyIPBlock(self).contains(other) }
 }
 
-extension AnyIPAddress {
-    /// `AF_INET` or `AF_INET6`.
-    package var family: Int32 { v4 == nil ? IPv6Address.family : IPv4Address.family }
+extension Sequence<AnyIPBlock> {
+    /// The first block of a family.
+    package subscript(family: IPFamily) -> AnyIPBlock? { first { $0.family == family } }
 }

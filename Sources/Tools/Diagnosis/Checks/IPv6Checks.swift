@@ -1,0 +1,78 @@
+internal import Addressing
+internal import ControlAPI
+internal import Netlink
+
+/// The kernel's state on a machine whose containers should have IPv6.
+struct IPv6Facts {
+    var forwards = true
+    /// Interfaces with an address from a router whose advertisements they now ignore.
+    var deafInterfaces: [String] = []
+    /// Bridges that have the node's whole IPv4 subnet and nothing of its IPv6 subnet.
+    var ipv4Bridges: [String] = []
+}
+
+extension IPv6Facts {
+    init(subnet: AnyIPBlock, beside ipv4: IPv4Block, links: [Link], addresses: [InterfaceAddress]) {
+        func setting(_ path: String) -> String? { HostFiles().text("/proc/sys/net/ipv6/conf/\(path)")?.trimmed }
+        forwards = setting("all/forwarding") != "0"
+        for link in links {
+            let own = addresses.filter { $0.interfaceIndex == link.index }
+            if own.contains(where: { $0.address.family == .v6 && !$0.isPermanent }),
+                setting("\(link.name)/accept_ra") == "1", setting("\(link.name)/forwarding") != "0"
+            {
+                deafInterfaces.append(link.name)
+            }
+            if link.hasCarrier, own.contains(where: { $0.block.v4 == ipv4 }),
+                !own.contains(where: { subnet.contains($0.address) })
+            {
+                ipv4Bridges.append(link.name)
+            }
+        }
+    }
+}
+
+/// Whether containers can use the IPv6 that --ipv6 asks for.
+enum IPv6Checks {
+    static func machine(_ facts: Facts) -> [Finding] {
+        let notes = (facts.status?.settingWarnings ?? []) + (facts.status?.dataplane.notes ?? [])
+        var findings = notes.filter { $0.subject == "--ipv6" }.map {
+            Finding(
+                "ipv6-unusable", what: "--ipv6: \($0.message)", why: "This machine's containers have only IPv4.",
+                fix: "systemctl restart feltd   # after correcting that")
+        }
+        guard let ipv6 = facts.ipv6 else { return findings }
+        if !ipv6.forwards {
+            findings.append(
+                Finding(
+                    "ipv6-forward", what: "net.ipv6.conf.all.forwarding is 0",
+                    why:
+                        "The kernel drops the containers' IPv6 packets. feltd turns it on once its rules are in place.",
+                    fix: "journalctl -u feltd -p warning -n 20"))
+        }
+        findings += ipv6.deafInterfaces.map {
+            Finding(
+                "ipv6-accept-ra", subject: $0, what: "\($0) ignores router advertisements, because forwarding is on",
+                why: "The machine loses its IPv6 default route, and later its address.",
+                remedy: .setting(path: "net/ipv6/conf/\($0)/accept_ra", value: "2"))
+        }
+        return findings
+            + ipv6.ipv4Bridges.map {
+                Finding(
+                    "ipv6-bridge", subject: $0, what: "\($0) has no address of this machine's IPv6 subnet",
+                    why: "Its containers have only IPv4.",
+                    fix:
+                        "leasectl network \($0.hasPrefix("podman") ? "podman" : "docker")   # or their runtime; with CNI, restart the containers"
+                )
+            }
+    }
+
+    static func paths(_ facts: Facts) -> [Finding] {
+        facts.paths.filter { $0.isLive && $0.losesIPv6 }.prefix(8).map {
+            Finding(
+                "ipv6-lost", subject: $0.node,
+                what: "\($0.node) answers through the tunnel over IPv4, but not over IPv6",
+                why: "A firewall on one of the two drops IPv6, or that machine cannot use it now.",
+                fix: "ssh \($0.address) leasectl doctor   # and see ip6tables-save on both")
+        }
+    }
+}

@@ -37,6 +37,7 @@ struct Conformance: Sendable, CustomTestStringConvertible {
         #expect(try node.leasectl.must("routes", "-o", "json").output == rows)
         try node.leasectl.must("routes", "--diff")
         try node.leasectl.must("trace", pod.address)
+        if let address = pod.ipv6 { try node.leasectl.must("trace", address) }
 
         // A second network without --instance.
         let second = try lab.secondNetwork()[0]
@@ -96,20 +97,27 @@ struct Conformance: Sendable, CustomTestStringConvertible {
         try await waitUntil(
             "the pod answers", node.namespace.attempt(["ping", "-n", "-c", "1", "-W", "1", pod.address])
         ) { $0.succeeded }
+        if let address = pod.ipv6 { try await node.namespace.reaches(address) }
     }
 
     /// The devices with their indices, the addresses, and Felt's routes.
     private func state(of node: Node) throws -> String {
-        try node.namespace.shell("ip -o link | cut -d' ' -f1,2,5; ip -o -4 addr; ip route show proto 70").output
+        try node.namespace.shell(
+            """
+            ip -o link | cut -d' ' -f1,2,5; ip -o addr show scope global; ip route show proto 70; ip -6 route show proto 70
+            sysctl net.ipv6.conf.all.forwarding; nft list tables ip6
+            """
+        ).output
     }
 }
 
 extension Integration {
     @Suite(.serialized) struct ConformanceTests {
         @Test(arguments: [
-            Conformance(backend: .vxlan, flags: ["--mtu", "1300"], role: .holder, device: "flannel.1"),
+            Conformance(backend: .vxlan, flags: ["--mtu", "1300", "--ipv6"], role: .holder, device: "flannel.1"),
             Conformance(backend: .vxlan, flags: ["--direct-routing"], role: .released, device: "eth0"),
             Conformance(backend: .auto, role: .holder, device: "eth0"),
+            Conformance(backend: .auto, flags: ["--ipv6"], role: .holder, device: "eth0"),
             Conformance(backend: .hostGateway, flags: ["--iface", "eth0"], role: .observer, device: "eth0"),
         ])
         func `a node survives a stop, a second network, a restart, cleanup and a reboot`(_ node: Conformance)
@@ -124,7 +132,7 @@ extension WireGuardTests {
     @Test(arguments: [
         Conformance(backend: .auto, role: .holder, device: "eth0"),
         Conformance(backend: .wireGuard, role: .observer, device: "flannel-wg"),
-        Conformance(backend: .vxlan, flags: ["--backend", "wireguard"], role: .holder, device: "flannel-wg"),
+        Conformance(backend: .vxlan, flags: ["--backend", "wireguard", "--ipv6"], role: .holder, device: "flannel-wg"),
         Conformance(backend: .vxlan, flags: ["--require-encryption"], role: .released, device: "flannel-wg"),
     ])
     func `a node survives a stop, a second network, a restart, cleanup and a reboot`(_ node: Conformance) async throws {

@@ -19,10 +19,14 @@ struct CNIPlugins {
         var result: JSONValue?
         for plugin in list.plugins { result = try call("ADD", plugin, of: list, namespace, previous: result) }
         for plugin in list.plugins { _ = try call("CHECK", plugin, of: list, namespace, previous: result) }
-        guard case .array(let addresses)? = result?["ips"], addresses.count == 1,
+        guard case .array(let addresses)? = result?["ips"], (1...2).contains(addresses.count),
             case .string(let address)? = addresses[0]["address"], let end = address.firstIndex(of: "/")
         else { throw LabError("the plugins give no address: \(String(describing: result))") }
-        return Pod(namespace: namespace, address: String(address[..<end]))
+        var pod = Pod(namespace: namespace, address: String(address[..<end]))
+        if case .string(let other)? = addresses.dropFirst().first?["address"] {
+            pod.ipv6 = String(other.prefix { $0 != "/" })
+        }
+        return pod
     }
 
     /// Disconnects a container. The plugins run in reverse order.

@@ -6,7 +6,8 @@ struct Mailbox {
 
     /// - Parameter inside: the arguments that run a program in the receiver's network.
     init(_ inside: [String], log: String) async throws {
-        listener = try BackgroundProcess(inside + ["socat", "-u", "UDP4-RECV:\(Self.port)", "STDOUT"], log: log)
+        listener = try BackgroundProcess(
+            inside + ["socat", "-u", "UDP6-RECV:\(Self.port),ipv6only=0", "STDOUT"], log: log)
         try await waitUntil("the mailbox listens", Command.run(inside + ["ss", "-Hlun", "sport", "\(Self.port)"])) {
             !$0.lines.isEmpty
         }
@@ -24,7 +25,8 @@ struct Mailbox {
         var source: String?
 
         func send() throws {
-            let target = "UDP4-SENDTO:\(address):\(Mailbox.port)" + (source.map { ",bind=\($0)" } ?? "")
+            let host = address.contains(":") ? "UDP6-SENDTO:[\(address)]" : "UDP4-SENDTO:\(address)"
+            let target = "\(host):\(Mailbox.port)" + (source.map { ",bind=\($0)" } ?? "")
             _ = try Command.run(sender + ["sh", "-c", #"echo "$0" | socat -u - "$1""#, text, target])
         }
     }

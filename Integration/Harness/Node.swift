@@ -195,14 +195,26 @@ final class Node {
         let number = pods.count + 1
         let space = try lab.addNamespace("\(name)p\(number)")
         let port = "v\(number)\(suffix)"
-        let pod = Pod(namespace: space, address: "\(env.subnet.base.advanced(by: UInt32(1 + number)))")
+        var pod = Pod(namespace: space, address: "\(env.subnet.base.advanced(by: UInt32(1 + number)))")
         try namespace.ip(
             "link add \(port) mtu \(mtu) type veth peer name eth0 mtu \(mtu) netns \(space)",
             "link set \(port) master \(bridge) up")
         try space.ip(
             "addr add \(pod.address)/\(length) dev eth0", "link set eth0 up", "route add default via \(env.gateway)")
+        pod.ipv6 = try giveIPv6(to: space, number: number)
         pods.append(pod)
         return pod
+    }
+
+    /// Gives the bridge and a pod addresses of the node's present IPv6 subnet, if it has one.
+    func giveIPv6(to pod: NetworkNamespace, number: Int = 1) throws -> String? {
+        guard let base = try subnetEnv().ipv6Subnet?.base else { return nil }
+        let (gateway, address) = (base.advanced(by: 1), base.advanced(by: UInt32(1 + number)))
+        try namespace.ip("addr replace \(gateway)/64 dev \(bridge) nodad")
+        try pod.ip(
+            "-6 addr flush scope global", "addr add \(address)/64 dev eth0 nodad",
+            "-6 route replace default via \(gateway)")
+        return "\(address)"
     }
 
     /// Changes the machine's address as DHCP would: the old address is removed, and with it its routes.
@@ -266,7 +278,7 @@ final class Node {
         let tail = log.split(separator: "\n").suffix(200).joined(separator: "\n")
         return """
             ===== \(name) (\(namespace), \(address)), feltd \(daemon.map { $0.status?.description ?? "runs" } ?? "stopped")
-            \(show(try? namespace.ip("-4 addr")))\(show(try? namespace.ip("route")))
+            \(show(try? namespace.ip("-br addr")))\(show(try? namespace.shell("ip route; ip -6 route")))
             \(show(try? leasectl.run("status")))\(show(try? leasectl.run("list")))
             ----- log
             \(tail)
@@ -286,6 +298,7 @@ extension Sequence where Element == Node {
 struct Pod: Sendable {
     let namespace: NetworkNamespace
     let address: String
+    var ipv6: String?
 
     /// Pings once, with a payload that must not be fragmented.
     /// - Parameter limit: seconds to wait for the answer.

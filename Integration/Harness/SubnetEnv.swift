@@ -9,15 +9,23 @@ struct SubnetEnv: Equatable {
     let gateway: IPv4Address
     let mtu: Int
     let masquerade: Bool
+    private(set) var ipv6Network: AnyIPBlock?
+    private(set) var ipv6Subnet: AnyIPBlock?
 
     init(reading path: String) throws {
         try self.init(parsing: try readText(path))
     }
 
-    /// Accepts only the four lines of an IPv4 lease, in flannel's order.
+    /// Accepts only the four lines of an IPv4 lease and the two of IPv6, in flannel's order.
     init(parsing text: String) throws {
         let keys = ["FLANNEL_NETWORK", "FLANNEL_SUBNET", "FLANNEL_MTU", "FLANNEL_IPMASQ"]
-        let lines = text.split(separator: "\n", omittingEmptySubsequences: false)
+        var lines = text.split(separator: "\n", omittingEmptySubsequences: false)
+        if lines.count == 7 {
+            ipv6Network = try AnyIPBlock(parsing: lines.remove(at: 2).trimmingPrefix("FLANNEL_IPV6_NETWORK="))
+            let first = lines.remove(at: 2).trimmingPrefix("FLANNEL_IPV6_SUBNET=")
+            guard first.hasSuffix("::1/64") else { throw LabError("\(first) is not the first address of a /64") }
+            ipv6Subnet = try AnyIPBlock(parsing: first.replacing("::1/", with: "::/"))
+        }
         guard lines.count == 5, lines[4].isEmpty, zip(keys, lines).allSatisfy({ $1.hasPrefix($0 + "=") }) else {
             throw LabError("subnet.env is not as flannel writes it:\n\(text)")
         }

@@ -1,0 +1,150 @@
+internal import Glibc
+import Testing
+
+extension Lab {
+    /// A machine with both families, a machine with IPv6 alone, and a machine with IPv4 alone.
+    fileprivate static func mixed() throws -> Lab {
+        let lab = try Lab(nodes: 3)
+        for node in lab.nodes.prefix(2) { try node.namespace.addIPv6(node.index, alone: node.index == 2) }
+        for node in lab.nodes { try node.namespace.dropFragments() }
+        return lab
+    }
+}
+
+extension Integration {
+    /// IPv6 between machines.
+    @Suite(.serialized) struct IPv6UnderlayTests {
+        @Test(arguments: [(Backend.vxlan, 1_430), (.hostGateway, 1_500)])
+        func `a machine with IPv6 alone joins a cluster that runs over IPv4`(backend: Backend, mtu: Int) async throws {
+            let lab = try Lab.mixed()
+            let (both, ipv6, ipv4) = (lab.nodes[0], lab.nodes[1], lab.nodes[2])
+            try await lab.joinByToken(backend, flags: ["--ipv6"])
+            #expect(try ipv6.subnetEnv().mtu == mtu)
+            try await both.pods[0].exchanges(with: ipv6.pods[0], size: mtu)
+            try await both.pods[0].exchanges(with: ipv4.pods[0], size: both.subnetEnv().mtu)
+            #expect(try both.doctor().ids == [])
+            for node in [both, ipv6] {
+                try node.stop()
+                try node.leasectl.must("routes", "--diff")
+                try node.leasectl.must("trace", node === both ? "n2" : "n1", "--probe")
+                try await node.bringUp()
+                #expect(try node.leasectl.status().dataplane.changes == 0)
+            }
+            guard backend == .vxlan else { return }
+            #expect(try ipv4.leasectl.run("trace", "n2").output.contains("it has only IPv6"))
+            try both.namespace.ip("link del flannel-v6.1")
+            try await both.pods[0].exchanges(with: ipv6.pods[0])
+
+            try ipv6.namespace.ip("addr add \(ipv6.address)/24 dev eth0", "route add default via 192.168.50.254")
+            for other in [both, ipv4] { try await other.pods[0].exchanges(with: ipv6.pods[0]) }
+            try await waitUntil("the second device is gone", both.namespace.ip("link").output) {
+                !$0.contains("flannel-v6")
+            }
+        }
+
+        @Test func `machines follow a new prefix, whether they run or are off at the time`() async throws {
+            let lab = try Lab(nodes: 2)
+            for node in lab.nodes { try node.namespace.addIPv6(node.index, alone: true) }
+            try await lab.joinByToken(.vxlan)
+            let (one, other) = (lab.nodes[0].pods[0], lab.nodes[1].pods[0])
+            try await one.exchanges(with: other)
+            for node in lab.nodes {
+                try node.namespace.ip(
+                    "addr add 2001:db8:51::\(node.index)/64 dev eth0",
+                    "addr change 2001:db8:50::\(node.index)/64 dev eth0 preferred_lft 0")
+            }
+            for node in lab.nodes {
+                try await waitUntil("the tunnel has moved", node.namespace.bridge("fdb show dev flannel.1").output) {
+                    $0.contains(":51::")
+                }
+            }
+            try await one.exchanges(with: other)
+            for node in lab.nodes {
+                try node.stop(SIGKILL)
+                try node.namespace.ip(
+                    "link del flannel.1", "-6 addr flush eth0 scope global",
+                    "addr add 2001:db8:52::\(node.index)/64 dev eth0")
+            }
+            try await lab.nodes.bringUp()
+            try await one.exchanges(with: other)
+        }
+
+        @Test func `an insecure cluster stays closed to IPv6 until it is asked to listen there`() async throws {
+            let lab = try Lab.mixed()
+            let (node, other) = (lab.nodes[0], lab.nodes[1])
+            lab.configure { ($0.keyFile, $0.extra, $0.join) = (nil, ["--insecure"], ["2001:db8:50::1"]) }
+            try await [node, other].bringUp()
+            #expect(try node.leasectl.members().count == 1)
+            node.options.extra += ["--bind", "::"]
+            try await node.restart()
+            try await waitUntil("they meet", node.leasectl.members()) { $0.count == 2 }
+        }
+    }
+}
+
+@Suite(.serialized, .timeLimit(.minutes(15)), LabScope()) struct IPv6WireGuardTests {
+    @Test func `machines without a common family talk through a member, and never in cleartext`() async throws {
+        let lab = try Lab.mixed()
+        try await lab.joinByToken(.wireGuard, flags: ["--ipv6", "--require-encryption"])
+        let (node, pods) = (lab.nodes[0], lab.nodes.map { $0.pods[0] })
+        try await pods[0].exchanges(with: pods[1], size: 1_420)
+        try await pods[0].exchanges(with: pods[2], size: 1_440)
+        try await pods[1].exchanges(with: pods[2], size: 1_368)
+
+        // After a boot, only the saved rules hold packets back.
+        let (outside, address) = (try lab.addHost(), try #require(pods[1].ipv6))
+        try outside.addIPv6(254)
+        try outside.ip("addr add \(address) dev lo")
+        try node.stop()
+        try node.namespace.shell("ip -6 route flush proto 70; nft flush ruleset; nft -f \(node.stateFolder)/boot.nft")
+        let letters = [
+            pods[0].namespace.letter("secret", to: address), pods[0].namespace.letter("public", to: Lab.ipv6Router),
+        ]
+        #expect(try await Mailbox.deliver(letters, to: [lab.mailbox(in: outside)], awaiting: ["public"]) == ["public"])
+    }
+
+    @Test func `two homes behind symmetric NAT meet over IPv6, in spite of firewalls and temporary addresses`()
+        async throws
+    {
+        let lab = try Lab(nodes: 3)
+        for node in lab.nodes.dropFirst() {
+            let (router, lan, other) = (
+                try lab.putBehindNAT(node, .symmetric), "2001:db8:\(node.index)", 5 - node.index
+            )
+            try router.addIPv6(node.index)
+            try router.set("net/ipv6/conf/all/forwarding", to: "1")
+            try router.ip(
+                "addr add \(lan)::1/64 dev lan nodad", "route add 2001:db8:\(other)::/64 via 2001:db8:50::\(other)")
+            try router.run(
+                "nft",
+                "table ip6 home { chain through { type filter hook forward priority 0; iifname eth0 ct state new drop; }; }"
+            )
+            try node.namespace.set("net/ipv6/conf/eth0/use_tempaddr", to: "2")
+            try node.namespace.ip(
+                "addr add \(lan)::2/64 dev eth0 nodad mngtmpaddr", "-6 route add default via \(lan)::1")
+        }
+        try await lab.joinByToken(.wireGuard, flags: ["--no-relay"])
+        try await lab.nodes[1].pods[0].exchanges(with: lab.nodes[2].pods[0], size: 1_420)
+    }
+}
+
+extension FormerReleaseTests {
+    @Test func `the former release passes on a named IPv6 network, beside a machine with IPv6 alone`() async throws {
+        let lab = try Lab.mixed()
+        let (first, ipv6, former) = (lab.nodes[0], lab.nodes[1], lab.nodes[2])
+        (first.options.extra, former.program) = (["--ipv6-network", "fd00:38::/48"], try Binaries.former("feltd"))
+        try await lab.joinByToken(.vxlan, flags: ["--ipv6"])
+        try await former.restart()
+        for other in [ipv6, former] { try await first.pods[0].exchanges(with: other.pods[0]) }
+        #expect(try former.leasectl.list().count == 3)
+        try first.stop()
+        let last = try lab.addNode()
+        (last.options.keyFile, last.options.join, last.options.extra) = (
+            nil, try former.leasectl.must("token").lines, ["--ipv6"]
+        )
+        try await last.bringUp()
+        try await first.bringUp()
+        #expect(try last.addPod().ipv6?.hasPrefix("fd00:38:") == true)
+        try await first.pods[0].exchanges(with: last.pods[0])
+    }
+}

@@ -202,6 +202,7 @@ bench-dataplane: build
 	@{ $(call INSTALLED,$(BENCH_PACKAGES)); } || apt-get install -y -qq --no-install-recommends $(BENCH_PACKAGES)
 	mkdir -p .build/bench
 	Benchmarks/packets.py --feltd $(RELEASE)/feltd --json .build/bench/packets.json
+	Benchmarks/packets.py --feltd $(RELEASE)/feltd --ipv6 --json .build/bench/packets-ipv6.json
 	Benchmarks/dataplane.py --programs $(RELEASE) --json .build/bench/dataplane.json
 
 # Measures how soon a new machine's containers are reachable. Measures flannel too if flanneld and etcd are in PATH.

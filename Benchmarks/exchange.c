@@ -6,6 +6,7 @@
 #include <arpa/inet.h>
 #include <err.h>
 #include <fcntl.h>
+#include <netdb.h>
 #include <sched.h>
 #include <signal.h>
 #include <stdio.h>
@@ -39,13 +40,14 @@ int main(int count, char **words) {
     if (count != 6) errx(64, "see the top of exchange.c");
     int reconnects = strcmp(words[1], "connections") == 0;
     double seconds = atof(words[5]);
-    struct sockaddr_in server = {.sin_family = AF_INET, .sin_addr.s_addr = inet_addr(words[4])};
-    socklen_t length = sizeof server;
+    struct addrinfo *server, hints = {.ai_flags = AI_NUMERICHOST};
+    if (getaddrinfo(words[4], "0", &hints, &server)) errx(1, "%s is not an address", words[4]);
+    socklen_t length = server->ai_addrlen;
     enter(words[3]);
-    int listener = CHECK(socket(AF_INET, SOCK_STREAM, 0));
-    CHECK(bind(listener, &server, length));
+    int listener = CHECK(socket(server->ai_family, SOCK_STREAM, 0));
+    CHECK(bind(listener, server->ai_addr, length));
     CHECK(listen(listener, 16));
-    CHECK(getsockname(listener, &server, &length));
+    CHECK(getsockname(listener, server->ai_addr, &length));
     if (CHECK(fork()) == 0) serve(listener, reconnects);
     enter(words[2]);
     alarm(seconds + 10);
@@ -53,8 +55,8 @@ int main(int count, char **words) {
     long done = 0;
     double start = now();
     for (char byte = 0; now() - start < seconds;) {
-        int connection = CHECK(socket(AF_INET, SOCK_STREAM, 0));
-        CHECK(connect(connection, &server, length));
+        int connection = CHECK(socket(server->ai_family, SOCK_STREAM, 0));
+        CHECK(connect(connection, server->ai_addr, length));
         do {
             if (write(connection, &byte, 1) != 1 || read(connection, &byte, 1) != 1) err(1, "no answer");
             done++;

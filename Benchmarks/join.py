@@ -100,10 +100,13 @@ class Machine:
         except (OSError, IndexError):
             return
         self.ready, self.subnet = now, gateway.rsplit(".", 1)[0]
-        for console, line in zip(self.consoles, (f"addr add {gateway}/24 dev cni0\n",
-                                                 f"addr add {self.address}/24 dev eth0\nroute add default via {gateway}\n")):
+        for console, line in zip(self.consoles, self.commands(gateway)):
             console.stdin.write(line)
             console.stdin.flush()
+
+    def commands(self, gateway: str) -> tuple[str, str]:
+        """For the machine and for its pod."""
+        return f"addr add {gateway}/24 dev cni0\n", f"addr add {self.address}/24 dev eth0\nroute add default via {gateway}\n"
 
     @property
     def address(self):
@@ -136,6 +139,40 @@ class Machine:
                 place += max(4, length + 3 & ~3)
 
 
+class IPv6Machine(Machine):
+    """Its pod pings over IPv6. Subnet 10.244.N.0/24 comes with fd00:0:0:N::/64."""
+
+    def __init__(self, network: Network, node: int, file: str) -> None:
+        super().__init__(network, node, file)
+        # The kernel asks for a neighbour only from a link-local address that is past duplicate address detection.
+        run("ip", "-n", network.space(node), "addr", "add", "fe80::1/64", "dev", "cni0", "nodad")
+        self.pings.close()
+        self.pings = network.inside(self.pod, lambda: socket.socket(socket.AF_INET6, socket.SOCK_RAW, socket.IPPROTO_ICMPV6))
+        self.pings.setblocking(False)
+
+    def host(self, number: int) -> str:
+        return f"fd00:0:0:{int(str(self.subnet).split('.')[2]):x}::{number}"
+
+    def commands(self, gateway: str) -> tuple[str, str]:
+        return (f"addr add {self.host(1)}/64 dev cni0 nodad\n",
+                f"addr add {self.host(2)}/64 dev eth0 nodad\nroute add ::/0 via fe80::1 dev eth0\n")
+
+    def ping(self, others: list["IPv6Machine"]) -> None:
+        for other in others:
+            if other.subnet and other.host(2) not in self.reached and other is not self:
+                with contextlib.suppress(OSError):  # No address or route yet.
+                    self.pings.sendto(struct.pack("!BBHHH", 128, 0, 0, self.node, 1), (other.host(2), 0))
+
+    def read(self, descriptor: socket.socket, now: float) -> None:
+        if descriptor is not self.pings:
+            super().read(descriptor, now)
+        with contextlib.suppress(BlockingIOError):
+            while descriptor is self.pings:
+                packet, sender = descriptor.recvfrom(1 << 16)
+                if packet[0] == 129:  # An echo reply.
+                    self.reached.setdefault(sender[0], now)
+
+
 def watch(machines, newcomers, opened):
     """Waits until every newcomer's pod reaches all pods. Returns the milliseconds until the newcomers were ready, until
     all others had routes to them, and until their pods reached all others."""
@@ -164,7 +201,8 @@ def measure(make, count, at_once, folder):
     with Network(count + 1) as network, make(network, folder) as system:
         nodes = list(network.nodes)[:count]
         newcomers = nodes if at_once else nodes[-1:]
-        machines = {node: Machine(network, node, f"{folder}/n{node}/subnet.env") for node in nodes}
+        kind = IPv6Machine if "--ipv6-network" in system.flags else Machine
+        machines = {node: kind(network, node, f"{folder}/n{node}/subnet.env") for node in nodes}
         try:
             for batch in ([newcomers] if at_once else [nodes[:-1], newcomers]):
                 for node in batch:
@@ -194,6 +232,8 @@ def main():
     options = parser.parse_args()
     systems = {"Felt": lambda *place: Masquerading(*place, options.feltd)}
     systems["Felt without its filter"] = lambda *place: Masquerading(*place, options.feltd, "--no-tunnel-filter")
+    systems["Felt with IPv6, pings over IPv4"] = lambda *place: Masquerading(*place, options.feltd, "--ipv6")
+    systems["Felt with IPv6, pings over IPv6"] = lambda *place: Masquerading(*place, options.feltd, "--ipv6-network", "fd00::/48")
     if options.former:
         systems["former release"] = lambda *place: Masquerading(*place, options.former)
     if shutil.which("flanneld") and shutil.which("etcd"):

@@ -26,6 +26,7 @@ from network import Network
 from processes import start_together
 
 NETWORK = "10.244.0.0/16"
+IPV6_NETWORK = "fd00::/48"
 MTUS = {"vxlan": 1450, "host-gw": 1500, "wireguard": 1440}
 DEVICES = {"vxlan": "flannel.1", "host-gw": "eth0", "wireguard": "flannel-wg"}
 # The name, the tunnel that must carry the packets, and feltd's flags.
@@ -40,13 +41,14 @@ FELT = [
 
 
 class Pair:
-    """Two machines on a switch. Machine N has 10.244.N.0/24, and a container on a bridge."""
+    """Two machines on a switch. Machine N has 10.244.N.0/24, perhaps fd00:0:0:N::/64, and a container on a bridge."""
 
-    def __init__(self, network: Network, tunnel: str) -> None:
-        self.network, self.tunnel = network, tunnel
+    def __init__(self, network: Network, tunnel: str, ipv6: bool) -> None:
+        self.network, self.tunnel, self.ipv6 = network, tunnel, ipv6
         self.samples: list[list[float]] = []
         # A real switch costs the machines nothing.
-        try_run("ip", "netns", "exec", network.switch, "sysctl", "-w", "net.bridge.bridge-nf-call-iptables=0")
+        for ip in ("ip", "ip6"):
+            try_run("ip", "netns", "exec", network.switch, "sysctl", "-w", f"net.bridge.bridge-nf-call-{ip}tables=0")
 
     def run(self, node: int, line: str, text: str | None = None) -> str:
         return run("ip", "netns", "exec", self.network.space(node), *line.split(), text=text)
@@ -67,9 +69,14 @@ class Pair:
             f"link add pod up mtu {mtu} master cni0 type veth peer name eth0 mtu {mtu} netns {self.pod(node)}",
         )
         lines = f"link set eth0 up\naddr add 10.244.{node}.2/24 dev eth0\nroute add default via 10.244.{node}.1"
+        if self.ipv6:
+            self.ip(node, f"addr add fd00:0:0:{node}::1/64 dev cni0 nodad", f"addr add fd01::{node}/64 dev eth0 nodad")
+            lines += f"\naddr add fd00:0:0:{node}::2/64 dev eth0 nodad\nroute add ::/0 via fd00:0:0:{node}::1"
         run("ip", "-n", self.pod(node), "-batch", "-", text=lines)
 
     def start(self, felt: Felt, flags: str) -> None:
+        if self.ipv6:
+            flags += f" --ipv6-network {IPV6_NETWORK}"
         for node in (1, 2):
             felt.start([node], "--ip-masq", "--subnet", f"10.244.{node}.0/24", *flags.split())
         felt.settle(60)
@@ -113,29 +120,38 @@ class Pair:
                 self.run(node, f"bridge fdb add 02:00:00:00:00:0{other} dev flannel.1 dst {peer} self permanent")
             else:
                 self.ip(node, "link add flannel-wg up mtu 1440 type wireguard", f"route add {base}/24 dev flannel-wg")
-                end = f"peer {run('wg', 'pubkey', text=keys[other])} allowed-ips {base}/24 endpoint {peer}:51820"
+                end = f"peer {run('wg', 'pubkey', text=keys[other])} allowed-ips {base}/24,::/0 endpoint {peer}:51820"
                 self.run(node, f"wg set flannel-wg listen-port 51820 private-key /dev/stdin {end}", keys[node])
+            if self.ipv6:
+                self.run(node, "sysctl -w net.ipv6.conf.all.forwarding=1")
+                via = {"host-gw": f"via fd01::{other}", "vxlan": "via fe80::1", "wireguard": ""}[self.tunnel]
+                self.ip(node, f"route add fd00:0:0:{other}::/64 {via} dev {DEVICES[self.tunnel]}")
+                if self.tunnel == "vxlan":
+                    self.ip(node, f"neigh add fe80::1 lladdr 02:00:00:00:00:0{other} dev flannel.1 nud permanent")
 
     def add_flannels_rules(self) -> None:
         """What `flanneld --ip-masq` puts into iptables."""
+        ip, network, multicast = ("ip6", IPV6_NETWORK, "ff00::/8") if self.ipv6 else ("ip", NETWORK, "224.0.0.0/4")
         for node in (1, 2):
-            own = f"10.244.{node}.0/24"
+            own = f"fd00:0:0:{node}::/64" if self.ipv6 else f"10.244.{node}.0/24"
             translation = [
                 "-m mark --mark 0x4000/0x4000 -j RETURN",
-                f"-s {own} -d {NETWORK} -j RETURN",
-                f"-s {NETWORK} -d {own} -j RETURN",
-                f"! -s {NETWORK} -d {own} -j RETURN",
-                f"-s {NETWORK} ! -d 224.0.0.0/4 -j MASQUERADE --random-fully",
-                f"! -s {NETWORK} -d {NETWORK} -j MASQUERADE --random-fully",
+                f"-s {own} -d {network} -j RETURN",
+                f"-s {network} -d {own} -j RETURN",
+                f"! -s {network} -d {own} -j RETURN",
+                f"-s {network} ! -d {multicast} -j MASQUERADE --random-fully",
+                f"! -s {network} -d {network} -j MASQUERADE --random-fully",
             ]
-            forwarding = [f"-s {NETWORK} -j ACCEPT", f"-d {NETWORK} -j ACCEPT"]
+            forwarding = [f"-s {network} -j ACCEPT", f"-d {network} -j ACCEPT"]
             for table, hook, rules in (("nat", "POSTROUTING", translation), ("filter", "FORWARD", forwarding)):
                 for rule in ["-N FLANNEL", f"-A {hook} -j FLANNEL", *(f"-A FLANNEL {rule}" for rule in rules)]:
-                    self.run(node, f"iptables -t {table} {rule}")
+                    self.run(node, f"{ip}tables -t {table} {rule}")
 
     def measure(self, exchange: str) -> None:
         spaces = [f"/run/netns/{self.pod(node)}" for node in (1, 2)]
-        figures = [float(run(exchange, kind, *spaces, "10.244.2.2", "0.25")) for kind in ("trips", "connections")]
+        target = "fd00:0:0:2::2" if self.ipv6 else "10.244.2.2"
+        run("ip", "netns", "exec", self.pod(1), "ping", "-c", "1", "-w", "10", target)
+        figures = [float(run(exchange, kind, *spaces, target, "0.25")) for kind in ("trips", "connections")]
         # All namespaces share the kernel's table of connections.
         for node in (1, 2):
             self.run(node, "conntrack -F")
@@ -143,7 +159,7 @@ class Pair:
         with subprocess.Popen([*server, "-s", "-1", "--forceflush"], stdout=subprocess.PIPE) as listener:
             assert listener.stdout
             listener.stdout.readline()
-            result = json.loads(run(*client, "-J", "-n", "1G", "-c", "10.244.2.2"))
+            result = json.loads(run(*client, "-J", "-n", "1G", "-c", target))
             listener.communicate()
         self.samples.append([*figures, result["end"]["sum_received"]["bits_per_second"] / 1e9])
 
@@ -169,7 +185,7 @@ def set_up(options: argparse.Namespace, folder: str, stack: ExitStack) -> dict[s
     def add(name: str, tunnel: str) -> Pair | None:
         if (tunnel == "wireguard" and obstacle) or not re.search(options.only, name):
             return None
-        pairs[name] = Pair(stack.enter_context(Network(2, f"feltpackets{len(pairs)}x")), tunnel)
+        pairs[name] = Pair(stack.enter_context(Network(2, f"feltpackets{len(pairs)}x")), tunnel, options.ipv6)
         return pairs[name]
 
     daemons = [(f"Felt, {name}", tunnel, options.feltd, flags) for name, tunnel, flags in FELT]
@@ -194,6 +210,7 @@ def main() -> None:
     parser.add_argument("--feltd", default=".build/release/feltd")
     parser.add_argument("--former", help="feltd of another release, to compare with")
     parser.add_argument("--only", default="", help="a regular expression for some of the setups")
+    parser.add_argument("--ipv6", action="store_true", help="the containers use IPv6")
     parser.add_argument("--rounds", type=int, default=11)
     parser.add_argument("--json", help="file for all samples")
     options = parser.parse_args()

@@ -49,6 +49,8 @@ package struct Claim: Hashable, Sendable {
 package struct Claimant: Hashable, Sendable {
     package var nodeID: NodeID
     package var claim: Claim
+    /// Whether the roster of a managed cluster lists the subnet for this node. Only a `RecordTable` knows that.
+    package var isListed = false
 
     package init(nodeID: NodeID, claim: Claim) {
         self.nodeID = nodeID
@@ -57,6 +59,7 @@ package struct Claimant: Hashable, Sendable {
 
     /// The component by which one claim precedes another.
     package enum Component: String, Sendable {
+        case roster
         case claimClass = "class"
         case tenure
         case epoch = "claimEpoch"
@@ -71,6 +74,7 @@ package struct Claimant: Hashable, Sendable {
     /// sees the other's claims one round late. By epoch, each would find the other's claim earlier, and both would
     /// yield forever. The nodeIDs do not change.
     package func precedes(_ other: Claimant) -> (wins: Bool, by: Component) {
+        if isListed != other.isListed { return (isListed, .roster) }
         if claim.claimClass != other.claim.claimClass {
             return (claim.claimClass > other.claim.claimClass, .claimClass)
         }

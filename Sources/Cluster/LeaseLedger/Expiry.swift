@@ -56,18 +56,20 @@ extension LeaseLedger {
         return isExpired(record, lastHeard: lastHeard, at: now)
     }
 
-    /// Whether to merge a record: not if its owner was forgotten since, or if it has expired here.
+    /// Whether to merge a record: not if its owner is no member or was forgotten since, or if it has expired here.
     /// - Parameter lastHeard: when the peer that sends the record last heard its owner. Nil if the owner sends it
     ///   itself.
     package func accepts(_ record: SignedRecord, lastHeard: ClusterTime?, at now: Instant) -> Bool {
         guard record.nodeID != own.nodeID else { return true }
         guard !table.isForgotten(record.nodeID, despite: record.record) else { return false }
+        guard table.authority?.admits(record.record) != false else { return false }
         return lastHeard.map { !isExpired(record, lastHeard: $0, at: now) } ?? true
     }
 
     /// Whether to merge a revocation: not if it has expired here, while the clock of a peer is a second behind, or if
     /// the table is full.
     package func accepts(_ revocation: SignedRevocation, at now: Instant) -> Bool {
+        guard table.authority?.accepts(revocation) != false else { return false }
         let subject = revocation.revocation
         let bans = table.banned.count
         let hasRoom =

@@ -109,7 +109,9 @@ extension LeaseLedger {
             let revocation = SignedRevocation(
                 Revocation(nodeID: nodeID, claimEpoch: epoch, scope: reason.scope), issuerKey: identity.publicKey,
                 reason: reason, issuedAt: clock.time(at: now).seconds, sign: identity.sign)
-            guard !table.isSuperseded(revocation.revocation), table.revocations[revocation.revocation] == nil else {
+            guard !table.isSuperseded(revocation.revocation), table.revocations[revocation.revocation] == nil,
+                table.authority?.accepts(revocation) != false
+            else {
                 continue
             }
             effects.append(.revoke(revocation))

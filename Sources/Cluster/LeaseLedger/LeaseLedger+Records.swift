@@ -200,7 +200,9 @@ extension LeaseLedger {
         return !waiting.isEmpty && acknowledgesFor(record)
             && waiting.allSatisfy { claimant in
                 let subnet = claimant.claim.subnet
-                return table.claims(on: subnet).allSatisfy { !$0.precedes(claimant).wins || $0 == claimant }
+                return table.claims(on: subnet).allSatisfy {
+                    !$0.precedes(claimant).wins || $0.nodeID == claimant.nodeID
+                }
                     && own.claimant(on: subnet)?.precedes(claimant).wins != true
             }
     }

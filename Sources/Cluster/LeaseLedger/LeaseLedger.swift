@@ -186,6 +186,8 @@ package struct LeaseLedger: Sendable {
             } else {
                 changeOwn(&effects) { $0.security = security }
             }
+        case .authority(let authority): submit(to: authority, &effects)
+        case .access(let access): if own.access != access { changeOwn(&effects) { $0.access = access } }
         case .absence(let report, let peer): count(report, by: peer, now)
         case .time(let time): follow(time, now, &effects)
         case .paused(let span):

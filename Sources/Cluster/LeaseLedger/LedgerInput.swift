@@ -30,6 +30,10 @@ package enum LedgerInput: Sendable {
     case behindNAT
     /// The node's cluster keys have changed.
     case secured(NodeSecurity)
+    /// The cluster is managed, and this roster applies from now on.
+    case authority(Authority)
+    /// The node has stored another roster.
+    case access(NodeAccess)
     /// A live peer answers a question that `askAbsence` has asked.
     case absence(AbsenceReport, by: NodeID)
     /// The cluster time of a peer is ahead.

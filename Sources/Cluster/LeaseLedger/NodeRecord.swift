@@ -104,6 +104,8 @@ package struct NodeRecord: Hashable, Sendable {
     package var pin: IPv4Block?
     /// Nil if the node does not encrypt.
     package var security: NodeSecurity?
+    /// Nil if the node cannot be part of a managed cluster: its release is older, or its cluster has no keys.
+    package var access: NodeAccess?
 
     package init(
         nodeID: NodeID, publicKey: [UInt8], version: RecordVersion, name: String, role: NodeRole = .member,

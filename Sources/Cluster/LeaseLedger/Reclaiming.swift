@@ -137,6 +137,8 @@ extension LeaseLedger {
     /// The owner whose claim this node may take back, and from when on. Nil if no claim qualifies or the node needs no
     /// subnet.
     private var reclaimable: Candidate? {
+        // In a managed cluster a majority has no say over a subnet.
+        guard table.authority == nil else { return nil }
         guard let reclaimAfter, phase == .exhausted, uncommitted == nil, presence.hasAbsent else { return nil }
         let rank = table.all.count { record in
             record.nodeID < own.nodeID && record.record.role == .exhausted && isLive(record.nodeID)

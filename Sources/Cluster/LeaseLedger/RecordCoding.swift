@@ -10,6 +10,7 @@ internal import Addressing
 ///     11 security: X25519 key 32, ids of cluster keys 4 each · 12 the node is a relay: empty ·
 ///     13 the node is behind NAT: empty · 14 the node proves paths: flags 1 (1: it relays packets) ·
 ///     15 its containers have IPv6: empty · 16 link-local address: family 1, address 16
+///     24 access: present 1 [stamp of the roster 44], present 1 [invitation 4, signature 64]
 ///
 /// A later release can add tags, repeat an endpoint, public IP or tunnel, or append to a value (except to the list of
 /// tag 11). This release skips what it does not know, including addresses of an unknown family, and keeps unknown
@@ -28,6 +29,7 @@ extension NodeRecord {
         case name = 1
         case software, role, fingerprint, endpoint, publicIP, tunnel, claim, next, pin, security, relay, behindNAT
         case paths, ipv6, linkLocal
+        case access = 24
     }
 
     package func encoded() -> [UInt8] {
@@ -49,6 +51,7 @@ extension NodeRecord {
         if let next { write(.next) { $0.claim(next) } }
         if let pin { write(.pin) { $0.block(pin) } }
         if let security { write(.security) { $0.raw(security.encoded) } }
+        if let access { write(.access) { $0.access(access) } }
         if isRelay { write(.relay) { _ in } }
         if isBehindNAT { write(.behindNAT) { _ in } }
         if provesPaths { write(.paths) { $0.integer(UInt8(relaysPackets ? 1 : 0)) } }
@@ -91,6 +94,7 @@ extension NodeRecord {
                 next?.claimClass = .tentative
             case .pin: pin = try value.block()
             case .security: security = try NodeSecurity(encoded: bytes)
+            case .access: access = try value.access()
             case .relay: isRelay = true
             case .behindNAT: isBehindNAT = true
             case .ipv6: hasIPv6 = true

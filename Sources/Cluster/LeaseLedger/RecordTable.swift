@@ -25,6 +25,8 @@ package struct RecordTable: Sendable {
     /// The last records of the banned nodes. The store keeps them so that the names survive a restart.
     package private(set) var bannedRecords: [NodeID: SignedRecord] = [:]
     package private(set) var hash = TableHash()
+    /// Nil in an open cluster.
+    package private(set) var authority: Authority?
     /// The highest claim epoch in any record, ignoring implausibly high ones (`longestJump`).
     package private(set) var highestEpoch: UInt64 = 0
 
@@ -64,6 +66,7 @@ package struct RecordTable: Sendable {
             highestEpoch = max(highestEpoch, claimant.claim.epoch)
         }
         records[nodeID] = record
+        authority?.noteGroups(of: record.record)
         for revocation in revocationsOfNode[nodeID] ?? [] where isSuperseded(revocation) { drop(revocation) }
         return previous.map { .replaced($0) } ?? .added
     }
@@ -97,6 +100,7 @@ package struct RecordTable: Sendable {
     package mutating func remove(_ nodeID: NodeID) -> SignedRecord? {
         guard let record = records[nodeID] else { return nil }
         records[nodeID] = nil
+        authority?.forgetNewcomer(nodeID)
         hash.toggle(nodeID, record.version)
         unindex(record.record)
         return record
@@ -107,6 +111,23 @@ package struct RecordTable: Sendable {
         records.rebase()
         claimants.rebase()
         names.rebase()
+    }
+
+    // MARK: The roster
+
+    /// Nil in an open cluster, where all members reach each other.
+    package var policy: AccessPolicy? { authority?.policy }
+
+    /// Removes no record and no revocation.
+    package mutating func setAuthority(_ new: Authority) {
+        authority = new
+        for record in all { authority?.noteGroups(of: record.record) }
+    }
+
+    private func ranked(_ claimant: Claimant) -> Claimant {
+        var ranked = claimant
+        ranked.isListed = authority?.lists(claimant) == true
+        return ranked
     }
 
     // MARK: Revocations
@@ -158,6 +179,7 @@ package struct RecordTable: Sendable {
     package mutating func drop(_ revocation: Revocation) {
         guard revocations.removeValue(forKey: revocation) != nil else { return }
         hash.toggle(revocation)
+        if revocation.isBan { (banned[revocation.nodeID], bannedRecords[revocation.nodeID]) = (nil, nil) }
         revocationsOfNode[revocation.nodeID]?.remove(revocation)
         if revocationsOfNode[revocation.nodeID]?.isEmpty == true { revocationsOfNode[revocation.nodeID] = nil }
     }
@@ -199,13 +221,16 @@ package struct RecordTable: Sendable {
 
     /// The node's present claim. Nil if it has none, or if that is revoked.
     package func standingClaim(of nodeID: NodeID) -> Claimant? {
-        self[nodeID]?.record.claimant.flatMap { isRevoked($0) ? nil : $0 }
+        self[nodeID]?.record.claimant.flatMap { isRevoked($0) ? nil : ranked($0) }
     }
 
     /// The claims on exactly this subnet that are not revoked, those of nodes that prepare to move there included.
-    /// Subnets of one pool are equal or disjoint.
+    /// Subnets of one pool are equal or disjoint. A claim that the roster lists voids the others.
     package func claims(on subnet: IPv4Block) -> [Claimant] {
-        (claimants[subnet] ?? []).compactMap { self[$0]?.record.claimant(on: subnet) }.filter { !isRevoked($0) }
+        let claims = (claimants[subnet] ?? []).compactMap { self[$0]?.record.claimant(on: subnet) }.filter {
+            !isRevoked($0)
+        }
+        return claims.first { authority?.lists($0) == true }.map { [ranked($0)] } ?? claims
     }
 
     /// The owner of a subnet: the claim that precedes all others on it. TENTATIVE claims do not count. All nodes derive

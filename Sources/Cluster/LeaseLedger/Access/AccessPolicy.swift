@@ -1,0 +1,101 @@
+/// Who may open connections to whom in a managed cluster. The receiver drops what no rule allows.
+package struct AccessPolicy: Hashable, Sendable {
+    package var rules: [AllowRule]
+    /// The groups of each machine that has any.
+    package var groups: [NodeID: [String]]
+    /// The names of the machines that rules name.
+    package var names: [NodeID: String]
+
+    package init(rules: [AllowRule] = [], groups: [NodeID: [String]] = [:], names: [NodeID: String] = [:]) {
+        (self.rules, self.groups, self.names) = (rules, groups, names)
+    }
+
+    package func includes(_ party: AllowRule.Party, _ node: NodeID) -> Bool {
+        switch party {
+        case .all: true
+        case .group(let name): groups[node]?.contains(name) == true
+        case .machine(let machine): machine == node
+        }
+    }
+
+    /// The rules that let one machine's containers open connections to another's.
+    package func rules(from sender: NodeID, to receiver: NodeID) -> [AllowRule] {
+        rules.filter { includes($0.from, sender) && includes($0.to, receiver) }
+    }
+
+    package func name(of party: AllowRule.Party) -> String {
+        switch party {
+        case .all: "all"
+        case .group(let name): name
+        case .machine(let node): names[node] ?? node.short
+        }
+    }
+
+    /// The rule as an operator writes it: "allow shops hq tcp/5432".
+    package func words(of rule: AllowRule) -> String {
+        let services = rule.services.isEmpty ? "" : " " + rule.services.map(\.description).joined(separator: ",")
+        return "allow \(name(of: rule.from)) \(name(of: rule.to))\(services)"
+    }
+}
+
+/// Lets some machines and their containers open connections to others. Answers need no rule.
+package struct AllowRule: Hashable, Sendable {
+    package enum Party: Hashable, Sendable {
+        case all
+        case group(String)
+        case machine(NodeID)
+    }
+
+    package enum Service: Hashable, Sendable, CustomStringConvertible {
+        case tcp(ClosedRange<UInt16>)
+        case udp(ClosedRange<UInt16>)
+        /// ICMP and ICMPv6.
+        case icmp
+
+        private static let allPorts: ClosedRange<UInt16> = 1...65_535
+
+        /// Parses `icmp`, `tcp`, `tcp/5432` or `udp/5000-5100`.
+        package init?(parsing text: some StringProtocol) {
+            let parts = text.lowercased().split(separator: "/", maxSplits: 1, omittingEmptySubsequences: false)
+            guard let ports = parts.count == 2 ? Self.ports(in: parts[1]) : Self.allPorts else { return nil }
+            switch parts[0] {
+            case "tcp": self = .tcp(ports)
+            case "udp": self = .udp(ports)
+            case "icmp" where parts.count == 1: self = .icmp
+            default: return nil
+            }
+        }
+
+        private static func ports(in text: Substring) -> ClosedRange<UInt16>? {
+            let ends = text.split(separator: "-", maxSplits: 1, omittingEmptySubsequences: false)
+            guard let first = UInt16(ends[0]), let last = UInt16(ends[ends.count - 1]), 0 < first, first <= last else {
+                return nil
+            }
+            return first...last
+        }
+
+        package var description: String {
+            func suffix(_ ports: ClosedRange<UInt16>) -> String {
+                if ports == Self.allPorts { return "" }
+                return ports.count == 1 ? "/\(ports.lowerBound)" : "/\(ports.lowerBound)-\(ports.upperBound)"
+            }
+            return switch self {
+            case .tcp(let ports): "tcp" + suffix(ports)
+            case .udp(let ports): "udp" + suffix(ports)
+            case .icmp: "icmp"
+            }
+        }
+    }
+
+    package var from: Party
+    package var to: Party
+    /// Empty: all traffic. Ranges may overlap.
+    package var services: [Service]
+
+    package static let everything = AllowRule(from: .all, to: .all)
+    package static let mostServices = 64
+
+    package init(from: Party, to: Party, services: [Service] = []) {
+        (self.from, self.to, self.services) = (from, to, services)
+    }
+}

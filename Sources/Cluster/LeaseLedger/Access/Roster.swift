@@ -1,0 +1,156 @@
+package import Addressing
+
+/// Whether the owner of the public key has signed the bytes, for this cluster.
+package typealias SignatureCheck = @Sendable (_ signature: [UInt8], _ bytes: [UInt8], _ publicKey: [UInt8]) -> Bool
+
+/// The machines of a managed cluster, its invitations, rules and keys. The admin signs it as a whole, and every receiver
+/// checks records, revocations and commands against it.
+package struct Roster: Hashable, Sendable {
+    /// Makes a machine the admin. The recovery key signs it, and a higher generation replaces it.
+    package struct Appointment: Hashable, Sendable {
+        package var recoveryKey: [UInt8]
+        package var generation: UInt32
+        package var admin: NodeID
+        /// The public key of the admin's identity.
+        package var adminKey: [UInt8]
+        package var signature: [UInt8] = []
+
+        package init(recoveryKey: [UInt8], generation: UInt32, admin: NodeID, adminKey: [UInt8]) {
+            (self.recoveryKey, self.generation, self.admin, self.adminKey) = (recoveryKey, generation, admin, adminKey)
+        }
+
+        package var signedBytes: [UInt8] {
+            AccessPurpose.appointment.message {
+                $0.integer(generation)
+                $0.nodeID(admin)
+                $0.raw(adminKey)
+            }
+        }
+    }
+
+    package struct Machine: Hashable, Sendable {
+        /// The name that it had when it was listed. It stays, so that no machine can take over another's rules.
+        package var name: String
+        package var groups: [String]
+        /// The machine's claim on this subnet precedes all others.
+        package var subnet: IPv4Block?
+        package var invitation: Invitation.ID?
+
+        package init(name: String, groups: [String] = [], invitation: Invitation.ID? = nil) {
+            (self.name, self.groups, self.invitation) = (name, groups, invitation)
+        }
+    }
+
+    package struct Invitation: Hashable, Sendable {
+        package typealias ID = UInt32
+
+        package enum State: UInt8, Sendable {
+            case open, spent, expired, cancelled
+            /// More machines have used it than it allows, for example on both sides of a partition.
+            case overused
+        }
+
+        /// Ed25519. The token holds the private key.
+        package let key: [UInt8]
+        package let groups: [String]
+        package let uses: UInt16
+        /// Nil: never.
+        package let expires: ClusterTime?
+        package var state = State.open
+
+        package init(key: [UInt8], groups: [String] = [], uses: UInt16 = 1, expires: ClusterTime? = nil) {
+            (self.key, self.groups, self.uses, self.expires) = (key, groups, uses, expires)
+        }
+
+        /// Only finds the invitation. The signature decides.
+        package var id: ID { Self.id(ofKey: key) }
+        package static func id(ofKey key: [UInt8]) -> ID { key.prefix(4).reduce(0) { $0 << 8 | ID($1) } }
+
+        package func hasExpired(at time: ClusterTime) -> Bool { expires.map { $0 <= time } ?? false }
+    }
+
+    package struct Removal: Hashable, Sendable {
+        package let nodeID: NodeID
+        package let name: String
+        package let invitation: Invitation.ID?
+
+        package init(_ nodeID: NodeID, name: String, invitation: Invitation.ID? = nil) {
+            (self.nodeID, self.name, self.invitation) = (nodeID, name, invitation)
+        }
+    }
+
+    package var appointment: Appointment
+    /// Counts the changes within a generation.
+    package var version: UInt64 = 0
+    /// The SHA-256 hashes of the cluster's keys, the sealing key first.
+    package var keyDigests: [[UInt8]] = []
+    package var machines: [NodeID: Machine] = [:]
+    /// The open invitations and the latest closed ones, with which a refusal can give its reason.
+    package var invitations: [Invitation] = []
+    package var rules: [AllowRule] = []
+    /// The latest removals, the oldest first. An earlier one stays in force: its machine is neither listed nor invited.
+    package var removals: [Removal] = []
+    /// How many earlier removals there were.
+    package var earlierRemovals: UInt32 = 0
+    /// Encoded fields of later releases.
+    var unknown: [UInt8] = []
+
+    package static let mostGroups = 16
+    package static let longestGroup = 32
+    package static let mostKeys = 8
+
+    package init(_ appointment: Appointment) { self.appointment = appointment }
+
+    package var admin: NodeID { appointment.admin }
+
+    package func invitation(_ id: Invitation.ID?) -> Invitation? { invitations.first { $0.id == id } }
+
+    package func hasRemoved(_ node: NodeID) -> Bool { removals.contains { $0.nodeID == node } }
+
+    /// Whether a machine is a member: it is listed, or an open invitation has signed its nodeID. This depends neither on
+    /// the time nor on the sender, so all machines with this roster agree.
+    package func admits(_ node: NodeID, voucher: Voucher?, verify: SignatureCheck) -> Bool {
+        if machines[node] != nil { return true }
+        guard let voucher, let invitation = invitation(voucher.invitation) else { return false }
+        return invitation.state == .open && !hasRemoved(node) && voucher.isValid(for: node, invitation, verify: verify)
+    }
+
+    package func groups(of record: NodeRecord) -> [String] {
+        machines[record.nodeID]?.groups ?? invitation(record.access?.voucher?.invitation)?.groups ?? []
+    }
+
+    /// The machines that have joined with an invitation: the listed ones, and newcomers with a record in the table.
+    package func users(of id: Invitation.ID, in table: RecordTable) -> Set<NodeID> {
+        let newcomers = table.all.filter { machines[$0.nodeID] == nil && $0.record.access?.voucher?.invitation == id }
+        return Set(newcomers.map(\.nodeID)).union(machines.filter { $0.value.invitation == id }.keys)
+    }
+
+    /// The removals of another roster that this one would undo. Only an admin with a restored disk writes such a roster.
+    package func missingRemovals(of other: Roster) -> [Removal] {
+        let known = Set(removals.map(\.nodeID))
+        return other.removals.dropFirst(max(0, Int(earlierRemovals) - Int(other.earlierRemovals)))
+            .filter { !known.contains($0.nodeID) }
+    }
+
+    /// Lower-case ASCII letters, digits, `-` and `_`, beginning with a letter or a digit.
+    package static func isGroupName(_ name: String) -> Bool {
+        func isAlphanumeric(_ byte: UInt8) -> Bool { (97...122).contains(byte) || (48...57).contains(byte) }
+        return name.utf8.count <= longestGroup && name.utf8.first.map(isAlphanumeric) == true
+            && name.utf8.allSatisfy { isAlphanumeric($0) || $0 == 45 || $0 == 95 } && name != "all" && name != "self"
+    }
+}
+
+/// The prefix of everything that is signed or hashed for access, so that no value serves another purpose. Records and
+/// revocations begin with their format's number instead.
+package enum AccessPurpose: String, CaseIterable, Sendable {
+    case appointment, roster, voucher, knock, refusal, command, newKey, keyDigest, ticket, recovery
+
+    package func message(_ write: (inout ByteWriter) -> Void) -> [UInt8] {
+        var writer = ByteWriter(reserving: 128)
+        writer.raw(Array("felt access \(rawValue)\0".utf8))
+        write(&writer)
+        return writer.bytes
+    }
+
+    package func message(_ bytes: [UInt8]) -> [UInt8] { message { $0.raw(bytes) } }
+}

@@ -1,0 +1,184 @@
+internal import Addressing
+
+/// The encoded roster, format 1, big-endian: a fixed header, then fields of tag 1 · length 2 · value.
+///
+///     format 1 · recovery key 32 · generation 4 · admin 16 · admin's key 32 · recovery key's signature 64 ·
+///     version 8 · earlier removals 4
+///     1 hash of a cluster key 32 · 2 machine: nodeID 16, name, groups, subnet? 5, invitation? 4 ·
+///     3 invitation: key 32, groups, uses 2, expiry? 4, state 1 ·
+///     4 rule: two parties (kind 1, name or nodeID), services (count 1, each as text) ·
+///     5 removal: nodeID 16, name, invitation? 4
+///
+/// A byte before each value with `?` says whether it is present. A later release can add tags, parties and services. This
+/// one keeps such fields when it signs a new version, and allows nothing by a rule that it does not understand.
+extension Roster {
+    private static let format: UInt8 = 1
+    /// Bytes, with the admin's signature.
+    package static let longest = 64 << 10
+
+    private enum Tag: UInt8 {
+        case key = 1
+        case machine, invitation, rule, removal
+    }
+
+    package var encoded: [UInt8] {
+        var writer = ByteWriter(reserving: 512)
+        writer.integer(Self.format)
+        writer.raw(appointment.recoveryKey)
+        writer.integer(appointment.generation)
+        writer.nodeID(appointment.admin)
+        writer.raw(appointment.adminKey + appointment.signature)
+        writer.integer(version)
+        writer.integer(earlierRemovals)
+        func write(_ tag: Tag, _ writeValue: (inout ByteWriter) -> Void) { writer.field(tag.rawValue, writeValue) }
+        for digest in keyDigests { write(.key) { $0.raw(digest) } }
+        for (node, machine) in machines.sorted(by: { $0.key < $1.key }) {
+            write(.machine) {
+                $0.nodeID(node)
+                $0.text(machine.name)
+                $0.words(machine.groups)
+                $0.optional(machine.subnet) { $0.block($1) }
+                $0.optional(machine.invitation) { $0.integer($1) }
+            }
+        }
+        for invitation in invitations {
+            write(.invitation) {
+                $0.raw(invitation.key)
+                $0.words(invitation.groups)
+                $0.integer(invitation.uses)
+                $0.optional(invitation.expires) { $0.integer($1.seconds) }
+                $0.integer(invitation.state.rawValue)
+            }
+        }
+        for rule in rules {
+            write(.rule) {
+                $0.party(rule.from)
+                $0.party(rule.to)
+                $0.words(rule.services.map(\.description))
+            }
+        }
+        for removal in removals {
+            write(.removal) {
+                $0.nodeID(removal.nodeID)
+                $0.text(removal.name)
+                $0.optional(removal.invitation) { $0.integer($1) }
+            }
+        }
+        return writer.bytes + unknown
+    }
+
+    /// Verifies no signature.
+    package init(encoded: ArraySlice<UInt8>) throws(DecodingFailure) {
+        guard encoded.count + SignedRecord.signatureLength <= Self.longest else { throw .lengthOutOfRange }
+        var reader = ByteReader(encoded)
+        let format = try reader.integer(UInt8.self)
+        guard format == Self.format else { throw .unknownFormat(format) }
+        self.init(
+            Appointment(
+                recoveryKey: try reader.key(), generation: try reader.integer(), admin: try reader.nodeID(),
+                adminKey: try reader.key()))
+        appointment.signature = try reader.signature()
+        version = try reader.integer()
+        earlierRemovals = try reader.integer()
+        var kept = ByteWriter()
+        while reader.remaining > 0 {
+            let (tag, bytes) = try reader.field()
+            if try !read(Tag(rawValue: tag), bytes) { kept.field(tag) { $0.raw(bytes) } }
+        }
+        unknown = kept.bytes
+        guard version <= NodeRecord.largestCounter, appointment.generation < 1 << 31, earlierRemovals < 1 << 31,
+            (1...Self.mostKeys).contains(keyDigests.count)
+        else { throw .valueOutOfRange }
+    }
+
+    /// - Returns: whether this release understands the field.
+    private mutating func read(_ tag: Tag?, _ bytes: ArraySlice<UInt8>) throws(DecodingFailure) -> Bool {
+        var value = ByteReader(bytes)
+        switch tag {
+        case .key: keyDigests.append(try value.key())
+        case .machine:
+            let node = try value.nodeID()
+            var machine = Machine(name: try value.text(longest: NodeRecord.longestName), groups: try value.groups())
+            if try value.isPresent() { machine.subnet = try value.block() }
+            machine.invitation = try value.optionalNumber()
+            machines[node] = machine
+        case .invitation:
+            var invitation = Invitation(
+                key: try value.key(), groups: try value.groups(), uses: try value.integer(),
+                expires: try value.optionalNumber().map { ClusterTime(seconds: $0) })
+            invitation.state = Invitation.State(rawValue: try value.integer()) ?? .cancelled
+            invitations.append(invitation)
+        case .rule:
+            guard let rule = try? value.rule() else { return false }
+            rules.append(rule)
+        case .removal:
+            removals.append(
+                Removal(
+                    try value.nodeID(), name: try value.text(longest: NodeRecord.longestName),
+                    invitation: try value.optionalNumber()))
+        case nil: return false
+        }
+        return true
+    }
+
+    /// Drops the fields of later releases. A new admin signs nothing that it cannot show to its operator.
+    package mutating func dropUnknownFields() { unknown = [] }
+}
+
+extension ByteWriter {
+    fileprivate mutating func words(_ words: [String]) {
+        integer(UInt8(clamping: words.count))
+        for word in words { text(word) }
+    }
+
+    fileprivate mutating func party(_ party: AllowRule.Party) {
+        switch party {
+        case .all: integer(UInt8(0))
+        case .group(let name):
+            integer(UInt8(1))
+            text(name)
+        case .machine(let node):
+            integer(UInt8(2))
+            nodeID(node)
+        }
+    }
+}
+
+extension ByteReader {
+    fileprivate mutating func optionalNumber() throws(DecodingFailure) -> UInt32? {
+        try isPresent() ? try integer(UInt32.self) : nil
+    }
+
+    fileprivate mutating func groups() throws(DecodingFailure) -> [String] {
+        var groups: [String] = []
+        for _ in 0..<(try integer(UInt8.self)) { groups.append(try group()) }
+        guard groups.count <= Roster.mostGroups else { throw .lengthOutOfRange }
+        return groups
+    }
+
+    private mutating func group() throws(DecodingFailure) -> String {
+        let name = try text(longest: Roster.longestGroup)
+        guard Roster.isGroupName(name) else { throw .valueOutOfRange }
+        return name
+    }
+
+    private mutating func party() throws(DecodingFailure) -> AllowRule.Party {
+        switch try integer(UInt8.self) {
+        case 0: .all
+        case 1: .group(try group())
+        case 2: .machine(try nodeID())
+        default: throw .valueOutOfRange
+        }
+    }
+
+    fileprivate mutating func rule() throws(DecodingFailure) -> AllowRule {
+        var rule = AllowRule(from: try party(), to: try party())
+        for _ in 0..<(try integer(UInt8.self)) {
+            guard let service = AllowRule.Service(parsing: try text(longest: 32)) else { throw .valueOutOfRange }
+            rule.services.append(service)
+        }
+        // Further bytes may narrow the rule.
+        guard remaining == 0, rule.services.count <= AllowRule.mostServices else { throw .lengthOutOfRange }
+        return rule
+    }
+}

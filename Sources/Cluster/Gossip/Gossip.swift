@@ -6,8 +6,9 @@ package import LeaseLedger
 ///
 /// Each part owns its own state: `FailureDetector` knows the members, `Broadcasts` spreads updates, `TableSync`
 /// compares whole tables, `Joiner` finds the cluster, `PathTable` finds paths to members, `CommandRelay` asks single
-/// peers, `DocumentExchange` spreads signed documents, and `LeaseLedger` decides who owns which subnet. This type
-/// encodes and decodes datagrams, and routes messages and effects between the parts.
+/// peers, `DocumentExchange` spreads signed documents, `AccessKeeper` holds a managed cluster's roster, and
+/// `LeaseLedger` decides who owns which subnet. This type encodes and decodes datagrams, and routes messages and
+/// effects between the parts.
 package struct Gossip: Sendable {
     private let configuration: GossipConfiguration
     /// Nil until the network settings are known.
@@ -23,6 +24,10 @@ package struct Gossip: Sendable {
     private var paths: PathTable
     private var twins: Twins
     private var exchange: DocumentExchange
+    /// Nil in a cluster without keys.
+    package private(set) var access: AccessKeeper?
+    /// Apart from `unknownPeers`, so that a flood at the door does not clear that.
+    private var doorReplays = UnknownPeers()
 
     private var isRunning = false
     private var joinDeadline = Instant.zero
@@ -40,6 +45,8 @@ package struct Gossip: Sendable {
     private var newestComing: [NodeID: SignedRecord] = [:]
     /// The cluster time of the present input.
     private var clusterTime = ClusterTime.zero
+    /// Where the present input has sent gossip that the receiver may be unable to open.
+    private var doubted: [Endpoint] = []
     /// Collected while an input is handled.
     private var effects: [GossipEffect] = []
     /// The latest time for the next `handle(.tick)`. Nil if only another input can change anything.
@@ -67,6 +74,7 @@ package struct Gossip: Sendable {
             identity: configuration.identity, verify: configuration.verify, seed: Mixing.mix(~configuration.randomSeed))
         twins = Twins(configuration)
         exchange = DocumentExchange(configuration)
+        access = configuration.access
     }
 
     package var nodeID: NodeID { configuration.identity.nodeID }
@@ -80,6 +88,7 @@ package struct Gossip: Sendable {
         exchange.held.values.filter { $0.stamp.id.kind == kind }
     }
     package var incarnation: UInt64 { detector.incarnation }
+    package var isManaged: Bool { access?.isManaged == true }
     package var counters: [GossipCounter: UInt64] {
         counted.merging(detector.counters) { $1 }.merging(sync.counters) { $1 }
     }
@@ -118,16 +127,19 @@ package struct Gossip: Sendable {
             carryOut(relay.send(request, number: number, to: peer, liveness: liveness, now))
         case .publish(let kind, let body): share(.publish(kind, body), now)
         case .document(let document): share(.add(document), now)
+        case .access(let input): keep(input, now)
         case .leave: leave(now)
         case .tick: break
         }
         if isRunning { advance(now) }
+        compareRosters(now)
         nextDeadline = deadline()
         defer { effects = [] }
         return effects
     }
 
     private mutating func advance(_ now: Instant) {
+        if let deadline = access?.nextDeadline, deadline <= now { keep(.tick, now) }
         carryOut(joiner.checkTimeout(now), now)
         carryOut(joiner.advance(isSyncing: sync.isActive, now, using: &random), now)
         guard ledger != nil else { return }
@@ -147,11 +159,12 @@ package struct Gossip: Sendable {
 
     private func deadline() -> Instant? {
         guard isRunning else { return nil }
-        guard ledger != nil else { return joiner.nextDeadline }
+        guard ledger != nil else { return [joiner.nextDeadline, access?.nextDeadline].compactMap(\.self).min() }
         return [
             joiner.nextDeadline, ledger?.nextDeadline, detector.nextDeadline, paths.nextDeadline,
             sync.nextDeadline(isQuiet: broadcasts.isEmpty), relay.nextDeadline, acknowledgements.nextReminder,
             massStart.nextDeadline, broadcasts.nextDeadline(members: liveCount), exchange.nextDeadline,
+            access?.nextDeadline,
         ].lazy.compactMap { $0 }.min()
     }
 
@@ -189,6 +202,7 @@ package struct Gossip: Sendable {
         restored = []
         var own = configuration.own
         own.tunnels = configuration.tunnels(settings)
+        own.access = access?.shown
         ledger = LeaseLedger(
             identity: configuration.identity, pool: settings.pool, own: own,
             reserved: configuration.reserved, hint: configuration.hint, pinned: configuration.pinned,
@@ -198,11 +212,14 @@ package struct Gossip: Sendable {
         route(.own(own, overlay: settings.pool.network), now)
         if own.isBehindNAT { detect(.behindNAT, now) }
         if !configuration.heldOutside.isEmpty { feed(.heldOutside(configuration.heldOutside), now) }
-        for revocation in restoredRevocations { feed(.revocation(revocation), now) }
+        for revocation in restoredRevocations where !isManaged || !revocation.revocation.isBan {
+            feed(.revocation(revocation), now)
+        }
         restoredRevocations = []
         let lastHeard = Dictionary(
             known.compactMap { member in member.lastHeard.map { (member.record.nodeID, $0) } }, uniquingKeysWith: max)
         feed(.restored(known.map(\.record), lastHeard: lastHeard, time: configuration.time), now)
+        if let authority = access?.authority { feed(.authority(authority), now) }
         for member in known where ledger?.table[member.record.nodeID] != nil && member.record.nodeID != nodeID {
             route(.record(member.record.record, stored: configuration.storedPaths[member.record.nodeID]), now)
             detect(.remembered(member.record.record, incarnation: member.incarnation), now)
@@ -255,6 +272,7 @@ package struct Gossip: Sendable {
                 resolveTunnelAddress(now)
             case .acknowledge(let node, let version): send([.claimAcknowledged(version)], to: node)
             case .peerChanged(let node):
+                access?.noteChange(now)
                 effects.append(.peersChanged([node]))
                 resolveTunnelAddress(with: node, now)
             case .peerGone(let node):
@@ -262,7 +280,9 @@ package struct Gossip: Sendable {
                 effects.append(.peersChanged([node]))
             case .askAbsence(let owner):
                 for node in detector.live { send([.absenceQuestion(owner)], to: node, piggyback: false) }
-            case .ownersChanged: effects.append(.ownersChanged)
+            case .ownersChanged:
+                access?.noteChange(now)
+                effects.append(.ownersChanged)
             case .event(let event): effects.append(.event(.lease(event)))
             case .revoke(let revocation):
                 broadcasts.add(.revocation(revocation.revocation), now)
@@ -373,7 +393,13 @@ package struct Gossip: Sendable {
             switch effect {
             case .send(let request, let number, let target):
                 guard let instance = ledger?.table[target]?.version.runNonce else { continue }
-                send([.request(request, number: number, instance: instance)], to: target)
+                guard isManaged, case .command(let command, let dryRun) = request else {
+                    send([.request(request, number: number, instance: instance)], to: target)
+                    continue
+                }
+                var signed = SignedCommand(command: command, dryRun: dryRun, number: number, instance: instance)
+                signed.signature = configuration.identity.sign(signed.signedBytes(for: target))
+                send([.signedCommand(signed)], to: target)
             case .ended(let number, let reply): effects.append(.requestEnded(number, reply))
             }
         }
@@ -398,17 +424,102 @@ package struct Gossip: Sendable {
         }
     }
 
+    // MARK: The roster
+
+    /// Passes an input to the keeper of the roster and carries out its effects.
+    private mutating func keep(_ input: AccessKeeper.Input, _ now: Instant) {
+        let (formerKey, situation) = (access?.keys.first, accessSituation)
+        for effect in access?.handle(input, situation, at: now) ?? [] {
+            switch effect {
+            case .send(let message, let endpoint): sendAtDoor(message, to: endpoint)
+            case .save(let state): effects.append(.saveAccess(state))
+            case .refused(let reason, let endpoint): effects.append(.refused(reason, by: endpoint))
+            case .show: if let shown = access?.shown { feed(.access(shown), now) }
+            case .spread(let toAll):
+                let fanout = 4 + Int.bitWidth - liveCount.leadingZeroBitCount
+                for node in toAll ? detector.live : detector.randomLive(fanout) where mayHaveOtherRoster(node) {
+                    if let path = paths.destination(of: node) { doubted.append(path.endpoint) }
+                }
+            case .applied(let former, let source):
+                effects.append(.rosterChanged(former: former))
+                if let authority = access?.authority { feed(.authority(authority), now) }
+                if let source, access?.keys.first != formerKey { sendJoinRequest(to: Destination(source)) }
+            }
+        }
+    }
+
+    private var accessSituation: AccessKeeper.Situation? {
+        ledger.map {
+            AccessKeeper.Situation(
+                table: $0.table, time: clusterTime,
+                isSynchronised: isSynchronised || $0.table.count == 1 && access?.roster?.machines.count == 1,
+                hasMajority: 2 * (aliveCount + 1) > $0.table.count)
+        }
+    }
+
+    private func mayHaveOtherRoster(_ node: NodeID) -> Bool {
+        members[node]?.liveness != .alive || isAssumed(node)
+            || ledger?.table[node]?.record.access?.stamp != access?.signed?.stamp
+    }
+
+    /// Whether a message looks for a machine that may hold another key. The door uses every address that gossip tries.
+    private func isDoubtful(_ message: GossipMessage?) -> Bool {
+        switch message {
+        case .joinRequest, .announcement: true
+        case .ping(_, let target, _): mayHaveOtherRoster(target)
+        case .pathProbe(let probe): mayHaveOtherRoster(probe.target)
+        default: false
+        }
+    }
+
+    private mutating func compareRosters(_ now: Instant) {
+        guard !doubted.isEmpty else { return }
+        var done: Set<Endpoint> = []
+        for endpoint in doubted where done.insert(endpoint).inserted {
+            if let opener = access?.opener(for: endpoint, at: now) { sendAtDoor(opener, to: endpoint) }
+        }
+        doubted = []
+    }
+
+    /// Gossip under the door key comes from a machine that has missed the start of the roster, or has an old token.
+    private mutating func receiveAtDoor(_ datagram: Datagram, from source: Endpoint, _ now: Instant) {
+        guard datagram.header.clusterID == configuration.identity.clusterID, datagram.header.sender != nodeID,
+            doorReplays.admit(datagram.header, at: now)
+        else { return }
+        guard case .door(let message) = datagram.messages.first else { return doubted.append(source) }
+        keep(.message(message, from: source), now)
+    }
+
+    private mutating func sendAtDoor(_ message: DoorMessage, to endpoint: Endpoint) {
+        guard endpoint.port != 0 else { return }
+        let plaintext = Datagram(header: nextHeader(), messages: [.door(message)]).encoded()
+        countSent(plaintext)
+        effects.append(.sendAtDoor(plaintext, to: endpoint))
+    }
+
     // MARK: Datagrams in
 
     private mutating func receive(_ batch: [IncomingDatagram], _ now: Instant) {
         guard isRunning else { return }
-        let decoded = batch.map { (datagram: decode($0), incoming: $0) }
-        if batch.count > 1 { newestComing = Self.newestRecords(in: decoded.compactMap(\.datagram)) }
+        var decoded: [(datagram: Datagram, incoming: IncomingDatagram)] = []
+        var atDoor: [(datagram: Datagram, source: Endpoint)] = []
+        for incoming in batch {
+            guard let datagram = decode(incoming) else { continue }
+            let isForDoor = if case .door = datagram.messages.first { true } else { isManaged }
+            if incoming.isAtDoor, isForDoor {
+                atDoor.append((datagram, incoming.source))
+            } else {
+                decoded.append((datagram, incoming))
+            }
+        }
+        if batch.count > 1 { newestComing = Self.newestRecords(in: decoded.map(\.datagram)) }
         for (datagram, incoming) in decoded {
             guard isRunning else { break }
-            if let datagram { receive(datagram, incoming, now) }
+            receive(datagram, incoming, now)
         }
         newestComing = [:]
+        // Last, because a new roster may retire the key that has opened the others.
+        for (datagram, source) in atDoor where isRunning { receiveAtDoor(datagram, from: source, now) }
     }
 
     private mutating func decode(_ incoming: IncomingDatagram) -> Datagram? {
@@ -641,11 +752,16 @@ package struct Gossip: Sendable {
         case .keyRing(let bytes): if members[sender] != nil { effects.append(.keyRing(bytes, from: sender)) }
         case .pathProbe, .pathProof, .pathChallenge, .pathResponse, .answer(.path, _):
             route(.message(message, by: sender, from: source, isSeed: joiner.isSeed(source.endpoint)), now)
+        case .request(.command, _, _) where isManaged: break
+        case .signedCommand(let signed):
+            guard access?.isFromAdmin(signed, sender: sender) == true else { break }
+            let request = PeerRequest.command(signed.command, dryRun: signed.dryRun)
+            receive(request, number: signed.number, instance: signed.instance, from: sender, now)
         case .request(let request, let number, let instance):
             receive(request, number: number, instance: instance, from: sender, now)
         case .answer(let answer, let number): carryOut(relay.receive(answer, number: number, from: sender))
         case .document(let message): share(.message(message, from: sender), now)
-        case .joinRequest, .welcome, .announcement, .forward, .twinChallenge, .twinProof: break
+        case .joinRequest, .welcome, .announcement, .forward, .twinChallenge, .twinProof, .door: break
         }
     }
 
@@ -831,7 +947,7 @@ package struct Gossip: Sendable {
     /// Verifies the record, or a newer one of the same node that has arrived with it. Nil if the signature is wrong.
     private mutating func newestGenuine(_ record: SignedRecord) -> SignedRecord? {
         if let newer = newestComing.removeValue(forKey: record.nodeID), newer.version > record.version,
-            configuration.verifyRecord(newer)
+            ledger?.table.authority?.admits(newer.record) != false, configuration.verifyRecord(newer)
         {
             return newer
         }
@@ -961,6 +1077,7 @@ package struct Gossip: Sendable {
 
     /// Sends messages that fit one datagram, and fills the remaining space with updates.
     private mutating func send(_ messages: [GossipMessage], to destination: Destination, piggyback: Bool = true) {
+        if isManaged, isDoubtful(messages.first) { doubted.append(destination.endpoint) }
         var body = ByteWriter(reserving: 256)
         for message in messages { message.append(to: &body) }
         if piggyback { addUpdates(to: &body) }
@@ -1023,21 +1140,29 @@ package struct Gossip: Sendable {
     private mutating func sendDatagram(_ body: ByteWriter, to destination: Destination) {
         // A node of a later release may have no address that this release understands.
         guard destination.endpoint.port != 0 else { return }
-        datagramCounter += 1
-        let header = DatagramHeader(
-            clusterID: configuration.identity.clusterID, sender: nodeID, incarnation: incarnation, runNonce: runNonce,
-            counter: datagramCounter, clusterTime: clusterTime.seconds)
         var writer = ByteWriter(reserving: DatagramHeader.length + body.count)
-        header.write(to: &writer)
+        nextHeader().write(to: &writer)
         if let forwarding = destination.forwarding { GossipMessage.forward(forwarding).append(to: &writer) }
         writer.raw(body.bytes)
         emit(writer.bytes, to: destination.endpoint)
     }
 
+    private mutating func nextHeader() -> DatagramHeader {
+        datagramCounter += 1
+        return DatagramHeader(
+            clusterID: configuration.identity.clusterID, sender: nodeID, incarnation: incarnation, runNonce: runNonce,
+            counter: datagramCounter, clusterTime: clusterTime.seconds)
+    }
+
     private mutating func emit(_ plaintext: [UInt8], to endpoint: Endpoint) {
+        guard access?.isOutside != true else { return }
+        countSent(plaintext)
+        effects.append(.send(plaintext, to: endpoint))
+    }
+
+    private mutating func countSent(_ plaintext: [UInt8]) {
         counted[.datagramsSent, default: 0] += 1
         counted[.bytesSent, default: 0] += UInt64(plaintext.count + DatagramHeader.sealingOverhead)
-        effects.append(.send(plaintext, to: endpoint))
     }
 
     private var tableHash: UInt64 { ledger?.table.hash.whole ?? 0 }

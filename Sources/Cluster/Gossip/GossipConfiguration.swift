@@ -1,9 +1,6 @@
 package import Addressing
 package import LeaseLedger
 
-/// Whether the owner of the public key has signed the bytes, for this cluster.
-package typealias SignatureCheck = @Sendable (_ signature: [UInt8], _ bytes: [UInt8], _ publicKey: [UInt8]) -> Bool
-
 /// The configuration of a node.
 package struct GossipConfiguration: Sendable {
     package var identity: LeaseLedger.Identity
@@ -31,6 +28,8 @@ package struct GossipConfiguration: Sendable {
     package var verifyRecord: @Sendable (SignedRecord) -> Bool
     package var verifyRevocation: @Sendable (SignedRevocation) -> Bool
     package var verify: SignatureCheck = { _, _, _ in false }
+    /// Nil in a cluster without keys.
+    package var access: AccessKeeper?
     /// The tunnels that this node offers with these settings.
     package var tunnels: @Sendable (NetworkSettings) -> [BackendData]
     package var hasSeeds: Bool

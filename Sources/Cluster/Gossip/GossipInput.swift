@@ -26,6 +26,8 @@ package enum GossipInput: Sendable {
     case publish(DocumentKind, [UInt8])
     /// A document that was stored.
     case document(SignedDocument)
+    /// A new version of the roster, or the result of `saveAccess`.
+    case access(AccessKeeper.Input)
     /// The daemon stops. Its lease stays.
     case leave
     case tick
@@ -41,8 +43,11 @@ extension GossipInput {
 package struct IncomingDatagram: Hashable, Sendable {
     package var bytes: [UInt8]
     package var source: Endpoint
+    /// Whether the door key opened it. In an open cluster that is the sealing key.
+    package var isAtDoor: Bool
 
-    package init(bytes: [UInt8], source: Endpoint) {
+    package init(bytes: [UInt8], source: Endpoint, isAtDoor: Bool = false) {
+        self.isAtDoor = isAtDoor
         self.bytes = bytes
         self.source = source
     }
@@ -52,6 +57,14 @@ package struct IncomingDatagram: Hashable, Sendable {
 package enum GossipEffect: Sendable {
     /// Encrypt and send.
     case send([UInt8], to: Endpoint)
+    /// The same under the door key.
+    case sendAtDoor([UInt8], to: Endpoint)
+    /// Write this to disk, then call `handle(.access(.saved))`.
+    case saveAccess(AccessState)
+    /// Another roster applies. Seal and open with its keys from now on, the datagrams of this input included.
+    case rosterChanged(former: Roster?)
+    /// A member does not let this node in.
+    case refused(Refusal.Reason, by: Endpoint)
     /// Send an empty datagram, so that the routers on the path keep their mappings.
     case keepalive(to: Endpoint)
     /// The path to this peer, or the evidence for it, has changed.

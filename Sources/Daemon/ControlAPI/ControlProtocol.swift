@@ -50,6 +50,7 @@ package enum ControlMethods {
     package static let serveNames = ControlMethod<NoParameters, NamesStatus>("serveNames")
     package static let token = ControlMethod<NoParameters, TokenInfo>("token")
     package static let keyList = ControlMethod<NoParameters, KeyRingInfo>("keyList")
+    package static let access = ControlMethod<NoParameters, AccessInfo>("access")
     // Operations. Each takes `dryRun`, and refuses parameters that it does not know.
     package static let keyAdd = ControlMethod<KeyAddition, KeyAddedInfo>("keyAdd")
     package static let keyUse = ControlMethod<KeyChoice, KeyRingInfo>("keyUse")
@@ -63,6 +64,16 @@ package enum ControlMethods {
     package static let replaceNode = ControlMethod<LeaseRequest, LeaseChange>("replaceNode", without: "subnet")
     package static let forgetNode = ControlMethod<LeaseRequest, LeaseChange>(
         "forgetNode", without: "subnet", "successor")
+    package static let accessEnable = ControlMethod<RecoveryRequest, AccessResult>("accessEnable", without: "force")
+    package static let accessRecover = ControlMethod<RecoveryRequest, AccessResult>("accessRecover")
+    package static let invite = ControlMethod<InvitationRequest, AccessResult>("invite")
+    package static let inviteCancel = ControlMethod<InvitationChoice, AccessResult>("inviteCancel")
+    package static let nodeApprove = ControlMethod<MachineRequest, AccessResult>(
+        "nodeApprove", without: "groups", "recoveryCode", "force")
+    package static let nodeRemove = ControlMethod<MachineRequest, AccessResult>("nodeRemove", without: "groups")
+    package static let nodeGroups = ControlMethod<MachineRequest, AccessResult>(
+        "nodeGroups", without: "recoveryCode", "force")
+    package static let allow = ControlMethod<RuleRequest, AccessResult>("allow")
     package static let explain = ControlMethod<LeaseSelection, Explanation>("explain")
     package static let events = ControlMethod<EventSelection, [EventInfo]>("events")
     /// The control server itself answers it.
@@ -72,7 +83,7 @@ package enum ControlMethods {
     /// and the daemon's own user.
     package static let forReaders: Set<String> = [
         hello.name, version.name, list.name, get.name, members.name, status.name, watch.name, dataplane.name,
-        explain.name, events.name, keyList.name, names.name,
+        explain.name, events.name, keyList.name, names.name, access.name,
     ]
 
     static func mayChangeState(_ method: String) -> Bool { !forReaders.contains(method) && method != token.name }
@@ -94,6 +105,8 @@ package struct ControlError: Error, Codable, Hashable, Sendable, CustomStringCon
         package static let poolExhausted = Code(rawValue: "poolExhausted")
         /// The client may only read.
         package static let notPermitted = Code(rawValue: "notPermitted")
+        /// `nodeRemove` names the admin.
+        package static let needsRecoveryCode = Code(rawValue: "needsRecoveryCode")
         package static let badRequest = Code(rawValue: "badRequest")
         package static let unknownMethod = Code(rawValue: "unknownMethod")
         /// The daemon cannot answer now: it starts, stops, or has too many clients.

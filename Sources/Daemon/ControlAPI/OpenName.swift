@@ -77,6 +77,7 @@ package struct EventKind: OpenName {
     package static let dataplaneFailed = EventKind(rawValue: "dataplaneFailed")
     package static let storeProblem = EventKind(rawValue: "storeProblem")
     package static let memberBanned = EventKind(rawValue: "memberBanned")
+    package static let memberRemoved = EventKind(rawValue: "memberRemoved")
     package static let membersFull = EventKind(rawValue: "membersFull")
     package static let keysChanged = EventKind(rawValue: "keysChanged")
     package static let identityChanged = EventKind(rawValue: "identityChanged")

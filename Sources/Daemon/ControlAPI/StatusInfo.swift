@@ -128,6 +128,8 @@ package struct StatusInfo: Codable, Hashable, Sendable {
     package var settingWarnings: [Note]?
     /// Nil with --no-names.
     package var names: NamesStatus?
+    /// Nil in an open cluster.
+    package var access: AccessStatus?
     /// Counters by name.
     package var gossip: [String: UInt64]
 

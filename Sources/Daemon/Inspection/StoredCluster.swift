@@ -15,7 +15,11 @@ package struct StoredCluster {
     package init(database: String) throws(StoreError) {
         path = database
         state = try LeaseStoreReader(database: database).read().state
-        for peer in state.peers { _ = table.merge(peer.record) }
+        let authority = KeysFile.authority(besideDatabase: database, state)
+        if let authority { table.setAuthority(authority) }
+        for peer in state.peers where authority?.roster == nil || authority?.admits(peer.record.record) == true {
+            _ = table.merge(peer.record)
+        }
         if let own = state.own?.record { _ = table.merge(own) }
         for revocation in state.revocations { _ = StoredRevocation.decode(revocation.encoded).map { table.merge($0) } }
     }
@@ -60,6 +64,13 @@ package struct StoredCluster {
                 liveness: banned.contains(record.nodeID) ? .banned : .unreachable,
                 incarnation: incarnations[record.nodeID] ?? 0, version: record.software)
         }
+    }
+
+    package var access: AccessInfo {
+        let generation = table.authority?.roster?.appointment.generation
+        return AccessInfo(
+            table, time: state.own?.clusterTime ?? .zero, liveness: { _ in .unreachable },
+            isKnown: { $0.generation == generation })
     }
 
     package func explanation(of selection: LeaseSelection) throws -> Explanation {

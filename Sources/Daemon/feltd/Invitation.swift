@@ -9,14 +9,18 @@ struct Invitation: CustomStringConvertible {
 
     /// Each machine turns IPv6 on for itself.
     private let options: String
+    /// Nil in an open cluster.
+    private let access: AccessStatus?
 
-    init(token: String?, hasIPv6: Bool = false) {
-        options = hasIPv6 ? " --ipv6" : ""
-        self.token = token.flatMap { try? JoinToken(parsing: $0) }
+    init(_ status: StatusInfo, token: () -> String?) {
+        (options, access) = (status.pool.ipv6Network == nil ? "" : " --ipv6", status.access)
+        // On the admin of a managed cluster, asking for a token would make an invitation.
+        self.token = access == nil ? token().flatMap { try? JoinToken(parsing: $0) } : nil
     }
 
     /// How to add the next machine.
     var description: String {
+        if let admin = access?.admin { return "To add a machine, run on \(admin.shown):\n  sudo leasectl invite" }
         guard let token else {
             return "To add a machine, run there:\n  sudo feltd up\(options) --insecure --join ADDRESS"
         }

@@ -38,7 +38,10 @@ struct Up: AsyncParsableCommand {
             }
             // The daemon's own thread answers the questions.
             Threads.start {
-                do throws(StartFailure) { print(try newcomer.awaitPeers()) } catch { print("feltd: \(error)") }
+                do throws(StartFailure) { print(try newcomer.awaitPeers(failure: newcomer.refusal)) } catch {
+                    if newcomer.access?.refusal != nil { _exit(Feltd.end(error, settings.logFormat).rawValue) }
+                    print("feltd: \(error)")
+                }
                 fflush(nil)
             }
             return try await Feltd.run(settings)
@@ -56,13 +59,14 @@ struct Up: AsyncParsableCommand {
             var refusal: String?
             do throws(StartFailure) {
                 let greeting = try newcomer.awaitPeers {
-                    refusal = SystemdService.failure()
+                    refusal = SystemdService.failure() ?? newcomer.refusal()
                     return refusal
                 }
+                if newcomer.access?.version != nil { files.eraseInvitation() }
                 SystemdService.startNames(settings, anew: given["dns-port"] != nil || !settings.hasNames)
                 print(greeting)
             } catch {
-                // feltd refuses these settings.
+                // feltd refuses these settings, or the cluster this machine.
                 guard refusal != nil else { throw error }
                 guard wasInUse else {
                     // Before the settings are gone: without them, feltd would start a cluster of its own.
@@ -111,6 +115,17 @@ private struct Newcomer {
 
     var isRunning: Bool { (try? ControlClient(path: settings.runDirectory + "/feltd.sock", timeout: 5)) != nil }
 
+    var access: AccessStatus? {
+        try? ControlClient(path: settings.runDirectory + "/feltd.sock", timeout: 5).call(ControlMethods.status).access
+    }
+
+    /// Why the cluster does not let this machine in. The first answer may come from a member that is behind.
+    func refusal() -> String? {
+        guard access?.refusal != nil else { return nil }
+        sleep(2)
+        return access?.refusal
+    }
+
     /// - Parameter failure: why feltd cannot start. Nil if it runs or may still start.
     /// - Returns: what the operator should know now.
     func awaitPeers(failure: () -> String? = { nil }) throws(StartFailure) -> String {
@@ -137,8 +152,7 @@ private struct Newcomer {
             let status = try client.call(ControlMethods.status)
             let leases = try client.call(ControlMethods.list)
             let peers = leases.filter { !$0.isSelf && $0.liveness == .alive }
-            let invitation = Invitation(
-                token: try? client.call(ControlMethods.token).token, hasIPv6: status.pool.ipv6Network != nil)
+            let invitation = Invitation(status) { try? client.call(ControlMethods.token).token }
             if peers.isEmpty, let problem = invitation.problem(joining: settings.joins, status) {
                 return .failure(StartFailure(problem))
             }

@@ -24,6 +24,7 @@ extension Experiment {
         case .fullPool: while cluster.now < end { release() }
         case .pressure: while cluster.now < end { press() }
         case .years: live(until: end)
+        case .removal, .theft: manage(until: end)
         }
     }
 

@@ -19,6 +19,7 @@ package struct Experiment {
         package var cut = 0.5
         /// The share of the nodes that are behind NAT, each behind a router of its own.
         package var translated = 0.0
+        package var mutant: AccessMutant?
 
         package init() {}
 
@@ -58,6 +59,9 @@ package struct Experiment {
         let settings = NetworkSettings(pool: try SubnetPool(network: IPv4Block(parsing: network), subnetLength: 24))
         cluster = SimulatedCluster(seed: configuration.seed, settings: settings)
         cluster.keepsEvents = false
+        (cluster.hasDoors, cluster.mutant) = (
+            [.removal, .theft].contains(configuration.scenario), configuration.mutant
+        )
         if configuration.scenario == .years {
             cluster.lifetimes = .shortened(by: Self.haste)
             cluster.reclaimAfter = .seconds(1)

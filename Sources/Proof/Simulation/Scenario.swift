@@ -38,11 +38,15 @@ package enum Scenario: String, CaseIterable, Sendable {
     case pressure
     /// Short-lived machines come and go for two years, with all lifetimes a thousand times shorter.
     case years
+    /// Machines are invited into a managed cluster, and removed again.
+    case removal
+    /// The same while others are off or cut off, and the removed machine does all it can to stay.
+    case theft
 
     /// Whether the scenario begins with a cluster that has been running for a long time.
     var beginsSettled: Bool {
         switch self {
-        case .join, .clone, .restore, .fullPool, .churn, .pressure, .years, .routers: false
+        case .join, .clone, .restore, .fullPool, .churn, .pressure, .years, .routers, .theft: false
         default: true
         }
     }

@@ -23,9 +23,7 @@ extension SimulatedCluster {
     }
 
     private mutating func newIdentity() -> LeaseLedger.Identity {
-        LeaseLedger.Identity(
-            clusterID: 1, nodeID: NodeID(bits: UInt128(random.next()) << 64 | UInt128(random.next())),
-            publicKey: Array(repeating: 0, count: 32), runNonce: 0, sign: { _ in Array(repeating: 0, count: 64) })
+        ModelCryptography.identity(NodeID(bits: UInt128(random.next()) << 64 | UInt128(random.next())))
     }
 
     /// Starts a node from the contents of its disk.
@@ -74,6 +72,12 @@ extension SimulatedCluster {
         configuration.mostMembers = mostMembers
         configuration.time = node.disk.time
         configuration.storedPaths = node.disk.paths
+        if hasDoors {
+            configuration.access = AccessKeeper(
+                identity: identity, name: own.name, crypto: ModelCryptography(identity, mutant: mutant),
+                stored: node.disk.access)
+            if node.disk.access != nil { configuration.founding = .never }
+        }
         return configuration
     }
 

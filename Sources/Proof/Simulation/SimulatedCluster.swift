@@ -5,7 +5,9 @@ package import LeaseLedger
 /// Any number of nodes on virtual time, each running the code of the daemon. The same seed gives the same run.
 package struct SimulatedCluster {
     enum Event {
-        case datagram(IncomingDatagram, from: Int32, to: Int32)
+        /// `key`: nil for the key of an open cluster, which becomes the door key.
+        case datagram(IncomingDatagram, key: [UInt8]?, from: Int32, to: Int32)
+        case savedAccess(Int, run: Int, AccessState)
         case unreachable(at: Int32, from: Endpoint)
         case tick(Int)
         case committed(Int, run: Int, OwnCommit)
@@ -35,6 +37,11 @@ package struct SimulatedCluster {
     package internal(set) var spread = SpreadMeter()
     /// Whether the events of each node are kept for tests. A large cluster has millions.
     package var keepsEvents = true
+    /// Whether the nodes can be managed.
+    package var hasDoors = false
+    package var mutant: AccessMutant?
+    /// How many datagrams thieves have sent.
+    var injected: UInt64 = 0
 
     package let seed: UInt64
     package let settings: NetworkSettings
@@ -56,11 +63,13 @@ package struct SimulatedCluster {
     /// The size of the IP and UDP headers.
     private static let packetOverhead = 28
 
-    package mutating func give(_ input: GossipInput, to index: Int) {
-        guard let effects = nodes[index].process?.inPlace({ $0.handle(input, at: now) }) else { return }
+    @discardableResult
+    package mutating func give(_ input: GossipInput, to index: Int) -> [GossipEffect] {
+        guard let effects = nodes[index].process?.inPlace({ $0.handle(input, at: now) }) else { return [] }
         for effect in effects { carryOut(effect, of: index) }
         observe(index)
         schedule(index)
+        return effects
     }
 
     mutating func schedule(_ index: Int) {
@@ -95,7 +104,12 @@ package struct SimulatedCluster {
 
     private mutating func process(_ event: Event) {
         switch event {
-        case .datagram(let datagram, let source, let destination):
+        case .savedAccess(let index, let run, let state):
+            guard nodes[index].run == run, nodes[index].isRunning else { return }
+            nodes[index].disk.access = state
+            give(.access(.saved(succeeded: true)), to: index)
+        case .datagram(let datagram, let key, let source, let destination):
+            if let key, nodes[Int(destination)].isRunning, !keys(of: Int(destination)).contains(key) { return }
             arrive(datagram, from: Int(source), at: Int(destination))
         case .unreachable(let index, let endpoint):
             give(.portUnreachable(endpoint), to: Int(index))
@@ -117,6 +131,8 @@ package struct SimulatedCluster {
             renewIdentity(index)
         }
     }
+
+    private func keys(of index: Int) -> [[UInt8]] { nodes[index].process?.inPlace { $0.access?.keys } ?? [] }
 
     func isPaused(_ index: Int) -> Bool { nodes[index].pausedUntil.map { $0 > now } ?? false }
 
@@ -140,7 +156,9 @@ package struct SimulatedCluster {
 
     private mutating func carryOut(_ effect: GossipEffect, of index: Int) {
         switch effect {
-        case .send(let bytes, let destination): send(bytes, from: index, to: destination)
+        case .send(let bytes, let destination): send(bytes, key: keys(of: index).first, from: index, to: destination)
+        case .sendAtDoor(let bytes, let destination): send(bytes, key: nil, from: index, to: destination)
+        case .saveAccess(let state): queue.add(.savedAccess(index, run: nodes[index].run, state), at: now + commitTime)
         case .keepalive(let destination):
             // It costs bytes on the wire, but no daemon handles it, so it does not count as a datagram.
             nodes[index].bytesSent += Self.packetOverhead
@@ -161,11 +179,11 @@ package struct SimulatedCluster {
             queue.add(.resolved(index, run: nodes[index].run), at: now + .milliseconds(1))
         case .revocationsChanged, .ownersChanged, .pathChanged, .keyRing, .translated: break
         case .requestEnded(let number, let reply): nodes[index].replies[number] = reply
-        case .requested, .documentsChanged: break
+        case .requested, .documentsChanged, .rosterChanged, .refused: break
         }
     }
 
-    private mutating func send(_ bytes: [UInt8], from index: Int, to destination: Endpoint) {
+    private mutating func send(_ bytes: [UInt8], key: [UInt8]?, from index: Int, to destination: Endpoint) {
         let length = bytes.count + DatagramHeader.sealingOverhead
         datagrams += 1
         nodes[index].datagramsSent += 1
@@ -174,9 +192,9 @@ package struct SimulatedCluster {
             invariants.broken("node \(index) sent a datagram of \(length) bytes", at: now)
         }
         guard let (target, source) = carry(from: index, to: destination) else { return }
-        let datagram = IncomingDatagram(bytes: bytes, source: source)
+        let datagram = IncomingDatagram(bytes: bytes, source: source, isAtDoor: key == nil)
         for _ in 0..<(network.duplicates(&random) ? 2 : 1) where !network.loses(&random) {
-            let event = Event.datagram(datagram, from: Int32(index), to: Int32(target))
+            let event = Event.datagram(datagram, key: key, from: Int32(index), to: Int32(target))
             queue.add(event, at: now + network.delay(&random))
         }
     }

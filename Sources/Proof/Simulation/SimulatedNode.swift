@@ -13,6 +13,7 @@ package struct SimulatedNode {
         package var time = ClusterTime.zero
         package var settings: NetworkSettings?
         package var paths: [NodeID: Endpoint] = [:]
+        package var access: AccessState?
     }
 
     /// The running state machine. A class, because it is large and handles each input in place.

@@ -11,7 +11,7 @@ play() {
 }
 
 random=$(od -An -N4 -tu4 /dev/urandom | tr -d ' ')
-scenarios="join joiner idle change kill crash restart churn partition flap asymmetric pause clone restore move full-pool pressure years"
+scenarios="join joiner idle change kill crash restart churn partition flap asymmetric pause clone restore move full-pool pressure years removal theft"
 # The quick run must pass each time, so it uses only fixed seeds: a failure is then caused by the change under test.
 if [ "$size" = quick ]; then
     for scenario in $scenarios; do
@@ -21,7 +21,7 @@ if [ "$size" = quick ]; then
     # 300 nodes on 256 subnets.
     play --scenario full-pool --nodes 300 --seed 1 --minutes 0.25
     play --scenario idle --nodes 256 --seed 1
-    for scenario in idle joiner crash restart partition; do
+    for scenario in idle joiner crash restart partition theft; do
         play --scenario "$scenario" --nodes 64 --seed 1 --loss 0.05 --nat 0.5
     done
     for seed in 1 2 3 4; do play --scenario routers --nodes 10 --seed $seed --minutes 10 --loss 0.02; done
@@ -44,5 +44,6 @@ else
     play --scenario churn --nodes 1000 --minutes 0.25 --seed "$random"
     play --scenario idle --nodes 20000 --minutes 0.25
     play --scenario partition --nodes 256 --seed "$random"
+    play --scenario removal --nodes 250 --latency 5-25 --seed "$random"
 fi
 exit $failed

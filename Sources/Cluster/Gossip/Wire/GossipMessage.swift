@@ -101,6 +101,10 @@ package enum GossipMessage: Hashable, Sendable {
     case request(PeerRequest, number: UInt64, instance: UInt64)
     case answer(PeerAnswer, number: UInt64)
     case document(DocumentMessage)
+    /// Travels alone, under the door key.
+    case door(DoorMessage)
+    /// Replaces the request `command` in a managed cluster.
+    case signedCommand(SignedCommand)
 }
 
 extension GossipMessage {
@@ -108,7 +112,7 @@ extension GossipMessage {
     var isForMembers: Bool {
         switch self {
         case .indirectPing, .buckets, .stale, .absenceQuestion, .absenceReport, .request, .pathChallenge, .pathResponse,
-            .pathProbe, .pathProof, .document:
+            .pathProbe, .pathProof, .document, .signedCommand:
             true
         default: false
         }

@@ -15,6 +15,8 @@ extension GossipMessage {
         case pathChallenge = 64
         case pathResponse, pathProbe, pathProof, forward, twinChallenge, twinProof
         case document = 96
+        case door = 112
+        case signedCommand
     }
 
     static let forwardType = Kind.forward.rawValue
@@ -56,6 +58,8 @@ extension GossipMessage {
         case .keyRing(let bytes): (.keyRing, bytes)
         case .announcement: (.announcement, [])
         case .document(let message): (.document, [message])
+        case .door(let message): (.door, [message])
+        case .signedCommand(let command): (.signedCommand, [command])
         case .pathChallenge(let number, let endpoint): (.pathChallenge, [number, endpoint])
         case .pathResponse(let number, let signature): (.pathResponse, ([number] as [any WireValue]) + signature)
         case .pathProbe(let probe): (.pathProbe, [probe])
@@ -170,6 +174,8 @@ extension GossipMessage {
         case .keyRing: return .keyRing(Array(try reader.slice(reader.remaining)))
         case .announcement: return .announcement
         case .document: return .document(try reader.documentMessage())
+        case .door: return .door(try reader.doorMessage())
+        case .signedCommand: return .signedCommand(try reader.signedCommand())
         case .pathChallenge: return .pathChallenge(number: try reader.integer(), endpoint: try reader.endpoint())
         case .pathResponse:
             let number = try reader.integer(UInt64.self)

@@ -44,6 +44,16 @@ package struct ServiceFiles: Sendable {
         }
     }
 
+    /// Takes the invitation's private key out of the token file, so that a thief cannot invite others with it. Call this
+    /// once the machine has stored its voucher.
+    package func eraseInvitation() {
+        guard let text = try? InputFile.text(token), var kept = try? JoinToken(foundIn: text),
+            kept.invitation?.seed != nil
+        else { return }
+        kept.invitation?.seed = nil
+        try? Files.write(Array((kept.text + "\n").utf8), to: token)
+    }
+
     /// What the files contain, by path, to undo a change.
     package var contents: [String: [UInt8]] {
         let found = [settings, token].compactMap { path in (try? Files.read(path)).map { (path, $0) } }

@@ -45,8 +45,9 @@ struct ClusterView: Sendable {
 
     func name(of nodeID: NodeID) -> String {
         if let name = gossip.ledger?.table.banned[nodeID], !name.isEmpty { return name }
-        let record = gossip.ledger?.table[nodeID]?.record ?? gossip.ledger?.own
-        if let record, record.nodeID == nodeID { return record.name }
+        let record = gossip.ledger?.table[nodeID]?.record ?? context.firstRecord
+        if record.nodeID == nodeID { return record.name }
+        if let name = rosterName(of: nodeID) { return name }
         return flannel.leases.first { $0.nodeID == nodeID }.map { "\($0.publicIP)" } ?? nodeID.short
     }
 
@@ -173,7 +174,7 @@ struct ClusterView: Sendable {
 
     /// Nil for an insecure cluster.
     var keyRing: KeyRingInfo? {
-        guard let state = keyKeeper.state else { return nil }
+        guard let state = keysInUse else { return nil }
         let nodes = members.filter { $0.liveness != .banned }.map { member in
             let nodeID = NodeID(hexadecimal: member.nodeID)
             let shown = nodeID.flatMap { gossip.ledger?.table[$0]?.record.security?.keyIDs } ?? []
@@ -218,7 +219,7 @@ struct ClusterView: Sendable {
         counters.merge(context.transport.counters) { $1 }
         counters.merge(frames.counters) { $1 }
         counters["datagramsOutdatedStranger"] = keyKeeper.outdatedUnknown
-        return StatusInfo(
+        var status = StatusInfo(
             cluster: context.clusterID.hexadecimal, node: name(of: gossip.nodeID), nodeID: gossip.nodeID.description,
             ready: reconciler.isReady && holding.isSettled && ledger?.isBanned != true,
             lease: ledger?.heldClaim?.subnet.description,
@@ -239,6 +240,9 @@ struct ClusterView: Sendable {
             incompatiblePeers: context.transport.incompatiblePeers.recent(at: now),
             settingWarnings: context.configuration.warnings.map { .init(subject: $0.input, message: $0.problem) },
             names: context.names.status)
+        status.access = accessStatus
+        if status.access?.refusal != nil { (status.ready, status.state) = (false, "refused") }
+        return status
     }
 
     private var dataplane: StatusInfo.Dataplane {

@@ -39,6 +39,16 @@ struct ControlHandlers: Sendable {
         registry.on(ControlMethods.keyUse) { try await keys.use($0) }
         registry.on(ControlMethods.keyRemove) { try await keys.remove($0) }
         registry.on(ControlMethods.nodeBan) { try await keys.ban($0) }
+        let access = AccessOperations(daemon: daemon)
+        registry.on(ControlMethods.access) { await daemon.view.accessInfo }
+        registry.on(ControlMethods.accessEnable) { try await access.enable($0) }
+        registry.on(ControlMethods.accessRecover) { try await access.recover($0) }
+        registry.on(ControlMethods.invite) { try await access.invite($0) }
+        registry.on(ControlMethods.inviteCancel) { try await access.cancel($0) }
+        registry.on(ControlMethods.nodeApprove) { try await access.approve($0) }
+        registry.on(ControlMethods.nodeRemove) { try await access.remove($0) }
+        registry.on(ControlMethods.nodeGroups) { try await access.setGroups($0) }
+        registry.on(ControlMethods.allow) { try await access.allow($0) }
         registry.on(ControlMethods.names) { try await NameOperations(daemon: daemon).list($0) }
         registry.on(ControlMethods.serveNames) { try await NameOperations(daemon: daemon).serve() }
         return registry

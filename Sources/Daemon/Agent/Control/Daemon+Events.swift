@@ -23,6 +23,7 @@ extension Daemon {
             // live.
             if !flannel.leases.isEmpty || reconciler.report?.skipped.contains(where: \.isAClash) == true { reconcile() }
         case .clusterSilent:
+            guard gossip.access?.refusal(at: clock.now) == nil else { break }
             log.warning(
                 "no machine of the token's cluster answers; this node waits for the cluster's settings and has no subnet "
                     + "until then", id: "join-waiting")
@@ -75,7 +76,7 @@ extension Daemon {
         record(info, level: level, isLeaseHistory: true)
     }
 
-    private func record(_ info: EventInfo, level: Logger.Level, isLeaseHistory: Bool) {
+    func record(_ info: EventInfo, level: Logger.Level, isLeaseHistory: Bool) {
         var details: [String: String] = [:]
         if let subnet = info.subnet { details["subnet"] = subnet }
         if let node = info.node { details["node"] = node }

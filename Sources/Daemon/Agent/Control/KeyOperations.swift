@@ -9,6 +9,9 @@ struct KeyOperations: Sendable {
     let daemon: Daemon
 
     func token() async throws -> TokenInfo {
+        if await daemon.gossip.isManaged {
+            return TokenInfo(token: try await AccessOperations(daemon: daemon).invite(InvitationRequest()).token ?? "")
+        }
         let view = await daemon.view
         guard let key = view.keyKeeper.state?.ring.sealing else {
             throw ControlError(.conflict, "the cluster is not sealed (--insecure): there is no key to pass on")
@@ -26,6 +29,10 @@ struct KeyOperations: Sendable {
     func add(_ addition: KeyAddition) async throws -> KeyAddedInfo {
         let key: ClusterKey
         if let text = addition.key {
+            guard await !daemon.gossip.isManaged else {
+                throw ControlError(
+                    .conflict, "a removed machine may know a key from elsewhere; use: leasectl key add --generate")
+            }
             // The message must not contain the key.
             guard let given = ClusterKey(base64: text.trimmed) else {
                 throw ControlError(
@@ -57,7 +64,9 @@ struct KeyOperations: Sendable {
         -> KeyRingInfo
     {
         do {
-            if dryRun != true {
+            if await daemon.gossip.isManaged {
+                try await AccessOperations(daemon: daemon).changeKeys(dryRun: dryRun, change)
+            } else if dryRun != true {
                 try await daemon.changeKeys(change)
             } else if var copy = await daemon.view.keyKeeper.state {
                 try change(&copy)
@@ -70,6 +79,7 @@ struct KeyOperations: Sendable {
     }
 
     func ban(_ request: LeaseRequest) async throws -> BanInfo {
+        if await daemon.gossip.isManaged { return try await AccessOperations(daemon: daemon).ban(request) }
         var (nodeID, claim, info) = try await daemon.view.ban(request)
         if let claim, let loss = await LeaseOperations(daemon: daemon).loss(of: claim, by: nodeID) {
             try Consent(request).check(loss)
@@ -103,7 +113,8 @@ extension ClusterView {
             advice: keyKeeper.state == nil
                 ? "the cluster is not sealed: the machine can come back under a new identity"
                 : "it still knows the cluster key and could come back under a new identity: rotate the key now with "
-                    + "`leasectl key add --generate`, `key use`, `key remove`")
+                    + "`leasectl key add --generate`, `key use`, `key remove`. Only `leasectl access enable` "
+                    + "also keeps it from returning through a machine that is off now")
         return (nodeID, claim, info)
     }
 }

@@ -56,6 +56,7 @@ struct LeaseOperations: Sendable {
 
     private func outcome(of command: LeaseCommand, by target: NodeID, dryRun: Bool) async throws -> CommandOutcome {
         if target == daemon.nodeID { return try await carryOut(command, dryRun: dryRun, on: daemon) }
+        try await daemon.view.checkAuthority()
         let reply = await daemon.ask(.command(command, dryRun: dryRun), of: target)
         if case .answered(.outcome(let outcome)) = reply { return outcome }
         let node = await daemon.view.label(of: target)
@@ -108,6 +109,7 @@ struct LeaseOperations: Sendable {
     // MARK: Without the node's consent
 
     func revoke(_ request: LeaseRequest) async throws -> LeaseChange {
+        try await daemon.view.checkAuthority()
         let claimant = try await daemon.view.claimant(request)
         let (nodeID, claim) = (claimant.nodeID, claimant.claim)
         let loss = await loss(of: claim, by: nodeID)
@@ -137,6 +139,7 @@ struct LeaseOperations: Sendable {
                 message: "forgets flannel's machine \(lease.publicIP) with \(lease.subnet); run this on each node that "
                     + "has imported its lease")
         }
+        try daemon.view.checkAuthority()
         let (target, change) = try daemon.view.departure(request)
         if !dryRun { daemon.feedGossip(.ledger(.revoke(target, forget: true))) }
         return change
@@ -145,6 +148,7 @@ struct LeaseOperations: Sendable {
     /// Pins the successor to the subnet before the predecessor loses it, so that no node that is free to choose takes
     /// it.
     func replace(_ request: LeaseRequest) async throws -> LeaseChange {
+        try await daemon.view.checkAuthority()
         let (old, subnet, new) = try await daemon.view.succession(request)
         let consent = Consent(request)
         var change = try await carryOut(.pin(subnet), on: new, consent)

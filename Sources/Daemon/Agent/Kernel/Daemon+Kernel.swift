@@ -17,7 +17,7 @@ struct KernelGoal: Equatable, Sendable {
     /// Nil until the cluster's settings are known.
     init?(_ view: ClusterView) {
         guard let input = view.planInput else { return nil }
-        (self.input, holding, keepsUnknown) = (input, view.holding, !view.gossip.isSynchronised)
+        (self.input, holding, keepsUnknown) = (input, view.holding, !view.gossip.isSynchronised && !view.hasExpelled)
     }
 }
 

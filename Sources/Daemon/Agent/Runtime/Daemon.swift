@@ -30,6 +30,8 @@ actor Daemon {
 
     // Security
     var keyKeeper: KeyKeeper
+    /// The operator's change of the roster that waits for the disk.
+    var rosterProposal: CheckedContinuation<Bool, Never>?
     /// Seeds whose names did not resolve at the last attempt.
     private var unresolvedSeeds: Set<HostPort> = []
 
@@ -137,8 +139,10 @@ actor Daemon {
     /// Handles datagrams that have been opened.
     private func receive(_ datagrams: [OpenedDatagram]) {
         let admitted = datagrams.filter(admits)
-        admitted.forEach(noteAddresses)
-        advance(.datagrams(admitted.map { IncomingDatagram(bytes: $0.bytes, source: $0.source) }))
+        let door = keyKeeper.state?.sealingID
+        for datagram in admitted where !gossip.isManaged || datagram.key != door { noteAddresses(of: datagram) }
+        advance(
+            .datagrams(admitted.map { IncomingDatagram(bytes: $0.bytes, source: $0.source, isAtDoor: $0.key == door) }))
         for datagram in admitted { noteKey(of: datagram) }
         arm()
     }
@@ -177,6 +181,7 @@ actor Daemon {
     func advance(_ input: GossipInput, sealingWith key: KeyID? = nil) {
         guard writeFailure == nil else { return }
         let effects = gossip.handle(input, at: clock.now)
+        for case .rosterChanged in effects { useRosterKeys() }
         // Datagrams go first because peers wait for them. The log and watchers can wait.
         for case .send(let plaintext, let destination) in effects {
             context.transport.send(plaintext, to: destination, key: key)
@@ -214,6 +219,11 @@ extension Daemon {
     func carryOut(_ effect: GossipEffect) {
         switch effect {
         case .send, .ownersChanged, .documentsChanged: break
+        case .sendAtDoor(let plaintext, let endpoint):
+            context.transport.send(plaintext, to: endpoint, key: keyKeeper.state?.sealingID)
+        case .saveAccess(let state): save(state)
+        case .rosterChanged(let former): rosterChanged(from: former)
+        case .refused(let reason, let endpoint): log.error(view.describe(reason, by: endpoint), id: "access-refused")
         case .keepalive(let endpoint): context.transport.sendAsIs([], to: endpoint)
         case .pathChanged(let node):
             pathChanged(to: node)
@@ -221,7 +231,8 @@ extension Daemon {
             reviewAddresses()
         case .resolveSeeds: resolveSeeds()
         case .commit(let commit):
-            guard let ledger = gossip.ledger else { break }
+            // An earlier effect of the same input may have led to a later commit already.
+            guard let ledger = gossip.ledger, ledger.uncommitted?.version == commit.record.version else { break }
             feedStoreKeeper(
                 .commit(commit, tenureSeconds: ledger.tenureSeconds(at: clock.now), time: ledger.time(at: clock.now)))
         case .peersChanged(let peers):

@@ -7,6 +7,7 @@ internal import Logging
 /// Carries out the effects of the `KeyKeeper`.
 extension Daemon {
     func feedKeyKeeper(_ input: KeyKeeper.Input) {
+        guard !gossip.isManaged else { return }
         for effect in keyKeeper.handle(input, at: clock.now) { carryOut(effect) }
         arm()
     }
@@ -15,7 +16,7 @@ extension Daemon {
         switch effect {
         case .save(let ring): Task { [weak self] in try? await self?.save(ring) }
         case .use(let ring):
-            context.transport.use(ring.ring)
+            context.transport.use(DatagramSealer(ring: ring.ring))
             let held = ring.ids.map(\.description).joined(separator: ", ")
             let message = "key \(ring.sealingID) seals; this node holds \(held)"
             log.notice(message, id: "keys-changed")
@@ -31,6 +32,11 @@ extension Daemon {
     }
 
     private func save(_ ring: KeyRingFile) async throws {
+        // The file would replace the roster.
+        guard !gossip.isManaged, gossip.access?.isSaving != true else {
+            feedKeyKeeper(.saveFailed)
+            throw ControlError(.conflict, "access has just been enabled; see `leasectl access`")
+        }
         do {
             try await context.store.saveKeyRing(
                 ring.encoded, at: KeyRingFile.path(in: context.configuration.stateDirectory))
@@ -66,7 +72,7 @@ extension Daemon {
 
     /// Publishes in the node's record which keys it holds.
     func showKeys() {
-        guard let state = keyKeeper.state, let sealing = context.keySealing else { return }
+        guard let state = view.keysInUse, let sealing = context.keySealing else { return }
         feedGossip(.ledger(.secured(sealing.shown(holding: state))))
     }
 
@@ -98,6 +104,7 @@ extension Daemon {
     }
 
     func mergeKeys(_ sealed: [UInt8], from sender: NodeID) {
+        guard !gossip.isManaged else { return }
         guard keyKeeper.state != nil, let ring = context.keySealing?.open(sealed, clusterID: context.clusterID),
             let theirs = try? KeyRingState(encoded: ring)
         else {
@@ -132,7 +139,7 @@ extension Daemon {
 
     /// SIGHUP: applies changes in --key-file, as a start does.
     func rereadKeyFile() async {
-        guard let path = context.configuration.keyFile else { return }
+        guard let path = context.configuration.keyFile, !gossip.isManaged else { return }
         do {
             let list = try KeyFile(path: path).read()
             var removed: [KeyID] = []

@@ -37,6 +37,8 @@ package struct DatagramSealer: Sendable {
     }
 
     private let openers: [Opener]
+    /// Nil in an open cluster.
+    private(set) var door: KeyID?
 
     /// How many bytes sealing adds to the plaintext.
     package var overhead: Int {
@@ -48,12 +50,19 @@ package struct DatagramSealer: Sendable {
         openers = (ring?.keys ?? []).map { Opener(hint: $0.hint, key: SymmetricKey(data: $0.bytes)) }
     }
 
+    /// For a managed cluster. Frames use the door key, so that no relayed packet is lost while the other keys change.
+    init(keys: [[UInt8]], door: ClusterKey) {
+        self.init(ring: KeyRing(keys.compactMap { ClusterKey(bytes: $0) } + [door]))
+        self.door = door.id
+    }
+
     /// Seals a plaintext. Returns an empty datagram, which no node accepts, if sealing fails: the library's interface
     /// allows for that, but it does not happen.
     /// - Parameter key: seals instead of the ring's first key, for a node that lacks that one. Ignored if the ring does
     ///   not have it.
     package func seal(_ plaintext: [UInt8], with key: KeyID? = nil, isFrame: Bool = false) -> [UInt8] {
         let flags = isFrame ? Self.frameFlag : 0
+        let key = isFrame ? door : key
         guard let sealing = openers.first(where: { $0.hint == key?.bits }) ?? openers.first else {
             return Self.header(flags: flags | Self.insecureFlag, hint: 0) + plaintext
         }

@@ -6,14 +6,25 @@ internal import LeaseLedger
 /// What a new node needs to join: the cluster's key, its identity, and the addresses of members. Keep it secret.
 ///
 ///     "felt1-" base64url( format 1 · key 32 · cluster 8 · count 1 · endpoints · checksum 4 )
+///     "felt2-" base64url( format 2 · door key 32 · cluster 8 · anchor 16 · seed 32 · count 1 · endpoints · checksum 4 )
+///
+/// The second form is an invitation to a managed cluster. It holds no key that opens gossip.
 package struct JoinToken: Hashable, Sendable {
+    package struct Invitation: Hashable, Sendable {
+        /// The hash of the recovery key.
+        let anchor: NodeID
+        /// The invitation's private key. Nil, written as zeros, once the machine has joined.
+        var seed: [UInt8]?
+    }
+
     package let key: ClusterKey
     package let clusterID: UInt64
     package let seeds: [Endpoint]
+    package internal(set) var invitation: Invitation?
 
     static let mostSeeds = 8
-    private static let prefix = "felt1-"
-    private static let format: UInt8 = 1
+    private static let prefixes = ["felt1-", "felt2-"]
+    private static let noSeed = [UInt8](repeating: 0, count: 32)
     private static let shortestBody = 20
 
     package init(key: ClusterKey, clusterID: UInt64, seeds: [Endpoint]) {
@@ -34,19 +45,24 @@ package struct JoinToken: Hashable, Sendable {
     }
 
     package init(parsing text: String) throws(JoinTokenError) {
-        guard text.hasPrefix(Self.prefix) else { throw .unknownKind }
-        guard let bytes = base64URLDecode(text.dropFirst(Self.prefix.count)), bytes.count > 4 else { throw .damaged }
+        guard let kind = Self.prefixes.firstIndex(where: { text.hasPrefix($0) }) else { throw .unknownKind }
+        guard let bytes = base64URLDecode(text.dropFirst(Self.prefixes[kind].count)), bytes.count > 4 else {
+            throw .damaged
+        }
         let (body, checksum) = (Array(bytes.dropLast(4)), Array(bytes.suffix(4)))
         guard Self.checksum(body) == checksum else { throw .damaged }
         do {
             var reader = ByteReader(body)
-            guard try reader.integer(UInt8.self) == Self.format,
+            guard try reader.integer(UInt8.self) == kind + 1,
                 let key = ClusterKey(bytes: Array(try reader.slice(ClusterKey.length)))
             else { throw JoinTokenError.damaged }
             let clusterID = try reader.integer(UInt64.self)
+            var invitation = kind == 0 ? nil : Invitation(anchor: try reader.nodeID(), seed: try reader.key())
+            if invitation?.seed == Self.noSeed { invitation?.seed = nil }
             var seeds: [Endpoint] = []
             for _ in 0..<(try reader.integer(UInt8.self)) { seeds.append(try reader.endpoint()) }
             self.init(key: key, clusterID: clusterID, seeds: seeds)
+            self.invitation = invitation
         } catch {
             throw .damaged
         }
@@ -54,12 +70,14 @@ package struct JoinToken: Hashable, Sendable {
 
     package var text: String {
         var writer = ByteWriter()
-        writer.integer(Self.format)
+        let kind = invitation == nil ? 0 : 1
+        writer.integer(UInt8(kind + 1))
         writer.raw(key.bytes)
         writer.integer(clusterID)
+        if let invitation { writer.raw(invitation.anchor.networkBytes + (invitation.seed ?? Self.noSeed)) }
         writer.integer(UInt8(seeds.count))
         for seed in seeds { writer.endpoint(seed) }
-        return Self.prefix + base64URLEncode(writer.bytes + Self.checksum(writer.bytes))
+        return Self.prefixes[kind] + base64URLEncode(writer.bytes + Self.checksum(writer.bytes))
     }
 
     private static func checksum(_ body: [UInt8]) -> [UInt8] { Array(SHA256.hash(data: body).prefix(4)) }
@@ -68,7 +86,7 @@ package struct JoinToken: Hashable, Sendable {
 /// Tokens in pasted text: wrapped by mail, quoted by chat, or inside the output of a command.
 extension JoinToken {
     /// Characters of a token, from no seed to eight IPv6 seeds.
-    private static let lengths = 68...270
+    private static let lengths = 68...334
     private static let mostCandidates = 64
 
     /// The one token in a text. A token in a comment does not count.
@@ -77,7 +95,7 @@ extension JoinToken {
         let words = Self.tokenWords(in: active)
         let tokens = Self.all(in: active)
         guard let token = tokens.first else {
-            if let word = words.first { throw word.hasPrefix(Self.prefix) ? .damaged : .unknownKind }
+            if let word = words.first { throw Self.prefixes.contains { word.hasPrefix($0) } ? .damaged : .unknownKind }
             throw Self.isMentioned(in: text) ? .commented : .missing
         }
         // A damaged token beside a whole one may be the one that was meant.
@@ -97,8 +115,8 @@ extension JoinToken {
         // A line may have ended within the prefix.
         let letters = Array(uncorrected(String(decoding: plain, as: UTF8.self)).utf8)
         // The format's number makes the body begin with A.
-        let marker = Array((prefix + "A").utf8)
-        let starts = letters.indices.filter { letters[$0...].starts(with: marker) }
+        let markers = prefixes.map { Array(($0 + "A").utf8) }
+        let starts = letters.indices.filter { start in markers.contains { letters[start...].starts(with: $0) } }
         return starts.prefix(mostCandidates).compactMap { start -> JoinToken? in
             for length in lengths where start + length <= letters.count {
                 let candidate = String(decoding: letters[start..<start + length], as: UTF8.self)
@@ -116,7 +134,7 @@ extension JoinToken {
 
     /// Undoes the corrections of phones and chat programs: a capital first letter, and a dash for two hyphens.
     private static func uncorrected(_ text: String) -> String {
-        text.replacing("Felt1-A", with: prefix + "A").replacing("—", with: "--")
+        text.replacing("Felt1-A", with: "felt1-A").replacing("Felt2-A", with: "felt2-A").replacing("—", with: "--")
     }
 }
 

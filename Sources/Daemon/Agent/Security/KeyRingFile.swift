@@ -7,18 +7,20 @@ internal import POSIX
 /// <state-dir>/keys: the ring as this node last knew it, the cluster's identity, and the digest of the last --key-file.
 ///
 ///     "FLKR" · format 1 · cluster 8 · digest of the key file 32, zeros without one · ring
+///
+/// In a managed cluster the file has format 2 (see `KeysFile`), and the ring's sealing key is the door key.
 struct KeyRingFile: Hashable, Sendable {
     var clusterID: UInt64
     /// The digest of the --key-file that was last applied to the ring.
     var fileDigest: [UInt8]
     var state: KeyRingState
+    /// Nil in an open cluster.
+    var access: AccessState?
 
-    private static let magic = Array("FLKR".utf8)
-    private static let format: UInt8 = 1
     private static let digestLength = 32
     static let noFile = [UInt8](repeating: 0, count: digestLength)
 
-    static func path(in stateDirectory: String) -> String { stateDirectory + "/keys" }
+    static func path(in stateDirectory: String) -> String { KeysFile.file(in: stateDirectory).path }
 
     /// Identifies a list of keys.
     static func digest(of ring: KeyRing) -> [UInt8] {
@@ -27,8 +29,7 @@ struct KeyRingFile: Hashable, Sendable {
 
     var encoded: [UInt8] {
         var writer = ByteWriter()
-        writer.raw(Self.magic)
-        writer.integer(Self.format)
+        KeysFile.writeHeader(access, to: &writer)
         writer.integer(clusterID)
         writer.raw(fileDigest)
         writer.raw(state.encoded)
@@ -43,9 +44,7 @@ struct KeyRingFile: Hashable, Sendable {
 
     init(encoded: [UInt8]) throws(DecodingFailure) {
         var reader = ByteReader(encoded)
-        guard Array(try reader.slice(Self.magic.count)) == Self.magic else { throw .valueOutOfRange }
-        let format = try reader.integer(UInt8.self)
-        guard format == Self.format else { throw .unknownFormat(format) }
+        access = try KeysFile.readHeader(&reader)
         clusterID = try reader.integer()
         fileDigest = Array(try reader.slice(Self.digestLength))
         state = try KeyRingState(encoded: Array(try reader.slice(reader.remaining)))
@@ -53,7 +52,7 @@ struct KeyRingFile: Hashable, Sendable {
 
     /// Nil if there is no file.
     static func read(in stateDirectory: String) throws(StartFailure) -> KeyRingFile? {
-        let file = SecretFile(path: path(in: stateDirectory))
+        let file = KeysFile.file(in: stateDirectory)
         do {
             return try KeyRingFile(encoded: file.read())
         } catch let error as SecretFileError {

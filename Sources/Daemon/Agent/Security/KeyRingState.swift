@@ -56,6 +56,12 @@ package struct KeyRingState: Hashable, Sendable {
         for key in ring.keys.prefix(Self.mostKeys) { entries[key.id] = Entry(added: 0, key: key) }
     }
 
+    /// The keys of a roster. Nil if there are none.
+    init?(keys: [[UInt8]]?) {
+        guard let ring = KeyRing((keys ?? []).compactMap { ClusterKey(bytes: $0) }) else { return nil }
+        self.init(ring)
+    }
+
     /// - Parameter entries: must include the sealing key.
     init(entries: [KeyID: Entry], choice: Choice) {
         self.entries = entries

@@ -69,7 +69,9 @@ extension Launcher {
             hiddenWireGuardPort: hiddenPort,
             firstRecord: firstRecord(
                 identity, own, session, settings.settings, vtepMAC, fingerprint, sequence: published,
-                security: keyRing.flatMap { keyRing in keySealing.map { $0.shown(holding: keyRing.state) } }),
+                security: keyRing.flatMap { keyRing in
+                    keySealing.map { $0.shown(holding: KeyRingState(keys: keyRing.access?.keys) ?? keyRing.state) }
+                }),
             storePath: session.store.path, store: session.store, dataplane: session.worker,
             firewall: session.firewall, relay: session.relay, flannelLeases: session.state.flannelLeases,
             transport: Transport(
@@ -101,6 +103,7 @@ extension Launcher {
         let daemon = Daemon(
             context: context, gossip: gossip, own: own, attachment: session.attachment,
             writeFailure: session.writeFailure)
+        if keyRing?.access != nil { await daemon.useRosterKeys() }
         control.serve(daemon)
         daemon.startThreads(requester: await session.worker.requester)
         return daemon
@@ -190,7 +193,13 @@ extension Launcher {
             NodeIdentity.verify(signature, of: bytes, by: publicKey, clusterID: clusterID)
         }
         gossipConfiguration.storedPaths = context.storedPaths
-        gossipConfiguration.founding = token != nil ? .never : session.hasLostDatabase ? .afterTimeout : .freely
+        if let file = context.keyRing, let crypto = context.cryptography {
+            gossipConfiguration.access = AccessKeeper(
+                identity: ledgerIdentity, name: configuration.name, crypto: crypto, stored: file.access,
+                invited: token?.invitation?.seed.map { crypto.voucher(for: identity.nodeID, invitationSeed: $0) })
+        }
+        gossipConfiguration.founding =
+            token != nil || context.keyRing?.access != nil ? .never : session.hasLostDatabase ? .afterTimeout : .freely
         if token != nil, !offer.agreed, var defaults = try? NetworkSettingsRequest().resolved() {
             defaults.isAutomatic = request.isAutomatic
             // No node of any release prefers this offer to its own.
@@ -247,6 +256,7 @@ extension Launcher {
                     + "delete \(shownPath(configuration.stateDirectory)) and join again: the node gets a new subnet",
                 status: StartFailure.usage)
         }
+        if let managed = try managedKeys(stored, session) { return managed }
         // Earlier releases kept the keys in the database.
         var state =
             stored?.state ?? KeyRing(session.state.keys.compactMap { ClusterKey(bytes: $0) }).map(KeyRingState.init)
@@ -272,6 +282,29 @@ extension Launcher {
             try session.continueReadOnly(error)
         }
         return settled
+    }
+
+    /// Nil if the cluster is open, as far as this machine knows. Writes nothing: a refused invitation leaves no trace.
+    private func managedKeys(_ stored: KeyRingFile?, _ session: Session) throws(StartFailure) -> KeyRingFile? {
+        func outside(_ clusterID: UInt64, door: ClusterKey, anchor: NodeID) -> KeyRingFile {
+            var file = KeyRingFile(clusterID: clusterID, state: KeyRingState(KeyRing(sealing: door)))
+            file.access = AccessState(anchor: anchor)
+            return file
+        }
+        if let token, let anchor = token.invitation?.anchor, anchor != stored?.access?.anchor {
+            return outside(token.clusterID, door: token.key, anchor: anchor)
+        }
+        if stored?.access != nil { return stored }
+        // The file is lost or from before the roster. With the door key alone, the node would trust removed machines.
+        guard let anchor = session.state.own?.record?.record.access?.stamp?.anchor else { return nil }
+        guard let door = stored?.state.ring.sealing ?? token?.key ?? session.keys?.sealing,
+            let clusterID = stored?.clusterID ?? session.state.clusterID
+        else {
+            throw StartFailure(
+                "\(shownPath(KeyRingFile.path(in: configuration.stateDirectory))) is missing, and with it the roster; put it back, "
+                    + "or start with any invitation of this cluster in --join", status: StartFailure.usage)
+        }
+        return outside(clusterID, door: door, anchor: anchor)
     }
 
     /// Applies the operator's key file if it is new or has changed since it was last read.

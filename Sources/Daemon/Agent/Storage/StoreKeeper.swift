@@ -30,6 +30,8 @@ struct StoreKeeper: Sendable {
         case written(Batch, absent: Set<NodeID>, provesDisk: Bool)
         case notWritten(Batch, problem: String)
 
+        /// The keys file was written, so a disk that failed may work again.
+        case keysWritten
         /// A write that does not belong to this type has failed.
         case failed(problem: String)
         case tick
@@ -116,7 +118,11 @@ struct StoreKeeper: Sendable {
             changeOwn()
         case .published(let signed):
             // A node without a claim may never commit.
-            let isNew = own.record.map { $0.version < signed.version && $0.record.endpoints != signed.record.endpoints }
+            let isNew = own.record.map {
+                $0.version < signed.version
+                    && ($0.record.endpoints != signed.record.endpoints
+                        || $0.record.access?.stamp?.anchor != signed.record.access?.stamp?.anchor)
+            }
             guard isNew ?? (signed.record.role == .observer) else { break }
             (own.record, own.claim) = (signed, signed.claim)
             changeOwn()
@@ -155,6 +161,7 @@ struct StoreKeeper: Sendable {
             changedPeers.formUnion(batch.peers)
             events = Array((batch.events + events).suffix(LeaseStore.journalLength))
             fail(problem, now)
+        case .keysWritten: if problem != nil { changeOwn() }
         case .failed(let problem): fail(problem, now)
         case .tick: break
         }

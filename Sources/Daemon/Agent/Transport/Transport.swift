@@ -106,7 +106,7 @@ final class Transport: Sendable {
     }
 
     /// Replaces the keys that seal and open datagrams.
-    func use(_ ring: KeyRing?) { sealer.withLock { $0 = DatagramSealer(ring: ring) } }
+    func use(_ new: DatagramSealer) { sealer.withLock { $0 = new } }
 
     /// Delivers incoming datagrams on the loop's thread.
     func start(
@@ -155,18 +155,22 @@ final class Transport: Sendable {
                 bytes: plaintext, source: datagram.source, key: DatagramSealer.keyID(of: datagram.bytes),
                 destination: datagram.destination)
         } catch {
-            reject(datagram, error, now)
+            // In a managed cluster, removed machines and members that are behind seal with retired keys.
+            reject(datagram, error, isExpected: error == .unknownKey && sealer.door != nil, now)
             return nil
         }
     }
 
     /// Counts a rejected datagram. Logs it at most once per interval, because a flood must not fill the log.
-    private func reject(_ datagram: ReceivedDatagram, _ reason: DatagramSealer.Rejection, _ now: Instant) {
+    private func reject(
+        _ datagram: ReceivedDatagram, _ reason: DatagramSealer.Rejection, isExpected: Bool, _ now: Instant
+    ) {
         let count = rejections.withLock { rejections -> UInt64? in
             rejections.counts[reason, default: 0] += 1
             if reason == .forged { rejections.budget.failed(datagram.source.address, at: now) }
             // A peer's WireGuard packets arrive here until the traffic rules are in place.
             if reason == .notFelt, Self.isWireGuard(datagram.bytes) { return nil }
+            if isExpected { return nil }
             rejections.unreported += 1
             guard rejections.lastLogged.map({ now - $0 >= Self.logInterval }) ?? true else { return nil }
             rejections.lastLogged = now

@@ -1,0 +1,357 @@
+package import Addressing
+package import LeaseLedger
+
+/// Keeps a machine's roster and cluster keys current, and on the admin writes new versions. Pure.
+///
+/// The key that sealed when access was enabled stays as the *door key*. It opens only `DoorMessage`s, so any two machines
+/// can compare their rosters, however many rotations one of them has missed. The machine that is behind knocks, and the
+/// other's `Door` checks it against the newer roster. A roster counts if the pinned recovery key has appointed its
+/// signer, its stamp is higher, and it undoes no removal of the same generation.
+///
+/// The admin saves a version before it publishes it. Other machines apply it at once, so that a failing disk keeps no
+/// removed machine in, and show it in their records once it is saved.
+package struct AccessKeeper: Sendable {
+    /// What the node knows at an input.
+    package struct Situation {
+        package var table: RecordTable
+        package var time: ClusterTime
+        package var isSynchronised: Bool
+        /// Whether more than half of the members are alive.
+        package var hasMajority: Bool
+
+        package init(table: RecordTable, time: ClusterTime, isSynchronised: Bool, hasMajority: Bool) {
+            (self.table, self.time, self.isSynchronised, self.hasMajority) = (table, time, isSynchronised, hasMajority)
+        }
+    }
+
+    package enum Input: Sendable {
+        case message(DoorMessage, from: Endpoint)
+
+        /// Publish the result of `draft`. Ignored while `isSaving`.
+        case propose(Edition)
+        case saved(succeeded: Bool)
+        case tick
+    }
+
+    package enum Effect: Sendable {
+        /// Under the door key.
+        case send(DoorMessage, to: Endpoint)
+        /// Offer the roster to the live members whose records show another: to a few, or to all.
+        case spread(toAll: Bool)
+        /// Write this to the disk, then give `saved`.
+        case save(AccessState)
+        /// Another roster applies. `source`: nil if this machine wrote it.
+        case applied(former: Roster?, source: Endpoint?)
+        /// `shown` has changed.
+        case show
+        case refused(Refusal.Reason, by: Endpoint)
+    }
+
+    private let identity: LeaseLedger.Identity
+    private let crypto: any AccessCryptography
+    private let name: String
+    private let voucher: Voucher?
+    /// The hash of the recovery key. Nil in an open cluster.
+    package private(set) var anchor: NodeID?
+    package private(set) var signed: SignedRoster?
+    /// The sealing key first. Empty in an open cluster, and until a member has let this machine in.
+    package private(set) var keys: [[UInt8]] = []
+
+    private var savedStamp: RosterStamp?
+    private var saving: (edition: Edition, isProposal: Bool)?
+    private var savesAt: Instant?
+
+    private var door: Door
+    private var fetcher = RosterFetcher()
+    private var budget = DoorBudget()
+    private var knock: Knock?
+    private var lastRefusal: (reason: Refusal.Reason, by: Endpoint, at: Instant)?
+    private var spreadsAt: Instant?
+
+    /// On the admin: the versions of its generation from which it has nothing to take over.
+    private var examined: Set<RosterStamp> = []
+    private var reviewsAt: Instant?
+    /// A cluster time since which the admin has had a majority, and when that was.
+    private var connected: (time: ClusterTime, at: Instant)?
+    private var effects: [Effect] = []
+
+    /// An invitation is closed this long after its expiry at the earliest, so that its last users' records arrive first.
+    package static let grace = Duration.seconds(10)
+    private static let mostExamined = 1_024
+
+    /// - Parameters:
+    ///   - stored: nil in an open cluster.
+    ///   - invited: the voucher of the token that the machine was started with.
+    package init(
+        identity: LeaseLedger.Identity, name: String, crypto: any AccessCryptography, stored: AccessState?,
+        invited: Voucher? = nil
+    ) {
+        (self.identity, self.name, self.crypto) = (identity, name, crypto)
+        (anchor, voucher) = (stored?.anchor, invited ?? stored?.voucher)
+        door = Door(identity: identity, crypto: crypto)
+        guard let stored, let found = SignedRoster(verifying: stored.signedRoster, crypto), found.stamp.anchor == anchor
+        else { return }
+        (signed, savedStamp) = (found, found.stamp)
+        // A copied disk has another identity, and a new invitation has yet to be counted: both go through a door.
+        let isSameVoucher = voucher?.invitation == stored.voucher?.invitation
+        if isUsable(Edition(found, keys: stored.keys), with: isSameVoucher ? stored.voucher : nil) {
+            keys = stored.keys
+        }
+    }
+
+    package var roster: Roster? { signed?.roster }
+    package var isManaged: Bool { anchor != nil }
+    /// Whether the machine holds no key to gossip with.
+    package var isOutside: Bool { isManaged && keys.isEmpty }
+    package var isAdmin: Bool { signed?.roster.admin == identity.nodeID }
+    package var isSaving: Bool { saving != nil }
+    package var pending: [PendingMachine] { door.pending }
+    package var authority: Authority? { isManaged ? Authority(roster, verify: crypto.check) : nil }
+
+    /// For the node's record.
+    package var shown: NodeAccess {
+        NodeAccess(
+            stamp: savedStamp ?? anchor.map(RosterStamp.init),
+            voucher: roster?.machines[identity.nodeID] == nil ? voucher : nil)
+    }
+
+    package var nextDeadline: Instant? {
+        [fetcher.nextDeadline, spreadsAt, reviewsAt, isSaving ? nil : savesAt].lazy.compactMap(\.self).min()
+    }
+
+    /// Why members have lately refused this machine.
+    package func refusal(at now: Instant) -> (reason: Refusal.Reason, by: Endpoint)? {
+        lastRefusal.flatMap { now - $0.at < .seconds(300) ? ($0.reason, $0.by) : nil }
+    }
+
+    func isFromAdmin(_ command: SignedCommand, sender: NodeID) -> Bool {
+        guard let appointment = roster?.appointment, appointment.admin == sender else { return false }
+        return crypto.verify(command.signature, command.signedBytes(for: identity.nodeID), appointment.adminKey)
+    }
+
+    private var edition: Edition? { keys.isEmpty ? nil : signed.map { Edition($0, keys: keys) } }
+
+    /// A record has changed. The admin lists the changes of a second together.
+    package mutating func noteChange(_ now: Instant) {
+        if isAdmin { reviewsAt = min(now + .seconds(1), reviewsAt ?? now + .seconds(1)) }
+    }
+
+    /// What to send to a machine that may have another roster, or none. Nil in an open cluster.
+    package mutating func opener(for endpoint: Endpoint, at now: Instant) -> DoorMessage? {
+        guard isManaged, budget.spend(1, for: endpoint, at: now) else { return nil }
+        return edition.map { .offer($0.stamp) } ?? signedKnock()
+    }
+
+    /// - Parameter situation: nil until the node knows the cluster's settings.
+    package mutating func handle(_ input: Input, _ situation: Situation?, at now: Instant) -> [Effect] {
+        switch input {
+        case .message(let message, let source): receive(message, from: source, situation, now)
+        case .propose(let edition): save(edition, isProposal: true)
+        case .saved(let succeeded): saved(succeeded, situation, now)
+        case .tick: break
+        }
+        advance(situation, now)
+        defer { effects = [] }
+        return effects
+    }
+
+    private mutating func advance(_ situation: Situation?, _ now: Instant) {
+        for (request, source) in fetcher.advance(now) { send(request, to: source) }
+        if let due = savesAt, due <= now, !isSaving {
+            savesAt = nil
+            if let edition { save(edition, isProposal: false) }
+        }
+        if let due = spreadsAt, due <= now {
+            spreadsAt = nil
+            // Machines behind NAT may have a direct path to this member only.
+            effects.append(.spread(toAll: true))
+        }
+        if let due = reviewsAt, due <= now {
+            reviewsAt = nil
+            if let situation { review(situation, now) }
+        }
+    }
+
+    // MARK: Messages
+
+    private mutating func receive(
+        _ message: DoorMessage, from source: Endpoint, _ situation: Situation?, _ now: Instant
+    ) {
+        switch message {
+        case .offer(let theirs):
+            guard theirs.anchor == anchor ?? theirs.anchor, budget.spend(1, for: source, at: now) else { return }
+            if wants(theirs) { send(signedKnock(), to: source) }
+            if let edition, theirs < edition.stamp { send(.offer(edition.stamp), to: source) }
+        case .knock(let knock):
+            guard let edition, let situation, budget.spend(4, for: source, at: now) else { return }
+            if let answer = door.answer(knock, from: source, edition, situation) { send(answer, to: source) }
+        case .grant(let stamp, let length, let ticket, let sealedKeys):
+            guard knock != nil, wants(stamp), budget.spend(4, for: source, at: now) else { return }
+            fetcher.begin(
+                .init(source: source, stamp: stamp, length: length, ticket: ticket, sealedKeys: sealedKeys), now)
+        case .want(let ticket, let wanted):
+            guard let edition, budget.spend(1, for: source, at: now) else { return }
+            for page in door.pages(wanted, ticket: ticket, for: source, edition)
+            where budget.spend(1, for: source, at: now) {
+                send(page, to: source)
+            }
+        case .page(let ticket, let number, let bytes):
+            guard let whole = fetcher.receive(page: number, bytes, ticket: ticket, from: source),
+                let theirs = SignedRoster(verifying: whole.roster, crypto), let secret = crypto.open(whole.sealedKeys)
+            else { return }
+            let keys = stride(from: 0, to: secret.count - 31, by: 32).map { Array(secret[$0..<$0 + 32]) }
+            consider(Edition(theirs, keys: keys), from: source, situation, now)
+        case .refusal(let refusal):
+            guard knock != nil, budget.spend(4, for: source, at: now), isCredible(refusal) else { return }
+            // A member that is behind knows less about the invitation than the others.
+            let former = self.refusal(at: now)?.reason
+            guard former == nil || former == refusal.reason || refusal.reason != .unknownInvitation else { return }
+            if former != refusal.reason { effects.append(.refused(refusal.reason, by: source)) }
+            lastRefusal = (refusal.reason, source, now)
+        }
+    }
+
+    private mutating func send(_ message: DoorMessage, to endpoint: Endpoint) {
+        effects.append(.send(message, to: endpoint))
+    }
+
+    private mutating func signedKnock() -> DoorMessage {
+        var own =
+            knock
+            ?? Knock(publicKey: identity.publicKey, agreementKey: crypto.agreementKey, name: name, voucher: voucher)
+        if knock == nil { own.signature = identity.sign(own.signedBytes) }
+        knock = own
+        return .knock(own)
+    }
+
+    private func isCredible(_ refusal: Refusal) -> Bool {
+        guard crypto.verify(refusal.signature, refusal.signedBytes(for: identity.nodeID), refusal.memberKey) else {
+            return false
+        }
+        guard let edition else { return true }
+        return refusal.stamp > edition.stamp && edition.roster.machines[crypto.nodeID(of: refusal.memberKey)] != nil
+    }
+
+    // MARK: Rosters of others
+
+    private func wants(_ theirs: RosterStamp) -> Bool {
+        guard theirs.anchor == anchor ?? theirs.anchor else { return false }
+        guard let own = signed?.stamp else { return true }
+        if theirs == own { return keys.isEmpty }
+        return theirs > own || isAdmin && theirs.hasSameAdmin(as: own) && !examined.contains(theirs)
+    }
+
+    private func isUsable(_ edition: Edition, with voucher: Voucher?) -> Bool {
+        edition.roster.keyDigests == crypto.digests(ofKeys: edition.keys)
+            && edition.roster.admits(identity.nodeID, voucher: voucher, verify: crypto.check)
+    }
+
+    private mutating func consider(_ theirs: Edition, from source: Endpoint, _ situation: Situation?, _ now: Instant) {
+        guard wants(theirs.stamp), isUsable(theirs, with: voucher), saving?.isProposal != true
+        else { return }
+        if let own = signed, own.stamp.hasSameAdmin(as: theirs.stamp) {
+            if isAdmin, let edition, let merged = merge(edition, theirs) { return save(merged, isProposal: true) }
+            markExamined(theirs.stamp)
+            guard theirs.stamp >= own.stamp, theirs.roster.missingRemovals(of: own.roster).isEmpty else { return }
+        }
+        apply(theirs, from: source, situation, now)
+        savesAt = now
+    }
+
+    private mutating func apply(_ new: Edition, from source: Endpoint?, _ situation: Situation?, _ now: Instant) {
+        let former = roster
+        if let signed { markExamined(signed.stamp) }
+        (anchor, signed, keys, lastRefusal) = (new.stamp.anchor, new.signed, new.keys, nil)
+        fetcher.cancel(upTo: new.stamp)
+        if let situation { door.follow(new.roster, situation.table) }
+        effects += [.applied(former: former, source: source), .spread(toAll: false)]
+        spreadsAt = now + .milliseconds(500)
+        noteChange(now)
+    }
+
+    // MARK: The disk
+
+    private mutating func save(_ edition: Edition, isProposal: Bool) {
+        guard !isSaving else { return }
+        saving = (edition, isProposal)
+        var state = AccessState(anchor: edition.stamp.anchor, voucher: voucher)
+        (state.keys, state.signedRoster) = (edition.keys, edition.signed.bytes)
+        effects.append(.save(state))
+    }
+
+    private mutating func saved(_ succeeded: Bool, _ situation: Situation?, _ now: Instant) {
+        guard let (edition, isProposal) = saving.take() else { return }
+        guard succeeded else {
+            savesAt = now + .seconds(2)
+            return noteChange(now)
+        }
+        savedStamp = edition.stamp
+        if isProposal { apply(edition, from: nil, situation, now) }
+        effects.append(.show)
+    }
+
+    // MARK: The admin
+
+    /// The version that a change leads to. Nil if it changes nothing.
+    package func draft(_ change: AccessChange, _ table: RecordTable) throws(AccessError) -> Edition? {
+        var draft: RosterDraft
+        switch change {
+        case .enable(let seed):
+            guard !isManaged else { throw .alreadyManaged }
+            draft = RosterDraft(Roster(appointment(1, seed)), keys: nil, table: table, pending: [])
+        case .recover(let seed, _):
+            guard var roster else { throw .notManaged }
+            guard crypto.publicKey(ofSeed: seed) == roster.appointment.recoveryKey else { throw .wrongRecoveryCode }
+            roster.appointment = appointment(roster.appointment.generation + 1, seed)
+            draft = RosterDraft(roster, keys: nil, table: table, pending: pending)
+        default:
+            guard let roster else { throw .notManaged }
+            guard isAdmin else { throw .notAdmin }
+            draft = RosterDraft(roster, keys: edition?.keys, table: table, pending: pending)
+        }
+        try draft.apply(change)
+        return draft.roster == roster && draft.keys == keys ? nil : try draft.sign(as: identity, crypto)
+    }
+
+    private func appointment(_ generation: UInt32, _ seed: [UInt8]) -> Roster.Appointment {
+        var appointment = Roster.Appointment(
+            recoveryKey: crypto.publicKey(ofSeed: seed), generation: generation, admin: identity.nodeID,
+            adminKey: identity.publicKey)
+        appointment.signature = crypto.sign(appointment.signedBytes, withSeed: seed)
+        return appointment
+    }
+
+    /// An admin that is cut off closes no expired invitation: machines may have used it in time on the other side.
+    private mutating func review(_ situation: Situation, _ now: Instant) {
+        guard isAdmin, let edition else { return }
+        guard situation.isSynchronised, !isSaving else { return noteChange(now) }
+        let expiredBy = connected.flatMap { situation.hasMajority && now - $0.at >= Self.grace ? $0.time : nil }
+        if !situation.hasMajority {
+            connected = nil
+        } else if connected == nil || expiredBy != nil {
+            connected = (situation.time, now)
+        }
+        var draft = RosterDraft(edition.roster, keys: keys, table: situation.table, pending: [])
+        draft.review(expiredBy: expiredBy)
+        if draft.roster != edition.roster, let next = try? draft.sign(as: identity, crypto) {
+            save(next, isProposal: true)
+        }
+        if edition.roster.invitations.contains(where: { $0.state == .open && $0.expires != nil }) {
+            reviewsAt = now + Self.grace
+        }
+    }
+
+    /// Nil if the higher version holds all that counts of the lower one.
+    private func merge(_ one: Edition, _ other: Edition) -> Edition? {
+        let (lower, higher) = one.stamp < other.stamp ? (one, other) : (other, one)
+        var draft = RosterDraft(higher.roster, keys: higher.keys, table: RecordTable(), pending: [])
+        draft.merge(lower.roster)
+        return draft.roster == higher.roster ? nil : try? draft.sign(as: identity, crypto)
+    }
+
+    private mutating func markExamined(_ stamp: RosterStamp) {
+        guard isAdmin else { return }
+        if examined.count >= Self.mostExamined { examined = [] }
+        examined.insert(stamp)
+    }
+}

@@ -1,0 +1,170 @@
+package import LeaseLedger
+
+/// The messages that travel under the door key: code 1, then the values. Removed machines know that key too, so no
+/// message counts because of it.
+package enum DoorMessage: Hashable, Sendable {
+    /// The sender holds this roster.
+    case offer(RosterStamp)
+    /// Asks for the roster and its keys.
+    case knock(Knock)
+    /// The keys, encrypted to the machine that knocked. The ticket fetches the roster's pages.
+    case grant(RosterStamp, length: Int, ticket: UInt64, sealedKeys: [UInt8])
+    /// Asks for the pages whose bits are set.
+    case want(ticket: UInt64, pages: UInt64)
+    case page(ticket: UInt64, number: UInt8, bytes: [UInt8])
+    case refusal(Refusal)
+
+    static let pageLength = 1 << 10
+
+    static func pageCount(ofLength length: Int) -> Int { (length + pageLength - 1) / pageLength }
+}
+
+/// A machine's public keys and its voucher. A replay gains nothing: the answer is encrypted to the signed agreement key.
+package struct Knock: Hashable, Sendable {
+    package let publicKey: [UInt8]
+    package let agreementKey: [UInt8]
+    package let name: String
+    package let voucher: Voucher?
+    package var signature: [UInt8] = []
+
+    package init(publicKey: [UInt8], agreementKey: [UInt8], name: String, voucher: Voucher?) {
+        (self.publicKey, self.agreementKey, self.name, self.voucher) = (publicKey, agreementKey, name, voucher)
+    }
+
+    package var signedBytes: [UInt8] { AccessPurpose.knock.message(writeFields) }
+
+    fileprivate func writeFields(to writer: inout ByteWriter) {
+        writer.raw(publicKey + agreementKey)
+        writer.text(name)
+        writer.voucher(voucher)
+    }
+}
+
+/// Why a member does not let a machine in. It only informs the operator: the machine changes nothing and keeps knocking.
+package struct Refusal: Hashable, Sendable {
+    package struct Reason: OpenValue {
+        package let rawValue: UInt8
+        package init(rawValue: UInt8) { self.rawValue = rawValue }
+
+        package static let notInvited = Reason(rawValue: 0)
+        package static let spent = Reason(rawValue: 1)
+        package static let expired = Reason(rawValue: 2)
+        package static let cancelled = Reason(rawValue: 3)
+        package static let overused = Reason(rawValue: 4)
+        package static let removed = Reason(rawValue: 5)
+        /// The invitation was closed long ago, or the member has not heard of it yet.
+        package static let unknownInvitation = Reason(rawValue: 6)
+
+        package static let names: [UInt8: String] = [
+            0: "not-invited", 1: "spent", 2: "expired", 3: "cancelled", 4: "overused", 5: "removed",
+            6: "unknown-invitation",
+        ]
+    }
+
+    package let reason: Reason
+    /// The member's roster.
+    let stamp: RosterStamp
+    let memberKey: [UInt8]
+    var signature: [UInt8] = []
+
+    func signedBytes(for node: NodeID) -> [UInt8] {
+        AccessPurpose.refusal.message {
+            $0.nodeID(node)
+            $0.integer(reason.rawValue)
+            $0.stamp(stamp)
+        }
+    }
+}
+
+/// An operator's command for another node of a managed cluster.
+package struct SignedCommand: Hashable, Sendable {
+    let command: LeaseCommand
+    let dryRun: Bool
+    let number: UInt64
+    /// The run nonce of the receiver.
+    let instance: UInt64
+    var signature: [UInt8] = []
+
+    func signedBytes(for target: NodeID) -> [UInt8] {
+        AccessPurpose.command.message {
+            $0.nodeID(target)
+            writeFields(to: &$0)
+        }
+    }
+
+    private func writeFields(to writer: inout ByteWriter) {
+        for value in [command, dryRun, number, instance] as [any WireValue] { value.write(to: &writer) }
+    }
+}
+
+extension SignedCommand: WireValue {
+    func write(to writer: inout ByteWriter) {
+        writeFields(to: &writer)
+        writer.raw(signature)
+    }
+}
+
+extension DoorMessage: WireValue {
+    func write(to writer: inout ByteWriter) {
+        switch self {
+        case .offer(let stamp):
+            writer.integer(UInt8(1))
+            writer.stamp(stamp)
+        case .knock(let knock):
+            writer.integer(UInt8(2))
+            knock.writeFields(to: &writer)
+            writer.raw(knock.signature)
+        case .grant(let stamp, let length, let ticket, let sealedKeys):
+            writer.integer(UInt8(3))
+            writer.stamp(stamp)
+            writer.integer(UInt32(clamping: length))
+            writer.integer(ticket)
+            writer.raw(sealedKeys)
+        case .want(let ticket, let pages):
+            writer.integer(UInt8(4))
+            writer.integer(ticket)
+            writer.integer(pages)
+        case .page(let ticket, let number, let bytes):
+            writer.integer(UInt8(5))
+            writer.integer(ticket)
+            writer.raw([number] + bytes)
+        case .refusal(let refusal):
+            writer.integer(UInt8(6))
+            writer.integer(refusal.reason.rawValue)
+            writer.stamp(refusal.stamp)
+            writer.raw(refusal.memberKey + refusal.signature)
+        }
+    }
+}
+
+extension ByteReader {
+    mutating func doorMessage() throws(DecodingFailure) -> DoorMessage {
+        switch try integer(UInt8.self) {
+        case 1: return .offer(try stamp())
+        case 2:
+            var knock = Knock(
+                publicKey: try key(), agreementKey: try key(), name: try text(longest: NodeRecord.longestName),
+                voucher: try voucher())
+            knock.signature = try signature()
+            return .knock(knock)
+        case 3:
+            let (stamp, length) = (try stamp(), Int(clamping: try integer(UInt32.self)))
+            guard (1...Roster.longest).contains(length) else { throw .lengthOutOfRange }
+            return .grant(stamp, length: length, ticket: try integer(), sealedKeys: Array(try slice(remaining)))
+        case 4: return .want(ticket: try integer(), pages: try integer())
+        case 5: return .page(ticket: try integer(), number: try integer(), bytes: Array(try slice(remaining)))
+        case 6:
+            return .refusal(
+                Refusal(
+                    reason: Refusal.Reason(rawValue: try integer()), stamp: try stamp(), memberKey: try key(),
+                    signature: try signature()))
+        default: throw .valueOutOfRange
+        }
+    }
+
+    mutating func signedCommand() throws(DecodingFailure) -> SignedCommand {
+        SignedCommand(
+            command: try leaseCommand(), dryRun: try integer(UInt8.self) == 1, number: try integer(),
+            instance: try integer(), signature: try signature())
+    }
+}

@@ -1,0 +1,340 @@
+internal import Addressing
+internal import ControlAPI
+internal import Gossip
+internal import LeaseLedger
+
+/// Operator commands for the roster. Each is one version and one write, so an interrupted command has happened as a
+/// whole or not at all. The checks here only give the operator an answer: the receivers make their own.
+struct AccessOperations: Sendable {
+    let daemon: Daemon
+
+    private static let mostUses = 1_000
+    private static let longestValidity = Duration.seconds(3_650 * 86_400)
+
+    // MARK: The admin
+
+    func enable(_ request: RecoveryRequest) async throws -> AccessResult {
+        let code = try request.recoveryCode.map { try RecoveryCode(foundIn: $0) } ?? RecoveryCode()
+        let seed = try seed(of: code)
+        var result = try await change(dryRun: request.dryRun) { view in
+            try view.checkEnabling()
+            return .enable(recoverySeed: seed)
+        }
+        result.message = "\(await ownLabel) becomes the admin; old tokens and key files admit nobody"
+        if !result.dryRun { result.recoveryCode = code.text }
+        if !result.behind.isEmpty { result.notes.append("a machine that has not heard of it still trusts the old key") }
+        return result
+    }
+
+    func recover(_ request: RecoveryRequest, removing removed: NodeID? = nil) async throws -> AccessResult {
+        let seed = try seed(of: RecoveryCode(foundIn: request.recoveryCode ?? ""))
+        let former = await daemon.view.roster?.admin
+        var result = try await change(dryRun: request.dryRun) { view in
+            let change = AccessChange.recover(recoverySeed: seed, removing: removed)
+            // A wrong code is reported first.
+            _ = try view.gossip.access?.draft(change, RecordTable())
+            if request.force != true { try view.checkRecovery() }
+            return change
+        }
+        result.message = "\(await ownLabel) becomes the admin, with a new key; all invitations are closed"
+        if let former, former != daemon.nodeID, former != removed {
+            let label = await daemon.view.label(of: former)
+            result.notes.append(
+                "\(label) is still a member; if it is lost or stolen, run: leasectl node remove \(former.short)")
+        }
+        result.notes.append(
+            "check the machines, groups and rules with `leasectl access`: a thief may have changed them")
+        return result
+    }
+
+    private func seed(of code: RecoveryCode) throws(ControlError) -> [UInt8] {
+        try crypto.digest(AccessPurpose.recovery.message(Array(code.digits.utf8)))
+    }
+
+    private var crypto: NodeCryptography {
+        get throws(ControlError) {
+            guard let crypto = daemon.context.cryptography else {
+                throw ControlError(.conflict, "the cluster is not sealed (--insecure), so it cannot keep a machine out")
+            }
+            return crypto
+        }
+    }
+
+    private var ownLabel: String { get async { await daemon.view.label(of: daemon.nodeID) } }
+
+    // MARK: Invitations
+
+    func invite(_ request: InvitationRequest) async throws -> AccessResult {
+        let (groups, uses) = (try Self.groups(request.groups ?? []), request.uses ?? 1)
+        guard (1...Self.mostUses).contains(uses) else {
+            throw ControlError(.badRequest, "--uses \(uses) is out of range; give 1 to \(Self.mostUses)")
+        }
+        let expires = (request.expires ?? "24h").trimmed
+        let validity = try Self.validity(expires)
+        let seed = ClusterKey().bytes
+        let key = try crypto.publicKey(ofSeed: seed)
+        var result = try await change(dryRun: request.dryRun) { view in
+            try view.checkAdmin()
+            let time = try view.ledger.time(at: view.now)
+            return .invite(
+                Roster.Invitation(key: key, groups: groups, uses: UInt16(uses), expires: validity.map { time + $0 }))
+        }
+        let id = Roster.Invitation.id(ofKey: key).hexadecimal
+        result.message =
+            "invitation \(id) admits \(uses) machine\(uses == 1 ? "" : "s")"
+            + (groups.isEmpty ? "" : " into \(groups.joined(separator: ","))")
+            + (validity == nil ? " until it is cancelled" : " within \(expires)")
+        if !result.dryRun { (result.invitation, result.token) = (id, await daemon.view.token(withSeed: seed)?.text) }
+        return result
+    }
+
+    /// Nil: never.
+    private static func validity(_ text: String) throws(ControlError) -> Duration? {
+        if text.lowercased() == "never" { return nil }
+        guard let span = try? Duration.parse(text), span >= .seconds(1), span <= longestValidity else {
+            throw ControlError(
+                .badRequest, "--expires \(quoted(text)) is no duration from 1s to 3650d; write 15m, 24h, 7d or never")
+        }
+        return span
+    }
+
+    func cancel(_ choice: InvitationChoice) async throws -> AccessResult {
+        try await daemon.view.checkAdmin()
+        guard choice.id.trimmed.utf8.count == 8, let id = UInt32(choice.id.trimmed, radix: 16) else {
+            // The message must not contain a token.
+            throw ControlError(.badRequest, "an invitation's id has eight hexadecimal digits; see: leasectl access")
+        }
+        let notes = await daemon.view.notes(onUsersOf: id, besides: nil)
+        var result = try await change(dryRun: choice.dryRun) { _ in .cancel(id) }
+        result.message = "invitation \(id.hexadecimal) is \(result.changed ? "cancelled" : "closed already")"
+        result.notes += notes
+        return result
+    }
+
+    // MARK: Machines
+
+    func approve(_ request: MachineRequest) async throws -> AccessResult {
+        try await daemon.view.checkAdmin()
+        let node = try await daemon.view.machine(request.node, prefersPending: true)
+        var result = try await change(dryRun: request.dryRun) { _ in .approve(node) }
+        result.message = "\(await daemon.view.label(of: node)) is listed\(result.changed ? "" : " already")"
+        return result
+    }
+
+    func remove(_ request: MachineRequest) async throws -> AccessResult {
+        let node = try await daemon.view.machineToRemove(request)
+        let (label, notes) = (await daemon.view.label(of: node), await daemon.view.notes(onRemoving: node))
+        var loss: String?
+        if request.force != true, let claim = try await daemon.view.claim(of: node) {
+            loss = await LeaseOperations(daemon: daemon).loss(of: claim, by: node)
+            if request.dryRun != true { try Consent.sparingContainers.check(loss) }
+        }
+        var result: AccessResult
+        if await daemon.view.roster?.admin == node {
+            let recovery = RecoveryRequest(
+                recoveryCode: request.recoveryCode, force: request.force, dryRun: request.dryRun)
+            result = try await recover(recovery, removing: node)
+            result.message = "\(label) is removed, and \(result.message)"
+        } else {
+            result = try await change(dryRun: request.dryRun) { _ in .remove(node) }
+            result.message = "\(label) is removed\(result.changed ? ", and the cluster gets a new key" : " already")"
+        }
+        result.notes += notes + [loss].compactMap(\.self)
+        return result
+    }
+
+    /// `node ban` in a managed cluster.
+    func ban(_ request: LeaseRequest) async throws -> BanInfo {
+        try await daemon.view.checkAdmin()
+        let node = try await daemon.view.machine(request.node ?? "")
+        var info = try await daemon.view.ban(LeaseRequest(node: "\(node)", dryRun: request.dryRun)).2
+        let result = try await remove(MachineRequest(node: "\(node)", force: request.force, dryRun: request.dryRun))
+        let behind =
+            result.behind.isEmpty ? [] : ["not heard yet by \(result.behind.map(\.node).joined(separator: ", "))"]
+        (info.node, info.alreadyBanned) = (await daemon.name(of: node), !result.changed)
+        info.advice = ([result.message] + result.notes + behind).joined(separator: "; ").shown
+        return info
+    }
+
+    func setGroups(_ request: MachineRequest) async throws -> AccessResult {
+        try await daemon.view.checkAdmin()
+        guard let given = request.groups else { throw ControlError(.badRequest, "name the groups, or none with []") }
+        let (node, groups) = (try await daemon.view.machine(request.node), try Self.groups(given))
+        var result = try await change(dryRun: request.dryRun) { _ in .groups(node, groups) }
+        let list = groups.isEmpty ? "no group" : groups.joined(separator: ",")
+        result.message = "\(await daemon.view.label(of: node)) is in \(list)"
+        return result
+    }
+
+    private static func groups(_ texts: [String]) throws(ControlError) -> [String] {
+        let names = Set(texts.map { $0.trimmed.lowercased() }).sorted()
+        if let wrong = names.first(where: { !Roster.isGroupName($0) }) {
+            throw ControlError(
+                .badRequest,
+                "\(quoted(wrong)) cannot name a group; use up to \(Roster.longestGroup) letters, digits, - and _, and not all or self"
+            )
+        }
+        guard names.count <= Roster.mostGroups else {
+            throw ControlError(
+                .badRequest, "\(names.count) groups are too many; a machine has at most \(Roster.mostGroups)")
+        }
+        return names
+    }
+
+    // MARK: Rules and keys
+
+    func allow(_ request: RuleRequest) async throws -> AccessResult {
+        try await daemon.view.checkAdmin()
+        let (rule, isRemoval) = (try await daemon.view.rule(request), request.remove == true)
+        var result = try await change(dryRun: request.dryRun) { _ in isRemoval ? .disallow(rule) : .allow(rule) }
+        let view = await daemon.view
+        var policy = AccessPolicy()
+        for case .machine(let node) in [rule.from, rule.to] {
+            policy.names[node] = view.rosterName(of: node) ?? view.name(of: node)
+        }
+        result.message =
+            "`\(policy.words(of: rule))` \(isRemoval ? "is removed" : result.changed ? "is added" : "stands already")"
+        if rule != .everything, view.roster?.rules.contains(.everything) == true {
+            result.notes.append(
+                "`allow all all` still lets everything through; end that with: leasectl allow all all --remove")
+        } else if isRemoval, view.roster?.rules.allSatisfy({ $0 == rule }) == true {
+            result.notes.append("no rule is left, so no container reaches another machine's")
+        }
+        return result
+    }
+
+    func changeKeys(dryRun: Bool?, _ edit: @Sendable (inout KeyRingState) throws -> Void) async throws {
+        _ = try await change(dryRun: dryRun) { view in
+            try view.checkAdmin()
+            guard view.gossip.access?.isOutside == false, var ring = view.keysInUse else {
+                throw AccessError.notManaged
+            }
+            try edit(&ring)
+            return .keys(ring.ring.keys.map(\.bytes))
+        }
+    }
+
+    /// Makes a change, and gives the live members a moment to store it.
+    private func change(dryRun: Bool?, _ make: @Sendable (ClusterView) throws -> AccessChange) async throws
+        -> AccessResult
+    {
+        let new = try await daemon.changeRoster(dryRun: dryRun == true, make)?.roster
+        let present = await daemon.view.roster
+        var result = AccessResult(dryRun: dryRun == true, changed: new != nil, version: (new ?? present)?.version ?? 0)
+        if let new, new.version == 1 {
+            result.listed = new.machines.map { "\($0.value.name) (\($0.key.short))" }.sorted()
+        }
+        guard !result.dryRun else { return result }
+        let deadline = ContinuousClock.now + .milliseconds(1_500)
+        repeat {
+            try await Task.sleep(for: .milliseconds(20))
+            result.behind = await daemon.view.accessInfo.machines(behind: result.version)
+        } while result.behind.contains { $0.liveness?.isLive == true } && ContinuousClock.now < deadline
+        return result
+    }
+}
+
+extension ClusterView {
+    fileprivate func checkEnabling() throws(ControlError) {
+        guard accessStatus == nil else { throw describe(AccessError.alreadyManaged) }
+        let table = try ledger.table
+        guard gossip.isSynchronised || table.count == 1, !table.isBanned(gossip.nodeID) else {
+            throw ControlError(
+                .conflict,
+                "this node has heard no peer since its start, and may not know all members; try again when it has")
+        }
+        func names(where isWrong: (NodeRecord) -> Bool) -> String? {
+            let names = table.all.map(\.record).filter { $0.nodeID != gossip.nodeID && isWrong($0) }.map(\.name)
+            return names.isEmpty ? nil : names.sorted().listed(8)
+        }
+        let otherwise = "or if a machine is gone for good, `leasectl node forget NODE`"
+        if let older = names(where: { $0.access == nil }) {
+            throw ControlError(.conflict, "an older release runs on \(older); upgrade it, \(otherwise)")
+        }
+        // The sealing key becomes the door key, by which all members return.
+        if let behind = names(where: { $0.security?.keyIDs.first != keyKeeper.state?.sealingID.bits }) {
+            throw ControlError(
+                .conflict, "the last key rotation has not reached \(behind); wait for that, \(otherwise)")
+        }
+    }
+
+    /// A new generation replaces all that the old admin has signed, so it must begin from a current roster.
+    fileprivate func checkRecovery() throws(ControlError) {
+        guard let roster else { return }
+        let others = (try ledger.table.all.map(\.nodeID)).filter { $0 != roster.admin && $0 != gossip.nodeID }
+        let absent = others.filter { !gossip.isLive($0) || gossip.isAssumed($0) }
+        guard !absent.isEmpty, !gossip.isSynchronised || 2 * absent.count > others.count + 1 else { return }
+        throw ControlError(
+            .conflict,
+            "this node does not hear \(absent.map(name).sorted().listed(8)), so it may have missed a removal, which a recovery "
+                + "would undo; run it on a machine that hears the others, or check `leasectl access` and add --force")
+    }
+
+    fileprivate func token(withSeed seed: [UInt8]) -> JoinToken? {
+        guard let door = keyKeeper.state?.ring.sealing, let anchor = gossip.access?.anchor else { return nil }
+        var token = JoinToken(key: door, clusterID: context.clusterID, seeds: tokenSeeds)
+        token.invitation = JoinToken.Invitation(anchor: anchor, seed: seed)
+        return token
+    }
+
+    fileprivate func machineToRemove(_ request: MachineRequest) throws(ControlError) -> NodeID {
+        guard let roster else { throw describe(AccessError.notManaged) }
+        let node = try machine(request.node)
+        if node != roster.admin {
+            try checkAdmin()
+        } else if node == gossip.nodeID {
+            throw describe(AccessError.removesItself)
+        } else if request.recoveryCode == nil {
+            throw ControlError(
+                .needsRecoveryCode,
+                "\(label(of: node)) is the admin: to remove it, give the recovery code on standard input")
+        }
+        return node
+    }
+
+    fileprivate func notes(onRemoving node: NodeID) -> [String] {
+        guard let roster else { return [] }
+        let id =
+            roster.machines[node]?.invitation ?? roster.removals.last { $0.nodeID == node }?.invitation
+            ?? gossip.ledger?.table[node]?.record.access?.voucher?.invitation
+        let isUnknown = !memberIDs.contains(node) && !roster.hasRemoved(node) && rosterName(of: node) == nil
+        if isUnknown { return ["this machine is unknown here and may hold any invitation, so all are cancelled"] }
+        guard let id else { return [] }
+        let closing = roster.invitation(id)?.state == .open ? ["its invitation \(id.hexadecimal) is cancelled"] : []
+        return closing + notes(onUsersOf: id, besides: node)
+    }
+
+    fileprivate func notes(onUsersOf id: Roster.Invitation.ID, besides node: NodeID?) -> [String] {
+        guard let roster, let table = gossip.ledger?.table else { return [] }
+        let users = roster.users(of: id, in: table).filter { $0 != node }
+        return [(true, "stay members; check that they are yours"), (false, "wait for `leasectl node approve`")]
+            .compactMap { isListed, fate in
+                let names = users.filter { (roster.machines[$0] != nil) == isListed }.map(label).sorted()
+                return names.isEmpty
+                    ? nil
+                    : "these machines joined with invitation \(id.hexadecimal) and \(fate): \(names.joined(separator: ", "))"
+            }
+    }
+
+    fileprivate func rule(_ request: RuleRequest) throws(ControlError) -> AllowRule {
+        var services: [AllowRule.Service] = []
+        // An empty list is more likely a script's mistake than a wish to allow everything.
+        for text in request.services == [] ? [""] : request.services ?? [] {
+            guard let service = AllowRule.Service(parsing: text.trimmed) else {
+                throw ControlError(
+                    .badRequest, "\(quoted(text)) is not a service; write tcp/5432, udp/5000-5100, tcp or icmp")
+            }
+            services.append(service)
+        }
+        let (senders, receivers) = (try parties(request.from), try parties(request.to))
+        let meanings = senders.flatMap { from in receivers.map { AllowRule(from: from, to: $0, services: services) } }
+        // A rule for a machine stays removable after a group has taken the machine's name.
+        let standing = meanings.first { rule in
+            (roster?.rules ?? []).contains {
+                $0.from == rule.from && $0.to == rule.to
+                    && ($0 == rule || $0.services.contains(where: services.contains))
+            }
+        }
+        return (request.remove == true ? standing : nil) ?? meanings[0]
+    }
+}

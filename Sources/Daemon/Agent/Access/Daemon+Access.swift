@@ -1,0 +1,93 @@
+internal import ControlAPI
+internal import Gossip
+internal import LeaseLedger
+internal import Logging
+
+/// Carries out the effects of the `AccessKeeper`.
+extension Daemon {
+    /// From the first call on, the `KeyKeeper` only holds the door key.
+    func useRosterKeys() {
+        guard let file = keyKeeper.file, let keys = gossip.access?.keys else { return }
+        keyKeeper = KeyKeeper(file: file, randomSeed: 0)
+        context.transport.use(DatagramSealer(keys: keys, door: file.state.ring.sealing))
+    }
+
+    func save(_ state: AccessState) {
+        guard var file = keyKeeper.file else { return }
+        file.access = state
+        let (store, bytes) = (context.store, file.encoded)
+        let path = KeyRingFile.path(in: context.configuration.stateDirectory)
+        Task { [weak self] in
+            do {
+                try await store.saveKeyRing(bytes, at: path)
+                await self?.savedAccess(problem: nil)
+            } catch {
+                await self?.savedAccess(problem: "\(error)")
+            }
+        }
+    }
+
+    private func savedAccess(problem: String?) {
+        rosterProposal.take()?.resume(returning: problem == nil)
+        feedGossip(.access(.saved(succeeded: problem == nil)))
+        if let problem { return feedStoreKeeper(.failed(problem: problem)) }
+        feedStoreKeeper(.keysWritten)
+        showKeys()
+        if let record = gossip.ledger?.table[nodeID] { feedStoreKeeper(.published(record)) }
+    }
+
+    func rosterChanged(from former: Roster?) {
+        guard let roster = gossip.access?.roster else { return }
+        let admin = name(of: roster.admin)
+        let message = "version \(roster.version) of the roster applies; the admin is \(admin)"
+        let isNewAdmin = former?.appointment != roster.appointment
+        log.log(isNewAdmin ? .notice : .info, message, id: "roster-changed", [:])
+        guard let former else { return }
+        if former.keyDigests != roster.keyDigests { publish(.keysChanged, message: message) }
+        for removal in roster.removals where !former.hasRemoved(removal.nodeID) {
+            let (node, nodeID) = (name(of: removal.nodeID), removal.nodeID.description)
+            let message = "\(node) is removed by \(admin): it gets no key and no route"
+            record(
+                EventInfo(kind: .memberRemoved, node: node, nodeID: nodeID, message: message), level: .notice,
+                isLeaseHistory: true)
+        }
+        for removal in former.removals where roster.machines[removal.nodeID] != nil {
+            log.error(
+                "\(name(of: removal.nodeID)) was removed, but the recovery on \(admin) lists it again; if it must stay "
+                    + "out, run there: leasectl node remove \(removal.nodeID)", id: "removal-undone")
+        }
+    }
+
+    /// Drafts a change on the present roster, and unless it is a dry run, saves and publishes it.
+    /// - Returns: nil if it changes nothing.
+    func changeRoster(
+        dryRun: Bool, _ makeChange: @Sendable (ClusterView) throws -> AccessChange
+    ) async throws -> SignedRoster? {
+        try await awaitRosterWrite()
+        let draft: Edition?
+        do {
+            draft = try gossip.access?.draft(makeChange(view), view.ledger.table)
+        } catch let error as AccessError {
+            throw view.describe(error)
+        }
+        guard let draft, !dryRun else { return draft?.signed }
+        let isSaved = await withCheckedContinuation { waiting in
+            rosterProposal = waiting
+            feedGossip(.access(.propose(draft)))
+        }
+        guard isSaved else {
+            throw ControlError(.failed, "nothing has changed: \(storeKeeper.problem ?? "the disk refuses the roster")")
+        }
+        return draft.signed
+    }
+
+    private func awaitRosterWrite() async throws {
+        let deadline = clock.now + .seconds(3)
+        while gossip.access?.isSaving == true {
+            guard clock.now < deadline else {
+                throw ControlError(.timedOut, "the disk has not finished the last change of the roster; try again")
+            }
+            try await Task.sleep(for: .milliseconds(5))
+        }
+    }
+}

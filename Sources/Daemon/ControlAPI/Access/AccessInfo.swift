@@ -1,0 +1,159 @@
+/// The roster as a node knows it. The keys are those of `leasectl access -o json`.
+package struct AccessInfo: Codable, Hashable, Sendable {
+    package struct Machine: Codable, Hashable, Sendable {
+        /// The name under which it was listed.
+        package var node: String
+        package var nodeID: String
+        /// `admin`, `listed`, `invited` (a member that the admin has yet to list), `pending` or `removed`.
+        package var state: String
+        package var groups: [String] = []
+        package var subnet: String?
+        package var invitation: String?
+        package var address: String?
+        /// Nil unless it is a member.
+        package var liveness: Liveness?
+        /// The version of this generation that the member has stored.
+        package var version: UInt64?
+
+        package init(node: String, nodeID: String, state: String) {
+            (self.node, self.nodeID, self.state) = (node, nodeID, state)
+        }
+    }
+
+    package struct Invitation: Codable, Hashable, Sendable {
+        package var id: String
+        package var groups: [String]
+        package var uses: Int
+        package var used: Int
+        /// Nil: never. 0: expired, and about to be closed.
+        package var expiresInSeconds: Int?
+
+        package init(id: String, groups: [String], uses: Int, used: Int, expiresInSeconds: Int?) {
+            (self.id, self.groups, self.uses, self.used) = (id, groups, uses, used)
+            self.expiresInSeconds = expiresInSeconds
+        }
+    }
+
+    package struct Rule: Codable, Hashable, Sendable {
+        package var from: String
+        package var to: String
+        /// Empty: all traffic.
+        package var services: [String]
+
+        package init(from: String, to: String, services: [String]) {
+            (self.from, self.to, self.services) = (from, to, services)
+        }
+    }
+
+    package var managed: Bool
+    /// Nil without a roster, like the generation and the version.
+    package var admin: String?
+    package var generation: UInt32?
+    package var version: UInt64?
+    /// Why the members do not let this node in.
+    package var refusal: String?
+    package var machines: [Machine] = []
+    /// The open ones.
+    package var invitations: [Invitation] = []
+    package var rules: [Rule] = []
+
+    package init(managed: Bool) { self.managed = managed }
+
+    /// The members that have not stored this version or a later one.
+    package func machines(behind version: UInt64) -> [Machine] {
+        machines.filter { $0.liveness != nil && $0.state != "admin" && $0.version ?? 0 < version }
+    }
+}
+
+/// The part of `leasectl status` about a managed cluster.
+package struct AccessStatus: Codable, Hashable, Sendable {
+    package var admin: String?
+    /// The version of the roster on this node's disk.
+    package var version: UInt64?
+    /// Why the members do not let this node in, and what to do.
+    package var refusal: String?
+
+    package init(admin: String?, version: UInt64?, refusal: String?) {
+        (self.admin, self.version, self.refusal) = (admin, version, refusal)
+    }
+}
+
+/// The effect of a change of the roster.
+package struct AccessResult: Codable, Hashable, Sendable {
+    package var message = ""
+    /// What else the operator should know.
+    package var notes: [String] = []
+    package var dryRun: Bool
+    package var changed: Bool
+    package var version: UInt64
+    /// The members that have not stored the change yet.
+    package var behind: [AccessInfo.Machine] = []
+    /// The names of all listed machines, after `accessEnable` and a recovery.
+    package var listed: [String]?
+    package var invitation: String?
+    package var token: String?
+    package var recoveryCode: String?
+
+    package init(dryRun: Bool, changed: Bool, version: UInt64) {
+        (self.dryRun, self.changed, self.version) = (dryRun, changed, version)
+    }
+}
+
+// MARK: Parameters
+
+package struct RecoveryRequest: Codable, Hashable, Sendable {
+    /// `accessEnable` makes one if it is nil.
+    package var recoveryCode: String?
+    /// Even if this node may have missed a removal.
+    package var force: Bool?
+    package var dryRun: Bool?
+
+    package init(recoveryCode: String?, force: Bool? = nil, dryRun: Bool?) {
+        (self.recoveryCode, self.force, self.dryRun) = (recoveryCode, force, dryRun)
+    }
+}
+
+package struct InvitationRequest: Codable, Hashable, Sendable {
+    package var groups: [String]?
+    package var uses: Int?
+    /// A duration, or `never`.
+    package var expires: String?
+    package var dryRun: Bool?
+
+    package init(groups: [String]? = nil, uses: Int? = nil, expires: String? = nil, dryRun: Bool? = nil) {
+        (self.groups, self.uses, self.expires, self.dryRun) = (groups, uses, expires, dryRun)
+    }
+}
+
+package struct InvitationChoice: Codable, Hashable, Sendable {
+    package var id: String
+    package var dryRun: Bool?
+
+    package init(id: String, dryRun: Bool?) { (self.id, self.dryRun) = (id, dryRun) }
+}
+
+package struct MachineRequest: Codable, Hashable, Sendable {
+    package var node: String
+    package var groups: [String]?
+    /// For the removal of the admin.
+    package var recoveryCode: String?
+    package var force: Bool?
+    package var dryRun: Bool?
+
+    package init(node: String, groups: [String]? = nil, force: Bool? = nil, dryRun: Bool?) {
+        (self.node, self.groups, self.force, self.dryRun) = (node, groups, force, dryRun)
+    }
+}
+
+package struct RuleRequest: Codable, Hashable, Sendable {
+    package var from: String
+    package var to: String
+    /// Nil: all traffic.
+    package var services: [String]?
+    package var remove: Bool?
+    package var dryRun: Bool?
+
+    package init(from: String, to: String, services: [String]?, remove: Bool?, dryRun: Bool?) {
+        (self.from, self.to, self.services, self.remove, self.dryRun) = (from, to, services, remove, dryRun)
+    }
+}

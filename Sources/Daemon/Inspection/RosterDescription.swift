@@ -1,0 +1,42 @@
+internal import Addressing
+package import ControlAPI
+package import LeaseLedger
+
+extension AccessInfo {
+    /// Describes the roster that applies to a table. It has no pending machines.
+    /// - Parameter isKnown: whether a member's stamp is that of this roster or of an earlier version.
+    package init(
+        _ table: RecordTable, time: ClusterTime, liveness: (NodeID) -> Liveness, isKnown: (RosterStamp) -> Bool
+    ) {
+        self.init(managed: table.authority != nil)
+        guard let roster = table.authority?.roster, let policy = table.policy else { return }
+        (generation, version) = (roster.appointment.generation, roster.version)
+        for node in Set(table.all.map(\.nodeID)).union(roster.machines.keys) {
+            let (listed, record) = (roster.machines[node], table[node]?.record)
+            let name = [listed?.name, record?.name].compactMap(\.self).first { !$0.isEmpty } ?? node.short
+            if node == roster.admin { admin = name }
+            var row = Machine(
+                node: name, nodeID: "\(node)",
+                state: node == roster.admin ? "admin" : listed == nil ? "invited" : "listed")
+            row.groups = policy.groups[node] ?? []
+            row.subnet = (table.standingClaim(of: node)?.claim.subnet ?? listed?.subnet)?.description
+            row.invitation = (listed?.invitation ?? record?.access?.voucher?.invitation)?.hexadecimal
+            (row.address, row.liveness) = (record?.endpoint.description, liveness(node))
+            if let stamp = record?.access?.stamp, isKnown(stamp) { row.version = stamp.version }
+            machines.append(row)
+        }
+        machines.sort { ($0.node, $0.nodeID) < ($1.node, $1.nodeID) }
+        machines += roster.removals.map {
+            Machine(node: $0.name.isEmpty ? $0.nodeID.short : $0.name, nodeID: "\($0.nodeID)", state: "removed")
+        }
+        invitations = roster.invitations.filter { $0.state == .open }.map { invitation in
+            Invitation(
+                id: invitation.id.hexadecimal, groups: invitation.groups, uses: Int(invitation.uses),
+                used: roster.users(of: invitation.id, in: table).count,
+                expiresInSeconds: invitation.expires.map { max(0, Int(($0 - time).components.seconds)) })
+        }
+        rules = roster.rules.map {
+            Rule(from: policy.name(of: $0.from), to: policy.name(of: $0.to), services: $0.services.map(\.description))
+        }
+    }
+}

@@ -1,0 +1,42 @@
+package import LeaseLedger
+package import POSIX
+
+/// The beginning of <state-dir>/keys. The key ring follows it.
+///
+///     open cluster:     "FLKR" · format 1
+///     managed cluster:  "FLKR" · format 2 · length 4 · `AccessState`
+///
+/// Earlier releases refuse format 2. They would gossip under the door key, which removed machines know.
+package enum KeysFile {
+    private static let magic = Array("FLKR".utf8)
+
+    package static func file(in stateDirectory: String) -> SecretFile {
+        SecretFile(path: stateDirectory + "/keys", longest: 3 * Roster.longest)
+    }
+
+    package static func writeHeader(_ access: AccessState?, to writer: inout ByteWriter) {
+        writer.raw(magic + [access == nil ? 1 : 2])
+        guard let bytes = access?.encoded else { return }
+        writer.integer(UInt32(bytes.count))
+        writer.raw(bytes)
+    }
+
+    package static func readHeader(_ reader: inout ByteReader) throws(DecodingFailure) -> AccessState? {
+        guard Array(try reader.slice(magic.count)) == magic else { throw .valueOutOfRange }
+        switch try reader.integer(UInt8.self) {
+        case 1: return nil
+        case 2: return try AccessState(encoded: try reader.slice(Int(clamping: try reader.integer(UInt32.self))))
+        case let format: throw .unknownFormat(format)
+        }
+    }
+
+    /// The roster that applies to a database, for commands that run while feltd is down. Nil in an open cluster.
+    package static func authority(besideDatabase database: String, _ state: StoredState) -> Authority? {
+        var reader = ByteReader((try? file(in: Files.parent(of: database)).read()) ?? [])
+        let access = try? readHeader(&reader)
+        guard let clusterID = state.clusterID, access != nil || state.own?.record?.record.access?.stamp != nil else {
+            return nil
+        }
+        return Authority(access?.unverifiedRoster) { NodeIdentity.verify($0, of: $1, by: $2, clusterID: clusterID) }
+    }
+}

@@ -1,0 +1,88 @@
+import Addressing
+import Gossip
+import LeaseLedger
+import Simulation
+import Testing
+
+@Suite struct RosterTests {
+    private let identity = ModelCryptography.identity(NodeID(bits: 1))
+    private let situation = AccessKeeper.Situation(
+        table: RecordTable(), time: .zero, isSynchronised: true, hasMajority: true)
+    private var keeper: AccessKeeper
+
+    init() throws {
+        keeper = AccessKeeper(identity: identity, name: "hq", crypto: ModelCryptography(identity), stored: nil)
+        try change(.enable(recoverySeed: SimulatedCluster.recoverySeed))
+    }
+
+    private mutating func change(_ change: AccessChange, isSaved: Bool = true) throws {
+        guard let edition = try keeper.draft(change, RecordTable()) else { return }
+        for input in [.propose(edition), .saved(succeeded: isSaved)] as [AccessKeeper.Input] {
+            _ = keeper.handle(input, situation, at: .zero)
+        }
+    }
+
+    private mutating func answers(to message: DoorMessage, from host: UInt32) -> [DoorMessage] {
+        keeper.handle(
+            .message(message, from: Endpoint(address: .v4(IPv4Address(bits: host)), port: 1)), situation, at: .zero
+        )
+        .compactMap { if case .send(let answer, _) = $0 { answer } else { nil } }
+    }
+
+    private var knock: DoorMessage {
+        var knock = Knock(publicKey: identity.publicKey, agreementKey: identity.publicKey, name: "hq", voucher: nil)
+        knock.signature = identity.sign(knock.signedBytes)
+        return .knock(knock)
+    }
+
+    @Test func `no prefix of a signature begins another`() {
+        let prefixes = AccessPurpose.allCases.map { $0.message([]) }
+        for prefix in prefixes { #expect(prefixes.count { $0.starts(with: prefix) } == 1) }
+    }
+
+    @Test mutating func `a change that the disk refuses is not published`() throws {
+        let before = (keeper.signed, keeper.keys)
+        try change(.remove(NodeID(bits: 2)), isSaved: false)
+        #expect(keeper.signed == before.0 && keeper.keys == before.1)
+    }
+
+    @Test mutating func `a service is removed wherever it was added`() throws {
+        func rule(_ services: AllowRule.Service...) -> AllowRule {
+            AllowRule(from: .group("shops"), to: .all, services: services)
+        }
+        for added in [rule(.tcp(80...80), .icmp), rule(.icmp, .udp(53...53)), rule(.icmp)] { try change(.allow(added)) }
+        try change(.disallow(rule(.icmp, .udp(53...53))))
+        #expect(keeper.roster?.rules == [.everything, rule(.tcp(80...80))])
+        let unchanged = keeper
+        for missing in [rule(), rule(.icmp)] {
+            #expect(throws: AccessError.noSuchRule) { try unchanged.draft(.disallow(missing), RecordTable()) }
+        }
+    }
+
+    @Test(arguments: ["", "tcp/", "tcp/0", "tcp/65536", "tcp/9-8", "tcp/1-", "icmp/8", "5432", "sctp/1", "tcp/1; drop"])
+    func `a wrong service is refused`(text: String) { #expect(AllowRule.Service(parsing: text) == nil) }
+
+    @Test func `fields of a later release are kept, and its rules allow nothing`() throws {
+        let roster = try #require(keeper.roster)
+        // An unknown tag, a rule with an unknown party, and a rule with a further condition.
+        let bytes = roster.encoded + [99, 0, 1, 7] + [4, 0, 3, 9, 0, 0] + [4, 0, 4, 0, 0, 0, 1]
+        let later = try Roster(encoded: bytes[...])
+        #expect(later.rules == roster.rules && later.encoded == bytes)
+    }
+
+    @Test mutating func `pages go only to the address that got the grant`() throws {
+        guard case .grant(_, _, let ticket, _) = answers(to: knock, from: 1).first else { throw AccessError.notManaged }
+        let (here, elsewhere) = (
+            answers(to: .want(ticket: ticket, pages: .max), from: 1),
+            answers(to: .want(ticket: ticket, pages: .max), from: 2)
+        )
+        #expect(here.count == 1 && elsewhere.isEmpty)
+    }
+
+    @Test mutating func `a flood of knocks costs little, and keeps no other machine out`() {
+        var answered = 0
+        for _ in 0..<1_000 { answered += answers(to: knock, from: 1).count }
+        let other = answers(to: knock, from: 2)
+        #expect(answered == 64 && other.count == 1)
+    }
+}

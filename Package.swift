@@ -119,7 +119,8 @@ let package = Package(
             name: "Simulation", dependencies: ["Addressing", "LeaseLedger", "Gossip"],
             path: "Sources/Proof/Simulation"),
         .executableTarget(
-            name: "Exploration", dependencies: ["Addressing", "LeaseLedger"], path: "Sources/Proof/Exploration"),
+            name: "Exploration", dependencies: ["Addressing", "LeaseLedger", "Gossip", "Simulation"],
+            path: "Sources/Proof/Exploration"),
         .executableTarget(
             name: "felt-sim", dependencies: ["Simulation", argumentParser],
             path: "Sources/Proof/felt-sim", exclude: ["scenarios.sh"]),

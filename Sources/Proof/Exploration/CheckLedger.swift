@@ -9,10 +9,10 @@ internal import Glibc
         var arguments = CommandLine.arguments.dropFirst()
         let sets = ["quick": Scenarios.quick, "deep": Scenarios.deep, "mutants": Scenarios.mutants]
         let chosen = arguments.first.flatMap { sets[$0] }
-        if chosen != nil { arguments.removeFirst() }
+        let set = chosen == nil ? "quick" : arguments.removeFirst()
         let part = arguments.popFirst() ?? ""
         let limit = arguments.popFirst().flatMap { Int($0) }
-        var isSound = true
+        var isSound = try AccessSearch.run(set, part: part)
         for var scenario in chosen ?? Scenarios.quick where scenario.name.contains(part) {
             if let limit { scenario.mostStates = limit }
             let isMutant = scenario.mutant != nil

@@ -1,0 +1,124 @@
+internal import Addressing
+internal import Gossip
+internal import LeaseLedger
+internal import Simulation
+
+/// An honest machine between two steps of the search: what is on its disk. Each step starts the real `AccessKeeper` and
+/// `LeaseLedger` from it, so every step is also a restart.
+struct AccessMachine: Hashable {
+    let index: Int
+    var state: AccessState?
+    var records: Set<SignedRecord> = []
+    /// Whether it has ever applied a roster that removes the thief.
+    var hasHeard = false
+
+    static func identity(_ index: Int) -> LeaseLedger.Identity {
+        ModelCryptography.identity(NodeID(bits: UInt128(index + 1) << 96))
+    }
+
+    static func endpoint(_ index: Int) -> Endpoint {
+        Endpoint(address: .v4(IPv4Address(bits: UInt32(index + 1))), port: 1)
+    }
+
+    static func record(_ index: Int, voucher: Voucher? = nil) -> SignedRecord {
+        let (identity, endpoint) = (identity(index), endpoint(index))
+        var record = NodeRecord(
+            nodeID: identity.nodeID, publicKey: identity.publicKey, version: RecordVersion(sequence: 1, runNonce: 1),
+            name: "m\(index)", fingerprint: 0, endpoint: endpoint, publicIP: endpoint.address, backend: .hostGateway,
+            software: "")
+        record.access = NodeAccess(voucher: voucher)
+        return SignedRecord(record, sign: identity.sign)
+    }
+}
+
+/// A machine during a step.
+struct RunningMachine {
+    private var stored: AccessMachine
+    private(set) var keeper: AccessKeeper
+    private(set) var ledger: LeaseLedger
+    private let mutant: AccessMutant?
+    private let stolen: NodeID
+    private var now = Instant.zero
+
+    init(_ machine: AccessMachine, pool: SubnetPool, stolen: NodeID, mutant: AccessMutant?) {
+        let identity = AccessMachine.identity(machine.index)
+        (stored, self.stolen, self.mutant) = (machine, stolen, mutant)
+        keeper = AccessKeeper(
+            identity: identity, name: "m\(machine.index)", crypto: ModelCryptography(identity, mutant: mutant),
+            stored: machine.state)
+        ledger = LeaseLedger(
+            identity: identity, pool: pool, own: AccessMachine.record(machine.index).record, reserved: 1)
+        _ = ledger.handle(.restored(Array(machine.records)), at: now)
+        applyRoster()
+    }
+
+    var index: Int { stored.index }
+    var nodeID: NodeID { ledger.own.nodeID }
+    var edition: Edition? { keeper.signed.map { Edition($0, keys: keeper.keys) } }
+    /// What it gossips.
+    var records: [SignedRecord] { ledger.table.all + [AccessMachine.record(index, voucher: stored.state?.voucher)] }
+
+    var disk: AccessMachine {
+        var disk = stored
+        disk.records = Set(ledger.table.all)
+        return disk
+    }
+
+    private mutating func applyRoster() {
+        if keeper.roster?.hasRemoved(stolen) == true { stored.hasHeard = true }
+        if mutant != .trustsFirstHop, let authority = keeper.authority {
+            _ = ledger.handle(.authority(authority), at: now)
+        }
+    }
+
+    /// - Returns: its answers.
+    @discardableResult mutating func handle(_ input: AccessKeeper.Input) -> [DoorMessage] {
+        let situation = AccessKeeper.Situation(
+            table: ledger.table, time: .zero, isSynchronised: true, hasMajority: true)
+        var answers: [DoorMessage] = []
+        for effect in keeper.handle(input, situation, at: now) {
+            switch effect {
+            case .send(let message, _): answers.append(message)
+            case .save(let state):
+                stored.state = state
+                answers += handle(.saved(succeeded: true))
+            case .applied: applyRoster()
+            case .spread, .show, .refused: break
+            }
+        }
+        return answers
+    }
+
+    mutating func change(_ change: AccessChange) {
+        if let edition = try? keeper.draft(change, ledger.table) { handle(.propose(edition)) }
+    }
+
+    mutating func review() {
+        keeper.noteChange(now)
+        now = now + .seconds(1)
+        handle(.tick)
+    }
+
+    mutating func merge(_ records: [SignedRecord]) {
+        for record in records where record.nodeID != nodeID && ledger.accepts(record, lastHeard: nil, at: now) {
+            _ = ledger.handle(.record(record), at: now)
+        }
+    }
+
+    /// Compares rosters at the door, until neither has an answer.
+    mutating func call(_ other: inout RunningMachine) {
+        if mutant == .rotatesDoorKey, keeper.keys != other.keeper.keys, !keeper.keys.isEmpty, !other.keeper.keys.isEmpty
+        {
+            return
+        }
+        var messages = [keeper.opener(for: AccessMachine.endpoint(other.index), at: now)].compactMap(\.self)
+        while !messages.isEmpty { messages = receive(other.receive(messages, from: index), from: other.index) }
+    }
+
+    mutating func receive(_ messages: [DoorMessage], from sender: Int) -> [DoorMessage] {
+        messages.flatMap { message -> [DoorMessage] in
+            if mutant == .ignoresForks, keeper.isAdmin, case .grant = message { return [] }
+            return handle(.message(message, from: AccessMachine.endpoint(sender)))
+        }
+    }
+}

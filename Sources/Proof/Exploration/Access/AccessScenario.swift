@@ -1,0 +1,72 @@
+internal import Gossip
+internal import LeaseLedger
+internal import Simulation
+
+/// A small managed cluster with a thief. Machines 0 to 2 are listed, machine 3 holds an invitation, and machine 4 is
+/// stolen. The admin is machine 0, unless it is the stolen one.
+struct AccessScenario {
+    enum Loot {
+        case listedMachine
+        /// It has joined while the admin was off, so its invitation is still open.
+        case invitedMachine
+        case admin
+    }
+
+    /// Each happens at most once, in any order.
+    enum Command: Hashable {
+        /// Also removes the thief's second identity if that is listed: `node remove` names it.
+        case removeThief
+        case remove(Int)
+        case rotate(UInt64)
+        case allow(UInt16)
+        /// The admin's disk goes back to the beginning.
+        case restoreAdmin
+        /// Removes the stolen admin with the recovery code, on this machine.
+        case recover(Int)
+    }
+
+    let name: String
+    let loot: Loot
+    let commands: [Command]
+    /// Whether machine 3 takes part.
+    var hasNewcomer = false
+
+    static let rotations = AccessScenario(
+        name: "access: removal and rotations", loot: .listedMachine, commands: [.removeThief, .rotate(1), .rotate(2)])
+    static let invited = AccessScenario(
+        name: "access: removal of an invited machine", loot: .invitedMachine, commands: [.removeThief])
+    static let restored = AccessScenario(
+        name: "access: the admin's disk is restored", loot: .listedMachine,
+        commands: [.removeThief, .restoreAdmin, .allow(1), .allow(2)])
+
+    static let quick = [
+        rotations, invited, restored,
+        AccessScenario(
+            name: "access: a join beside a removal", loot: .listedMachine, commands: [.removeThief], hasNewcomer: true),
+        AccessScenario(
+            name: "access: two removals and a restored disk", loot: .listedMachine,
+            commands: [.removeThief, .restoreAdmin, .remove(2)]),
+        AccessScenario(
+            name: "access: stolen admin, two recoveries", loot: .admin, commands: [.recover(0), .recover(1)]),
+    ]
+
+    static let deep = [
+        AccessScenario(
+            name: "access: two invited machines and a rotation", loot: .invitedMachine,
+            commands: [.removeThief, .rotate(1)], hasNewcomer: true),
+        AccessScenario(
+            name: "access: stolen admin and a join", loot: .admin, commands: [.recover(0), .recover(1), .rotate(1)],
+            hasNewcomer: true),
+    ]
+
+    /// Where the search must find a mutant, and by which property.
+    static func trap(for mutant: AccessMutant) -> (scenario: AccessScenario, fault: AccessSearch.Fault) {
+        switch mutant {
+        case .keepsKey, .trustsKnock: (rotations, .givesKey)
+        case .trustsVoucher, .trustsFirstHop: (invited, .givesRoute)
+        case .trustsRoster, .trustsAppointment: (rotations, .othersRemove)
+        case .rotatesDoorKey: (rotations, .staysBehind)
+        case .ignoresForks: (restored, .diverges)
+        }
+    }
+}

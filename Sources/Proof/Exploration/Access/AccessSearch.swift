@@ -1,0 +1,283 @@
+internal import Addressing
+internal import Gossip
+internal import LeaseLedger
+internal import Simulation
+
+/// Searches every order of an operator's commands, meetings of two machines and a `Thief`'s moves, breadth first.
+///
+/// Machines that do not meet are off or cut off. A meeting is a whole exchange at the door, because a part of one changes
+/// nothing on a disk. Loss, delay and gossip's search for peers are the simulator's part.
+struct AccessSearch {
+    enum Fault: String {
+        case givesKey = "A1: a machine that has heard of the removal uses a key that the thief knows"
+        case givesRoute = "A1: a machine that has heard of the removal takes a record of the thief"
+        case othersRemove = "A2: a machine other than the admin removes a machine or revokes a claim"
+        case staysBehind = "A3: a member meets a member with a later roster, and does not catch up"
+        case diverges = "A4: the members meet again and again, and keep different rosters"
+    }
+
+    private struct World: Hashable {
+        /// Indexes of `machines`.
+        var disks: [Int]
+        /// The rosters whose keys the thief knows, as indexes of `editions`.
+        var loot: Set<Int> = []
+        var done: Set<AccessScenario.Command> = []
+    }
+
+    private enum Move: Hashable {
+        case command(AccessScenario.Command)
+        case review, thiefGossips
+        case thiefForges(kind: Int, victim: Int)
+        case thiefReplays(edition: Int)
+    }
+
+    /// What follows from a disk alone.
+    private struct Facts {
+        let disk: AccessMachine
+        let edition: Int?
+        /// Whether one of the thief's knocks gets the keys.
+        let opensToThief: Bool
+        let faults: [Fault]
+    }
+
+    private static let stolen = 4
+    private static let seeds = (thief: ModelCryptography.seed(101), newcomer: ModelCryptography.seed(102))
+
+    private let scenario: AccessScenario
+    private let mutant: AccessMutant?
+    private let thief = Thief(AccessMachine.identity(stolen), invitationSeed: seeds.thief)
+    private let pool: SubnetPool
+    private var machines: [Facts] = []
+    private var machineIndexes: [AccessMachine: Int] = [:]
+    private var editions: [Edition] = []
+    private var moves: [Int: [Move: Int]] = [:]
+    private var meetings: [[Int]: [Int]] = [:]
+    private var first: [Int] = []
+
+    private(set) var states = 0
+    /// The shortest trace to each violated property.
+    private(set) var faults: [Fault: [String]] = [:]
+
+    /// - Parameter wanted: the search ends when it has found this fault. Nil: at any fault.
+    init(_ scenario: AccessScenario, mutant: AccessMutant? = nil, until wanted: Fault? = nil) throws {
+        (self.scenario, self.mutant) = (scenario, mutant)
+        pool = try SubnetPool(network: IPv4Block(parsing: "10.0.0.0/16"), subnetLength: 24)
+        for disk in found() { first.append(intern(disk)) }
+        var queue = [(world: looted(World(disks: first)), parent: 0, step: "")]
+        var seen: Set = [queue[0].world]
+        while states < queue.count, wanted.map({ faults[$0] == nil }) ?? faults.isEmpty {
+            let world = queue[states].world
+            for fault in check(world) where faults[fault] == nil {
+                faults[fault] = sequence(first: states) { queue[$0].parent }.prefix { $0 > 0 }.map { queue[$0].step }
+                    .reversed()
+            }
+            for (next, step) in successors(of: world) where seen.insert(next).inserted {
+                queue.append((next, states, step()))
+            }
+            states += 1
+        }
+    }
+
+    private func start(_ disk: AccessMachine) -> RunningMachine {
+        RunningMachine(disk, pool: pool, stolen: thief.nodeIDs[0], mutant: mutant)
+    }
+
+    /// The disks after `access enable` and the invitations.
+    private func found() -> [AccessMachine] {
+        let members = [0, 1, 2] + (scenario.loot == .invitedMachine ? [] : [Self.stolen])
+        let records = Set(members.map { AccessMachine.record($0) })
+        var admin = start(AccessMachine(index: scenario.loot == .admin ? Self.stolen : 0, records: records))
+        admin.change(.enable(recoverySeed: SimulatedCluster.recoverySeed))
+        admin.change(.invite(Roster.Invitation(key: Self.seeds.newcomer)))
+        if scenario.loot == .invitedMachine { admin.change(.invite(Roster.Invitation(key: Self.seeds.thief, uses: 2))) }
+        var disks = (0...2).map { index in
+            var member = start(AccessMachine(index: index, records: records))
+            if index != admin.index { admin.call(&member) }
+            return index == admin.index ? admin.disk : member.disk
+        }
+        if scenario.hasNewcomer, let anchor = admin.keeper.anchor, case let identity = AccessMachine.identity(3) {
+            let voucher = ModelCryptography(identity).voucher(for: identity.nodeID, invitationSeed: Self.seeds.newcomer)
+            disks.append(AccessMachine(index: 3, state: AccessState(anchor: anchor, voucher: voucher)))
+        }
+        return disks
+    }
+
+    // MARK: Steps
+
+    private mutating func successors(of world: World) -> [(World, () -> String)] {
+        var found: [(World, () -> String)] = []
+        for (index, disk) in world.disks.enumerated() {
+            for move in possibleMoves(on: index, world) {
+                var next = world
+                if case .command(let command) = move { next.done.insert(command) }
+                next.disks[index] = make(move, on: disk)
+                if next != world { found.append((looted(next), { "m\(index): \(move)" })) }
+            }
+            for other in world.disks.indices where other != index {
+                var next = world
+                meet(index, other, &next.disks)
+                if next != world { found.append((looted(next), { "m\(index) meets m\(other)" })) }
+            }
+        }
+        return found
+    }
+
+    private func possibleMoves(on index: Int, _ world: World) -> [Move] {
+        var moves = [Move.review] + world.loot.sorted().map { .thiefReplays(edition: $0) }
+        for kind in 0..<3 { moves += (0..<3).map { .thiefForges(kind: kind, victim: $0) } }
+        if thiefKnowsKey(of: world.disks[index], world) { moves.append(.thiefGossips) }
+        for command in scenario.commands where !world.done.contains(command) {
+            let place = if case .recover(let place) = command { place } else { 0 }
+            if place == index { moves.append(.command(command)) }
+        }
+        return moves
+    }
+
+    private mutating func make(_ move: Move, on disk: Int) -> Int {
+        if move == .command(.restoreAdmin) { return first[0] }
+        if let known = moves[disk]?[move] { return known }
+        var machine = start(machines[disk].disk)
+        let roster = machine.keeper.roster ?? editions[0].roster
+        func press(_ edition: Edition) {
+            let key = AccessMachine.identity(machine.index).publicKey
+            _ = machine.receive(
+                thief.delivery(of: edition, to: key, anchor: editions[0].stamp.anchor), from: Self.stolen)
+        }
+        switch move {
+        case .review: machine.review()
+        case .thiefGossips: machine.merge(thiefRecords(roster))
+        case .thiefReplays(let edition): press(editions[edition])
+        case .thiefForges(let kind, let victim):
+            press(thief.editions(roster, removing: AccessMachine.identity(victim).nodeID)[kind])
+        case .command(let command): for change in changes(command, roster) { machine.change(change) }
+        }
+        let next = intern(machine.disk)
+        moves[disk, default: [:]][move] = next
+        return next
+    }
+
+    private func changes(_ command: AccessScenario.Command, _ roster: Roster) -> [AccessChange] {
+        let alias: [AccessChange] = roster.machines[thief.nodeIDs[1]] == nil ? [] : [.remove(thief.nodeIDs[1])]
+        return switch command {
+        case .removeThief: [.remove(thief.nodeIDs[0])] + alias
+        case .recover: [.recover(recoverySeed: SimulatedCluster.recoverySeed, removing: thief.nodeIDs[0])] + alias
+        case .remove(let index): [.remove(AccessMachine.identity(index).nodeID)]
+        case .rotate(let number): [.keys([ModelCryptography.seed(number)])]
+        case .allow(let port): [.allow(AllowRule(from: .all, to: .all, services: [.tcp(port...port)]))]
+        case .restoreAdmin: []
+        }
+    }
+
+    private func thiefRecords(_ roster: Roster) -> [SignedRecord] {
+        thief.records(roster, claiming: nil, at: AccessMachine.endpoint(Self.stolen))
+    }
+
+    private mutating func meet(_ caller: Int, _ called: Int, _ disks: inout [Int]) {
+        let pair = [disks[caller], disks[called]]
+        if meetings[pair] == nil {
+            var (one, other) = (start(machines[pair[0]].disk), start(machines[pair[1]].disk))
+            one.call(&other)
+            if one.keeper.keys == other.keeper.keys { other.merge(one.records) }
+            let after = [intern(one.disk), intern(other.disk)]
+            meetings[pair] = after
+        }
+        if let after = meetings[pair] { (disks[caller], disks[called]) = (after[0], after[1]) }
+    }
+
+    /// The thief knocks everywhere after every step.
+    private func looted(_ world: World) -> World {
+        var world = world
+        world.loot.formUnion(world.disks.compactMap { machines[$0].opensToThief ? machines[$0].edition : nil })
+        return world
+    }
+
+    private func edition(of disk: Int) -> Edition? { machines[disk].edition.map { editions[$0] } }
+
+    private func thiefKnowsKey(of disk: Int, _ world: World) -> Bool {
+        (edition(of: disk)?.keys ?? []).contains { key in
+            key == Thief.ownKey || world.loot.contains { editions[$0].keys.contains(key) }
+        }
+    }
+
+    // MARK: Properties
+
+    private mutating func intern(_ disk: AccessMachine) -> Int {
+        if let known = machineIndexes[disk] { return known }
+        var machine = start(disk)
+        var (faults, opens) = ([Fault](), false)
+        if let edition = machine.edition, case let roster = edition.roster {
+            if !editions.contains(edition) { editions.append(edition) }
+            opens = machine.receive(thief.knocks(roster), from: Self.stolen).contains { !thief.keys(in: $0).isEmpty }
+            // Even from a member that passes them on. Without a record, a node has no route and no vote.
+            machine.merge(thiefRecords(roster))
+            if disk.hasHeard, thief.nodeIDs.contains(where: { machine.ledger.table[$0] != nil }) {
+                faults.append(.givesRoute)
+            }
+            let revokes = thief.revocations(of: machine.nodeID, epoch: 1, at: .zero).contains {
+                machine.ledger.accepts($0, at: .zero)
+            }
+            let isThiefAdmin = scenario.loot == .admin && edition.stamp.generation == 1
+            if !isThiefAdmin, revokes || edition.keys == [Thief.ownKey] { faults.append(.othersRemove) }
+        }
+        machines.append(
+            Facts(
+                disk: disk, edition: machine.edition.flatMap(editions.firstIndex), opensToThief: opens, faults: faults))
+        machineIndexes[disk] = machines.count - 1
+        return machines.count - 1
+    }
+
+    private mutating func check(_ world: World) -> [Fault] {
+        var faults = world.disks.flatMap { machines[$0].faults }
+        if world.disks.contains(where: { machines[$0].disk.hasHeard && thiefKnowsKey(of: $0, world) }) {
+            faults.append(.givesKey)
+        }
+        // Until the recovery, a stolen admin can split the cluster.
+        guard scenario.loot != .admin || world.disks.contains(where: { machines[$0].disk.hasHeard }) else {
+            return faults
+        }
+        let pairs = world.disks.indices.flatMap { one in world.disks.indices.filter { $0 != one }.map { (one, $0) } }
+        for (one, other) in pairs where scenario.loot != .admin && !world.done.contains(.restoreAdmin) {
+            var disks = world.disks
+            meet(one, other, &disks)
+            if !agree([disks[one], disks[other]]) { faults.append(.staysBehind) }
+        }
+        var disks = world.disks
+        for _ in 0..<4 { for (one, other) in pairs { meet(one, other, &disks) } }
+        return agree(disks) ? faults : faults + [.diverges]
+    }
+
+    /// Whether all machines that the latest roster admits hold that roster and its keys.
+    private func agree(_ disks: [Int]) -> Bool {
+        guard let latest = disks.compactMap(edition).max(by: { $0.stamp < $1.stamp }) else { return true }
+        return disks.allSatisfy { disk in
+            let machine = machines[disk].disk
+            return edition(of: disk)?.stamp == latest.stamp
+                || !latest.roster.admits(AccessMachine.identity(machine.index).nodeID, voucher: machine.state?.voucher)
+                { _, _, _ in true }
+        }
+    }
+}
+
+extension AccessSearch {
+    /// Runs the scenarios of `quick`, `deep` or `mutants` whose names contain the part, and prints a line for each.
+    /// - Returns: whether all properties hold, and all mutants are found.
+    static func run(_ set: String, part: String) throws -> Bool {
+        var isSound = true
+        for mutant in AccessMutant.allCases where set == "mutants" && "access: \(mutant)".contains(part) {
+            let (scenario, fault) = AccessScenario.trap(for: mutant)
+            let trace = try AccessSearch(scenario, mutant: mutant, until: fault).faults[fault]
+            print(
+                trace.map { "access: \(mutant) breaks \(fault.rawValue) \($0)" }
+                    ?? "WRONG: access: \(mutant) was not caught")
+            isSound = isSound && trace != nil
+        }
+        for scenario in ["quick": AccessScenario.quick, "deep": AccessScenario.deep][set] ?? []
+        where scenario.name.contains(part) {
+            let search = try AccessSearch(scenario)
+            print("\(scenario.name): \(search.states) states" + (search.faults.isEmpty ? " (all), no fault" : ""))
+            for (fault, trace) in search.faults { print("WRONG: \(fault.rawValue) \(trace)") }
+            isSound = isSound && search.faults.isEmpty
+        }
+        return isSound
+    }
+}

@@ -333,7 +333,7 @@ enum Redaction {
     }
 
     private static func isSecret(_ word: Substring) -> Bool {
-        if word.contains("felt1-") { return true }
+        if ["felt1-", "felt2-", "felt-recovery-"].contains(where: { word.contains($0) }) { return true }
         // A path is long and has slashes too, but no part of it is as long as a key.
         let parts = word.split(separator: "/")
         if word.hasPrefix("/"), parts.allSatisfy({ $0.utf8.count < shortestBase64 }) { return false }

@@ -155,7 +155,8 @@ struct KeyRemove: ParsableCommand {
         guard id != ring.sealing, ring.keys.contains(where: { $0.id == id }) else { return }
         let remaining = Set(ring.keys.map(\.id)).subtracting([id])
         let absent = ring.nodes.filter { $0.liveness.isLive != true && remaining.isDisjoint(with: $0.keys) }
-        guard !absent.isEmpty else { return }
+        // In a managed cluster they return by themselves.
+        guard !absent.isEmpty, try options.connect().call(ControlMethods.status).access == nil else { return }
         Console.note(
             "off now, and locked out without key \(id): \(absent.map(\.node).joined(separator: ", ").shown); to let "
                 + "one back in, pass the output of `leasectl token` to `feltd up --join -` there")

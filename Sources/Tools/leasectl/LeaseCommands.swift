@@ -176,8 +176,10 @@ struct Revoke: ParsableCommand {
 
 struct NodeCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "node", abstract: "Replace, forget or ban a node.",
-        subcommands: [ReplaceNode.self, ForgetNode.self, NodeBan.self])
+        commandName: "node", abstract: "Replace, forget, ban, remove, approve or group a node.",
+        subcommands: [
+            ReplaceNode.self, ForgetNode.self, NodeBan.self, RemoveNode.self, ApproveNode.self, NodeGroups.self,
+        ])
 }
 
 struct ReplaceNode: ParsableCommand {
@@ -221,10 +223,11 @@ struct ForgetNode: ParsableCommand {
 struct NodeBan: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "ban",
-        abstract: "Shut out a stolen machine permanently.",
+        abstract: "Refuse a node's identity permanently.",
         discussion: """
             It also applies to a machine that is off, and when that machine returns. A ban cannot be undone for \
-            that identity. Rotate the key afterwards, because the machine has it.
+            that identity. Rotate the key afterwards, because the machine has it. After `leasectl access enable`, \
+            this does the same as `node remove`.
 
             Example: leasectl node ban shop3
             """)

@@ -34,7 +34,9 @@ internal import LeaseStore
             CommandGroup(
                 name: "Lease",
                 subcommands: [Reserve.self, Move.self, Release.self, Revoke.self, Leave.self, NodeCommand.self]),
-            CommandGroup(name: "Cluster", subcommands: [Token.self, Key.self]),
+            CommandGroup(
+                name: "Cluster",
+                subcommands: [Token.self, Key.self, AccessCommand.self, InviteCommand.self, Allow.self]),
             CommandGroup(
                 name: "Database",
                 subcommands: [BackupCommand.self, ExportCommand.self, ImportCommand.self, DatabaseCommand.self]),
@@ -90,7 +92,7 @@ enum Status {
         case let error as ControlError:
             switch error.code {
             case .notFound: notFound
-            case .conflict, .unhealthy: unhealthy
+            case .conflict, .unhealthy, .needsRecoveryCode: unhealthy
             case .poolExhausted: exhausted
             case .badRequest: usage
             case .unavailable: unreachable

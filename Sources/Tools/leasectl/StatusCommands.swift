@@ -217,6 +217,12 @@ struct ShowStatus: ParsableCommand {
             let text = "\(keys.sealing) seals, \(keys.keys.count) in the ring\(rest)"
             facts.append(("Keys", text, lacking == 0 ? .plain : .doubtful))
         }
+        if let access = status.access {
+            let text =
+                access.admin.map { "managed by \($0), roster version \(access.version ?? 0)" }
+                ?? "waiting for the roster"
+            facts.append(("Access", access.refusal ?? text, access.refusal == nil ? .plain : .bad))
+        }
         if let names = status.names, names.total > 0 {
             let text = "\(names.total) in \(names.suffix), \(names.own) on this node"
             facts.append(("Names", text, names.problems.isEmpty ? .plain : .doubtful))
@@ -346,7 +352,10 @@ struct Explain: ParsableCommand {
 struct Token: ParsableCommand {
     static let configuration = CommandConfiguration(
         abstract: "Print the secret with which a new node joins.",
-        discussion: "Example: ssh first leasectl token | feltd --join -")
+        discussion: """
+            After `leasectl access enable`, each call on the admin makes an invitation for one machine and 24 hours.
+            Example: ssh first leasectl token | feltd --join -
+            """)
     @OptionGroup(visibility: .hidden) var options: GlobalOptions
 
     func run() throws {

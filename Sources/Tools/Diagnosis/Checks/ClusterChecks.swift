@@ -100,6 +100,8 @@ enum ClusterChecks {
     // MARK: Unknown machines
 
     static func unknownKey(_ facts: Facts) -> Finding? {
+        // Removed machines keep trying, and members that are behind catch up by themselves.
+        guard facts.status?.access == nil else { return nil }
         guard let count = facts.counted["datagramsUnknownKey"], count > 0 else { return nil }
         return Finding(
             "key-unknown", what: "\(count) datagrams arrived that are sealed with a key that this node lacks",

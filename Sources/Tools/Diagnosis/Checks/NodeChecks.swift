@@ -25,6 +25,12 @@ enum DaemonChecks {
 
     static func notReady(_ facts: Facts) -> Finding? {
         guard let status = facts.status, !status.ready else { return nil }
+        if let refusal = status.access?.refusal {
+            return Finding(
+                "access-refused", what: refusal,
+                why: "The other machines exchange no leases and no packets with this one.",
+                fix: "leasectl access   # on the admin")
+        }
         guard status.state != "banned" else {
             let identity = "\(Files.parent(of: facts.store.path))/identity".asShellWord
             return Finding(

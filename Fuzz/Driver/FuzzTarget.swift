@@ -34,6 +34,10 @@ enum FuzzTarget: String, CaseIterable {
     case database
     /// Files in names.d, peers' lists of names, and saved lists.
     case names
+    /// A roster, the file that holds it, a recovery code, or a rule's service.
+    case roster
+    /// Messages under the door key.
+    case door
 
     /// Written once, before the fuzzer starts.
     nonisolated(unsafe) static var chosen = FuzzTarget.datagram
@@ -66,6 +70,8 @@ enum FuzzTarget: String, CaseIterable {
         case .row: RowDriver.run(bytes)
         case .database: DatabaseDriver.run(bytes)
         case .names: NameDriver.run(bytes)
+        case .roster: AccessDriver.roster(bytes)
+        case .door: AccessDriver.door(bytes)
         }
     }
 

@@ -69,6 +69,7 @@ enum Seeds {
         let token = JoinToken(key: key, clusterID: 7, seeds: [record.endpoint])
         try write(Array(token.text.utf8), "\(folder)/token", 0)
         try StoreSeeds.write(to: folder)
+        try AccessDriver.writeSeeds(to: folder)
     }
 
     static func write(_ bytes: [UInt8], _ folder: String, _ number: Int) throws {

@@ -1,6 +1,7 @@
 // Injects faults into a real daemon through LD_PRELOAD. Environment variables configure it:
 //
 //   FELT_FAULT_DIR=PATH      watches the files below PATH
+//   FELT_FAULT_NAME=TEXT     only the files whose names begin with TEXT
 //   FELT_FAULT_AT=N          ends the process before the N-th operation that changes a watched file (N >= 1)
 //   FELT_FAULT_TORN=1        carries out half of that operation first, if it is a write
 //   FELT_FAULT_POWER=1       undoes everything that was not synced before the process ends, like a power cut
@@ -79,6 +80,8 @@ static long number_in(const char *name) {
 static int is_watched(const char *path) {
     if (directory_length == 0 || strncmp(path, directory, directory_length) != 0) return 0;
     if (path[directory_length] != '/') return 0;
+    const char *name = getenv("FELT_FAULT_NAME");
+    if (name != NULL && strncmp(path + directory_length + 1, name, strlen(name)) != 0) return 0;
     size_t length = strlen(path);
     return !(length > 4 && strcmp(path + length - 4, "-shm") == 0);
 }

@@ -51,6 +51,21 @@ extension Binaries {
         try await upgrade(lab) { for node in lab.nodes where node.program == nil { try await node.expectNames("db") } }
     }
 
+    @Test func `access waits for the upgrade, and the former release does not start on a managed machine`() async throws
+    {
+        let lab = try await mixedCluster(Backend.vxlan.rawValue)
+        try await lab.waitConverged()
+        let refused = try lab.nodes[1].leasectl.run("access", "enable")
+        #expect(refused.status == .exited(5) && refused.errors.contains("older release runs on n1, n3"), "\(refused)")
+        try await upgrade(lab) {}
+        try await lab.enableRoster()
+        try lab.nodes[2].stop()
+        let former = try lab.nodes[2].namespace.attempt([Binaries.former("feltd")] + lab.nodes[2].feltdArguments)
+        #expect(former.status == .exited(64), "\(former)")
+        try await lab.nodes[2].bringUp()
+        try await lab.waitRoster()
+    }
+
     /// The former release on n1 founds the cluster. The new one on n2 joins with n1's token, and the former one on n3
     /// with n2's.
     private func mixedCluster(_ backend: String) async throws -> Lab {

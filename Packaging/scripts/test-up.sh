@@ -61,6 +61,18 @@ if [ -z "$former" ]; then
     on 1 'leasectl move --force --wait'
     until_true on 1 "$fits"
     step "podman's network on shop1 has followed a change of the subnet"
+    on 1 'leasectl access enable >/dev/null && leasectl node remove shop2 --force'
+    ip -n "$name-2" link delete cni0
+    on 2 'systemctl disable --now --quiet feltd && leasectl cleanup && rm -r /var/lib/felt /etc/felt/token /etc/felt/feltd.json'
+    refusal=$(on 2 "$join 2>&1 || echo status \$?")
+    [[ $refusal == *"only invited machines"*"status 1" ]] || { echo "$refusal" >&2; exit 1; }
+    on 2 '! systemctl is-active --quiet feltd'
+    step "shop2 is removed, and its old line is refused"
+    token=$(on 1 'leasectl invite --uses 2 -o name')
+    on 2 "echo $token | feltd up --join -"
+    on 2 "! grep -qF $token /etc/felt/token && systemctl restart feltd"
+    until_true on 2 'leasectl ping shop1'
+    step "shop2 has joined by invitation, and has not kept it"
     exit
 fi
 

@@ -1,5 +1,6 @@
 package import Addressing
 package import ControlAPI
+internal import Dataplane
 package import Glibc
 internal import POSIX
 
@@ -80,7 +81,7 @@ package struct ICMPPacket {
             UInt8(sequence >> 8),
             UInt8(sequence & 0xFF),
         ]
-        packet += Array("felt trace".utf8) + [UInt8](repeating: 0, count: padding)
+        packet += TestTraffic.echoText + [UInt8](repeating: 0, count: padding)
         // The kernel computes ICMPv6's checksum.
         guard family == .v4 else { return packet }
         var sum: UInt32 = 0
@@ -176,9 +177,8 @@ package enum EchoProbe {
 
 /// A UDP packet with a known text. Sent between containers of two machines, it shows where such packets are lost.
 package enum TestPacket {
-    /// traceroute(8) begins at this port. Nothing listens there.
-    package static let port: UInt16 = 33_434
-    package static let text = Array("felt test packet".utf8)
+    package static let port: UInt16 = TestTraffic.port
+    package static let text: [UInt8] = TestTraffic.datagramText
 
     /// - Parameter source: any address, even one that this machine does not have (IP_TRANSPARENT, which needs
     ///   CAP_NET_ADMIN). Nil lets the kernel choose.

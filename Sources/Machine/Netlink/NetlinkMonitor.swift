@@ -91,7 +91,7 @@ extension NetlinkMessage {
         // NFT_MSG_NEWRULE with an expression that may depend on the tunnel's packets being tracked.
         case 6 where ["\0ct\0", "\0conntrack\0", "\0state\0", "NAT\0"].contains(where: { payload.contains($0.utf8) }):
             true
-        case _ where family == 1 && table == ownTable + "-names": true
+        case _ where family == 1 && (table == ownTable + "-names" || table.hasPrefix(ownTable + "-access.")): true
         // firewalld removes and adds rules of its own table when its settings change.
         case let kind where family == 1 && table == "firewalld": [2, 5, 8].contains(kind)
         case let kind where family != 1:

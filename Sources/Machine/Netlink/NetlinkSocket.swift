@@ -337,12 +337,14 @@ package struct NetlinkSocket: ~Copyable {
 
     /// Like `change`, for nftables, which takes changes only between the two marks of a transaction.
     mutating func transact(
-        _ operation: String, _ type: Int, _ header: nfgenmsg, _ attributes: (UnsafeMutablePointer<nlmsghdr>) -> Void
+        _ operation: String, _ type: Int, _ header: nfgenmsg, flags: Int32 = 0,
+        _ attributes: (UnsafeMutablePointer<nlmsghdr>) -> Void
     ) throws(NetlinkError) {
         let mark = nfgenmsg(nfgen_family: 0, version: 0, res_id: UInt16(NFNL_SUBSYS_NFTABLES).bigEndian)
         // NFNL_MSG_BATCH_BEGIN and NFNL_MSG_BATCH_END.
         let sequence = appendRequest(Int(NLMSG_MIN_TYPE), flags: 0, mark) { _ in }
-        requests.append(type: type, flags: NLM_F_ACK, sequence: sequence, header: header, attributes: attributes)
+        requests.append(
+            type: type, flags: NLM_F_ACK | flags, sequence: sequence, header: header, attributes: attributes)
         requests.append(type: Int(NLMSG_MIN_TYPE) + 1, flags: 0, sequence: sequence, header: mark)
         try awaitAcknowledgement(operation, sequence)
     }

@@ -252,7 +252,8 @@ struct ClusterView: Sendable {
             StatusInfo.Note(subject: "\($0.change.object)", message: $0.reason)
         }
         if let problem = reconciler.rulesProblem {
-            failures.append(StatusInfo.Note(subject: "firewall", message: problem))
+            let subject = if case .unenforced = problem { "access" } else { "firewall" }
+            failures.append(StatusInfo.Note(subject: subject, message: "\(problem)"))
         }
         if let problem = reconciler.problem {
             failures.append(StatusInfo.Note(subject: "dataplane", message: problem))

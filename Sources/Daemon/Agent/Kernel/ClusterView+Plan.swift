@@ -51,6 +51,11 @@ extension ClusterView {
             dataplane, admitsOnlyMembers: context.configuration.filtersTunnels,
             allowed: context.configuration.allowedSources)
         situation.firewall?.filter?.clampsSegments = reconciler.hasSeenNarrowPath || !prober.routeMTUs.isEmpty
+        if gossip.ledger?.table.policy != nil, let access = planInput?.access {
+            situation.firewall?.enforce(
+                AccessRules(
+                    access, dataplane, probePort: context.bindPort, allowed: context.configuration.allowedSources))
+        }
         return situation
     }
 

@@ -74,9 +74,10 @@ extension Daemon {
         guard let goal = KernelGoal(view), case let input = goal.input else { return }
         lastGoal = goal
         let (worker, watch, members) = (context.dataplane, kernelWatch, context.firewall.members)
+        let disconnects = reconciler.mustDisconnect
         Task { [weak self] in
             let outcome = await worker.reconcile(
-                input, members: members, keepsUnknown: goal.keepsUnknown, depth: depth)
+                input, members: members, keepsUnknown: goal.keepsUnknown, depth: depth, disconnects: disconnects)
             var mayHaveMissed = false
             if case .success(let report) = outcome {
                 mayHaveMissed = watch.follow(

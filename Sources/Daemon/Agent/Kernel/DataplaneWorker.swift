@@ -17,13 +17,14 @@ actor DataplaneWorker {
     }
 
     func reconcile(
-        _ input: PlanInput, members: MemberSets, keepsUnknown: Bool, depth: Reconciler.Depth
+        _ input: PlanInput, members: MemberSets, keepsUnknown: Bool, depth: Reconciler.Depth, disconnects: Bool
     ) -> Result<ReconcileReport, DataplaneError> {
         Result { () throws(DataplaneError) in
             let driver = try openedDriver()
             // Before the routes, so that the answer to the first packet is let in.
             members.admit(input.ingress, keepsUnknown: keepsUnknown)
-            let updated = depth == .changes ? try? driver.update(input) : nil
+            let updated =
+                disconnects ? try driver.disconnect(input) : depth == .changes ? try? driver.update(input) : nil
             var report =
                 if let updated { updated } else {
                     try driver.reconcile(input, keepsUnknown: keepsUnknown, findsForeignRoutes: depth == .allRoutes)

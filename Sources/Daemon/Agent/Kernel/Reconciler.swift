@@ -115,7 +115,7 @@ struct Reconciler: Sendable {
     /// Why the kernel could not be changed at all.
     private(set) var problem: String?
     /// Why the firewall's rules are not in place.
-    private(set) var rulesProblem: String?
+    private(set) var rulesProblem: FirewallError?
     private(set) var lastRepair: Instant?
     private(set) var isReady = false
     /// It stays set, so that a path which comes and goes does not keep changing the firewall.
@@ -176,6 +176,9 @@ struct Reconciler: Sendable {
         case .running: isOutdated
         }
     }
+
+    /// Whether the firewall can neither enforce the allow rules nor drop the peers' packets.
+    var mustDisconnect: Bool { if case .unenforced(_, isBarred: false) = rulesProblem { true } else { false } }
 
     /// When `handle(.tick)` is due. Nil if nothing is pending.
     var nextDeadline: Instant? {
@@ -262,6 +265,8 @@ struct Reconciler: Sendable {
         work = .running(since: now, isRepair: isRepair, depth: depth)
         effects.append(.reconcile(depth))
         (isOutdated, depth, isRepair) = (false, .changes, false)
+        // Allow rules change even if the reconciliation fails.
+        if situation.firewall?.access != keptRules?.access { keepRules(situation, now) }
         // At the start nft runs beside the first reconciliation, unless the rules depend on the new devices.
         if !hasTriedRules, !isKeepingRules, situation.firewall?.forwardsContainers == false {
             keepRules(situation, now)
@@ -419,18 +424,20 @@ struct Reconciler: Sendable {
     ) {
         isKeepingRules = false
         keptRules = nil
+        let wasDisconnected = mustDisconnect
         switch outcome {
         case .success(let isChanged):
             keptRules = plan
             if isChanged { effects.append(.notify(.rulesPlaced)) }
             (rulesProblem, ruleFailures, retriesRulesAt) = (nil, 0, nil)
         case .failure(let error):
-            if rulesProblem != "\(error)" { effects.append(.notify(.rulesFailed("\(error)"))) }
-            rulesProblem = "\(error)"
+            if rulesProblem != error { effects.append(.notify(.rulesFailed("\(error)"))) }
+            rulesProblem = error
             // A firewall that is starting refuses changes for a moment. Lasting failures are left to the audit.
             retriesRulesAt = ruleFailures < 5 ? now + .seconds(1 << ruleFailures) : nil
             ruleFailures += 1
         }
+        if mustDisconnect != wasDisconnected { (isOutdated, depth) = (true, .allRoutes) }
         if isOutdated { reconcile(situation, now) }
         if mustKeepRulesAgain { keepRules(situation, now) }
     }

@@ -104,6 +104,8 @@ extension Daemon {
     }
 
     private func endReport(for node: NodeID) async -> EndReport {
+        // Otherwise the peer would blame a firewall between the machines.
+        if case .unenforced = reconciler.rulesProblem { return EndReport([.lacksRoute, .cannotProbe]) }
         let subnet = gossip.ledger?.table.standingClaim(of: node)?.claim.subnet
         guard let plan = reconciler.report?.plan else {
             let hasFailed = reconciler.problem != nil || reconciler.report != nil

@@ -1,8 +1,8 @@
 internal import Glibc
 internal import POSIX
 
-/// The rules that hold back cleartext, as a file in the state folder. felt-guard.service loads it at boot, before the
-/// network and the container runtimes start.
+/// The rules that hold back cleartext and forbidden packets, as a file in the state folder. felt-guard.service loads it
+/// at boot, before the network and the container runtimes start.
 package struct BootRules: Sendable {
     private let path: String
     /// The file's text, empty if there is none. Nil until it is known, so that the disk is asked only after a change.
@@ -18,7 +18,7 @@ package struct BootRules: Sendable {
         } else if (try? Files.read(path)) != Array(script.utf8) {
             do { try Files.write(Array(script.utf8), to: path, mode: 0o600, isDurable: true) } catch {
                 throw .failed(
-                    "\(path) cannot be written: \(error.reason); packets may leave unencrypted at the next boot")
+                    "\(path) cannot be written: \(error.reason); packets may pass unfiltered at the next boot")
             }
         }
         text = script

@@ -50,6 +50,8 @@ package enum FirewallError: Error, Hashable, Sendable, CustomStringConvertible {
     /// The command whose output has an unknown form.
     case notUnderstood(String)
     case failed(String)
+    /// The allow rules are not in force. `isBarred`: the firewall drops all of the peers' packets instead.
+    indirect case unenforced(FirewallError, isBarred: Bool)
 
     package var description: String {
         switch self {
@@ -58,6 +60,11 @@ package enum FirewallError: Error, Hashable, Sendable, CustomStringConvertible {
         case .notUnderstood(let command):
             "the output of `\(command)` is not understood; add the rules by hand and use --no-runtime-rules"
         case .failed(let problem): problem
+        case .unenforced(let cause, isBarred: true):
+            "the allow rules cannot be enforced, so this machine's containers are cut off from the cluster: \(cause)"
+        case .unenforced(let cause, isBarred: false):
+            "the allow rules cannot be enforced, so this machine's tunnels and routes are removed; its LAN may still "
+                + "reach its containers: \(cause)"
         case .refused(let tool, let words):
             "\(tool) refused the rules: \(words)"
                 + (words.contains("must be root")

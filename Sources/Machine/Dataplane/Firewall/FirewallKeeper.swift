@@ -30,14 +30,19 @@ package struct FirewallPlan: Hashable, Sendable {
     package var keepsRuntimes: Bool
     package var sharedPort: TrafficRules.SharedPort?
     package var filter: PacketFilter?
+    /// Nil in an open cluster.
+    package private(set) var access: AccessRules?
     /// --forward-containers.
     package var forwardsContainers = false
     /// The address at which VXLAN may stay out of connection tracking. Nil with --track-tunnel.
     package var untracked: AnyIPAddress?
 
     /// Whether the rules have to be tried before the devices and routes. WireGuard's first packet opens this site's
-    /// router only for the port that it leaves from, and a route that is removed must not let cleartext out.
-    package var comesFirst: Bool { sharedPort != nil || filter?.ingress.refusesCleartext == true }
+    /// router only for the port that it leaves from, and a route that is removed must not let cleartext out. No
+    /// tunnel opens before its allow rules.
+    package var comesFirst: Bool {
+        access?.plan.restricts == true || sharedPort != nil || filter?.ingress.refusesCleartext == true
+    }
 
     package init(
         masquerades: Bool, runtimes: RuntimeRules, keepsRuntimes: Bool, sharedPort: TrafficRules.SharedPort? = nil
@@ -46,6 +51,24 @@ package struct FirewallPlan: Hashable, Sendable {
         self.runtimes = runtimes
         self.keepsRuntimes = keepsRuntimes
         self.sharedPort = sharedPort
+    }
+
+    /// Allow rules are worthless without the filter, so they override --no-tunnel-filter.
+    package mutating func enforce(_ rules: AccessRules) {
+        access = rules
+        guard rules.plan.restricts else { return }
+        filter?.admitsOnlyMembers = true
+        filter?.vouchesForSources = true
+    }
+
+    fileprivate func interfacesOfBothFamilies() throws(FirewallError) -> Interfaces {
+        do {
+            var interfaces = try Interfaces(for: self, beside: [])
+            if let ipv6 = forIPv6 { interfaces.overlaps += try Interfaces(for: ipv6, beside: []).overlaps }
+            return interfaces
+        } catch {
+            throw .failed("\(error)")
+        }
     }
 
     /// The same plan for IPv6. Nil if neither the containers nor the paths use it.
@@ -74,6 +97,9 @@ package struct FirewallKeeper {
     private let instance: Instance
     private let members: MemberSets
     private var bootRules: BootRules?
+    private var access: AccessTableKeeper
+    /// The families whose filter vouched for sources at the last check.
+    private var vouching: Set<IPFamily> = []
     private var firewalld: [IPFamily: FirewalldKeeper] = [:]
     private var bootScripts: [IPFamily: String] = [:]
     /// What the last check began with.
@@ -83,6 +109,7 @@ package struct FirewallKeeper {
 
     package init(instance: Instance, members: MemberSets = MemberSets(), bootRules: BootRules? = nil) {
         (self.instance, self.members, self.bootRules) = (instance, members, bootRules)
+        access = AccessTableKeeper(instance: instance)
     }
 
     /// Whether the machine's interfaces need other rules than at the last check. Starts no program.
@@ -95,15 +122,39 @@ package struct FirewallKeeper {
     /// Checks the rules and repairs those that differ from the plan.
     /// - Returns: whether anything was changed.
     package mutating func keep(_ plan: FirewallPlan) throws(FirewallError) -> Bool {
+        // Other firewalls can take a second, so the allow rules come first if their filter is in place already.
+        let early = isVouched(plan) ? keepAccess(of: plan) : nil
+        vouching = []
         var results = [Result { () throws(FirewallError) in try keepFamily(of: plan) }]
         if let ipv6 = plan.forIPv6 {
             results.append(Result { () throws(FirewallError) in try keepFamily(of: ipv6) })
         } else if checked[.v6] != nil || !swept.contains(.v6) {
             results.append(Result { () throws(FirewallError) in try withdrawIPv6(of: plan) })
         }
+        if plan.access?.plan.restricts == true, !isVouched(plan) {
+            let cause = results.lazy.compactMap { if case .failure(let error) = $0 { error } else { nil } }.first
+            throw close(plan, because: cause ?? .failed("the tunnel filter is missing"))
+        }
+        results.append(.success(try (early ?? keepAccess(of: plan)).get()))
         // A table that could not be written says nothing about the next boot.
-        if let ipv4 = bootScripts[.v4] { try bootRules?.keep(ipv4 + (bootScripts[.v6] ?? "")) }
+        if let ipv4 = bootScripts[.v4] { try bootRules?.keep(ipv4 + (bootScripts[.v6] ?? "") + access.bootScript) }
         return try results.map { result throws(FirewallError) in try result.get() }.contains(true)
+    }
+
+    private func isVouched(_ plan: FirewallPlan) -> Bool {
+        vouching.contains(.v4) && (plan.forIPv6 == nil || vouching.contains(.v6))
+    }
+
+    private mutating func keepAccess(of plan: FirewallPlan) -> Result<Bool, FirewallError> {
+        Result { () throws(FirewallError) in
+            guard let rules = plan.access else { return try access.withdraw(plan.runtimes.identity) }
+            return try access.keep(rules, on: plan.interfacesOfBothFamilies())
+        }.mapError { close(plan, because: $0) }
+    }
+
+    private func close(_ plan: FirewallPlan, because cause: FirewallError) -> FirewallError {
+        guard let rules = plan.access, rules.plan.restricts else { return cause }
+        return .unenforced(cause, isBarred: (try? access.close(rules, on: plan.interfacesOfBothFamilies())) != nil)
     }
 
     private mutating func withdrawIPv6(of plan: FirewallPlan) throws(FirewallError) -> Bool {
@@ -148,7 +199,9 @@ package struct FirewallKeeper {
         if !needsGuard { attempt { try checked[family]?.interfaces.ipv6Forwarding?.apply() == true } }
         // Our own table comes first: it guards against what the other steps let in.
         var isGuarded = attempt { try keep(rules) }
-        if !isGuarded, case .refused = problem, plan.filter?.admitsOnlyMembers == true {
+        if plan.filter?.vouchesForSources == true {
+            if isGuarded { vouching.insert(family) }
+        } else if !isGuarded, case .refused = problem, plan.filter?.admitsOnlyMembers == true {
             // An old nft or a small kernel may lack something that only the filter needs.
             rules.filter?.admitsOnlyMembers = false
             rules.untracked = nil
@@ -203,6 +256,7 @@ package struct FirewallKeeper {
         var networks = Set([network].compactMap(\.self))
         if network == nil, others.usesTables { networks = try IPTables.read().networks }
         var found = try NameDiversion.remove(network, of: instance, dryRun: dryRun)
+        found += try AccessTableKeeper.clean(network, of: instance, dryRun: dryRun)
         found += try cleanIPv6(network, ipv6Network, of: instance, dryRun: dryRun)
         for network in networks {
             found += try RuntimeRules(network: network, devices: devices).remove(among: others, dryRun: dryRun)

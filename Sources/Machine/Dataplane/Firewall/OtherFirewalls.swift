@@ -15,7 +15,7 @@ package struct OtherFirewalls: Hashable, Sendable {
     /// Asks the kernel, and needs no nft.
     init(_ family: IPFamily = .v4) {
         self.family = family
-        let tables = ((try? FirewallTable.all()) ?? []).filter { !$0.isFelts && !$0.divertsNames }
+        let tables = ((try? FirewallTable.all()) ?? []).filter { !$0.isFelts && !$0.servesNamesOrAccess }
         usesTables =
             !Self.legacyTables(family).isEmpty
             || tables.contains { $0.family == family.number && ["filter", "raw"].contains($0.name) }
@@ -47,5 +47,7 @@ package struct OtherFirewalls: Hashable, Sendable {
 
 extension FirewallTable {
     var isFelts: Bool { [2, 10].contains(family) && (name == "felt" || name.hasPrefix("felt-")) }
-    fileprivate var divertsNames: Bool { family == 1 && name.hasPrefix("felt-") && name.hasSuffix("-names") }
+    fileprivate var servesNamesOrAccess: Bool {
+        family == 1 && name.hasPrefix("felt-") && (name.hasSuffix("-names") || name.contains("-access."))
+    }
 }

@@ -25,6 +25,8 @@ package struct PacketFilter: Hashable, Sendable {
 
     /// False with --no-tunnel-filter.
     var admitsOnlyMembers: Bool
+    /// Whether allow rules depend on the sources. Then --allow-from lets no host pass for a member.
+    var vouchesForSources = false
     /// Whether some path is narrow. The chain for that costs every forwarded packet some time.
     package var clampsSegments = false
     let ingress: Ingress
@@ -114,6 +116,7 @@ package struct PacketFilter: Hashable, Sendable {
             "\(isFrom(inner)) \(ip) saddr . \(source) & \(subnetMask(family).asNumber) @\(senders) accept",
             "\(ip) saddr . \(source) @\(senders) accept",
         ]
+        guard !vouchesForSources else { return rules + [Drop.strangers.verdict] }
         rules += allAllowed.filter { $0.family == family }.map { "\(ip) saddr @sources \(isFrom($0)) accept" }
         rules += allowed.map { "\(ip) saddr \($0) \(ip) saddr != @sources accept" }
         return rules + [Drop.strangers.verdict]
@@ -162,6 +165,7 @@ package struct PacketFilter: Hashable, Sendable {
             let mask = subnetMask(network.family)
             rules += ["\(ip) saddr \(network) \(ip) saddr & \(mask) @sources accept", "\(ip) saddr @sources accept"]
         }
+        if vouchesForSources { rules.append("\(ip) saddr \(network) \(Drop.outsiders.verdict)") }
         rules += allowed.map { "\(ip) saddr \($0) accept" }
         // The connections of a banned machine's containers end with the ban.
         rules += Self.answers.map { "\(ip) saddr != \(network) \($0)" }

@@ -228,6 +228,19 @@ package final class DataplaneDriver {
         return report
     }
 
+    /// Replaces the network's devices and routes by routes that refuse its packets.
+    package func disconnect(_ input: PlanInput) throws(DataplaneError) -> ReconcileReport {
+        applied = nil
+        var report = ReconcileReport()
+        report.effectiveMTU = try input.configuration.effectiveMTU(over: input.underlay)
+        let fences = input.configuration.networks.map { DesiredState.refusal(of: $0, Route.blackhole) }
+        let removals = try leftovers(of: input.configuration.ownership).filter {
+            if case .removeRoute(let route) = $0 { route.type == Route.unicast } else { true }
+        }
+        try kernel.send(fences.map { .putRoute($0) } + removals, report: &report)
+        return report
+    }
+
     /// Removes the remains of a network that this instance served before it was set up for another one, unless a
     /// running feltd serves that network.
     package func removeFormer(_ network: IPv4Block, ipv6Network: AnyIPBlock? = nil, of instance: Instance)

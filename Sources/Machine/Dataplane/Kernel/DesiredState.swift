@@ -49,7 +49,7 @@ package struct DesiredState: Hashable, Sendable {
         }
     }
 
-    private static func refusal(of block: AnyIPBlock, _ type: UInt8) -> Route {
+    static func refusal(of block: AnyIPBlock, _ type: UInt8) -> Route {
         var route = Route(to: block, via: nil, interfaceIndex: 0, routeProtocol: routeProtocol)
         (route.metric, route.type) = (blackholeMetric, type)
         return route

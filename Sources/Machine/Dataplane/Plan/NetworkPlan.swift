@@ -60,6 +60,8 @@ package struct NetworkPlan: Hashable, Sendable {
     /// The MTU of containers, in bytes.
     package let mtu: UInt32
     package let ingress: Ingress
+    /// Nil in an open cluster.
+    package let access: AccessPlan?
     /// The source of this machine's own IPv6 packets on plain routes. The kernel might choose a temporary address.
     let ipv6Source: AnyIPAddress?
     package private(set) var peers: [Peer] = []
@@ -86,6 +88,7 @@ package struct NetworkPlan: Hashable, Sendable {
 
     package init(_ input: PlanInput, _ evidence: KernelEvidence) throws(DataplaneError) {
         (configuration, underlay, ingress) = (input.configuration, input.underlay, input.ingress)
+        access = input.access
         ipv6Source = evidence.ipv6Source
         mtu = try input.configuration.effectiveMTU(over: input.underlay)
         for tunnel in tunnels {

@@ -14,6 +14,8 @@ package struct PlanInput: Hashable, Sendable {
     package var members: [Ingress.Member] = []
     /// The measured MTUs of the paths that are narrower than their tunnel, by the peer's subnet.
     package var routeMTUs: [IPv4Block: UInt32] = [:]
+    /// Nil in an open cluster.
+    package private(set) var access: AccessPlan?
 
     package init(_ configuration: DataplaneConfiguration, underlay: Underlay, peers: [PeerLease]) {
         (self.configuration, self.underlay, self.peers) = (configuration, underlay, peers)
@@ -71,6 +73,7 @@ package struct PlanInput: Hashable, Sendable {
                 Ingress.Member(nodeID: record.nodeID, addresses: addresses, prefixes: leases.flatMap(\.prefixes)))
         }
         members.sort { $0.nodeID < $1.nodeID }
+        if let policy = table.policy { access = AccessPlan(policy, own: own, self) }
     }
 
     package var ingress: Ingress { Ingress(configuration, members: members) }

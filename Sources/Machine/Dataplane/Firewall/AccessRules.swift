@@ -1,0 +1,152 @@
+package import Addressing
+internal import LeaseLedger
+
+/// The packets by which `leasectl ping` and doctor test the way to a container. They pass without an allow rule, since
+/// their contents are fixed.
+package enum TestTraffic {
+    package static let echoText = Array("felt trace".utf8)
+    /// traceroute(8) begins at this port. Nothing listens there.
+    package static let port: UInt16 = 33_434
+    package static let datagramText = Array("felt test packet".utf8)
+}
+
+/// The allow rules as an nftables table for both families. It believes source addresses; the `PacketFilter` checks them.
+///
+/// Every packet of a connection is judged, so the connection ends with its rule. One lookup leads from the peer's address
+/// to the chain of its `Grant`, and another finds the port, however many rules there are.
+package struct AccessRules: Hashable, Sendable {
+    let plan: AccessPlan
+    let identity: IPv4Block
+    let ingress: Ingress
+    private let probePort: UInt16
+    /// --allow-from.
+    private let allowed: [AnyIPBlock]
+
+    private typealias Chain = TableContents.Chain
+
+    /// The two directions of a connection that a peer has opened.
+    private enum Direction: String {
+        case from, to
+
+        var peerAddress: String { self == .from ? "saddr" : "daddr" }
+        var ownAddress: String { self == .from ? "daddr" : "saddr" }
+        var ownPort: String { self == .from ? "dport" : "sport" }
+    }
+
+    private static let denial = "counter name \"denied\" drop"
+
+    package init(
+        _ plan: AccessPlan, _ configuration: DataplaneConfiguration, probePort: UInt16, allowed: [AnyIPBlock] = []
+    ) {
+        (self.plan, self.probePort, self.allowed) = (plan, probePort, allowed)
+        (identity, ingress) = (configuration.settings.pool.network, Ingress(configuration))
+    }
+
+    /// - Parameter atBoot: grants nothing, because the rules may have changed while the machine was off.
+    func contents(on interfaces: Interfaces, atBoot: Bool = false) -> TableContents {
+        // This rule also turns connection tracking on. A connection that is older than the tracking can be tracked
+        // backwards, so it is there before any rule restricts.
+        var arriving = Chain(
+            name: "arriving", hook: "filter hook prerouting priority dstnat - 5", rules: ["ct direction reply accept"])
+        guard plan.restricts else { return TableContents(network: identity, chains: [arriving], family: "inet") }
+        arriving.rules += ingress.devices.map { "iifname \($0.asInterface) goto from_peer" }
+        arriving.rules += matching("daddr", ingress.networks, "goto untunnelled")
+        let (grants, common) = atBoot ? ([], Grant([])) : (plan.grants, plan.commonGrant)
+        let judging = [Direction.from, .to].flatMap { chains($0, grants, common: common) + [exceptions($0)] }
+        return TableContents(
+            network: identity, declarations: ["counter denied { }"],
+            chains: [arriving, untunnelled(interfaces), answering] + judging, family: "inet")
+    }
+
+    private func matching(_ field: String, _ blocks: [AnyIPBlock], _ rest: String) -> [String] {
+        blocks.map { "\($0.family.keyword) \(field) \($0) \(rest)" }
+    }
+
+    /// Tells plain routes from this machine's containers, which may use only their own addresses.
+    private func untunnelled(_ interfaces: Interfaces) -> Chain {
+        var rules = interfaces.overlaps.flatMap { overlap in
+            matching("daddr", [AnyIPBlock(only: overlap.address)], "accept")
+                + matching("daddr", [overlap.lan], "fib daddr oifname \(overlap.name.asInterface) accept")
+        }
+        rules += interfaces.uplinks.map { "iifname \($0.asInterface) goto from_peer" }
+        rules += matching("saddr", ingress.ownPrefixes, "meta iifkind \"bridge\" accept")
+        rules += matching("saddr", ingress.ownPrefixes, "fib saddr . iif oif exists accept")
+        rules += [
+            "iifname \"lo\" accept", "meta iifkind \"bridge\" fib saddr . iif oif exists accept",
+            "meta iifkind \"bridge\" \(Self.denial)", "goto from_peer",
+        ]
+        return Chain(name: "untunnelled", rules: rules)
+    }
+
+    /// After sources are translated back, so that ports which are published on the LAN are not affected.
+    private var answering: Chain {
+        Chain(
+            name: "answering", hook: "filter hook postrouting priority srcnat + 5",
+            rules: ingress.ownPrefixes.map {
+                "\($0.family.keyword) saddr \($0) ct direction reply \($0.family.keyword) daddr != \($0) goto to_peer"
+            })
+    }
+
+    private func chains(_ way: Direction, _ grants: [(source: AnyIPBlock, grant: Grant)], common: Grant) -> [Chain] {
+        var numbers = [common: 0]
+        for (_, grant) in grants where numbers[grant] == nil { numbers[grant] = numbers.count }
+        var rules: [String] = []
+        for network in ingress.networks {
+            let (ip, peer) = (network.family.keyword, "\(network.family.keyword) \(way.peerAddress)")
+            let known = grants.filter { $0.source.family == network.family }
+            let own = ingress.ownPrefixes[network.family].map { "\(ip) \(way.ownAddress) \($0)" }
+            if let own, !known.isEmpty {
+                let entries = known.map { "\($0.source) : goto \(way)_\(numbers[$0.grant] ?? 0)" }
+                rules.append("\(own) \(peer) vmap { \(entries.joined(separator: ", ")) }")
+            }
+            // A newcomer has the common grant before the table names it.
+            if let own { rules.append("\(own) \(peer) \(network) goto \(way)_0") }
+            guard way == .from else { continue }
+            let members = [network] + known.map(\.source).filter { !network.contains($0) }
+            rules += allowed.filter { $0.family == network.family }.map {
+                "\(peer) \($0) \(peer) != { \(members.map(\.description).joined(separator: ", ")) } accept"
+            }
+        }
+        if way == .from { rules.append("goto from_denied") }
+        let granted = numbers.sorted { $0.value < $1.value }.map { grant, number in
+            Chain(name: "\(way)_\(number)", rules: self.rules(of: grant, way))
+        }
+        return [Chain(name: "\(way)_peer", rules: rules)] + granted
+    }
+
+    private func rules(of grant: Grant, _ way: Direction) -> [String] {
+        guard case .only(let tcp, let udp, let icmp) = grant else { return ["accept"] }
+        let ports = [("tcp", tcp), ("udp", udp)].filter { !$1.isEmpty }.map { name, ports in
+            let ranges = ports.ranges.map {
+                $0.count == 1 ? "\($0.lowerBound)" : "\($0.lowerBound)-\($0.upperBound - 1)"
+            }
+            return "\(name) \(way.ownPort) { \(ranges.joined(separator: ", ")) } accept"
+        }
+        // By number, because nft looks the names up in /etc/protocols.
+        return ports + (icmp ? ["meta l4proto { 1, 58 } accept"] : []) + ["goto \(way)_denied"]
+    }
+
+    /// What passes without a rule: ICMP's errors, neighbour discovery, and Felt's own tests.
+    private func exceptions(_ way: Direction) -> Chain {
+        func contains(_ text: [UInt8]) -> String { "@th,64,\(text.count * 8) 0x\(text.map(\.hexadecimal).joined())" }
+        var rules = ["ct state related accept"]
+        for own in ingress.ownPrefixes {
+            let (here, icmp) = ("\(own.family.keyword) \(way.ownAddress)", own.family == .v4 ? "icmp" : "icmpv6")
+            let machine = "\(here) \(own) fib \(way.ownAddress) type local"
+            rules.append("\(machine) udp \(way.ownPort) \(probePort) accept")
+            guard way == .from else {
+                rules.append("\(icmp) type echo-reply accept")
+                continue
+            }
+            let (echo, datagram) = (TestTraffic.echoText, TestTraffic.datagramText)
+            let length = 28 + Int(own.family.extraHeader) + echo.count
+            let discovery = own.family == .v6 ? ", nd-neighbor-solicit, nd-neighbor-advert" : ""
+            rules += [
+                "\(machine) \(icmp) type { echo-request\(discovery) } accept",
+                "\(here) \(own) \(icmp) type echo-request meta length \(length) \(contains(echo)) accept",
+                "\(here) \(own) udp dport \(TestTraffic.port) udp length \(8 + datagram.count) \(contains(datagram)) accept",
+            ]
+        }
+        return Chain(name: "\(way)_denied", rules: rules + [Self.denial])
+    }
+}

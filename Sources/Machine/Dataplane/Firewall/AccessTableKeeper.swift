@@ -1,0 +1,72 @@
+internal import Addressing
+internal import Netlink
+
+/// Keeps the table of `AccessRules` in place, or else a `Barrier` that cuts this machine's containers off.
+struct AccessTableKeeper {
+    private let instance: Instance
+    /// What was last put or found in place.
+    private var kept: AccessRules?
+    /// For felt-guard.service.
+    private(set) var bootScript = ""
+
+    init(instance: Instance) { self.instance = instance }
+
+    /// - Returns: whether anything was changed.
+    mutating func keep(_ rules: AccessRules, on interfaces: Interfaces) throws(FirewallError) -> Bool {
+        let (table, contents) = (Self.table(of: instance, rules.identity), rules.contents(on: interfaces))
+        bootScript = rules.contents(on: interfaces, atBoot: true).script(for: table)
+        if !rules.plan.restricts { try open(rules.identity) }
+        // New rules are written without asking nft for the old ones first.
+        let isChanged = kept != rules || (try? NFTListing.read(["table", "inet", table])).map(contents.matches) != true
+        if isChanged { try FirewallCommand.apply(contents.script(for: table)) }
+        kept = rules
+        if rules.plan.restricts { try open(rules.identity) }
+        return isChanged
+    }
+
+    /// For an open cluster. The machine may have belonged to a managed one before.
+    mutating func withdraw(_ network: IPv4Block) throws(FirewallError) -> Bool {
+        (kept, bootScript) = (nil, "")
+        return try !Self.clean(network, of: instance).isEmpty
+    }
+
+    func close(_ rules: AccessRules, on interfaces: Interfaces) throws(NetlinkError) {
+        let barrier = Barrier(
+            interfaces: interfaces.exits + rules.ingress.devices, networks: rules.ingress.networks,
+            exceptions: interfaces.overlaps.map(\.address))
+        try barrier.raise(as: Self.barrier(of: instance, rules.identity))
+    }
+
+    private func open(_ network: IPv4Block) throws(FirewallError) {
+        _ = try Self.remove { $0 == Self.barrier(of: instance, network) }
+    }
+
+    /// Removes both tables. Needs no nft.
+    /// - Parameter network: nil for all networks of the instance.
+    /// - Returns: a description of each table.
+    static func clean(_ network: IPv4Block?, of instance: Instance, dryRun: Bool = false) throws(FirewallError)
+        -> [String]
+    {
+        try remove(dryRun: dryRun) { name in
+            network.map { [table(of: instance, $0), barrier(of: instance, $0)].contains(name) }
+                ?? name.hasPrefix("\(instance.table)-access.")
+        }
+    }
+
+    private static func remove(dryRun: Bool = false, where isOurs: (String) -> Bool) throws(FirewallError) -> [String] {
+        let tables = ((try? FirewallTable.all()) ?? []).filter { $0.family == 1 && isOurs($0.name) }
+        for table in tables where !dryRun {
+            do { try table.remove() } catch { throw .failed("\(error)") }
+        }
+        return tables.map { "table inet \($0.name)" }
+    }
+
+    /// Several networks may share the unnamed instance. No instance's name has a dot.
+    private static func table(of instance: Instance, _ network: IPv4Block) -> String {
+        "\(instance.table)-access.\(network.base)"
+    }
+
+    private static func barrier(of instance: Instance, _ network: IPv4Block) -> String {
+        table(of: instance, network) + "-closed"
+    }
+}

@@ -17,6 +17,13 @@ import Testing
         return trace
     }
 
+    @Test func `the deciding allow rule is shown as text`() throws {
+        let found = try trace("10.244.98.7") {
+            $1.access = ["10.244.98.0/24": AccessVerdict(rules: ["allow shops <hq> tcp/5432"], unlimited: false)]
+        }
+        #expect(TraceView.html(found, ClusterSnapshot(problem: "")).contains("allow shops &lt;hq&gt; tcp/5432"))
+    }
+
     @Test func `a peer is reached by route, neighbour, FDB entry and underlay, in leasectl's words`() throws {
         let steps = try trace("10.244.98.7").steps
         #expect(

@@ -153,6 +153,8 @@ package struct DataplaneInfo: Codable, Hashable, Sendable {
     package var neighbours: [Neighbour] = []
     package var forwarding: [Forwarding] = []
     package var skipped: [Skipped] = []
+    /// What this node may send to the holder of each subnet. Nil in an open cluster.
+    package var access: [String: AccessVerdict]?
 
     package init(network: IPv4Block, backend: String, ownSubnet: IPv4Block?, underlay: Underlay) {
         self.network = network.description
@@ -239,6 +241,21 @@ package struct DataplaneInfo: Codable, Hashable, Sendable {
         return TraceStep(
             "route", expected: "none: \(reason)", actual: actual,
             problem: "this node installs no route to \(owner.node): \(reason)", remedy: remedy)
+    }
+}
+
+/// The allow rules that let this machine and its containers open connections to a peer.
+package struct AccessVerdict: Codable, Hashable, Sendable {
+    /// As an operator writes them.
+    package var rules: [String]
+    /// Whether one of them allows all traffic.
+    package var unlimited: Bool
+
+    package init(rules: [String], unlimited: Bool) { (self.rules, self.unlimited) = (rules, unlimited) }
+
+    package var words: String {
+        guard !rules.isEmpty else { return "denied: no rule allows connections from this machine" }
+        return (unlimited ? "allowed by " : "only as allowed by ") + rules.map { "`\($0)`" }.joined(separator: ", ")
     }
 }
 

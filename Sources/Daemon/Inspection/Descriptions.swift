@@ -60,6 +60,15 @@ extension DataplaneInfo {
         forwarding = desired.forwarding.filter { macs.contains($0.mac) }.compactMap { entry in
             entry.destination.map { Forwarding(mac: entry.mac, destination: $0) }
         }
+        access = plan.access.map { access in
+            plan.peers.filter { $0.prefixes.contains(where: isAsked) }.reduce(into: [:]) { verdicts, peer in
+                let rules = access.policy.rules(from: access.own, to: peer.nodeID)
+                let unlimited = rules.filter(\.services.isEmpty)
+                verdicts["\(peer.subnet)"] = AccessVerdict(
+                    rules: (unlimited.isEmpty ? rules : unlimited).map(access.policy.words),
+                    unlimited: !unlimited.isEmpty)
+            }
+        }
         skipped = plan.skipped.filter { isAsked(AnyIPBlock($0.subnet)) }.map {
             Skipped(subnet: $0.subnet, nodeID: $0.nodeID.description, reason: "\($0.reason)")
         }

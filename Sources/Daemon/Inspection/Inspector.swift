@@ -55,7 +55,9 @@ package struct Inspector {
             return TraceInfo(address, kind: "unowned", steps: [step])
         }
         if owner.isSelf { return TraceInfo(address, kind: "own", owner: owner, steps: [localStep(found, subnet)]) }
-        return TraceInfo(address, kind: "peer", owner: owner, steps: try peerSteps(found, subnet, owner))
+        var trace = TraceInfo(address, kind: "peer", owner: owner, steps: try peerSteps(found, subnet, owner))
+        trace.access = wanted.access?[owner.subnet]
+        return trace
     }
 
     private func localStep(_ found: Route?, _ subnet: AnyIPBlock) -> TraceStep {
@@ -331,6 +333,8 @@ package struct TraceInfo: Codable, Hashable, Sendable {
     package var probe: ProbeResult?
     /// What feltd's own probes have found.
     package var path: PathInfo?
+    /// Nil in an open cluster. A denial is no fault.
+    package var access: AccessVerdict?
 
     init(_ address: AnyIPAddress, kind: String, owner: LeaseInfo? = nil, steps: [TraceStep]) {
         self.address = address.description

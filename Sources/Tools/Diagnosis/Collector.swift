@@ -50,6 +50,7 @@ package struct Collector {
             wanted = plan
             facts.network = (try? IPv4Block(parsing: plan.network)) ?? facts.network
             facts.backend = plan.backend
+            facts.hasAllowRules = plan.access != nil
             facts.wireGuardPort = plan.wireGuard?.port
             facts.tunnels = plan.allTunnels
             facts.underlay = .init(name: plan.underlay.name, mtu: plan.underlay.mtu)
@@ -69,7 +70,9 @@ package struct Collector {
         {
             facts.missingNetwork = made
         }
-        probePaths(wanted, &facts, progress)
+        // A machine that has cut itself off would blame firewalls and routes.
+        let isConnected = facts.accessProblem == nil
+        if isConnected { probePaths(wanted, &facts, progress) }
         facts.unknown += PathChecks.unproven(facts)
         if let status = facts.status?.names {
             let network = facts.store.isReadable ? MadeNetwork(beside: database) : nil
@@ -77,8 +80,10 @@ package struct Collector {
                 (try? connect().names()) ?? []
             }
         }
-        traceFirewall(&facts, progress)
-        compareKernel(&facts)
+        if isConnected {
+            traceFirewall(&facts, progress)
+            compareKernel(&facts)
+        }
         if let before = facts.status, let after = try? connect().call(ControlMethods.status) {
             facts.store.writes = after.store.writes - min(after.store.writes, before.store.writes)
             facts.store.seconds = (ContinuousClock.now - start) / .seconds(1)
@@ -155,7 +160,9 @@ package struct Collector {
         }
         facts.forwards = setting("net/ipv4/ip_forward").map { $0 != 0 }
         if let underlay, Forwarding(of: underlay.name) == .forContainers { facts.forwards = true }
-        if let network = facts.network { facts.dropped = DroppedPackets.all(in: network, of: instance) }
+        if let network = facts.network {
+            facts.dropped = DroppedPackets.all(in: network, of: instance, isManaged: facts.hasAllowRules)
+        }
         for device in facts.devicesFound.map(\.name) + [facts.underlay?.name].compactMap(\.self) {
             guard let own = setting("net/ipv4/conf/\(device)/rp_filter") else { continue }
             facts.reversePath[device] = max(setting("net/ipv4/conf/all/rp_filter") ?? 0, own)

@@ -17,7 +17,7 @@ package enum Diagnosis {
     private static let checks: [Check] = [
         one(DaemonChecks.down), one(DaemonChecks.notReady), one(DaemonChecks.alone), one(MachineChecks.clock),
         one(StoreChecks.unreadable), one(StoreChecks.damaged), one(StoreChecks.unwritable), one(StoreChecks.slow),
-        one(StoreChecks.busy),
+        one(StoreChecks.busy), one(DaemonChecks.unenforced),
         one(ClusterChecks.unknownKey), one(ClusterChecks.fullTable), ClusterChecks.names, ClusterChecks.fingerprints,
         ClusterChecks.gossipVersions,
         OverlapChecks.routes, OverlapChecks.addresses, OverlapChecks.pools,
@@ -122,6 +122,9 @@ package struct Facts: Sendable {
     var network: IPv4Block?
     var ownSubnet: IPv4Block?
     var ipv6: IPv6Facts?
+    var hasAllowRules = false
+    /// Why the allow rules are not in force.
+    var accessProblem: String? { status?.dataplane.failures.first { $0.subject == "access" }?.message }
     var backend: String?
     var carriesPackets: Bool { backend.flatMap(BackendKind.init(named:))?.carriesPackets != false }
     /// The UDP port of this node's WireGuard device.

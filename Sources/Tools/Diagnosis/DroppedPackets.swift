@@ -10,7 +10,7 @@ package struct DroppedPackets: Encodable, Sendable {
     package let what: String
     package let fix: String
 
-    static func all(in network: IPv4Block, of instance: Instance) -> [DroppedPackets] {
+    static func all(in network: IPv4Block, of instance: Instance, isManaged: Bool) -> [DroppedPackets] {
         let counts = (try? FirewallKeeper.drops(in: network, of: instance)) ?? [:]
         return PacketFilter.Drop.allCases.compactMap { reason in
             guard let packets = counts[reason], packets > 0 else { return nil }
@@ -24,7 +24,10 @@ package struct DroppedPackets: Encodable, Sendable {
                     ("that would travel unencrypted", "start the other node with --require-encryption, too")
                 case .transit: ("that other hosts route through this machine", "sysctl -w net.ipv4.ip_forward=1")
                 }
-            return DroppedPackets(id: reason.rawValue, packets: packets, what: what, fix: fix)
+            // Allow rules depend on the filter.
+            let liftsFilter = isManaged && [.strangers, .misdirected, .outsiders].contains(reason)
+            let instead = "make both ends members with `leasectl invite`, and add a rule with `leasectl allow`"
+            return DroppedPackets(id: reason.rawValue, packets: packets, what: what, fix: liftsFilter ? instead : fix)
         }
     }
 }

@@ -23,10 +23,11 @@ enum TraceView {
         if let address = owner.vtepMAC { facts.append(("VTEP", address)) }
         let list = facts.map { "<div><dt>\($0)</dt><dd>\($1.cut(64).html)</dd></div>" }.joined()
         let cause = owner.path?.message.map { owner.path?.fault == true ? error($0.cut(300)) : note($0.cut(300).html) }
+        let access = trace.access.map { note("Access: \($0.words.cut(600).html)") } ?? ""
         let way = owner.isSelf ? "It is on this machine." : "A packet leaves to \(owner.nextHop)."
         return "<div class=\"result\"><p>\(state.icon(isSelf: owner.isSelf))<b>\(trace.address.html)</b> "
             + "belongs to <b>\(owner.node.cut(64).html)</b>, \(state.rawValue). \(way.html)</p>"
-            + "<dl>\(list)</dl>\(cause ?? "")\(steps(trace))</div>"
+            + "<dl>\(list)</dl>\(cause ?? "")\(access)\(steps(trace))</div>"
     }
 
     static func error(_ message: String) -> String { "<p class=\"result bad\">\(message.html)</p>" }
@@ -59,6 +60,7 @@ struct TraceResult: Codable, Sendable {
     var owner: LeaseInfo?
     /// Empty if the packet does not go through the overlay, or feltd did not answer.
     var steps: [TraceStep] = []
+    var access: AccessVerdict?
     /// Why there is no owner or no step, in one sentence.
     var problem: String?
 
@@ -89,6 +91,7 @@ struct TraceResult: Codable, Sendable {
         guard let owner, let status = snapshot.status else { return }
         switch wanted {
         case .success(let wanted):
+            access = wanted.access?[owner.subnet]
             let member = snapshot.members.first { $0.nodeID == owner.nodeID }
             steps =
                 TraceSteps(

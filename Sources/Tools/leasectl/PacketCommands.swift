@@ -125,6 +125,9 @@ struct Trace: ParsableCommand {
                 facts.append(("", "do: \(options.instance.qualified(fix))", .plain))
             }
         }
+        if let access = trace.access {
+            facts.append(("Access", access.words, access.rules.isEmpty ? .doubtful : .good))
+        }
         if let probe = trace.probe {
             let text = "\(probe.ok ? "ok" : "FAILED")  \(probe.target) \(probe.words)"
             facts.append(("Probe", text, probe.ok ? .good : .bad))

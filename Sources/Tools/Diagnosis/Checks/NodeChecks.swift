@@ -70,8 +70,19 @@ enum DaemonChecks {
                 ?? "ssh \(host.asShellWord) leasectl doctor --from \(facts.ownAddress)")
     }
 
+    static func unenforced(_ facts: Facts) -> Finding? {
+        facts.accessProblem.map { problem in
+            Finding(
+                "access-unenforced", what: problem,
+                why: "A machine that cannot tell allowed packets from forbidden ones accepts neither.",
+                fix: problem.contains("install nftables")
+                    ? "apt install nftables   # or your system's package of that name"
+                    : "journalctl -u feltd -p warning -n 20")
+        }
+    }
+
     static func refused(_ facts: Facts) -> [Finding] {
-        (facts.status?.dataplane.failures ?? []).prefix(8).map { note in
+        (facts.status?.dataplane.failures ?? []).filter { $0.subject != "access" }.prefix(8).map { note in
             let other = facts.otherTunnels.first { note.message.contains(quoted($0)) }
             return Finding(
                 "dataplane-refused", subject: note.subject, what: "the kernel refused \(note.subject): \(note.message)",

@@ -157,6 +157,7 @@ enum PathChecks {
 
     /// The paths that feltd reports as failed, unless another check says more about them.
     static func failed(_ facts: Facts) -> [Finding] {
+        guard facts.accessProblem == nil else { return [] }
         let explained = Set(facts.paths.filter(\.lacksTunnel).map(\.nodeID))
         let findings = facts.members.compactMap { member -> Finding? in
             guard let path = member.path, path.fault, path.cause != .skipped, !explained.contains(member.nodeID) else {
@@ -283,6 +284,9 @@ extension FirewallDrop {
             }
         let number = (traffic == .gossip ? facts.gossipPort : facts.blockedTunnelPort).map { "\($0)" } ?? "PORT"
         let isForwarded = traffic == .toContainers || traffic == .fromContainers
+        if parts.dropFirst().first?.hasPrefix("felt") == true, facts.hasAllowRules || chain.contains("-access.") {
+            return "leasectl access   # shows the members and the allow rules"
+        }
         // These programs rewrite their own chains.
         if chain.hasPrefix("ip felt ") || chain.hasPrefix("ip felt-") {
             return

@@ -203,6 +203,7 @@ bench-dataplane: build
 	mkdir -p .build/bench
 	Benchmarks/packets.py --feltd $(RELEASE)/feltd --json .build/bench/packets.json
 	Benchmarks/packets.py --feltd $(RELEASE)/feltd --ipv6 --json .build/bench/packets-ipv6.json
+	Benchmarks/rules.py --feltd $(RELEASE)/feltd
 	Benchmarks/dataplane.py --programs $(RELEASE) --json .build/bench/dataplane.json
 
 # Measures how soon a new machine's containers are reachable. Measures flannel too if flanneld and etcd are in PATH.

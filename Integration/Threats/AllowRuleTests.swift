@@ -1,0 +1,258 @@
+internal import Addressing
+internal import Glibc
+import Testing
+
+/// A managed cluster of a head office, which is its admin, and two shops. Each has a container with a mailbox.
+private struct Company {
+    let lab: Lab
+    let pods: [Pod]
+    var boxes: [Mailbox] = []
+    var hq: Node { lab.nodes[0] }
+    var shop: Node { lab.nodes[1] }
+
+    static let rule = "allow shops hq tcp/7000,udp/7001"
+
+    init(_ backend: Backend = .vxlan, flags: [String] = []) async throws {
+        let lab = try Lab(nodes: 3)
+        lab.configure { ($0.backend, $0.extra) = (backend, flags) }
+        try await lab.nodes.bringUp()
+        (self.lab, pods) = (lab, try lab.nodes.map { try $0.addPod() })
+        for pod in pods { boxes.append(try await lab.mailbox(in: pod.namespace)) }
+        try await waitUntil("all containers reach each other", lab.pingMatrix()) { $0.isEmpty }
+    }
+
+    func command(_ lines: String...) throws {
+        for line in lines {
+            let run = try hq.leasectl.run(line.split(separator: " ").map(String.init) + ["--wait", "--timeout", "50s"])
+            guard run.succeeded else { throw LabError(run.report) }
+        }
+    }
+
+    func enable() async throws {
+        try await lab.enableRoster()
+        try command("node groups n1 hq", "node groups n2 shops", "node groups n3 shops")
+        try command(Self.rule, "allow hq shops")
+    }
+
+    func restrict() async throws {
+        try command("allow all all --remove")
+        try await waitUntil("only hq's pings are answered", lab.pingMatrix(limit: .seconds(1))) { $0.count == 4 }
+    }
+
+    /// A datagram between two containers, such as "1>0".
+    func letter(_ from: Int, _ to: Int) -> Mailbox.Letter {
+        pods[from].namespace.letter("\(from)>\(to)", to: pods[to].address)
+    }
+
+    func expect(
+        _ open: [Mailbox.Letter], closed: [Mailbox.Letter], sourceLocation: SourceLocation = #_sourceLocation
+    ) async throws {
+        let wanted = Set(open.map(\.text))
+        let arrived = try await Mailbox.deliver(closed + open, to: boxes, awaiting: wanted)
+        #expect(arrived == wanted, sourceLocation: sourceLocation)
+    }
+
+    func expectShopsApart() async throws {
+        let other = lab.nodes[2]
+        try await expect(
+            [letter(1, 0), letter(2, 0), letter(0, 1), shop.namespace.letter("machine>0", to: pods[0].address)]
+                + [shop.namespace.letter("own container", to: pods[1].address)],
+            closed: [letter(1, 2), letter(2, 1), other.namespace.letter("machine>1", to: pods[1].address)])
+        for target in ["n3", pods[2].address] { try shop.leasectl.must("ping", target) }
+    }
+}
+
+extension Integration {
+    @Suite(.serialized) struct AllowRuleTests {
+        @Test(arguments: [Backend.vxlan, .hostGateway, .auto])
+        func `shops reach their ports at hq but not each other, and the tools agree`(backend: Backend) async throws {
+            let company = try await Company(backend)
+            let (shop, pods) = (company.shop, company.pods)
+            let stream = try company.lab.stream(from: pods[0], to: pods[1], interval: "0.01")
+            let server = try pods[0].answerCallers(log: "\(company.lab.folder)/callers")
+            try await company.enable()
+            try await company.restrict()
+            try await stream.finishWithoutLoss()
+            try await company.expectShopsApart()
+            #expect(try pods[1].call(pods[0]).lines == [pods[1].address], "\(server.log)")
+            // The paths have to be proven again, under the rules.
+            try await shop.restart()
+            try await waitUntil("doctor finds no fault", shop.doctor().ids) { $0.isEmpty }
+            for isRunning in [true, false] {
+                if !isRunning { try shop.stop() }
+                #expect(try shop.leasectl.must("trace", "n1").output.contains(Company.rule))
+                #expect(try shop.leasectl.must("trace", "n3").output.contains("denied"))
+            }
+        }
+
+        @Test(arguments: Backend.allCases)
+        func `a shop cannot borrow an address of hq, whatever the flags`(backend: Backend) async throws {
+            let company = try await Company(
+                backend, flags: ["--ip-masq", "--no-tunnel-filter", "--allow-from", "0.0.0.0/0"])
+            let (hq, shop, pods, target) = (company.hq, company.shop, company.pods, company.pods[2].address)
+            try await company.enable()
+            try await company.restrict()
+            let borrowed = "\(try hq.subnetEnv().subnet.base.advanced(by: 9))"
+            let host = try company.lab.addHost("host")
+            try host.ip("route add \(target) via \(company.lab.nodes[2].address)")
+            let open = [company.letter(0, 2), host.letter("--allow-from", to: target)]
+            // With plain routes, nothing tells a machine that forges its source from the real one.
+            for space in [pods[1].namespace] + (backend == .vxlan ? [shop.namespace] : []) {
+                try space.set("net/ipv4/conf/all/arp_ignore", to: "1")
+                try space.ip("addr add \(borrowed)/32 dev lo", "addr add \(hq.address)/32 dev lo")
+                try await company.expect(
+                    open, closed: [borrowed, hq.address].map { space.letter($0, to: target, from: $0) })
+                try space.ip("addr del \(hq.address)/32 dev lo")
+            }
+            try shop.namespace.ip("route add \(target) via \(hq.address)")
+            try await company.expect(open, closed: [shop.namespace.letter("masqueraded by hq", to: target)])
+        }
+
+        @Test(arguments: Backend.allCases) func `the same rules hold for IPv6`(backend: Backend) async throws {
+            let company = try await Company(backend, flags: ["--ipv6"])
+            let (pods, addresses) = (company.pods, try company.pods.map { try #require($0.ipv6) })
+            let borrowed = addresses[0] + "9"
+            try await company.enable()
+            let letters = [(1, 0), (0, 1), (1, 2), (2, 1)].map {
+                pods[$0].namespace.letter("\($0)>\($1)", to: addresses[$1])
+            }
+            try await company.expect(letters, closed: [])
+            try await company.restrict()
+            for node in company.lab.nodes { try node.namespace.ip("-6 neigh flush all") }
+            let forger = backend == .vxlan ? company.shop.namespace : pods[1].namespace
+            try forger.ip("addr add \(borrowed)/128 dev lo preferred_lft 0")
+            let forged = forger.letter("forged", to: addresses[2], from: "[\(borrowed)]")
+            try await company.expect(Array(letters[..<2]), closed: letters[2...] + [forged])
+            #expect(try pods[0].ping(addresses[1]).succeeded && !pods[1].ping(addresses[0], limit: 1).succeeded)
+            try company.shop.leasectl.must("ping", addresses[2])
+            #expect(try company.shop.leasectl.must("trace", addresses[0]).output.contains(Company.rule))
+
+            try company.shop.stop()
+            company.shop.wrapper = ["env", "PATH=/nonexistent"]
+            try await company.shop.bringUp()
+            try await company.expect([letters[0]], closed: Array(letters[1...]))
+        }
+
+        @Test func `a connection survives until its rule is removed, and then ends in both directions`() async throws {
+            let company = try await Company()
+            let pods = company.pods
+            func talk(_ pod: Pod, _ address: String) throws -> BackgroundProcess {
+                let lines = "for n in $(seq 3000); do echo $n; sleep 0.1; done | socat - \(address)"
+                return try BackgroundProcess(
+                    pod.namespace.inside(["sh", "-c", lines]), log: "\(company.lab.folder)/\(address.prefix(5))")
+            }
+            var ends = try ["TCP", "UDP"].map { try talk(pods[0], "\($0)-LISTEN:7100") }
+            try await waitUntil("hq listens", pods[0].namespace.shell("ss -Hltun sport 7100").lines) { $0.count == 2 }
+            ends += try ["TCP", "UDP"].map { try talk(pods[1], "\($0):\(pods[0].address):7100") }
+            func wait(untilFlowing count: Int) async throws {
+                try await waitUntil("\(count) ends receive") {
+                    let before = ends.map(\.log)
+                    sleep(2)
+                    let flowing = zip(before, ends).map { $0 != $1.log }
+                    return flowing.count { $0 } == count ? nil : "\(flowing)"
+                }
+            }
+            try await wait(untilFlowing: 4)
+            try await company.enable()
+            try company.command("allow n2 hq tcp/7100,udp/7090-7110")
+            try await company.restrict()
+            try await wait(untilFlowing: 4)
+            try company.command("allow n2 hq tcp/7100,udp/7090-7110 --remove")
+            try await wait(untilFlowing: 0)
+        }
+    }
+
+    @Suite(.serialized) struct AllowRuleFaultTests {
+        @Test(arguments: Backend.allCases)
+        func `the rules hold through a restart and a reboot, are repaired, and end with cleanup`(backend: Backend)
+            async throws
+        {
+            let company = try await Company(backend)
+            let (shop, pods) = (company.shop, company.pods)
+            try await company.enable()
+            try await company.restrict()
+            let send = """
+                import socket, time
+                for _ in range(100_000):
+                    socket.socket(type=socket.SOCK_DGRAM).sendto(b"forbidden\\n", ("\(pods[1].address)", \(Mailbox.port)))
+                    time.sleep(0.001)
+                """
+            let sender = try BackgroundProcess(
+                pods[2].namespace.inside(["python3", "-c", send]), log: "\(company.lab.folder)/sender")
+            let stream = try company.lab.stream(from: pods[0], to: pods[1])
+            try await shop.restart(SIGKILL)
+            try await stream.finishWithoutLoss()
+
+            try shop.stop(SIGKILL)
+            let boot = try #require(SystemdUnit("felt-guard.service")["ExecStart"].first)
+            try shop.namespace.shell("ip link set eth0 down; ip link del flannel.1; nft flush ruleset")
+            try shop.namespace.shell(boot.replacing("/var/lib/felt", with: shop.stateFolder))
+            try shop.namespace.ip("link set eth0 up", "route add default via 192.168.50.254")
+            try await company.expect([company.letter(2, 0)], closed: [company.letter(0, 1)])
+            try await shop.bringUp()
+            try await company.expectShopsApart()
+            #expect(sender.status == nil && !company.boxes[1].messages.contains("forbidden"))
+            try sender.stop()
+
+            let table = "inet felt-access.10.244.0.0"
+            for damage in ["insert rule \(table) arriving accept", "flush chain \(table) from_denied", "flush ruleset"]
+            {
+                try shop.whilePaused {
+                    try shop.namespace.run("nft", damage)
+                    #expect(try pods[2].ping(pods[1]).succeeded)
+                }
+                try await waitUntil("`\(damage)` is undone", pods[2].ping(pods[1], limit: 1)) { !$0.succeeded }
+            }
+            try await company.expectShopsApart()
+            try shop.stop()
+            try shop.leasectl.must("cleanup")
+            #expect(
+                try shop.namespace.run("nft", "list ruleset").lines == [] && !fileExists("\(shop.stateFolder)/boot.nft")
+            )
+        }
+
+        @Test(arguments: [(Backend.vxlan, "missing"), (.hostGateway, "failing"), (.vxlan, "locked out")])
+        func `a machine that cannot enforce the rules accepts nothing, says so, and recovers`(
+            backend: Backend, nft: String
+        ) async throws {
+            let company = try await Company(backend)
+            let shop = company.shop
+            try shop.stop()
+            try shop.namespace.run("nft", "flush ruleset")
+            if nft != "missing" { try shop.namespace.shell("ln -s /bin/false \(shop.folder)/nft") }
+            // Stands for a kernel without nf_tables: only the owner of a table can change it.
+            let lock = "echo 'add table inet felt-access.10.244.0.0-closed { flags owner; }'; sleep 300"
+            let owner = try BackgroundProcess(
+                shop.namespace.inside(["bash", "-c", nft == "locked out" ? "exec nft -i < <(\(lock))" : "true"]),
+                log: "\(shop.folder)/owner")
+            (shop.wrapper, shop.options.extra) = (["env", "PATH=\(shop.folder)"], ["--no-tunnel-filter"])
+            try await shop.bringUp()
+            try await company.enable()
+            try await company.expect([company.letter(2, 1)], closed: [])
+
+            try company.command("allow all all --remove")
+            let words = nft == "locked out" ? "tunnels and routes are removed" : "cut off"
+            for restarts in [false, true] {
+                if restarts { try await shop.restart() }
+                try await waitUntil("status says so", shop.leasectl.run("status")) {
+                    $0.status == .exited(5) && $0.output.contains(words)
+                }
+                try await waitUntil("hq is shut out", company.pods[0].ping(company.pods[1], limit: 1)) { !$0.succeeded }
+                try await company.expect([company.letter(2, 0)], closed: [company.letter(0, 1), company.letter(2, 1)])
+            }
+            #expect(try shop.doctor().ids == ["access-unenforced"])
+            try owner.stop(SIGKILL)
+            try shop.namespace.shell("ln -sf /usr/sbin/nft \(shop.folder)/nft")
+            try await company.expectShopsApart()
+        }
+    }
+}
+
+extension WireGuardTests {
+    @Test func `allow rules hold inside WireGuard`() async throws {
+        let company = try await Company(.wireGuard)
+        try await company.enable()
+        try await company.restrict()
+        try await company.expectShopsApart()
+    }
+}

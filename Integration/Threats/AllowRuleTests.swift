@@ -1,4 +1,5 @@
 internal import Addressing
+internal import ControlAPI
 internal import Glibc
 import Testing
 
@@ -131,6 +132,25 @@ extension Integration {
             company.shop.wrapper = ["env", "PATH=/nonexistent"]
             try await company.shop.bringUp()
             try await company.expect([letters[0]], closed: Array(letters[1...]))
+        }
+
+        @Test
+        func `an invited shop gets its group's rights, and resolves the names of containers that it cannot reach`()
+            async throws
+        {
+            let company = try await Company(flags: ["--ip-masq"])
+            let (lab, pods) = (company.lab, company.pods)
+            try await company.enable()
+            try await company.restrict()
+            let node = try lab.addNode(
+                token: company.hq.leasectl.changeRoster("invite", "--group", "shops", "--wait").token)
+            try await node.bringUp()
+            let (pod, server) = (try node.addPod().namespace, try node.serveNames())
+            defer { withExtendedLifetime(server) {} }
+            try await company.expect(
+                [pod.letter("hq", to: pods[0].address)], closed: [pod.letter("shop", to: pods[1].address)])
+            try await Resolvers(in: lab).expect("till.felt.internal", [company.shop.publish("till")], in: pod)
+            #expect(try pods[1].ping("192.168.50.254").succeeded)
         }
 
         @Test func `a connection survives until its rule is removed, and then ends in both directions`() async throws {

@@ -46,6 +46,10 @@ extension Integration {
                 #expect(try await Mailbox.deliver(letters, to: boxes, awaiting: open) == open)
             }
             try await expect(["member", "former", "former, IPv4", "allowed", "out"])
+            // As a container runtime does at boot.
+            try node.stop()
+            try node.namespace.shell("nft flush ruleset; sysctl net.ipv6.conf.all.forwarding=1")
+            try await node.bringUp()
             try former.stop(SIGKILL)
             try node.leasectl.must("node", "ban", former.name, "--force")
             try await waitUntil("the ban counts", node.namespace.ip("route show proto 70").lines) { $0.count == 1 }

@@ -18,7 +18,7 @@ import Testing
 
     @Test(arguments: [
         (UInt16(0x0A02), UInt8(2), "felt", true), (0x0A00, 2, "felt", true), (0x0A08, 2, "felt", true),
-        (0x0A02, 10, "felt", false), (0x0A02, 1, "felt", false), (0x0A02, 2, "felt2", false),
+        (0x0A02, 10, "felt", true), (0x0A02, 1, "felt", false), (0x0A02, 2, "felt2", false),
         (0x0A02, 2, "felt-10.245.0.0-16", true),
         (0x0A0F, 2, "felt", false), (0x0B02, 2, "felt", false),
         // A member was added to a set, and removed.

@@ -166,6 +166,7 @@ struct Cleanup: ParsableCommand {
                 _ = try FirewallKeeper.clean(
                     network, ipv6Network: ownership.ipv6Network, of: options.instance, devices: devices)
                 BootRules(stateDirectory: Files.parent(of: options.database)).remove()
+                IPv6Role(stateDirectory: Files.parent(of: options.database)).forget()
                 options.nameFiles.removeHosts()
                 if forFlannel { try releaseClaim() }
                 return failures

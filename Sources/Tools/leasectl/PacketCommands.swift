@@ -24,7 +24,11 @@ extension GlobalOptions {
     /// - Returns: the address, and the lease that contains it. Nil if nobody holds it.
     fileprivate func destination(_ text: String, ipv6: Bool) throws -> (address: AnyIPAddress, lease: LeaseInfo?) {
         let leases = try leases().leases
-        if let address = try? AnyIPAddress(parsing: text) { return (address, leases.first { $0.contains(address) }) }
+        if let address = try? AnyIPAddress(parsing: text),
+            address.family == .v4 || leases.contains(where: { $0.ipv6Subnet != nil })
+        {
+            return (address, leases.first { $0.contains(address) })
+        }
         do {
             let lease = try LeaseSelection(parsing: text).pick(from: leases)
             guard let subnet = lease.block(in: ipv6 || text == lease.ipv6Subnet ? .v6 : .v4) else {
@@ -43,7 +47,8 @@ extension GlobalOptions {
             else {
                 throw ControlError(.notFound, "\(quoted(text)) has no IPv6 address; see `leasectl names`")
             }
-            return try destination(address, ipv6: ipv6)
+            let found = try AnyIPAddress(parsing: address)
+            return (found, leases.first { $0.contains(found) })
         }
     }
 }

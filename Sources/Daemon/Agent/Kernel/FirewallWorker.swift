@@ -8,6 +8,7 @@ internal import Synchronization
 actor FirewallWorker {
     private let executor = ThreadExecutor()
     private var keeper: FirewallKeeper
+    private var role: IPv6Role
     nonisolated let members: MemberSets
     private let isCheckQueued = Atomic(false)
 
@@ -16,6 +17,7 @@ actor FirewallWorker {
     init(instance: Instance, stateDirectory: String) {
         let members = MemberSets()
         self.members = members
+        role = IPv6Role(stateDirectory: stateDirectory)
         keeper = FirewallKeeper(
             instance: instance, members: members, bootRules: BootRules(stateDirectory: stateDirectory))
     }
@@ -32,7 +34,9 @@ actor FirewallWorker {
 
     /// - Returns: whether anything was changed.
     func keep(_ plan: FirewallPlan) -> Result<Bool, FirewallError> {
-        Result { () throws(FirewallError) in try keeper.keep(plan) }
+        var plan = plan
+        plan.ipv6?.follow(&role)
+        return Result { () throws(FirewallError) in try keeper.keep(plan) }
     }
 }
 

@@ -12,6 +12,8 @@ package struct FirewallPlan: Hashable, Sendable {
         let forwarding: Forwarding
         /// Where VXLAN and plain routes end. Nil unless this node or a peer has IPv6 alone.
         let underlayAddress: AnyIPAddress?
+        /// See `IPv6Role`.
+        fileprivate(set) var isHost = false
 
         package init?(_ configuration: DataplaneConfiguration, underlay: Underlay) {
             guard let pool = configuration.ipv6Pool else { return nil }
@@ -19,6 +21,8 @@ package struct FirewallPlan: Hashable, Sendable {
             forwarding = ownSubnet == nil ? .off : configuration.forwards ? .on : .forContainers
             underlayAddress = underlay.address.family == .v6 ? underlay.address : configuration.secondAddress
         }
+
+        package mutating func follow(_ role: inout IPv6Role) { isHost = role.follow(forwarding) }
     }
 
     package var network: AnyIPBlock { runtimes.network }

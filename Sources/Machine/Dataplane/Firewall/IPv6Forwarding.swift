@@ -14,6 +14,7 @@ struct IPv6Forwarding: Hashable, Sendable {
     private var listeners: [String] = []
 
     private static let all = "ipv6/conf/all/forwarding"
+    static var inKernel: Forwarding { KernelSetting(name: all).value.flatMap(Forwarding.init(rawValue:)) ?? .on }
 
     /// - Parameters:
     ///   - isShared: whether another Felt network on this machine has IPv6.
@@ -22,7 +23,7 @@ struct IPv6Forwarding: Hashable, Sendable {
         wanted: Forwarding, isShared: Bool, links: [Link] = [], addresses: [Int32: [InterfaceAddress]] = [:],
         underlay: String = ""
     ) {
-        let present = KernelSetting(name: Self.all).value.flatMap(Forwarding.init(rawValue:)) ?? .on
+        let present = Self.inKernel
         self.present = present
         goal = present == .on || wanted == .off && isShared ? present : wanted
         guard wanted != .off else { return }

@@ -29,6 +29,8 @@ struct Interfaces: Hashable, Sendable {
     var closed: [String] = []
     /// Whether all interfaces forward only for Felt, or are about to. IPv6 has one switch for all.
     var guardsAll = false
+    /// Whether a container runtime has turned forwarding on, on a machine that is no router.
+    var separatesExits = false
     var ipv6Forwarding: IPv6Forwarding?
 }
 
@@ -88,6 +90,7 @@ extension Interfaces {
             wanted: plan.ipv6?.forwarding ?? .off, isShared: !others.isEmpty, links: outer, addresses: addresses,
             underlay: plan.runtimes.underlay)
         (ipv6Forwarding, guardsAll) = (forwarding, forwarding.goal == .forContainers)
-        if guardsAll { guardedBridges = links.filter { $0.kind == "bridge" }.map(\.name) }
+        separatesExits = !guardsAll && plan.ipv6?.isHost == true
+        if guardsAll || separatesExits { guardedBridges = links.filter { $0.kind == "bridge" }.map(\.name) }
     }
 }

@@ -122,10 +122,21 @@ package struct TrafficRules: Hashable, Sendable {
 
     /// Keeps the interfaces that forward only for Felt from making the machine a router. See `Forwarding`.
     private var transit: [Chain] {
-        guard !interfaces.guarded.isEmpty || interfaces.guardsAll else { return [] }
+        guard !interfaces.guarded.isEmpty || interfaces.guardsAll || interfaces.separatesExits else { return [] }
         var rules = interfaces.networks.map { "\(ip) daddr \($0) accept" } + ["ct direction reply accept"]
-        if interfaces.guardsAll {
+        if network.family == .v6 {
             rules += interfaces.guardedBridges.map { "iifname \($0.asInterface) oifname \($0.asInterface) accept" }
+        }
+        var exits: [Chain] = []
+        if interfaces.separatesExits {
+            // The runtime decides about its own bridges.
+            rules += interfaces.exits.map { "iifname \($0.asInterface) goto exits" }
+            exits = [
+                Chain(
+                    name: "exits",
+                    rules: interfaces.exits.map { "oifname \($0.asInterface) \(PacketFilter.Drop.transit.verdict)" })
+            ]
+        } else if interfaces.guardsAll {
             rules += interfaces.exits.map { "iifname \($0.asInterface) \(PacketFilter.Drop.transit.verdict)" }
             rules += interfaces.networks.map { "\(ip) saddr \($0) accept" } + [PacketFilter.Drop.transit.verdict]
         }
@@ -138,6 +149,6 @@ package struct TrafficRules: Hashable, Sendable {
             }
             rules.append("\(from) \(PacketFilter.Drop.transit.verdict)")
         }
-        return [Chain(name: "routing", hook: "filter hook forward priority filter - 10", rules: rules)]
+        return [Chain(name: "routing", hook: "filter hook forward priority filter - 10", rules: rules)] + exits
     }
 }

@@ -12,6 +12,8 @@ package struct KernelInterest: Hashable, Sendable {
     private let networks: [AnyIPBlock]
     /// The peers' addresses, if it matters how they are reached.
     private let peers: [AnyIPAddress]
+    /// The addresses that plain routes take as their source once the machine has them.
+    private var sources: [AnyIPAddress] = []
 
     package init(_ input: PlanInput, devices: [BackendKind: Int32]) {
         underlay = input.underlay
@@ -19,6 +21,9 @@ package struct KernelInterest: Hashable, Sendable {
         peers =
             input.configuration.usesPlainRoutes
             ? input.peers.map(\.directAddress) + input.peers.compactMap(\.ipv6?.address) : []
+        if !peers.isEmpty, input.peers.contains(where: \.involvesIPv6) {
+            sources = input.configuration.ownPrefixes.map { $0.base.advanced(by: 1) }
+        }
         for tunnel in input.configuration.tunnels {
             if let name = tunnel.device { self.devices[name] = devices[tunnel.kind] ?? 0 }
             if tunnel.hasNeighbours, let index = devices[tunnel.kind] { neighbourDevices.append(index) }
@@ -42,7 +47,7 @@ package struct KernelInterest: Hashable, Sendable {
             isOurs(link.index) || devices[link.name] != nil || link.name == underlay.name
         case .address(let entry):
             isOurs(entry.interfaceIndex) && entry.address.v6?.isLinkLocal != true
-                || !peers.isEmpty && networks[.v6]?.contains(entry.address) == true
+                || sources.contains(entry.address)
         case .neighbour(let entry): neighbourDevices.contains(entry.interfaceIndex)
         case .forwarding(let entry): neighbourDevices.contains(entry.interfaceIndex)
         case .route(let route):

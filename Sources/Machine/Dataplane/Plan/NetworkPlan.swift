@@ -62,8 +62,8 @@ package struct NetworkPlan: Hashable, Sendable {
     package let ingress: Ingress
     /// Nil in an open cluster.
     package let access: AccessPlan?
-    /// The source of this machine's own IPv6 packets on plain routes. The kernel might choose a temporary address.
-    let ipv6Source: AnyIPAddress?
+    /// See `KernelEvidence.ownGateways`.
+    let ownGateways: [AnyIPAddress]
     package private(set) var peers: [Peer] = []
     /// Whether some path carries less than the containers' MTU.
     package private(set) var hasNarrowPaths = false
@@ -89,7 +89,7 @@ package struct NetworkPlan: Hashable, Sendable {
     package init(_ input: PlanInput, _ evidence: KernelEvidence) throws(DataplaneError) {
         (configuration, underlay, ingress) = (input.configuration, input.underlay, input.ingress)
         access = input.access
-        ipv6Source = evidence.ipv6Source
+        ownGateways = evidence.ownGateways
         mtu = try input.configuration.effectiveMTU(over: input.underlay)
         for tunnel in tunnels {
             tunnelMTUs[tunnel.kind] = try configuration.effectiveMTU(over: underlay, overhead: tunnel.overhead)
@@ -216,8 +216,8 @@ package struct KernelEvidence: Hashable, Sendable {
     var handshakes: [[UInt8]: Set<AnyIPBlock>] = [:]
     /// This machine's LANs that are a part of the cluster's network.
     var lans: [AnyIPBlock] = []
-    /// The first address of this node's IPv6 subnet, if the machine has it.
-    var ipv6Source: AnyIPAddress?
+    /// The first addresses of this node's subnets, as far as the machine has them.
+    var ownGateways: [AnyIPAddress] = []
     /// Tunnels whose device the kernel refused to create.
     var unavailable: Set<BackendKind> = []
 }

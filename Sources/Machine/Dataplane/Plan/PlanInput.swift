@@ -125,6 +125,8 @@ package struct PeerLease: Hashable, Sendable {
     /// Where to send packets that cannot pass NAT or a relay.
     var directAddress: AnyIPAddress { directPath?.endpoint.address ?? publicIP }
 
+    var involvesIPv6: Bool { ipv6 != nil || directAddress.family == .v6 }
+
     var backend: BackendKind { offers.first?.kind ?? .alloc }
 
     func offer(_ kind: BackendKind) -> BackendData? { offers.first { $0.kind == kind } }

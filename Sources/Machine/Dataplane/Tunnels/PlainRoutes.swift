@@ -48,8 +48,9 @@ struct PlainRoutes: Tunnel {
             let gateway = prefix.family == .v6 ? path.ipv6Gateway : path.address
             var route = plan.route(to: prefix, on: path, via: gateway, device: plan.underlay.interfaceIndex)
             // The machine's own connections get the address that they would have in a tunnel, and survive a change.
-            if configuration.isAutomatic || prefix.family == .v6 {
-                route.preferredSource = (state.addresses + [plan.ipv6Source].compactMap(\.self)).first {
+            // Beyond an IPv6 gateway, peers know neither a temporary address nor a way back to the IPv4 LAN.
+            if configuration.isAutomatic || gateway?.family == .v6 {
+                route.preferredSource = (state.addresses + plan.ownGateways).first {
                     $0.family == prefix.family
                 }
             }
@@ -65,9 +66,11 @@ struct PlainRoutes: Tunnel {
         func reconcileDevice(_ input: PlanInput, report: inout ReconcileReport) -> Link? { nil }
 
         func gather(_ evidence: inout KernelEvidence, _ input: PlanInput, device: Link?) throws(DataplaneError) {
-            if let gateway = input.configuration.ownPrefixes[.v6]?.base.advanced(by: 1) {
-                let addresses = try kernel.withSocket { try $0.addresses(family: .v6) }
-                evidence.ipv6Source = addresses.first { $0.address == gateway && !$0.isTentative }?.address
+            if input.peers.contains(where: \.involvesIPv6) {
+                let gateways = input.configuration.ownPrefixes.map { $0.base.advanced(by: 1) }
+                evidence.ownGateways = try kernel.withSocket { try $0.allAddresses() }.filter { !$0.isTentative }.map(
+                    \.address
+                ).filter(gateways.contains)
             }
             evidence.onLink = try kernel.withSocket { socket in
                 try Set(input.peers.map(\.directAddress) + input.peers.compactMap(\.ipv6?.address)).filter {

@@ -44,6 +44,13 @@ struct Invitation: CustomStringConvertible {
     func problem(joining joins: [FeltdConfiguration.JoinTarget], _ status: StatusInfo) -> String? {
         for case .token(let given) in joins {
             if status.state == "joining" {
+                if joins.count == 1, let own = token?.seeds.first?.address.family,
+                    token?.seeds.allSatisfy({ $0.address.family == own }) == true,
+                    !given.seeds.contains(where: { $0.address.family == own })
+                {
+                    return
+                        "this machine has only \(own), and the token has no such address; use a token of a member that has \(own)."
+                }
                 return "no machine of the cluster answers at \((status.seeds ?? []).joined(separator: ", ")); "
                     + "open that UDP port, or add a member's address with --join ADDRESS."
             }

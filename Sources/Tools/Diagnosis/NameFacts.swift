@@ -52,7 +52,8 @@ extension NameFacts {
     }
 
     private func resolve(oneOf names: [NameInfo], _ host: HostFiles) -> (name: String, failure: Failure)? {
-        guard status.diversionProblem == nil, let name = names.first?.fullName else { return nil }
+        guard status.diversionProblem == nil, let name = names.first(where: { !$0.address.contains(":") })?.fullName
+        else { return nil }
         let addresses = names.filter { $0.fullName == name }.compactMap { try? IPv4Address(parsing: $0.address) }
         guard let port = status.divertedPort, Self.ask("127.0.0.1", port: port, for: name, expecting: addresses) == true
         else { return (name, .unanswered) }

@@ -74,6 +74,10 @@ extension Daemon {
             feedGossip(
                 .ledger(
                     .located(endpoint: first, publicIP: first.address, backend: record.backend, others: own.endpoints)))
+            // The rules for IPv6 depend on the published addresses.
+            if reconciler.report != nil, own.endpoints.contains(where: { $0.address.family == .v6 }) {
+                feedReconciler(.rulesChanged)
+            }
         }
         if let record = gossip.ledger?.own, record.hasIPv6, let address = addresses.attachment.linkLocal,
             record.linkLocal != address

@@ -38,9 +38,9 @@ extension ClusterView {
             masquerades: context.masquerades, runtimes: runtimes,
             keepsRuntimes: context.configuration.keepsRuntimeRules,
             sharedPort: dataplane.wireGuard?.sharing)
+        situation.firewall?.runtimes.pathAddresses = gossip.ledger?.own.endpoints.map(\.address) ?? []
         // In an insecure cluster, every host that reaches the port is a member.
-        if !context.configuration.insecure, let own = gossip.ledger?.own {
-            situation.firewall?.runtimes.pathAddresses = own.endpoints.map(\.address)
+        if !context.configuration.insecure {
             situation.firewall?.runtimes.pathPorts = runtimes.ports.filter { $0 != settings.vxlanPort }
         }
         situation.firewall?.ipv6 = FirewallPlan.IPv6(dataplane, underlay: reconciler.underlay)

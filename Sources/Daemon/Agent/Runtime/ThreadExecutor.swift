@@ -64,7 +64,8 @@ package enum Threads {
         var attributes = pthread_attr_t()
         pthread_attr_init(&attributes)
         pthread_attr_setdetachstate(&attributes, Int32(PTHREAD_CREATE_DETACHED))
-        pthread_attr_setstacksize(&attributes, 512 << 10)
+        // Debug builds copy a `ClusterView` into their frames many times over.
+        pthread_attr_setstacksize(&attributes, 1 << 20)
         var thread = pthread_t()
         let failed = pthread_create(
             &thread, &attributes,

@@ -228,6 +228,20 @@ extension SimulatedCluster {
         #expect(cluster.records(at: 3).count == 3)
     }
 
+    @Test func `a recovery ends a revocation with which a stolen admin has hidden a machine`() throws {
+        var cluster = try SimulatedCluster.managed(3)
+        let (stolen, victim) = (cluster.nodes[0].identity, cluster.nodeID(at: 2))
+        for index in [0, 2] { cluster.kill(index, power: true) }
+        let hiding = SignedRevocation(
+            Revocation(nodeID: victim, claimEpoch: 1 << 40), issuerKey: stolen.publicKey, reason: .forgotten,
+            issuedAt: .max, sign: stolen.sign)
+        cluster.slip(.revocation(hiding), as: 0, to: 1, counter: 1)
+        #expect(cluster.records(at: 1)[victim] == nil)
+        try cluster.change(.recover(recoverySeed: SimulatedCluster.recoverySeed, removing: stolen.nodeID), on: 1)
+        cluster.start(2, seeds: [])
+        cluster.agree()
+    }
+
     @Test func `a full roster spreads despite losses, and still has room for a removal`() throws {
         var cluster = try SimulatedCluster.managed(4)
         cluster.network.loss = 0.1

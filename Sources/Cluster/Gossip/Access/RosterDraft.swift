@@ -56,13 +56,7 @@ struct RosterDraft {
             roster.removals = table.banned.sorted { $0.key < $1.key }.map { Roster.Removal($0.key, name: $0.value) }
             for node in table.all.map(\.nodeID) + [roster.admin] { list(node) }
             listSubnets()
-        case .recover(_, let removed):
-            (roster.version, roster.earlierRemovals) = (0, 0)
-            roster.dropUnknownFields()
-            if let removed { try remove(removed) }
-            list(roster.admin)
-            review(expiredBy: nil)
-            for invitation in roster.invitations { close(invitation.id, as: .cancelled) }
+        case .recover(_, let removed): try recover(removing: removed)
         case .invite(let invitation): roster.invitations.append(invitation)
         case .cancel(let id):
             guard roster.invitation(id) != nil else { throw .noSuchInvitation }
@@ -78,6 +72,18 @@ struct RosterDraft {
         case .disallow(let rule): try disallow(rule)
         case .keys(let new): keys = new
         }
+    }
+
+    private mutating func recover(removing removed: NodeID?) throws(AccessError) {
+        (roster.version, roster.earlierRemovals) = (0, 0)
+        roster.dropUnknownFields()
+        if let removed { try remove(removed) }
+        list(roster.admin)
+        let listed = roster.machines
+        review(expiredBy: nil)
+        for invitation in roster.invitations { close(invitation.id, as: .cancelled) }
+        // A thief must not prevent the recovery by filling the roster. Newcomers then wait for approval.
+        if SignedRecord.signatureLength + roster.encoded.count > Roster.longest { roster.machines = listed }
     }
 
     // MARK: Machines

@@ -55,7 +55,9 @@ extension LeaseLedger {
         let void = table.revocations.filter { !authority.accepts($0.value) }.sorted { $0.key < $1.key }
         for (subject, former) in void {
             table.drop(subject)
-            guard roster.admin == own.nodeID, !subject.isBan else { continue }
+            // A stolen admin can have forgotten a machine in a way that none of its records ends.
+            let mayShutOut = subject.isBan || subject.scope == .node && roster.appointment.generation > 1
+            guard roster.admin == own.nodeID, !mayShutOut else { continue }
             let renewed = SignedRevocation(
                 subject, issuerKey: identity.publicKey, reason: former.reason, issuedAt: former.issuedAt,
                 sign: identity.sign)

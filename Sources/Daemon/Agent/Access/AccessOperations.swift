@@ -84,7 +84,10 @@ struct AccessOperations: Sendable {
             "invitation \(id) admits \(uses) machine\(uses == 1 ? "" : "s")"
             + (groups.isEmpty ? "" : " into \(groups.joined(separator: ","))")
             + (validity == nil ? " until it is cancelled" : " within \(expires)")
-        if !result.dryRun { (result.invitation, result.token) = (id, await daemon.view.token(withSeed: seed)?.text) }
+        guard !result.dryRun, let token = await daemon.view.token(withSeed: seed)?.text else { return result }
+        let options = await daemon.view.status.pool.ipv6Network == nil ? "" : " --ipv6"
+        (result.invitation, result.token) = (id, token)
+        result.command = "echo \(token) | sudo feltd up\(options) --join -"
         return result
     }
 

@@ -92,6 +92,8 @@ package struct AccessResult: Codable, Hashable, Sendable {
     package var listed: [String]?
     package var invitation: String?
     package var token: String?
+    /// The line to paste on the new machine.
+    package var command: String?
     package var recoveryCode: String?
 
     package init(dryRun: Bool, changed: Bool, version: UInt64) {

@@ -39,9 +39,9 @@ extension GlobalOptions {
                 lines.append(
                     "not heard yet by \(names.joined(separator: ", ")); each catches up when it reaches another member")
             }
-            if let token = result.token {
+            if let command = result.command {
                 lines += [
-                    "To add a machine, run there (keep this line secret):", "  echo \(token) | sudo feltd up --join -",
+                    "To add a machine, run there (keep this line secret):", "  " + command,
                 ]
             }
             return lines.map { $0.shown + "\n" }.joined()

@@ -62,6 +62,42 @@ extension Integration {
             #expect(try admin.leasectl.roster().machines.map(\.state) == ["admin", "removed"])
         }
 
+        @Test func `a replacement inherits groups and rules, and a name that two machines have had removes neither`()
+            async throws
+        {
+            let lab = try await Lab.cluster(nodes: 3)
+            let admin = lab.nodes[0].leasectl
+            try await lab.enableRoster()
+            try admin.must("node", "groups", "n2", "shops")
+            try admin.must("allow", "n2", "n1", "tcp/22")
+            try lab.nodes[1].stop()
+            try await waitUntil("n2 has left", admin.status().peers.left) { $0 == 1 }
+            try admin.must("node", "replace", "n2", "n3", "--wait", "--timeout", "30")
+            #expect(
+                try admin.roster().machines.last?.groups == ["shops"]
+                    && admin.roster().rules.map(\.from) == ["all", "n3"])
+            lab.nodes[2].calledName = "n2"
+            try await lab.nodes[2].restart()
+            try await waitUntil("the new name is known", admin.roster().machines.last?.presentName) { $0 == "n2" }
+            #expect(
+                try admin.run("node", "remove", "n2").status == .exited(5) && admin.run("leave").status == .exited(5))
+            #expect(try admin.must("node", "remove", "n3").output.contains("`allow n3 n1 tcp/22` goes with it"))
+            try await lab.nodes[2].waitRefused("the admin has removed it")
+            #expect(try lab.nodes[2].doctor().ids == ["access-refused"])
+        }
+
+        @Test func `an admin that has lost its identity takes over again with the recovery code`() async throws {
+            let lab = try await Lab.cluster(nodes: 2)
+            let (admin, code) = (lab.nodes[0], try await lab.enableRoster())
+            try admin.stop()
+            unlink("\(admin.stateFolder)/identity")
+            try admin.start()
+            try await admin.waitRefused("access recover --force -")
+            #expect(try admin.leasectl.run("access", "recover", "--force", "-", input: code).succeeded)
+            try await lab.waitRoster()
+            try admin.leasectl.must("invite")
+        }
+
         @Test func `only the admin commands other machines`() async throws {
             let lab = try await Lab.cluster(nodes: 3)
             try await lab.enableRoster()

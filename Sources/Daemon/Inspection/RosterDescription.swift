@@ -18,6 +18,7 @@ extension AccessInfo {
             var row = Machine(
                 node: name, nodeID: "\(node)",
                 state: node == roster.admin ? "admin" : listed == nil ? "invited" : "listed")
+            if record?.name != name { row.presentName = record?.name }
             row.groups = policy.groups[node] ?? []
             row.subnet = (table.standingClaim(of: node)?.claim.subnet ?? listed?.subnet)?.description
             row.invitation = (listed?.invitation ?? record?.access?.voucher?.invitation)?.hexadecimal

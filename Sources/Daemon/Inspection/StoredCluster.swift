@@ -68,9 +68,14 @@ package struct StoredCluster {
 
     package var access: AccessInfo {
         let generation = table.authority?.roster?.appointment.generation
-        return AccessInfo(
+        var info = AccessInfo(
             table, time: state.own?.clusterTime ?? .zero, liveness: { _ in .unreachable },
             isKnown: { $0.generation == generation })
+        // The node's own record is not written for each version.
+        if let own = info.machines.firstIndex(where: { $0.nodeID == state.own?.nodeID.description }) {
+            info.machines[own].version = info.version
+        }
+        return info
     }
 
     package func explanation(of selection: LeaseSelection) throws -> Explanation {

@@ -37,7 +37,11 @@ package enum Diagnosis {
 
     package static var checkCount: Int { checks.count }
 
-    package static func findings(of facts: Facts) -> [Finding] { checks.flatMap { $0(facts) } }
+    package static func findings(of facts: Facts) -> [Finding] {
+        // The other machines are silent on purpose, and no firewall is to blame.
+        if facts.status?.access?.refusal != nil, let refusal = DaemonChecks.notReady(facts) { return [refusal] }
+        return checks.flatMap { $0(facts) }
+    }
 }
 
 /// The input of the checks. What could not be found out is nil or empty, and listed in `unknown`.

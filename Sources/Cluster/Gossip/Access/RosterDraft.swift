@@ -12,6 +12,8 @@ package enum AccessChange: Sendable {
     case approve(NodeID)
     case remove(NodeID)
     case groups(NodeID, [String])
+    /// Gives a machine the groups and rules of the one that it replaces.
+    case replace(NodeID, with: NodeID)
     case allow(AllowRule)
     case disallow(AllowRule)
     /// The cluster's keys, the sealing key first.
@@ -68,6 +70,7 @@ struct RosterDraft {
         case .groups(let node, let groups):
             try listMember(node)
             roster.machines[node]?.groups = groups
+        case .replace(let old, let new): try replace(old, with: new)
         case .allow(let rule): try allow(rule)
         case .disallow(let rule): try disallow(rule)
         case .keys(let new): keys = new
@@ -103,6 +106,15 @@ struct RosterDraft {
         guard !roster.hasRemoved(node) else { throw .wasRemoved(node) }
         guard roster.machines[node] != nil || table[node] != nil else { throw .notMember(node) }
         list(node)
+    }
+
+    private mutating func replace(_ old: NodeID, with new: NodeID) throws(AccessError) {
+        try listMember(new)
+        if let groups = machine(old)?.groups, !groups.isEmpty { roster.machines[new]?.groups = groups }
+        func moved(_ party: AllowRule.Party) -> AllowRule.Party { party == .machine(old) ? .machine(new) : party }
+        let rules = roster.rules.filter { [$0.from, $0.to].contains(.machine(old)) }
+        roster.rules.removeAll(where: rules.contains)
+        for rule in rules { try allow(AllowRule(from: moved(rule.from), to: moved(rule.to), services: rule.services)) }
     }
 
     private mutating func remove(_ node: NodeID) throws(AccessError) {

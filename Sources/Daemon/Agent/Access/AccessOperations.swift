@@ -302,9 +302,13 @@ extension ClusterView {
             ?? gossip.ledger?.table[node]?.record.access?.voucher?.invitation
         let isUnknown = !memberIDs.contains(node) && !roster.hasRemoved(node) && rosterName(of: node) == nil
         if isUnknown { return ["this machine is unknown here and may hold any invitation, so all are cancelled"] }
-        guard let id else { return [] }
+        let policy = gossip.ledger?.table.policy ?? AccessPolicy()
+        let rules = roster.rules.filter { [$0.from, $0.to].contains(.machine(node)) }.map {
+            "`\(policy.words(of: $0))` goes with it"
+        }
+        guard let id else { return rules }
         let closing = roster.invitation(id)?.state == .open ? ["its invitation \(id.hexadecimal) is cancelled"] : []
-        return closing + notes(onUsersOf: id, besides: node)
+        return rules + closing + notes(onUsersOf: id, besides: node)
     }
 
     fileprivate func notes(onUsersOf id: Roster.Invitation.ID, besides node: NodeID?) -> [String] {

@@ -58,21 +58,19 @@ extension ClusterView {
 
     // MARK: What a request means
 
-    /// Finds a machine. A nodeID precedes all names, and a listed name precedes the present ones, which the machines
-    /// choose themselves.
+    /// Finds a machine by its listed or its present name. A nodeID precedes all names, which the machines choose.
     func machine(_ text: String, prefersPending: Bool = false) throws(ControlError) -> NodeID {
         if text.trimmed == NodeChoice.own { return gossip.nodeID }
         if let node = NodeID(hexadecimal: text.trimmed.lowercased()) { return node }
         let (members, pending) = (Array(memberIDs), gossip.access?.pending.map(\.nodeID) ?? [])
-        let digits = text.trimmed.lowercased()
-        let byDigits = digits.utf8.count >= 8 ? members.filter { $0.description.hasPrefix(digits) } : []
+        let word = text.trimmed.lowercased()
+        let byDigits = word.utf8.count >= 8 ? members.filter { $0.description.hasPrefix(word) } : []
         if byDigits.count == 1 { return byDigits[0] }
         let tiers = [prefersPending ? pending : [], members, roster?.removals.map(\.nodeID) ?? [], pending]
-        for (nodes, isListedName) in tiers.map({ ($0, true) }) + [(members, false)] {
-            let choices = nodes.map {
-                NodeChoice(
-                    name: (isListedName ? rosterName(of: $0) : nil) ?? name(of: $0), nodeID: "\($0)",
-                    isLive: gossip.isLive($0))
+        for nodes in tiers {
+            let choices = nodes.map { node in
+                let listed = rosterName(of: node).flatMap { $0.lowercased() == word ? $0 : nil }
+                return NodeChoice(name: listed ?? name(of: node), nodeID: "\(node)", isLive: gossip.isLive(node))
             }
             if let found = try NodeChoice.pick(text, from: choices, prefersLive: nil),
                 let node = NodeID(hexadecimal: found.nodeID)
@@ -129,6 +127,9 @@ extension ClusterView {
             case .removed:
                 "the admin has removed it; to join as a new machine, stop feltd, delete "
                     + "\(shownPath(context.configuration.stateDirectory)), and \(invite)"
+            case .notInvited where roster != nil && gossip.access?.isOutside == true:
+                "it has a new identity (a copied or moved disk?); run on the admin: leasectl node approve \(gossip.nodeID); "
+                    + "or if the disk was the admin's, here: leasectl access recover --force -"
             case .notInvited:
                 "the cluster admits only invited machines, and no longer takes keys or felt1 tokens; \(invite)"
             case .spent: "its invitation is used up; \(invite)"

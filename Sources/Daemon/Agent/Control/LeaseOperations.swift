@@ -29,6 +29,12 @@ struct LeaseOperations: Sendable {
     /// Runs a command on this node or on another.
     func carryOut(_ command: LeaseCommand, _ request: LeaseRequest) async throws -> LeaseChange {
         let target = try await daemon.view.node(request.node ?? "self", prefersLive: true)
+        if command == .leave, request.force != true, await daemon.view.roster?.admin == target,
+            await daemon.view.memberIDs.count > 1
+        {
+            throw ControlError(
+                .conflict, "this is the admin: first run `leasectl access recover -` on another member, or add --force")
+        }
         return try await carryOut(command, on: target, Consent(request))
     }
 
@@ -153,11 +159,14 @@ struct LeaseOperations: Sendable {
         let consent = Consent(request)
         var change = try await carryOut(.pin(subnet), on: new, consent)
         change.operation = "replace"
+        let isManaged = await daemon.gossip.isManaged
+        if isManaged { _ = try await daemon.changeRoster(dryRun: consent == .dryRun) { _ in .replace(old, with: new) } }
         if consent != .dryRun { await daemon.feedGossip(.ledger(.revoke(old, forget: true))) }
         change.state = change.state == .unchanged ? .unchanged : .pending
         change.heldBy = nil
         let view = await daemon.view
         change.message = "\(view.label(of: new)) takes \(subnet) over from \(view.label(of: old)), which is forgotten"
+        if isManaged { change.message += "; groups and rules pass on too. Next: leasectl node remove \(old.short)" }
         if let loss = change.loss { change.message += "; \(loss)" }
         return change
     }

@@ -3,6 +3,8 @@ package struct AccessInfo: Codable, Hashable, Sendable {
     package struct Machine: Codable, Hashable, Sendable {
         /// The name under which it was listed.
         package var node: String
+        /// Nil unless it has another name now.
+        package var presentName: String?
         package var nodeID: String
         /// `admin`, `listed`, `invited` (a member that the admin has yet to list), `pending` or `removed`.
         package var state: String

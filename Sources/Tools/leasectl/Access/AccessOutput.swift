@@ -66,9 +66,10 @@ extension GlobalOptions {
                 + (isWide ? ["INVITATION", "ADDRESS"] : []),
             rows: info.machines.map { machine in
                 let roster = machine.liveness == nil ? "-" : behind.contains(machine.nodeID) ? "behind" : "current"
+                let name = machine.presentName.map { "\(machine.node) (now \($0))" } ?? machine.node
                 let id = isWide ? machine.nodeID : String(machine.nodeID.prefix(8))
                 return [
-                    machine.node, id, machine.state, list(machine.groups), machine.subnet ?? "-",
+                    name, id, machine.state, list(machine.groups), machine.subnet ?? "-",
                     machine.liveness?.rawValue ?? "-", roster, machine.invitation ?? "-", machine.address ?? "-",
                 ]
             })

@@ -58,6 +58,20 @@ class Masquerading(Felt):
         return [*super().words(node), "--ip-masq", *self.flags]
 
 
+class Managed(Masquerading):
+    """Enables access before the last machine joins, and invites it."""
+
+    def words(self, node: int) -> list[str]:
+        words = super().words(node)
+        if self.running:
+            admin = min(self.running)
+            self.ask(admin, "accessEnable")
+            place = words.index("--key-file")
+            words[place:place + 4] = ["--join", self.ask(admin, "invite")["token"]]
+            time.sleep(3)
+        return words
+
+
 class Machine:
     """A node's pod, which only lacks an address, and the kernel's notifications of new routes."""
 
@@ -234,6 +248,7 @@ def main():
     systems["Felt without its filter"] = lambda *place: Masquerading(*place, options.feltd, "--no-tunnel-filter")
     systems["Felt with IPv6, pings over IPv4"] = lambda *place: Masquerading(*place, options.feltd, "--ipv6")
     systems["Felt with IPv6, pings over IPv6"] = lambda *place: Masquerading(*place, options.feltd, "--ipv6-network", "fd00::/48")
+    systems["Felt by invitation"] = lambda *place: Managed(*place, options.feltd)
     if options.former:
         systems["former release"] = lambda *place: Masquerading(*place, options.former)
     if shutil.which("flanneld") and shutil.which("etcd"):
@@ -241,10 +256,10 @@ def main():
     samples = {}
     print(f"{'median of ' + str(options.rounds) + ', ms':<54}{'ready':>8}{'routes':>8}{'pods':>8}{'CPU':>8}")
     for count, at_once in [(number + 1, False) for number in options.joins] + [(number, True) for number in options.at_once]:
-        turns = {name: [] for name in systems}
-        for name, make in list(systems.items()) * options.rounds:
+        turns = {name: [] for name in systems if not (at_once and "invitation" in name)}
+        for name in list(turns) * options.rounds:
             with tempfile.TemporaryDirectory() as folder:
-                turns[name].append(measure(make, count, at_once, folder))
+                turns[name].append(measure(systems[name], count, at_once, folder))
         for name, rounds in turns.items():
             title = f"{name}: " + (f"{count} start at once" if at_once else f"1 joins {count - 1}")
             samples[title] = rounds

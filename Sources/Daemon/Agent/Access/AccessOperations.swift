@@ -221,12 +221,14 @@ struct AccessOperations: Sendable {
     private func change(dryRun: Bool?, _ make: @Sendable (ClusterView) throws -> AccessChange) async throws
         -> AccessResult
     {
+        let refusal = await daemon.view.accessStatus?.refusal
         let new = try await daemon.changeRoster(dryRun: dryRun == true, make)?.roster
         let present = await daemon.view.roster
         var result = AccessResult(dryRun: dryRun == true, changed: new != nil, version: (new ?? present)?.version ?? 0)
         if let new, new.version == 1 {
             result.listed = new.machines.map { "\($0.value.name) (\($0.key.short))" }.sorted()
         }
+        if let refusal, new?.version != 1 { result.notes.append("others may ignore this, since \(refusal)") }
         guard !result.dryRun else { return result }
         let deadline = ContinuousClock.now + .milliseconds(1_500)
         repeat {

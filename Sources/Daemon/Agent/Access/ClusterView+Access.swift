@@ -114,8 +114,10 @@ extension ClusterView {
     }
 
     func checkAdmin() throws(ControlError) {
+        // Even if a member refuses it: that member may be the stolen one.
+        if gossip.access?.isAdmin == true { return }
         if let refusal = accessStatus?.refusal { throw ControlError(.conflict, refusal) }
-        guard gossip.access?.isAdmin == true else { throw describe(roster == nil ? AccessError.notManaged : .notAdmin) }
+        throw describe(roster == nil ? AccessError.notManaged : .notAdmin)
     }
 
     // MARK: In words

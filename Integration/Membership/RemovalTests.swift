@@ -147,6 +147,11 @@ extension Integration {
             // The code stays valid.
             #expect(try other.leasectl.run("access", "recover", "-", input: code.uppercased()).succeeded)
             try await waitUntil("n3 is the admin", heir.leasectl.roster().admin) { $0 == "n3" }
+            try other.stop()
+            try await waitUntil("n3 has left", heir.leasectl.status().peers.left) { $0 == 1 }
+            #expect(
+                try heir.leasectl.run("access", "recover", "-", input: code).succeeded, "no other member can know more")
+            #expect(try heir.leasectl.run("access", "recover", "-", input: code).errors.contains("does not hear n3"))
         }
 
         @Test func `a member that loses its keys file does not fall back to the old key`() async throws {

@@ -28,15 +28,20 @@ struct AccessOperations: Sendable {
 
     func recover(_ request: RecoveryRequest, removing removed: NodeID? = nil) async throws -> AccessResult {
         let seed = try seed(of: RecoveryCode(foundIn: request.recoveryCode ?? ""))
-        let former = await daemon.view.roster?.admin
+        let (former, doubt) = (await daemon.view.roster?.admin, await daemon.view.doubtAboutRecovery)
         var result = try await change(dryRun: request.dryRun) { view in
             let change = AccessChange.recover(recoverySeed: seed, removing: removed)
             // A wrong code is reported first.
             _ = try view.gossip.access?.draft(change, RecordTable())
-            if request.force != true { try view.checkRecovery() }
+            if request.force != true, let doubt {
+                throw ControlError(
+                    .conflict,
+                    "\(doubt); run it on a machine that hears the others, or check `leasectl access` and add --force")
+            }
             return change
         }
         result.message = "\(await ownLabel) becomes the admin, with a new key; all invitations are closed"
+        if let doubt { result.notes.append(doubt) }
         if let former, former != daemon.nodeID, former != removed {
             let label = await daemon.view.label(of: former)
             result.notes.append(
@@ -264,15 +269,14 @@ extension ClusterView {
     }
 
     /// A new generation replaces all that the old admin has signed, so it must begin from a current roster.
-    fileprivate func checkRecovery() throws(ControlError) {
-        guard let roster else { return }
-        let others = (try ledger.table.all.map(\.nodeID)).filter { $0 != roster.admin && $0 != gossip.nodeID }
+    fileprivate var doubtAboutRecovery: String? {
+        guard let roster, let table = gossip.ledger?.table else { return nil }
+        let others = table.all.map(\.nodeID).filter { $0 != roster.admin && $0 != gossip.nodeID }
         let absent = others.filter { !gossip.isLive($0) || gossip.isAssumed($0) }
-        guard !absent.isEmpty, !gossip.isSynchronised || 2 * absent.count > others.count + 1 else { return }
-        throw ControlError(
-            .conflict,
-            "this node does not hear \(absent.map(name).sorted().listed(8)), so it may have missed a removal, which a recovery "
-                + "would undo; run it on a machine that hears the others, or check `leasectl access` and add --force")
+        guard !absent.isEmpty, !gossip.isSynchronised || 2 * absent.count > others.count else { return nil }
+        return
+            "this node does not hear \(absent.map(name).sorted().listed(8)), so it may have missed a removal, which a "
+            + "recovery undoes"
     }
 
     fileprivate func token(withSeed seed: [UInt8]) -> JoinToken? {

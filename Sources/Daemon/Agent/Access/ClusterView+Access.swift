@@ -127,7 +127,8 @@ extension ClusterView {
         let why =
             switch reason {
             case .removed:
-                "the admin has removed it; to join as a new machine, stop feltd, delete "
+                "the admin has removed it; if the admin is stolen, see `leasectl access recover --help`; "
+                    + "otherwise, to join as a new machine, stop feltd, delete "
                     + "\(shownPath(context.configuration.stateDirectory)), and \(invite)"
             case .notInvited where roster != nil && gossip.access?.isOutside == true:
                 "it has a new identity (a copied or moved disk?); run on the admin: leasectl node approve \(gossip.nodeID); "

@@ -276,6 +276,7 @@ struct Bundle: ParsableCommand {
         return [
             ("version.txt", own + ["version"]), ("status.json", own + ["-o", "json", "status"]),
             ("members.json", own + ["-o", "json", "members"]), ("leases.json", own + ["-o", "json", "list"]),
+            ("access.json", own + ["-o", "json", "access"]),
             ("events.json", own + ["-o", "json", "events"]),
             ("routes.json", own + ["-o", "json", "routes", "--diff"]),
             ("doctor.json", own + ["-o", "json", "doctor"]), ("database.json", own + ["-o", "json", "db", "check"]),

@@ -215,6 +215,8 @@ def measure(make, count, at_once, folder):
     with Network(count + 1) as network, make(network, folder) as system:
         nodes = list(network.nodes)[:count]
         newcomers = nodes if at_once else nodes[-1:]
+        if any(flag.startswith("--ipv6") for flag in system.flags):
+            network.enable_ipv6()
         kind = IPv6Machine if "--ipv6-network" in system.flags else Machine
         machines = {node: kind(network, node, f"{folder}/n{node}/subnet.env") for node in nodes}
         try:

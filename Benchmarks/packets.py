@@ -46,6 +46,8 @@ class Pair:
     def __init__(self, network: Network, tunnel: str, ipv6: bool) -> None:
         self.network, self.tunnel, self.ipv6 = network, tunnel, ipv6
         self.samples: list[list[float]] = []
+        if ipv6:
+            network.enable_ipv6()
         # A real switch costs the machines nothing.
         for ip in ("ip", "ip6"):
             try_run("ip", "netns", "exec", network.switch, "sysctl", "-w", f"net.bridge.bridge-nf-call-{ip}tables=0")

@@ -62,9 +62,9 @@ extension Integration {
             let known = options.reduce(into: Set<String>()) { $0.formUnion($1) }
             for page in try DocumentationPage.all() {
                 for (line, text) in page.code {
-                    let named = text.hasPrefix("--") ? text.prefix { $0 == "-" || $0.isLetter } : ""
+                    let named = text.hasPrefix("--") ? text.prefix { $0 == "-" || $0.isLetter || $0.isNumber } : ""
                     #expect(named.isEmpty || known.contains(String(named)), "\(page.name):\(line): \(named)")
-                    for part in text.split(whereSeparator: { !($0 == "_" || $0.isUppercase) }) {
+                    for part in text.split(whereSeparator: { !($0 == "_" || $0.isUppercase || $0.isNumber) }) {
                         guard part.hasPrefix("FELTD_"), part != "FELTD_" else { continue }
                         let option = "--" + part.dropFirst("FELTD_".count).lowercased().replacing("_", with: "-")
                         #expect(options[0].contains(option), "\(page.name):\(line): \(part)")

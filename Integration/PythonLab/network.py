@@ -55,6 +55,10 @@ class Network:
     def __exit__(self, *_):
         self.remove()
 
+    def enable_ipv6(self) -> None:
+        for node in self.nodes:
+            run("ip", "netns", "exec", self.space(node), "sysctl", "-w", "net.ipv6.conf.all.disable_ipv6=0")
+
     def space(self, node):
         return f"{self.prefix}{os.getpid()}-{node}"
 

@@ -93,7 +93,7 @@ extension Integration {
 
         // After a boot, only the saved rules hold packets back.
         let (outside, address) = (try lab.addHost(), try #require(pods[1].ipv6))
-        try outside.addIPv6(254)
+        try outside.ip("addr add \(Lab.ipv6Router)/64 dev eth0 nodad")
         try outside.ip("addr add \(address) dev lo")
         try node.stop()
         try node.namespace.shell("ip -6 route flush proto 70; nft flush ruleset; nft -f \(node.stateFolder)/boot.nft")

@@ -70,7 +70,7 @@ extension Integration {
             try await stolen.waitRefused("was cancelled")
             // A listed machine restarts with its closed invitation, and without the admin.
             try lab.nodes[0].stop()
-            try await honest.restart(SIGKILL)
+            try await honest.restart()
             #expect(try honest.leasectl.members().map(\.node) == ["n1", "n2"])
         }
 

@@ -19,6 +19,9 @@ import Testing
         (["import"], ["/tmp/felt-none/x"]), (["db", "check"], []), (["cleanup"], []), (["docker-opts"], []),
         (["network"], ["docker"]), (["version"], []), (["names", "list"], ["db"]), (["names", "serve"], []),
         (["names", "watch"], ["cni"]),
+        (["access", "show"], []), (["access", "enable"], []), (["access", "recover"], ["-"]),
+        (["invite", "create"], []), (["invite", "cancel"], ["b53ae5d6"]), (["node", "remove"], ["alpha"]),
+        (["node", "approve"], ["alpha"]), (["node", "groups"], ["alpha", "shops"]), (["allow"], ["shops", "hq"]),
     ]
 
     private static func run(_ arguments: [String]) throws -> LeasectlRun {
@@ -49,12 +52,13 @@ import Testing
     /// Commands that change nothing, or run as a service.
     private static let reading: Set = [
         "list", "ping", "members", "status", "graph", "top", "trace", "routes", "explain", "events", "token",
-        "key list", "db check", "version", "names list", "names serve", "names watch",
+        "key list", "db check", "version", "names list", "names serve", "names watch", "access show",
     ]
     /// Commands that begin something which other nodes finish.
     private static let waiting: Set = [
         "reserve", "release", "revoke", "move", "leave", "node replace", "node forget", "key add", "key use",
-        "key remove",
+        "key remove", "access enable", "access recover", "invite create", "invite cancel", "node remove",
+        "node approve", "node groups", "allow",
     ]
 
     @Test(arguments: commands.indices)
@@ -85,7 +89,7 @@ import Testing
         let surplus = command.words + command.arguments + Array(repeating: "surplus", count: 3)
         Self.isUsageError(try Self.run(surplus), surplus)
         // These arguments have a default.
-        let optional = [["release"], ["move"], ["bundle"], ["export"], ["names", "list"]]
+        let optional = [["release"], ["move"], ["bundle"], ["export"], ["names", "list"], ["access", "recover"]]
         guard !command.arguments.isEmpty, !optional.contains(command.words) else { return }
         let missing = command.words + command.arguments.dropLast()
         Self.isUsageError(try Self.run(missing), missing)

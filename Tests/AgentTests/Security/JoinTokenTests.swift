@@ -46,7 +46,7 @@ import Testing
         #expect(throws: JoinTokenError.damaged, "\(text)", sourceLocation: location) { try JoinToken(parsing: text) }
     }
 
-    @Test(arguments: ["felt2-AAAAAAAAAAAAAAAAAAAAAAAA", "felt10-AAAAAAAAAAAAAAAAAAAAAAAA"])
+    @Test(arguments: ["felt3-AAAAAAAAAAAAAAAAAAAAAAAA", "felt10-AAAAAAAAAAAAAAAAAAAAAAAA"])
     func `a later release's token is distinguished from a damaged one`(text: String) {
         #expect(JoinToken.isToken(text))
         #expect(throws: JoinTokenError.unknownKind) { try JoinToken(parsing: text) }

@@ -186,10 +186,10 @@ struct NodeGroups: ParsableCommand {
     @OptionGroup var operation: OperationOptions
     @Argument(help: machineHelp, completion: Completion.nodes) var node: String
     @Argument(help: ArgumentHelp("All its groups, separated by commas, or - for none.", valueName: "groups"))
-    var groups: [String]
+    var groups: String
 
     func run() throws {
-        let names = groups == ["-"] ? [] : entries(groups)
+        let names = groups == "-" ? [] : entries([groups])
         try operation.run(
             ControlMethods.nodeGroups, MachineRequest(node: node, groups: names, dryRun: operation.dryRun))
     }
@@ -208,11 +208,11 @@ struct Allow: ParsableCommand {
     @Argument(help: "A group, a machine, or all.", completion: Completion.nodes) var from: String
     @Argument(help: "A group, a machine, or all.", completion: Completion.nodes) var to: String
     @Argument(help: "Such as tcp/5432,udp/5000-5100,icmp. Without them, all traffic.")
-    var services: [String] = []
+    var services: String?
 
     func run() throws {
         let request = RuleRequest(
-            from: from, to: to, services: services.isEmpty ? nil : entries(services), remove: remove,
+            from: from, to: to, services: services.map { entries([$0]) }, remove: remove,
             dryRun: operation.dryRun)
         try operation.run(ControlMethods.allow, request)
     }

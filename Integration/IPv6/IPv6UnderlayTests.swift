@@ -42,6 +42,48 @@ extension Integration {
             }
         }
 
+        @Test func `a container's large ping to a peer's machine does not narrow the tunnel`() async throws {
+            let lab = try Lab(nodes: 2)
+            for node in lab.nodes { try node.namespace.addIPv6(node.index, alone: true) }
+            try await lab.joinByToken(.vxlan, flags: ["--ipv6"])
+            let (one, other) = (lab.nodes[0].pods[0], lab.nodes[1].pods[0])
+            try await one.exchanges(with: other)
+            try await one.namespace.reaches("2001:db8:50::2")
+            _ = try one.namespace.attempt(["ping", "-n", "-c", "2", "-w", "2", "-s", "1450", "2001:db8:50::2"])
+            #expect(try !lab.nodes[1].namespace.ip("route get 2001:db8:50::1").output.contains("mtu"))
+            #expect(try other.ping(one, payload: 1_430 - 28).succeeded)
+        }
+
+        @Test func `an observer is known by its published address, and another network's container by none`()
+            async throws
+        {
+            let lab = try Lab(nodes: 2)
+            for node in lab.nodes { try node.namespace.addIPv6(node.index) }
+            try await lab.joinByToken(.hostGateway, flags: ["--ipv6", "--ip-forward"])
+            let (target, machine) = (lab.nodes[0].pods[0], lab.nodes[1].namespace)
+            let foreign = try lab.addNamespace("foreign")
+            try machine.ip(
+                "link add dk0 up type bridge", "addr add fd77::1/64 dev dk0 nodad",
+                "link add dk1 type veth peer name eth0 netns \(foreign)", "link set dk1 master dk0 up")
+            try foreign.ip("addr add fd77::2/64 dev eth0 nodad", "link set eth0 up", "route add ::/0 via fd77::1")
+            try await foreign.reaches("fd77::1")
+            try await machine.reaches(target.ipv6)
+            #expect(try !foreign.attempt(["ping", "-n", "-c", "1", "-w", "3", target.ipv6 ?? ""]).succeeded)
+
+            let observer = try lab.addNode()
+            try observer.namespace.addIPv6(3)
+            observer.options = lab.nodes[1].options
+            observer.options.extra = ["--ipv6", "--observer"]
+            try await observer.bringUp()
+            try observer.namespace.set("net/ipv6/conf/eth0/use_tempaddr", to: "2")
+            try observer.namespace.ip("addr change 2001:db8:50::3/64 dev eth0 nodad mngtmpaddr")
+            try await waitUntil(
+                "it has a temporary address", observer.namespace.ip("-6 addr show temporary -tentative").lines
+            ) { !$0.isEmpty }
+            try await target.namespace.expectCall(
+                from: observer.namespace.inside([]), at: target.ipv6, seenAs: "2001:db8:50::3", in: lab)
+        }
+
         @Test func `machines follow a new prefix, whether they run or are off at the time`() async throws {
             let lab = try Lab(nodes: 2)
             for node in lab.nodes { try node.namespace.addIPv6(node.index, alone: true) }

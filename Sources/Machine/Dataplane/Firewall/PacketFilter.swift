@@ -61,7 +61,7 @@ package struct PacketFilter: Hashable, Sendable {
     func chains(on interfaces: Interfaces) -> [TableContents.Chain] {
         var chains = clampsSegments ? [segments] : []
         if admitsOnlyMembers || ingress.refusesCleartext { chains += arriving(interfaces) }
-        if admitsOnlyMembers { chains += encapsulated + [tunnelled] }
+        if admitsOnlyMembers { chains += encapsulated + sizeErrors + [tunnelled] }
         if ingress.refusesCleartext { chains.append(leaving(interfaces)) }
         return chains
     }
@@ -102,6 +102,14 @@ package struct PacketFilter: Hashable, Sendable {
         let ipv6 = ingress.networks[.v6].map { [Chain(name: "frames6", rules: frames(of: $0))] } ?? []
         let others = ipv6.map { "\(etherType) 0x86dd goto \($0.name)" } + ["\(etherType) != 0x0800 drop"]
         return [outer, Chain(name: "frames", rules: others + (ingress.networks[.v4].map(frames) ?? []))] + ipv6
+    }
+
+    /// A packet that is too big for a container behind the machine's address must not lower a member's path MTU to that
+    /// address. VXLAN over IPv6 does not fragment, so the member's full packets would be lost for ten minutes.
+    private var sizeErrors: [Chain] {
+        guard network.family == .v6, !vxlan.isEmpty else { return [] }
+        let rule = "icmpv6 type packet-too-big ip6 daddr != \(network) ip6 daddr @sources ct status snat,dnat drop"
+        return [Chain(name: "size_errors", hook: "filter hook output priority filter", rules: [rule])]
     }
 
     /// The rules for VXLAN packets that carry the family of this network.

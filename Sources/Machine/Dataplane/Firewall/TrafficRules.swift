@@ -53,8 +53,17 @@ package struct TrafficRules: Hashable, Sendable {
                 .flatMap(\.self), family: ip)
     }
 
+    /// Without a subnet the kernel may send from a temporary address, by which no peer knows this machine.
+    private var publishedSource: [Chain] {
+        guard let address = published.first, filter?.ingress.networks[.v6] != nil else { return [] }
+        let rule = "ip6 daddr \(network) ip6 saddr != \(address) fib saddr type local snat to \(address)"
+        return [Chain(name: "sources", hook: "nat hook postrouting priority srcnat - 1", rules: [rule])]
+    }
+
     private var translation: [Chain] {
-        guard let ownSubnet else { return [] }
+        guard let ownSubnet else { return publishedSource }
+        // IPv6 is masqueraded without being asked for, so it must not lend the machine's address to other networks.
+        let senders = network.family == .v6 ? " fib saddr type local" : ""
         let (peers, multicast) = (
             isPublic ? "" : " \(ip) daddr \(network)", network.family == .v4 ? "224.0.0.0/4" : "ff00::/8"
         )
@@ -69,7 +78,7 @@ package struct TrafficRules: Hashable, Sendable {
                 "\(ip) saddr \(network) \(ip) daddr \(ownSubnet) return",
                 "\(ip) saddr != \(network) \(ip) daddr \(ownSubnet) return",
                 "\(ip) saddr \(network) \(ip) daddr != \(multicast) masquerade fully-random",
-                "\(ip) saddr != \(network) \(ip) daddr \(network) masquerade fully-random",
+                "\(ip) saddr != \(network) \(ip) daddr \(network)\(senders) masquerade fully-random",
             ])
         return (keepsSources ? [sources] : []) + (masquerades ? [masquerade] : [])
     }

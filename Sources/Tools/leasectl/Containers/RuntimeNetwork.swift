@@ -175,7 +175,8 @@ struct RuntimeNetwork {
             "{{.Id}}{{with index .NetworkSettings.Networks \"\(name)\"}}{{range .Aliases}} {{.}}{{end}}"
             + " ip={{.IPAddress}} mac={{.MacAddress}}"
             + (runtime == .docker
-                ? "{{with .IPAMConfig}} fixed={{.IPv4Address}} ip6={{.IPv6Address}}{{end}}{{end}}"
+                ? #"{{with .IPAMConfig}} fixed={{or (index . "IPv4Address") ""}}"#
+                    + #" ip6={{or (index . "IPv6Address") ""}}{{end}}{{end}}"#
                 : " ip6={{.GlobalIPv6Address}}{{end}} --{{range .Config.CreateCommand}} {{.}}{{end}}")
         let all = try runtime.run(["inspect", "--format", format, container]).split(whereSeparator: \.isWhitespace)
         let words = all.prefix { $0 != "--" }

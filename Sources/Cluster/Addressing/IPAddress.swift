@@ -26,8 +26,11 @@ extension IPAddress {
 
     /// Nil unless there are exactly four bytes (IPv4) or sixteen (IPv6).
     package init?(networkBytes: some Collection<UInt8>) {
-        guard networkBytes.count == Bits.bitWidth / 8 else { return nil }
-        self.init(bits: networkBytes.reduce(0) { $0 << 8 | Bits($1) })
+        guard networkBytes.count == MemoryLayout<Bits>.size else { return nil }
+        // Other modules call this unspecialised, where arithmetic on each byte is many times slower than a copy.
+        var bits = Bits()
+        withUnsafeMutableBytes(of: &bits) { $0.copyBytes(from: networkBytes) }
+        self.init(bits: Bits(bigEndian: bits))
     }
 
     /// The address in network byte order.

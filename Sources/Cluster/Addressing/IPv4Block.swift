@@ -18,7 +18,7 @@ package struct IPv4Block: Hashable, Comparable, Sendable, CustomStringConvertibl
 
     /// Parses ADDRESS/LENGTH. Set host bits are an error, because the writer probably meant another network.
     package init(parsing text: some StringProtocol) throws(AddressError) {
-        let parts = text.split(separator: "/", maxSplits: 1, omittingEmptySubsequences: false)
+        let parts = String(text).split(separator: "/", maxSplits: 1, omittingEmptySubsequences: false)
         guard parts.count == 2, parts[1].utf8.count <= 3, parts[1].utf8.allSatisfy({ (48...57).contains($0) }),
             let length = Int(parts[1])
         else { throw AddressError(text, "is not an IPv4 network; write it as ADDRESS/LENGTH") }

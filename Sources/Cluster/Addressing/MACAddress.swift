@@ -15,9 +15,10 @@ package struct MACAddress: Hashable, Comparable, Sendable, CustomStringConvertib
 
     /// Parses six two-digit hexadecimal groups separated by colons.
     package init(parsing text: some StringProtocol) throws(AddressError) {
-        let groups = text.split(separator: ":", omittingEmptySubsequences: false)
-        let bytes = groups.compactMap {
-            $0.utf8.count == 2 && $0.first?.isHexDigit == true ? UInt8($0, radix: 16) : nil
+        let groups = Array(String(text).utf8).split(separator: UInt8(ascii: ":"), omittingEmptySubsequences: false)
+        let bytes = groups.compactMap { group -> UInt8? in
+            let digits = group.compactMap { Character(Unicode.Scalar($0)).hexDigitValue }
+            return group.count == 2 && digits.count == 2 ? UInt8(digits[0] << 4 | digits[1]) : nil
         }
         guard groups.count == 6, let address = MACAddress(networkBytes: bytes) else {
             throw AddressError(text, "is not a MAC address; write it as 02:00:00:00:00:01")

@@ -34,7 +34,9 @@ package struct FirewallSocket: ~Copyable {
                     guard let key = element.value.nested(NFTA_SET_ELEM_KEY.rawValue, NFTA_DATA_VALUE.rawValue) else {
                         return nil
                     }
-                    return [key.prefix(length), key.dropFirst(length)].compactMap { AnyIPAddress(networkBytes: $0) }
+                    return [key.prefix(length), key.dropFirst(length)].compactMap {
+                        UnsafeRawBufferPointer(rebasing: $0).ip
+                    }
                 }
             }
         }

@@ -63,6 +63,16 @@ private struct Company {
     }
 }
 
+/// Waits until this many of the programs keep receiving.
+private func wait(untilFlowing count: Int, of ends: [BackgroundProcess]) async throws {
+    try await waitUntil("\(count) ends receive") {
+        let before = ends.map(\.log)
+        sleep(2)
+        let flowing = zip(before, ends).map { $0 != $1.log }
+        return flowing.count { $0 } == count ? nil : "\(flowing)"
+    }
+}
+
 extension Integration {
     @Suite(.serialized) struct AllowRuleTests {
         @Test(arguments: [Backend.vxlan, .hostGateway, .auto])
@@ -164,21 +174,85 @@ extension Integration {
             var ends = try ["TCP", "UDP"].map { try talk(pods[0], "\($0)-LISTEN:7100") }
             try await waitUntil("hq listens", pods[0].namespace.shell("ss -Hltun sport 7100").lines) { $0.count == 2 }
             ends += try ["TCP", "UDP"].map { try talk(pods[1], "\($0):\(pods[0].address):7100") }
-            func wait(untilFlowing count: Int) async throws {
-                try await waitUntil("\(count) ends receive") {
-                    let before = ends.map(\.log)
-                    sleep(2)
-                    let flowing = zip(before, ends).map { $0 != $1.log }
-                    return flowing.count { $0 } == count ? nil : "\(flowing)"
-                }
-            }
-            try await wait(untilFlowing: 4)
+            try await wait(untilFlowing: 4, of: ends)
             try await company.enable()
             try company.command("allow n2 hq tcp/7100,udp/7090-7110")
             try await company.restrict()
-            try await wait(untilFlowing: 4)
+            try await wait(untilFlowing: 4, of: ends)
             try company.command("allow n2 hq tcp/7100,udp/7090-7110 --remove")
-            try await wait(untilFlowing: 0)
+            try await wait(untilFlowing: 0, of: ends)
+        }
+    }
+
+    @Suite(.serialized) struct AllowRuleAnswerTests {
+        /// Each program sends from the port at which it listens, as NTP, SIP and WireGuard do.
+        @Test(arguments: [(Backend.vxlan, false), (.vxlan, true), (.hostGateway, false)])
+        func `two programs that send to each other need a rule, whichever begins`(backend: Backend, overIPv6: Bool)
+            async throws
+        {
+            let company = try await Company(backend, flags: overIPv6 ? ["--ipv6"] : [])
+            let pods = company.pods
+            try await company.enable()
+            try await company.restrict()
+            func talk(_ from: Int, _ to: Int) throws -> BackgroundProcess {
+                let target =
+                    overIPv6 ? "UDP6-DATAGRAM:[\(try #require(pods[to].ipv6))]" : "UDP4-DATAGRAM:\(pods[to].address)"
+                let lines = "for n in $(seq 3000); do echo $n; sleep 0.1; done"
+                return try BackgroundProcess(
+                    pods[from].namespace.inside(["sh", "-c", "\(lines) | socat - \(target):5060,bind=:5060"]),
+                    log: "\(company.lab.folder)/talk-\(from)")
+            }
+            let first = try talk(1, 2)
+            try await waitUntil("its packets are tracked", company.shop.namespace.shell("conntrack -L")) {
+                $0.output.contains("dport=5060")
+            }
+            let ends = [first, try talk(2, 1)]
+            try await wait(untilFlowing: 0, of: ends)
+            #expect(ends.allSatisfy { $0.log.isEmpty })
+            try company.command("allow n3 n2 udp/5060")
+            try await wait(untilFlowing: 2, of: ends)
+            try company.command("allow n3 n2 udp/5060 --remove")
+            try await wait(untilFlowing: 0, of: ends)
+        }
+
+        @Test func `an allowed connection goes on although its opener tracks it backwards`() async throws {
+            let company = try await Company()
+            let (pods, folder) = (company.pods, company.lab.folder)
+            try await company.enable()
+            try await company.restrict()
+            let lines = "for n in $(seq 3000); do echo $n; sleep 0.1; done | socat -u - TCP-LISTEN:7000"
+            let server = try BackgroundProcess(pods[0].namespace.inside(["sh", "-c", lines]), log: "\(folder)/server")
+            let client = try BackgroundProcess(
+                pods[1].namespace.inside(["socat", "-u", "TCP:\(pods[0].address):7000,retry=60", "-"]),
+                log: "\(folder)/client")
+            try await wait(untilFlowing: 1, of: [client])
+            try company.shop.namespace.run("conntrack", "-F")
+            let received = client.log.count
+            // More than a congestion window of lines needs the client's acknowledgements.
+            try await waitUntil("the stream goes on \(server.log)", client.log.count) { $0 > received + 120 }
+        }
+
+        @Test func `a rule is in force when --wait returns, also after many changes`() async throws {
+            let company = try await Company()
+            let pods = company.pods
+            try await company.enable()
+            try await company.restrict()
+            for _ in 0..<8 {
+                try company.command("allow n2 n3 icmp")
+                #expect(try pods[1].ping(pods[2]).succeeded)
+                try company.command("allow n2 n3 icmp --remove")
+                #expect(try !pods[1].ping(pods[2], limit: 1).succeeded)
+            }
+        }
+
+        @Test func `lifting the rules reopens a machine that has lost nft`() async throws {
+            let company = try await Company()
+            try await company.enable()
+            try await company.restrict()
+            company.shop.wrapper = ["env", "PATH=/nonexistent"]
+            try await company.shop.restart()
+            try company.command("allow all all")
+            try await company.expect([company.letter(2, 1)], closed: [])
         }
     }
 

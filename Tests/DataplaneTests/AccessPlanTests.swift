@@ -23,7 +23,8 @@ import Testing
     }
 
     private func grants(_ plan: AccessPlan) -> [String: Grant] {
-        Dictionary(uniqueKeysWithValues: plan.grants.map { ("\($0.source)", $0.grant) })
+        let inbound = plan.inbound
+        return Dictionary(uniqueKeysWithValues: inbound.peers.map { ("\($0.source)", inbound.distinct[$0.grant]) })
     }
 
     @Test func `a machine and its containers get the sum of their rules for this node`() throws {

@@ -17,9 +17,12 @@ extension Daemon {
         file.access = state
         let (store, bytes) = (context.store, file.encoded)
         let path = KeyRingFile.path(in: context.configuration.stateDirectory)
+        // The node's record shows a saved version, and `--wait` takes that to mean that it is in force.
+        let isApplied = state.signedRoster == gossip.access?.signed?.bytes
         Task { [weak self] in
             do {
                 try await store.saveKeyRing(bytes, at: path)
+                if isApplied { await self?.awaitKernel() }
                 await self?.savedAccess(problem: nil)
             } catch {
                 await self?.savedAccess(problem: "\(error)")
@@ -78,7 +81,16 @@ extension Daemon {
         guard isSaved else {
             throw ControlError(.failed, "nothing has changed: \(storeKeeper.problem ?? "the disk refuses the roster")")
         }
+        await awaitKernel()
         return draft.signed
+    }
+
+    /// Waits until the kernel follows the roster. On a machine that is starting or stays busy, it gives up.
+    private func awaitKernel() async {
+        let deadline = clock.now + .seconds(2)
+        while reconciler.isReady, !reconciler.hasCaughtUp(with: view.situation), clock.now < deadline {
+            guard (try? await Task.sleep(for: .milliseconds(5))) != nil else { return }
+        }
     }
 
     private func awaitRosterWrite() async throws {

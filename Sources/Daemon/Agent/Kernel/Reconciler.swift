@@ -180,6 +180,12 @@ struct Reconciler: Sendable {
     /// Whether the firewall can neither enforce the allow rules nor drop the peers' packets.
     var mustDisconnect: Bool { if case .unenforced(_, isBarred: false) = rulesProblem { true } else { false } }
 
+    /// Whether the kernel has the present routes and allow rules, or has refused them.
+    func hasCaughtUp(with situation: Situation) -> Bool {
+        guard case .idle = work, !isOutdated else { return false }
+        return !isKeepingRules || keptRules != nil && keptRules?.access == situation.firewall?.access
+    }
+
     /// When `handle(.tick)` is due. Nil if nothing is pending.
     var nextDeadline: Instant? {
         var resting: Instant?
@@ -405,13 +411,16 @@ struct Reconciler: Sendable {
 
     /// Runs one check at a time. Every change of the rules triggers one, our own changes included.
     private mutating func keepRules(_ situation: Situation, _ now: Instant) {
+        // The admin's changes do not wait.
+        let isUrgent = keptRules.map { $0.policy != situation.firewall?.policy } ?? false
+        if isUrgent, keepsRulesAt.take() != nil { isKeepingRules = false }
         guard !isKeepingRules else { return mustKeepRulesAgain = true }
         guard let plan = situation.firewall else { return }
         isKeepingRules = true
         mustKeepRulesAgain = false
         // Each check starts several processes. After ten checks within ten seconds, they run once a second.
         ruleChecks.removeAll { now - $0 > .seconds(10) }
-        if ruleChecks.count < 10 {
+        if ruleChecks.count < 10 || isUrgent {
             ruleChecks.append(now)
             effects.append(.keepRules(plan))
         } else {

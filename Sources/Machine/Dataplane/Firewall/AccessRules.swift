@@ -49,10 +49,19 @@ package struct AccessRules: Hashable, Sendable {
         var arriving = Chain(
             name: "arriving", hook: "filter hook prerouting priority dstnat - 5", rules: ["ct direction reply accept"])
         guard plan.restricts else { return TableContents(network: identity, chains: [arriving], family: "inet") }
+        let fromPeers = ingress.ownPrefixes.compactMap { own in
+            ingress.networks[own.family].map { network in
+                let ip = own.family.keyword
+                return "ct direction reply \(ip) saddr != \(own) \(ip) daddr \(own) \(ip) saddr \(network) goto answer"
+            }
+        }
+        arriving.rules.insert(contentsOf: fromPeers, at: 0)
         arriving.rules += ingress.devices.map { "iifname \($0.asInterface) goto from_peer" }
         arriving.rules += matching("daddr", ingress.networks, "goto untunnelled")
-        let (grants, common) = atBoot ? ([], Grant([])) : (plan.grants, plan.commonGrant)
-        let judging = [Direction.from, .to].flatMap { chains($0, grants, common: common) + [exceptions($0)] }
+        let (inbound, outbound) = atBoot ? (Grants(), Grants()) : (plan.inbound, plan.outbound)
+        let judging =
+            [Direction.from, .to].flatMap { chains($0, inbound) + [exceptions($0)] } + answers(outbound)
+            + opened(outbound)
         return TableContents(
             network: identity, declarations: ["counter denied { }"],
             chains: [arriving, untunnelled(interfaces), answering] + judging, family: "inet")
@@ -87,43 +96,71 @@ package struct AccessRules: Hashable, Sendable {
             })
     }
 
-    private func chains(_ way: Direction, _ grants: [(source: AnyIPBlock, grant: Grant)], common: Grant) -> [Chain] {
-        var numbers = [common: 0]
-        for (_, grant) in grants where numbers[grant] == nil { numbers[grant] = numbers.count }
+    /// Judges a connection that a peer has opened.
+    private func chains(_ way: Direction, _ grants: Grants) -> [Chain] {
         var rules: [String] = []
         for network in ingress.networks {
             let (ip, peer) = (network.family.keyword, "\(network.family.keyword) \(way.peerAddress)")
-            let known = grants.filter { $0.source.family == network.family }
-            let own = ingress.ownPrefixes[network.family].map { "\(ip) \(way.ownAddress) \($0)" }
-            if let own, !known.isEmpty {
-                let entries = known.map { "\($0.source) : goto \(way)_\(numbers[$0.grant] ?? 0)" }
-                rules.append("\(own) \(peer) vmap { \(entries.joined(separator: ", ")) }")
+            if let own = ingress.ownPrefixes[network.family] {
+                rules += lookup(peer, in: network, grants, chains: "\(way)").map {
+                    "\(ip) \(way.ownAddress) \(own) \($0)"
+                }
             }
-            // A newcomer has the common grant before the table names it.
-            if let own { rules.append("\(own) \(peer) \(network) goto \(way)_0") }
             guard way == .from else { continue }
-            let members = [network] + known.map(\.source).filter { !network.contains($0) }
+            let outer = grants.peers.map(\.source).filter { $0.family == network.family && !network.contains($0) }
+            let members = ([network] + outer).map(\.description).joined(separator: ", ")
             rules += allowed.filter { $0.family == network.family }.map {
-                "\(peer) \($0) \(peer) != { \(members.map(\.description).joined(separator: ", ")) } accept"
+                "\(peer) \($0) \(peer) != { \(members) } accept"
             }
         }
         if way == .from { rules.append("goto from_denied") }
-        let granted = numbers.sorted { $0.value < $1.value }.map { grant, number in
-            Chain(name: "\(way)_\(number)", rules: self.rules(of: grant, way))
-        }
-        return [Chain(name: "\(way)_peer", rules: rules)] + granted
+        return [Chain(name: "\(way)_peer", rules: rules)]
+            + chains("\(way)", grants, port: way.ownPort, otherwise: "goto \(way)_denied")
     }
 
-    private func rules(of grant: Grant, _ way: Direction) -> [String] {
-        guard case .only(let tcp, let udp, let icmp) = grant else { return ["accept"] }
-        let ports = [("tcp", tcp), ("udp", udp)].filter { !$1.isEmpty }.map { name, ports in
-            let ranges = ports.ranges.map {
-                $0.count == 1 ? "\($0.lowerBound)" : "\($0.lowerBound)-\($0.upperBound - 1)"
-            }
-            return "\(name) \(way.ownPort) { \(ranges.joined(separator: ", ")) } accept"
+    /// A packet is no answer just because this machine has sent one the other way: the peer may have dropped that. Two
+    /// programs with fixed ports would then talk without any rule. So an answer needs a rule for the connection that it
+    /// answers, or else one of its own.
+    private func answers(_ grants: Grants) -> [Chain] {
+        let peers = ingress.networks.flatMap { lookup("\($0.family.keyword) saddr", in: $0, grants, chains: "answer") }
+        let pings = ingress.networks.map { "\($0.family.icmp) type echo-reply accept" }
+        return [Chain(name: "answer", rules: peers), Chain(name: "unasked", rules: pings + ["goto from_peer"])]
+            + chains("answer", grants, port: "sport", otherwise: "goto unasked")
+    }
+
+    /// The kernel takes the first packet that it tracks for the opening one. So an older TCP connection that this machine
+    /// has opened can look like the peer's.
+    private func opened(_ grants: Grants) -> [Chain] {
+        let peers = ingress.networks.flatMap { lookup("\($0.family.keyword) daddr", in: $0, grants, chains: "opened") }
+        return [Chain(name: "opened", rules: peers)] + chains("opened", grants, port: "dport", otherwise: "return")
+    }
+
+    /// The rules that lead from a peer's address to the chain of its grant.
+    private func lookup(_ address: String, in network: AnyIPBlock, _ grants: Grants, chains name: String) -> [String] {
+        let entries = grants.peers.filter { $0.source.family == network.family }.map {
+            "\($0.source) : goto \(name)_\($0.grant)"
         }
-        // By number, because nft looks the names up in /etc/protocols.
-        return ports + (icmp ? ["meta l4proto { 1, 58 } accept"] : []) + ["goto \(way)_denied"]
+        // A newcomer has the common grant before the table names it.
+        return (entries.isEmpty ? [] : ["\(address) vmap { \(entries.joined(separator: ", ")) }"])
+            + ["\(address) \(network) goto \(name)_0"]
+    }
+
+    /// One chain for each grant.
+    private func chains(_ name: String, _ grants: Grants, port: String, otherwise: String) -> [Chain] {
+        grants.distinct.enumerated().map { number, grant in
+            guard case .only(let tcp, let udp, let icmp) = grant else {
+                return Chain(name: "\(name)_\(number)", rules: ["accept"])
+            }
+            let ports = [("tcp", tcp), ("udp", udp)].filter { !$1.isEmpty }.map { transport, ports in
+                let ranges = ports.ranges.map {
+                    $0.count == 1 ? "\($0.lowerBound)" : "\($0.lowerBound)-\($0.upperBound - 1)"
+                }
+                return "\(transport) \(port) { \(ranges.joined(separator: ", ")) } accept"
+            }
+            // By number, because nft looks the names up in /etc/protocols.
+            let rules = ports + (icmp ? ["meta l4proto { 1, 58 } accept"] : []) + [otherwise]
+            return Chain(name: "\(name)_\(number)", rules: rules)
+        }
     }
 
     /// What passes without a rule: ICMP's errors, neighbour discovery, and Felt's own tests.
@@ -131,7 +168,7 @@ package struct AccessRules: Hashable, Sendable {
         func contains(_ text: [UInt8]) -> String { "@th,64,\(text.count * 8) 0x\(text.map(\.hexadecimal).joined())" }
         var rules = ["ct state related accept"]
         for own in ingress.ownPrefixes {
-            let (here, icmp) = ("\(own.family.keyword) \(way.ownAddress)", own.family == .v4 ? "icmp" : "icmpv6")
+            let (here, icmp) = ("\(own.family.keyword) \(way.ownAddress)", own.family.icmp)
             let machine = "\(here) \(own) fib \(way.ownAddress) type local"
             rules.append("\(machine) udp \(way.ownPort) \(probePort) accept")
             guard way == .from else {
@@ -147,6 +184,12 @@ package struct AccessRules: Hashable, Sendable {
                 "\(here) \(own) udp dport \(TestTraffic.port) udp length \(8 + datagram.count) \(contains(datagram)) accept",
             ]
         }
+        if way == .to { rules.append("meta l4proto 6 jump opened") }
         return Chain(name: "\(way)_denied", rules: rules + [Self.denial])
     }
+}
+
+extension IPFamily {
+    /// The name of its ICMP header in nft.
+    fileprivate var icmp: String { self == .v4 ? "icmp" : "icmpv6" }
 }

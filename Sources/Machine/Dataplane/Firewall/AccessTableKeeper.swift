@@ -18,7 +18,13 @@ struct AccessTableKeeper {
         if !rules.plan.restricts { try open(rules.identity) }
         // New rules are written without asking nft for the old ones first.
         let isChanged = kept != rules || (try? NFTListing.read(["table", "inet", table])).map(contents.matches) != true
-        if isChanged { try FirewallCommand.apply(contents.script(for: table)) }
+        do {
+            if isChanged { try FirewallCommand.apply(contents.script(for: table)) }
+        } catch {
+            // Rules that have been lifted must not stay.
+            if !rules.plan.restricts { _ = try? Self.remove { $0 == table } }
+            throw error
+        }
         kept = rules
         if rules.plan.restricts { try open(rules.identity) }
         return isChanged

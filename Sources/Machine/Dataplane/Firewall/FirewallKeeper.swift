@@ -1,5 +1,5 @@
 package import Addressing
-internal import LeaseLedger
+package import LeaseLedger
 internal import Netlink
 
 /// The rules that this network needs in the machine's firewalls.
@@ -36,6 +36,7 @@ package struct FirewallPlan: Hashable, Sendable {
     package var filter: PacketFilter?
     /// Nil in an open cluster.
     package private(set) var access: AccessRules?
+    package var policy: AccessPolicy? { access?.plan.policy }
     /// --forward-containers.
     package var forwardsContainers = false
     /// The address at which VXLAN may stay out of connection tracking. Nil with --track-tunnel.

@@ -28,16 +28,39 @@ package struct AccessPlan: Hashable, Sendable {
     /// one member's packets on to another.
     package var restricts: Bool { !policy.rules.contains(.everything) }
 
-    /// What every member may reach.
-    var commonGrant: Grant { Grant(policy.rules.filter { $0.from == .all && policy.includes($0.to, own) }) }
+    /// What the peers may reach here.
+    var inbound: Grants { grants(own: \.to, peer: \.from) }
 
-    /// Sorted by source. An address that several machines publish gets only what all of them may reach.
-    var grants: [(source: AnyIPBlock, grant: Grant)] {
-        let rules = policy.rules.filter { policy.includes($0.to, own) }
-        return senders.sorted { $0.key < $1.key }.map { source, nodes in
-            let grants = nodes.map { node in Grant(rules.filter { policy.includes($0.from, node) }) }
-            return (source, grants.reduce(.everything) { $0.intersection($1) })
+    /// What this node may reach at the peers.
+    var outbound: Grants { grants(own: \.from, peer: \.to) }
+
+    /// An address that several machines publish gets only what all of them may reach.
+    private func grants(
+        own ownSide: (AllowRule) -> AllowRule.Party, peer peerSide: (AllowRule) -> AllowRule.Party
+    ) -> Grants {
+        let rules = policy.rules.filter { policy.includes(ownSide($0), own) }
+        var grants = Grants(common: Grant(rules.filter { peerSide($0) == .all }))
+        for (source, nodes) in senders.sorted(by: { $0.key < $1.key }) {
+            let each = nodes.map { node in Grant(rules.filter { policy.includes(peerSide($0), node) }) }
+            grants.add(each.reduce(.everything) { $0.intersection($1) }, for: source)
         }
+        return grants
+    }
+}
+
+/// The grants between this node and its peers, in one direction.
+struct Grants {
+    /// The first applies to every member.
+    private(set) var distinct: [Grant]
+    /// `grant`: an index of `distinct`.
+    private(set) var peers: [(source: AnyIPBlock, grant: Int)] = []
+
+    init(common: Grant = Grant([])) { distinct = [common] }
+
+    fileprivate mutating func add(_ grant: Grant, for source: AnyIPBlock) {
+        let number = distinct.firstIndex(of: grant) ?? distinct.count
+        if number == distinct.count { distinct.append(grant) }
+        peers.append((source, number))
     }
 }
 

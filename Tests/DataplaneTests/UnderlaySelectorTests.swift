@@ -121,6 +121,26 @@ import Testing
         #expect(try "\(selected(request).address)" == expected)
     }
 
+    /// The address of eth0 or eth1, whether IPv4 has a route, whether there is a seed, and the family that is chosen.
+    @Test(
+        arguments: [
+            ("100.64.3.3", 32, 2, false, false, .v6), ("100.64.3.3", 10, 2, false, true, .v6),
+            ("192.168.50.1", 24, 2, false, false, .v4), ("192.168.50.1", 24, 2, true, true, .v4),
+            ("192.0.0.4", 32, 3, true, true, .v6), ("10.0.0.2", 24, 3, false, false, .v6),
+        ] as [(String, Int, Int32, Bool, Bool, IPFamily)])
+    func `IPv6 is the underlay if IPv4 leads to no peer`(
+        ipv4: String, length: Int, link: Int32, isRouted: Bool, hasSeed: Bool, expected: IPFamily
+    ) throws {
+        let selector = UnderlaySelector(
+            links: [Link(index: 2, name: "eth0", mtu: 1500), Link(index: 3, name: "eth1", mtu: 1500)],
+            addresses: [
+                InterfaceAddress(interfaceIndex: link, address: try address(ipv4), prefixLength: length),
+                InterfaceAddress(interfaceIndex: 2, address: try address("2001:db8::2"), prefixLength: 64),
+            ], defaultInterface: isRouted ? link : nil, reached: nil, defaultIPv6Interface: 2)
+        let request = UnderlayRequest(seeds: hasSeed ? [try address("2001:db8::1")] : [])
+        #expect(try selector.select(request).address.family == expected)
+    }
+
     @Test func `a seed that is this machine leads to no other`() throws {
         try withUnderlay {
             let own: AnyIPAddress = try address("192.168.50.1")

@@ -68,6 +68,8 @@ package struct IPv4Address: IPAddress {
     package var isLinkLocal: Bool { bits >> 16 == 0xA9FE }
     /// 100.64.0.0/10, for carrier-grade NAT (RFC 6598).
     package var isShared: Bool { bits >> 22 == 0x191 }
+    /// 192.0.0.0/29, with which a machine reaches IPv4 through its provider's IPv6 (RFC 7335).
+    package var isOfTranslator: Bool { bits >> 3 == 0x1800_0000 }
     /// Whether the Internet has no route to the address: RFC 1918, shared, link-local or loopback.
     package var isPrivate: Bool {
         bits >> 24 == 10 || bits >> 20 == 0xAC1 || bits >> 16 == 0xC0A8 || isShared || isLinkLocal || isLoopback

@@ -33,6 +33,9 @@ package struct NetworkAttachment: Hashable, Sendable {
     /// The link-local IPv6 address of the underlay's interface.
     package var linkLocal: AnyIPAddress?
 
+    /// Whether IPv4 has a default route, or a route to a seed.
+    package var routesIPv4 = true
+
     /// Whether another address could be the underlay.
     package var hasChoice: Bool { addresses.dropFirst().contains(where: \.isSelectable) }
 }
@@ -113,7 +116,7 @@ extension UnderlaySelector {
             underlay: chosen, addresses: [found[0]] + rest.filter { !$0.isTunnel } + rest.filter(\.isTunnel),
             linkLocal: addresses.filter {
                 $0.interfaceIndex == chosen.interfaceIndex && $0.address.v6?.isLinkLocal == true
-            }.map(\.address).min())
+            }.map(\.address).min(), routesIPv4: defaultInterface != nil)
     }
 
     /// Whether other machines may be behind the link, and not only containers, guests or an overlay.

@@ -154,16 +154,24 @@ extension UnderlaySelector {
     func select(_ request: UnderlayRequest) throws(UnderlaySelectionError) -> Underlay {
         let (ipv4, ipv6) = (restricted(to: .v4), restricted(to: .v6))
         if request.publicIP?.family == .v6 { return try ipv6.selectInFamily(request) }
-        guard request.allowsIPv6, request.publicIP == nil, let other = try? ipv6.selectInFamily(request) else {
-            return try ipv4.selectInFamily(request)
+        guard request.allowsIPv6, request.publicIP == nil else { return try ipv4.selectInFamily(request) }
+        // Peers know this machine by IPv6. It waits for a lost address, since its IPv4 leads to none of them.
+        if request.isEmpty, request.kept?.family == .v6, defaultInterface == nil {
+            return try ipv6.selectInFamily(request)
         }
-        if let found = try? ipv4.selectInFamily(request), !found.address.isLinkLocal || request.kept == found.address,
-            defaultInterface != nil || defaultIPv6Interface == nil || !request.isEmpty || request.kept == found.address
-        {
-            return found
+        guard let other = try? ipv6.selectInFamily(request) else { return try ipv4.selectInFamily(request) }
+        if let found = try? ipv4.selectInFamily(request) {
+            if request.kept == found.address { return found }
+            let isRouted = defaultInterface != nil || defaultIPv6Interface == nil || !request.isEmpty
+            if isRouted, !found.address.isLinkLocal, found.address.v4?.isOfTranslator != true { return found }
         }
-        let beside = ipv4.addresses.first { $0.interfaceIndex == other.interfaceIndex && $0.isGlobal }
-        return try ipv4.usable(request.isEmpty ? beside?.address : nil) ?? other
+        // An IPv4 LAN without a gateway may hold the peers, unless it leads to none of the seeds.
+        guard request.isEmpty, request.seeds.isEmpty || request.kept?.family == .v4 else { return other }
+        let beside = ipv4.addresses.first {
+            $0.interfaceIndex == other.interfaceIndex && $0.isGlobal && !$0.isSingle
+                && $0.address.v4?.isOfTranslator != true
+        }
+        return try ipv4.usable(beside?.address) ?? other
     }
 
     /// Keeps the addresses of one family that peers may be told, IPv6's best first.

@@ -113,7 +113,8 @@ actor DataplaneWorker {
         request.kept = kept ?? request.kept
         return Result { () throws(UnderlaySelectionError) in
             let attachment = try NetworkAttachment(request, destinations: destinations)
-            if attachment.underlay.address.family == .v4 { request.allowsIPv6 = false }
+            let address = attachment.underlay.address
+            if address.family == .v4, attachment.routesIPv4 || address == request.kept { request.allowsIPv6 = false }
             return attachment
         }
     }

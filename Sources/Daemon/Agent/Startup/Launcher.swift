@@ -178,7 +178,8 @@ package struct Launcher: Sendable {
         while true {
             switch await worker.attachment(keeping: kept) {
             case .success(let attachment)
-            where (attachment.hasChoice || attachment.underlay.address.family == .v6) && !hasRecalled:
+            where (attachment.hasChoice || attachment.underlay.address.family == .v6 || !attachment.routesIPv4)
+                && !hasRecalled:
                 hasRecalled = true
                 control.wait(for: ControlProtocol.disk)
                 kept = await storedUnderlay()

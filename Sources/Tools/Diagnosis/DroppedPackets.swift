@@ -22,7 +22,11 @@ package struct DroppedPackets: Encodable, Sendable {
                 case .outsiders: ("that hosts outside the cluster send to containers", flags)
                 case .cleartext:
                     ("that would travel unencrypted", "start the other node with --require-encryption, too")
-                case .transit: ("that other hosts route through this machine", "sysctl -w net.ipv4.ip_forward=1")
+                case .transit:
+                    (
+                        "that other hosts route through this machine",
+                        "sysctl -w net.ipv4.ip_forward=1   # for IPv6, start feltd with --ip-forward"
+                    )
                 }
             // Allow rules depend on the filter.
             let liftsFilter = isManaged && [.strangers, .misdirected, .outsiders].contains(reason)

@@ -163,10 +163,10 @@ struct Cleanup: ParsableCommand {
             refused = try Progress.during("\(forFlannel ? "handing over" : "removing") \(rows.count) things") {
                 let failures =
                     try forFlannel ? driver.handOverToFlannel(found).failures : driver.cleanup(ownership).failures
+                IPv6Role(stateDirectory: Files.parent(of: options.database)).end(in: ownership.ipv6Network)
                 _ = try FirewallKeeper.clean(
                     network, ipv6Network: ownership.ipv6Network, of: options.instance, devices: devices)
                 BootRules(stateDirectory: Files.parent(of: options.database)).remove()
-                IPv6Role(stateDirectory: Files.parent(of: options.database)).forget()
                 options.nameFiles.removeHosts()
                 if forFlannel { try releaseClaim() }
                 return failures

@@ -22,7 +22,7 @@ package struct FirewallPlan: Hashable, Sendable {
             underlayAddress = underlay.address.family == .v6 ? underlay.address : configuration.secondAddress
         }
 
-        package mutating func follow(_ role: inout IPv6Role) { isHost = role.follow(forwarding) }
+        package mutating func follow(_ role: inout IPv6Role) { isHost = role.follow(forwarding, in: network) }
     }
 
     package var network: AnyIPBlock { runtimes.network }

@@ -14,13 +14,16 @@ struct IPv6Forwarding: Hashable, Sendable {
     private var listeners: [String] = []
 
     private static let all = "ipv6/conf/all/forwarding"
-    static var inKernel: Forwarding { KernelSetting(name: all).value.flatMap(Forwarding.init(rawValue:)) ?? .on }
+    static var setting: KernelSetting { KernelSetting(name: all) }
+    static var inKernel: Forwarding { setting.value.flatMap(Forwarding.init(rawValue:)) ?? .on }
 
     /// - Parameters:
     ///   - isShared: whether another Felt network on this machine has IPv6.
+    ///   - isHost: see `IPv6Role`.
     ///   - links: the interfaces that may have a router behind them.
     init(
-        wanted: Forwarding, isShared: Bool, links: [Link] = [], addresses: [Int32: [InterfaceAddress]] = [:],
+        wanted: Forwarding, isShared: Bool, isHost: Bool = false, links: [Link] = [],
+        addresses: [Int32: [InterfaceAddress]] = [:],
         underlay: String = ""
     ) {
         let present = Self.inKernel
@@ -31,7 +34,7 @@ struct IPv6Forwarding: Hashable, Sendable {
             guard KernelSetting(name: "ipv6/conf/\(link.name)/accept_ra").value == 1 else { return false }
             // A container runtime may have turned forwarding on first. A router with fixed addresses stays as it is.
             let own = (addresses[link.index] ?? []).filter { $0.address.family == .v6 }
-            return present != .on || own.contains { !$0.isPermanent } || own.isEmpty && link.name == underlay
+            return present != .on || isHost || own.contains { !$0.isPermanent } || own.isEmpty && link.name == underlay
         }.map(\.name)
     }
 

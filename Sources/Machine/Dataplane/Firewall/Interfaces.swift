@@ -87,7 +87,8 @@ extension Interfaces {
                 || link.master == nil && !["bridge", "veth", "vxlan", "wireguard"].contains(link.kind)
         }
         let forwarding = IPv6Forwarding(
-            wanted: plan.ipv6?.forwarding ?? .off, isShared: !others.isEmpty, links: outer, addresses: addresses,
+            wanted: plan.ipv6?.forwarding ?? .off, isShared: !others.isEmpty, isHost: plan.ipv6?.isHost == true,
+            links: outer, addresses: addresses,
             underlay: plan.runtimes.underlay)
         (ipv6Forwarding, guardsAll) = (forwarding, forwarding.goal == .forContainers)
         separatesExits = !guardsAll && plan.ipv6?.isHost == true

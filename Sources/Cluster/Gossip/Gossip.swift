@@ -1038,14 +1038,13 @@ package struct Gossip: Sendable {
 
     /// If a live peer has the same address, and it is for this node to change, this node takes a new one.
     private mutating func resolveTunnelAddress(with peer: NodeID, _ now: Instant) {
-        guard detector.isHeardLive(peer), ledger?.yieldsTunnelAddress(to: peer) == true, let own = ledger?.own,
-            case .vxlan(let vni, let address) = own.backend
+        guard detector.isHeardLive(peer), ledger?.yieldsTunnelAddress(to: peer) == true, var own = ledger?.own,
+            let address = own.backend.vtepMAC
         else { return }
         let fresh = MACAddress(locallyAdministered: random.next())
         effects.append(.event(.tunnelAddressYielded(address, to: peer, now: fresh)))
-        feed(
-            .located(
-                endpoint: own.endpoint, publicIP: own.publicIP, backend: .vxlan(vni: vni, vtepMAC: fresh)), now)
+        own.backend.vtepMAC = fresh
+        feed(.located(endpoint: own.endpoint, publicIP: own.publicIP, backend: own.backend), now)
     }
 
     // MARK: Datagrams out

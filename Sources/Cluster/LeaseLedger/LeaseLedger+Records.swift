@@ -60,7 +60,7 @@ extension LeaseLedger {
     /// was copied, or if a device has outlived its identity. A VXLAN device forwards to only one of the two, and
     /// neither can reach the other. The node with the greater nodeID changes; until then, peers forward to the other.
     package func yieldsTunnelAddress(to peer: NodeID) -> Bool {
-        guard peer < own.nodeID, case .vxlan = own.backend else { return false }
+        guard peer < own.nodeID, own.backend.vtepMAC != nil else { return false }
         return table[peer]?.record.backend == own.backend
     }
 

@@ -14,6 +14,12 @@ package enum BackendData: Hashable, Sendable {
         .other(.automatic, [requiresEncryption ? 1 : 0])
     }
 
+    /// The address of the tunnel's device. Nil if peers need none, and then it cannot be set.
+    package var vtepMAC: MACAddress? {
+        get { if case .vxlan(_, let address) = self { address } else { nil } }
+        set { if case .vxlan(let vni, _) = self, let newValue { self = .vxlan(vni: vni, vtepMAC: newValue) } }
+    }
+
     package var kind: BackendKind {
         switch self {
         case .vxlan: .vxlan

@@ -36,8 +36,7 @@ package struct StoredCluster {
 
     private func info(of claimant: Claimant) -> LeaseInfo {
         let record = table[claimant.nodeID]?.record
-        var vtepMAC: MACAddress?
-        if case .vxlan(_, let address)? = record?.backend { vtepMAC = address }
+        let vtepMAC = record?.backend.vtepMAC
         let isSelf = claimant.nodeID == state.own?.nodeID
         var info = LeaseInfo(
             subnet: claimant.claim.subnet, node: record?.name ?? claimant.nodeID.short,
@@ -96,10 +95,8 @@ package struct StoredCluster {
 
     /// Tells this network's devices and routes from others.
     package func ownership(of instance: Instance) -> Ownership {
-        var offers = state.own?.record?.record.tunnels.map(\.kind) ?? []
-        if OptionsFile(besideDatabase: path).read()?.requiresEncryption != nil || state.settings?.isAutomatic == true {
-            offers.append(.wireGuard)
-        }
+        let options = OptionsFile(besideDatabase: path).read() ?? DataplaneOptions()
+        let offers = (state.own?.record?.record.tunnels.map(\.kind) ?? []) + options.extraTunnels(in: state.settings)
         return Ownership(instance: instance, settings: state.settings, offers: offers, ipv6Network: ipv6Pool?.network)
     }
 

@@ -132,11 +132,9 @@ struct ClusterView: Sendable {
 
     private func lease(_ claimant: Claimant, _ record: NodeRecord, _ member: Member?) -> LeaseInfo {
         let isSelf = claimant.nodeID == gossip.nodeID
-        var vtepMAC: MACAddress?
-        if case .vxlan(_, let address) = record.backend { vtepMAC = address }
         return LeaseInfo(
             subnet: claimant.claim.subnet, node: record.name, nodeID: claimant.nodeID.description,
-            publicIP: record.publicIP, backend: record.backend.kind.label, vtepMAC: vtepMAC,
+            publicIP: record.publicIP, backend: record.backend.kind.label, vtepMAC: record.backend.vtepMAC,
             leaseClass: LeaseClass(rawValue: claimant.claim.claimClass.label),
             liveness: isSelf ? .alive : Self.liveness(member), isSelf: isSelf, seq: record.version.sequence,
             claimEpoch: claimant.claim.epoch, tenure: claimant.claim.tenure,

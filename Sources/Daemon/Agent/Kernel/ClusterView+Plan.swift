@@ -77,8 +77,7 @@ extension ClusterView {
 
     private func dataplane(_ settings: NetworkSettings) -> DataplaneConfiguration {
         // The VXLAN device has the address from the start, unless another node turned out to have the same one.
-        var vtepMAC = context.vtepMAC
-        if case .vxlan(_, let address) = gossip.ledger?.own.backend { vtepMAC = address }
+        let vtepMAC = gossip.ledger?.own.backend.vtepMAC ?? context.vtepMAC
         var dataplane = context.dataplaneConfiguration(
             settings: settings, vtepMAC: vtepMAC, ownSubnet: gossip.ledger?.heldClaim?.subnet)
         dataplane.forwardsContainers = context.configuration.forwardsContainers

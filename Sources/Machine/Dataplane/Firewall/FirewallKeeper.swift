@@ -326,7 +326,7 @@ package struct FirewallKeeper {
         }
         do { try members.keep(sets, in: table.name) } catch { throw .failed("\(error)") }
         var boot = ""
-        if var filter = rules.filter, filter.ingress.refusesCleartext || filter.isAutomatic {
+        if var filter = rules.filter, filter.ingress.refusesCleartext || filter.ingress.isFenced {
             filter.clampsSegments = false
             let interfaces = Interfaces(uplinks: rules.interfaces.uplinks, overlaps: rules.interfaces.overlaps)
             var contents = TrafficRules(

@@ -35,7 +35,6 @@ package struct PacketFilter: Hashable, Sendable {
     /// Whether VXLAN's outer packets have that family.
     var hasVXLAN = true
     private let ipv4SubnetLength: Int
-    let isAutomatic: Bool
 
     /// --allow-from.
     private let allAllowed: [AnyIPBlock]
@@ -43,7 +42,6 @@ package struct PacketFilter: Hashable, Sendable {
 
     package init(_ configuration: DataplaneConfiguration, admitsOnlyMembers: Bool = true, allowed: [AnyIPBlock] = []) {
         (self.admitsOnlyMembers, allAllowed) = (admitsOnlyMembers, allowed)
-        isAutomatic = configuration.isAutomatic
         ingress = Ingress(configuration)
         (network, ipv4SubnetLength) = (
             AnyIPBlock(configuration.settings.pool.network), configuration.settings.pool.subnetLength
@@ -87,10 +85,10 @@ package struct PacketFilter: Hashable, Sendable {
 
     /// The conditions for this network's VXLAN packets. Other networks may share the port.
     var vxlan: [String] {
-        ingress.tunnels.compactMap { tunnel in
-            guard hasVXLAN, tunnel.kind == .vxlan, let vni = tunnel.vni, let port = tunnel.port else { return nil }
-            return "udp dport \(port) @th,96,24 \(vni)"
-        }
+        guard hasVXLAN, let tunnel = ingress.tunnels.first(where: { $0.vni != nil }), let vni = tunnel.vni,
+            let port = tunnel.port
+        else { return [] }
+        return ["udp dport \(port) @th,96,24 \(vni)"]
     }
 
     /// Only here are both sources known: the machine's, and the one inside.
@@ -142,7 +140,9 @@ package struct PacketFilter: Hashable, Sendable {
     private func arriving(_ interfaces: Interfaces) -> [Chain] {
         var all = devices.map { "iifname \($0) \(admitsOnlyMembers ? "goto tunnelled" : "accept")" }
         all.append("\(ip) daddr \(network) goto untunnelled")
-        all += (ingress.refusesCleartext || isAutomatic ? [network] : own).map { "\(ip) saddr \($0) goto untunnelled" }
+        all += (ingress.refusesCleartext || ingress.isFenced ? [network] : own).map {
+            "\(ip) saddr \($0) goto untunnelled"
+        }
 
         var direct = ["iifname \"lo\" accept"]
         if network.family == .v6 {

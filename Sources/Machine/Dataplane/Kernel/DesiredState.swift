@@ -44,7 +44,7 @@ package struct DesiredState: Hashable, Sendable {
     /// They keep packets for a peer without a route from following the default route in cleartext: IPv4 with auto, and
     /// IPv6 always. IPv6 is refused, so that programs turn to IPv4 at once.
     static func fences(_ configuration: DataplaneConfiguration) -> [Route] {
-        configuration.networks.filter { $0.family == .v6 || configuration.isAutomatic }.map {
+        configuration.networks.filter { $0.family == .v6 || configuration.isFenced }.map {
             refusal(of: $0, $0.family == .v6 ? Route.unreachable : Route.blackhole)
         }
     }

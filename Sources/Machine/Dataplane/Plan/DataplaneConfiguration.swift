@@ -87,7 +87,7 @@ package struct DataplaneConfiguration: Hashable, Sendable {
         let isNeeded = table.all.contains { peer in
             peer.record.publicIP.family == .v6 && peer.nodeID != own.nodeID
                 && table.standingClaim(of: peer.nodeID) != nil
-                && !(isAutomatic && peer.record.tunnels.contains { $0.kind == .automatic })
+                && !encryptsBeyondLink(to: peer.record)
         }
         secondAddress = isNeeded ? address : nil
     }
@@ -95,6 +95,14 @@ package struct DataplaneConfiguration: Hashable, Sendable {
     /// Whether the cluster's backend sends packets as they are. Then peers route to a machine's own address, and no
     /// device has the base address of its subnet.
     package var lacksCommonDevice: Bool { settings.backend.lacksDevice }
+
+    /// Whether a peer without a route may be one to which packets must be encrypted.
+    var isFenced: Bool { isAutomatic }
+
+    /// Whether both nodes encrypt whatever leaves their link.
+    func encryptsBeyondLink(to peer: NodeRecord) -> Bool {
+        isAutomatic && peer.tunnels.contains { $0.kind == .automatic }
+    }
 
     /// Whether probes decide between plain routes and a tunnel. They need an address in the overlay.
     package var triesPlainRoutes: Bool {

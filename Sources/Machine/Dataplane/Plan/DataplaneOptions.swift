@@ -23,6 +23,11 @@ package struct DataplaneOptions: Codable, Hashable, Sendable {
         settings.isAutomatic && settings.backend == .vxlan && namesBackend != true
     }
 
+    /// The tunnels that the node may have beside the cluster's backend, even if its record lists none.
+    package func extraTunnels(in settings: NetworkSettings?) -> [BackendKind] {
+        requiresEncryption != nil || settings?.isAutomatic == true ? [.wireGuard] : []
+    }
+
     /// Infers the options from what a stopped feltd left in the kernel.
     /// - Parameter configuration: the node's, with default options.
     package init(leftBy configuration: DataplaneConfiguration, devices: [Link], routes: [Route], underlay: Underlay) {

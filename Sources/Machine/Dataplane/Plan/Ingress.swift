@@ -18,6 +18,8 @@ package struct Ingress: Hashable, Sendable {
     package let ownPrefixes: [AnyIPBlock]
     package let tunnels: [TunnelTraits]
     package let refusesCleartext: Bool
+    /// Whether packets for the network must not follow the default route, although some peers get cleartext.
+    let isFenced: Bool
     /// Sorted by nodeID.
     package let members: [Member]
 
@@ -26,13 +28,14 @@ package struct Ingress: Hashable, Sendable {
         ownPrefixes = configuration.ownPrefixes
         tunnels = configuration.tunnels
         refusesCleartext = configuration.requiresEncryption
+        isFenced = configuration.isFenced
         self.members = members
     }
 
     package var devices: [String] { tunnels.compactMap(\.device) }
 
     /// The UDP ports to which peers send their packets.
-    package var ports: [UInt16] { tunnels.filter { $0.kind != .secondVXLAN }.compactMap(\.port) }
+    package var ports: [UInt16] { tunnels.compactMap(\.port).reduce([]) { $0.contains($1) ? $0 : $0 + [$1] } }
 
     /// Whether containers' packets also arrive on the underlay itself.
     package var acceptsPlainRoutes: Bool { tunnels.contains { $0.device == nil } }

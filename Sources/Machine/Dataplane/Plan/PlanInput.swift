@@ -63,8 +63,8 @@ package struct PlanInput: Hashable, Sendable {
             if let proven, proven.kind != .relayed, !addresses.contains(proven.endpoint.address) {
                 addresses.append(proven.endpoint.address)
             }
-            if configuration.isAutomatic, record.tunnels.contains(where: { $0.kind == .automatic }) {
-                // Beyond the link it encrypts, so cleartext from there is forged.
+            if configuration.encryptsBeyondLink(to: record) {
+                // Cleartext from elsewhere is forged.
                 addresses = (addresses + record.endpoints.map(\.address).filter { !addresses.contains($0) })
                     .filter(underlay.isPrivateNeighbour)
                 if addresses.isEmpty { continue }

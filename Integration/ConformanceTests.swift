@@ -26,6 +26,10 @@ struct Conformance: Sendable, CustomTestStringConvertible {
             try node.namespace.ip(
                 "link add wan up type bridge", "addr add 192.0.2.1/24 dev wan", "route replace default dev wan")
         }
+        // Without a subnet, IPv6 needs an address of the machine.
+        for member in lab.nodes where role != .holder && flags.contains("--ipv6") {
+            try member.namespace.addIPv6(member.index)
+        }
         let untouched = try state(of: node)
         try await start(node, beside: peer)
         let pod = try peer.addPod()
@@ -118,6 +122,7 @@ extension Integration {
             Conformance(backend: .vxlan, flags: ["--direct-routing"], role: .released, device: "eth0"),
             Conformance(backend: .auto, role: .holder, device: "eth0"),
             Conformance(backend: .auto, flags: ["--ipv6"], role: .holder, device: "eth0"),
+            Conformance(backend: .auto, flags: ["--ipv6"], role: .observer, device: "flannel.1"),
             Conformance(backend: .hostGateway, flags: ["--iface", "eth0"], role: .observer, device: "eth0"),
         ])
         func `a node survives a stop, a second network, a restart, cleanup and a reboot`(_ node: Conformance)

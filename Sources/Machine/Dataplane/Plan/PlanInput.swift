@@ -68,6 +68,8 @@ package struct PlanInput: Hashable, Sendable {
                 addresses = (addresses + record.endpoints.map(\.address).filter { !addresses.contains($0) })
                     .filter(underlay.isPrivateNeighbour)
                 if addresses.isEmpty { continue }
+                // Without a subnet, a neighbour sends IPv6 from its own address.
+                if leases.isEmpty, let own = record.address(in: .v6), !addresses.contains(own) { addresses.append(own) }
             }
             members.append(
                 Ingress.Member(nodeID: record.nodeID, addresses: addresses, prefixes: leases.flatMap(\.prefixes)))

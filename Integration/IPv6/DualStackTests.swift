@@ -40,6 +40,7 @@ extension Integration {
                 from: node.pods[0].namespace.inside([]), at: address, seenAs: node.pods[0].ipv6, in: lab)
             try node.leasectl.must("routes", "--diff")
             try node.leasectl.must("trace", address, "--probe")
+            #expect(try node.leasectl.must("explain", address).output.contains("n2"))
             #expect(try node.leasectl.must("ping", "-6", "n2").output.contains("::1"))
             #expect(try node.leasectl.must("list").output.contains("\(#require(peer.subnetEnv().ipv6Subnet))"))
             #expect(try node.doctor().ids == [])

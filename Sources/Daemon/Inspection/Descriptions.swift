@@ -156,24 +156,28 @@ extension Explanation {
     /// - Parameter node: finds a node by its name or nodeID.
     /// - Throws: badRequest, notFound, and the errors of `node`.
     package init(
-        _ selection: LeaseSelection, in table: RecordTable, pool: SubnetPool, clusterID: UInt64,
-        node: (String) throws -> NodeID, party: (NodeID) -> EventInfo.Party, liveness: (NodeID) -> Liveness
+        _ selection: LeaseSelection, in table: RecordTable, pool: SubnetPool, ipv6Pool: IPv6Pool?,
+        clusterID: UInt64, node: (String) throws -> NodeID, party: (NodeID) -> EventInfo.Party,
+        liveness: (NodeID) -> Liveness
     ) throws {
         var subnet: IPv4Block?
         var subject: NodeID?
+        func find(_ isWanted: (AnyIPBlock) -> Bool) -> IPv4Block? {
+            (0..<pool.count).lazy.compactMap { pool.subnet(at: $0) }.first {
+                isWanted(AnyIPBlock($0)) || ipv6Pool?.subnet(beside: $0).map(isWanted) == true
+            }
+        }
         switch (selection.subnet, selection.node, selection.address) {
         case (let text?, nil, nil):
             do {
-                subnet = try IPv4Block(parsing: text)
+                let block = try AnyIPBlock(parsing: text)
+                subnet = block.v4 ?? find { $0 == block }
             } catch {
                 throw ControlError(.badRequest, error.description)
             }
         case (nil, let text?, nil): subject = try node(text)
         case (nil, nil, let text?):
-            let address = try? IPv4Address(parsing: text)
-            subnet = (0..<pool.count).lazy.compactMap { pool.subnet(at: $0) }.first { block in
-                address.map { block.contains($0) } ?? false
-            }
+            subnet = (try? AnyIPAddress(parsing: text)).flatMap { address in find { $0.contains(address) } }
         default: throw ControlError(.badRequest, "give exactly one of subnet, node and address")
         }
         if subject == nil, subnet.map({ pool.slot(of: $0) == nil }) ?? true {

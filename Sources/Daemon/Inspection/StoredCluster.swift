@@ -82,7 +82,7 @@ package struct StoredCluster {
             throw ControlError(.unavailable, "the database knows no network settings yet; start feltd")
         }
         return try Explanation(
-            selection, in: table, pool: settings.pool, clusterID: clusterID,
+            selection, in: table, pool: settings.pool, ipv6Pool: ipv6Pool, clusterID: clusterID,
             node: { text in
                 if text == "self", let own = state.own { return own.nodeID }
                 return try table.node(called: text)

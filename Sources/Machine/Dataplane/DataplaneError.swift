@@ -9,6 +9,7 @@ package enum DataplaneError: Error, Hashable, Sendable, CustomStringConvertible 
     case underlayGone(Underlay)
     /// The network overlaps the LAN of the underlay.
     case networkIsUnderlay(IPv4Block, lan: IPv4Block, on: String)
+    case ipv6NetworkIsLAN(AnyIPBlock, lan: AnyIPBlock, on: String)
     // Resources that another program uses. The strings are device names.
     case deviceTaken(String)
     case vniTaken(UInt32, port: UInt16, by: String)
@@ -31,7 +32,7 @@ package enum DataplaneError: Error, Hashable, Sendable, CustomStringConvertible 
     /// Whether the configuration needs an address range, a name, a VNI or a port that is in use.
     package var isConflict: Bool {
         switch self {
-        case .networkIsUnderlay, .networkTaken, .networkLeft: true
+        case .networkIsUnderlay, .ipv6NetworkIsLAN, .networkTaken, .networkLeft: true
         case .deviceTaken, .vniTaken, .portNotShared, .portTaken, .bridgeTaken, .subnetFileTaken, .flannelInPlace: true
         case .wireGuardPortTaken, .noWireGuard: true
         default: false
@@ -57,6 +58,9 @@ package enum DataplaneError: Error, Hashable, Sendable, CustomStringConvertible 
         case .networkIsUnderlay(let network, let lan, let name):
             "network \(network) overlaps \(lan), the LAN of interface \(quoted(name)): its machines would become unreachable; "
                 + "give all nodes a --network outside it"
+        case .ipv6NetworkIsLAN(let network, let lan, let name):
+            "IPv6 network \(network) overlaps \(lan), the LAN of interface \(quoted(name)): the site's other networks in it "
+                + "would become unreachable; give --ipv6-network a part of it that nothing else uses, or leave --ipv6 out"
         case .deviceTaken(let name):
             "device \(quoted(name)) is not this network's: remove or rename it; a second network needs --instance, or with VXLAN another --device "
                 + "or another --vni on all its nodes"

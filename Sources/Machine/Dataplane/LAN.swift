@@ -40,4 +40,12 @@ package struct LAN: Hashable, Sendable {
         else { return }
         throw .networkIsUnderlay(pool.network, lan: block, on: lan.interface)
     }
+
+    /// Throws if the containers' IPv6 network overlaps a LAN.
+    package static func check(_ pool: IPv6Pool) throws(DataplaneError) {
+        guard var netlink = try? NetlinkSocket(),
+            let lan = try? all(overlapping: pool.network, besides: nil, &netlink).first
+        else { return }
+        throw .ipv6NetworkIsLAN(pool.network, lan: lan.block, on: lan.interface)
+    }
 }

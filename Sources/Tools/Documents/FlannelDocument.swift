@@ -35,7 +35,8 @@ package struct FlannelDocument {
         ])
         var seen: Set<String> = []
         // Of several claims on a subnet the first is the owner's. Flannel has one lease for each subnet.
-        let rows = leases.filter { seen.insert($0.subnet).inserted }.map { lease in
+        // The export is of the IPv4 network, which a machine with IPv6 alone cannot be a part of.
+        let rows = leases.filter { seen.insert($0.subnet).inserted && !$0.publicIP.contains(":") }.map { lease in
             var value = JSONValue.object([
                 "PublicIP": .string(lease.publicIP), "PublicIPv6": .null, "BackendType": .string(lease.backend),
             ])

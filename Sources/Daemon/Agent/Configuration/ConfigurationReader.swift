@@ -132,6 +132,9 @@ final class ConfigurationReader {
     /// An address at which peers can reach this node.
     func publicAddress() throws(ConfigurationError) -> AnyIPAddress {
         let address = try anyAddress()
+        guard address.v6?.isLinkLocal != true else {
+            throw fail("\(address) is link-local; give the address at which peers reach this node")
+        }
         guard address.isOfOneHost else {
             throw fail("\(address) is not the address of a single host; give the one at which peers reach this node")
         }

@@ -152,7 +152,7 @@ struct ClusterView: Sendable {
     func explain(_ selection: LeaseSelection) throws -> Explanation {
         let ledger = try ledger
         return try Explanation(
-            selection, in: ledger.table, pool: ledger.pool, clusterID: context.clusterID,
+            selection, in: ledger.table, pool: ledger.pool, ipv6Pool: ipv6Pool, clusterID: context.clusterID,
             node: { try node($0, prefersLive: true) }, party: party,
             liveness: { $0 == gossip.nodeID ? .alive : Self.liveness(gossip.members[$0]) })
     }

@@ -74,10 +74,14 @@ package struct PacketFilter: Hashable, Sendable {
 
     /// Makes TCP fit a route with a smaller MTU than the containers', even where ICMP is lost.
     private var segments: Chain {
-        Chain(
+        // No IPv6 route has less than 1280, but VXLAN over such a path leaves only 1210.
+        let clamps =
+            ["tcp option maxseg size set rt mtu"]
+            + (network.family == .v6 ? ["rt mtu 1220 tcp option maxseg size set 1150"] : [])
+        return Chain(
             name: "segments", hook: "filter hook forward priority mangle",
-            rules: ["saddr", "daddr"].map {
-                "tcp flags & (syn | rst) == syn \(ip) \($0) \(network) tcp option maxseg size set rt mtu"
+            rules: ["saddr", "daddr"].flatMap { side in
+                clamps.map { "tcp flags & (syn | rst) == syn \(ip) \(side) \(network) \($0)" }
             })
     }
 

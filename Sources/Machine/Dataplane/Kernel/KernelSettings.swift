@@ -38,10 +38,18 @@ extension PlanInput {
     /// Goes on with IPv4 alone if the kernel would refuse IPv6.
     /// - Returns: the reason.
     mutating func dropUnusableIPv6() -> DataplaneNote? {
-        guard configuration.hasIPv6, let problem = IPFamily.ipv6Problem ?? configuration.ipv6MTUProblem(over: underlay)
+        guard configuration.hasIPv6,
+            let problem = IPFamily.ipv6Problem ?? configuration.ipv6MTUProblem(over: underlay) ?? ipv6LinkProblem
         else { return nil }
         configuration.hasIPv6 = false
         return DataplaneNote(subject: "--ipv6", message: problem)
+    }
+
+    /// Without a tunnel, the underlay itself carries the containers' IPv6.
+    private var ipv6LinkProblem: String? {
+        guard configuration.lacksCommonDevice, KernelSetting(name: "ipv6/conf/\(underlay.name)/disable_ipv6").value == 1
+        else { return nil }
+        return "IPv6 is disabled on \(quoted(underlay.name)), which plain routes use; enable it, or leave --ipv6 out"
     }
 }
 

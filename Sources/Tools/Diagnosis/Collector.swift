@@ -358,7 +358,9 @@ package struct Collector {
             if tunnel == used || route?.mtu == nil { report.largeBytes = Int(tunnel.outerSize(route)) }
             (report.tunnelKind, report.tunnelTitle) = (tunnel.kind, tunnel.title)
             if tunnel == used { report.tunnelAddress = lease?.block?.base }
-            if tunnel == used, facts.ipv6 != nil { report.ipv6Gateway = lease?.block(in: .v6)?.base.advanced(by: 1) }
+            if facts.ipv6 != nil, let ipv4 = lease?.block(in: .v4), let ipv6 = lease?.block(in: .v6) {
+                report.gateways = (ipv4.base, ipv6.base.advanced(by: 1))
+            }
             report.bypassesTunnel = tunnel == used && !tunnel.encrypted && facts.ownSubnet == nil
             if let port = tunnel.port {
                 let learned = tunnel.encrypted ? peer?.endpoint.flatMap { try? HostPort(parsing: $0) }?.port : nil
@@ -380,6 +382,12 @@ package struct Collector {
         guard facts.isRunning, facts.carriesPackets else { return }
         progress("sending packets to and from the containers")
         let probe = containerProbe(&facts)
+        if let own = facts.ownSubnet, let ipv6 = facts.ipv6, ipv6.forwards,
+            let path = facts.paths.first(where: \.answersIPv6), let target = path.gateways?.ipv6,
+            ContainerPing.isLost(to: target, from: own, ipv6.subnet)
+        {
+            facts.ipv6?.peerOutOfReach = path.node
+        }
         let subjects = subjects(facts)
         guard !subjects.isEmpty else { return }
         progress("asking the kernel who drops packets")

@@ -111,6 +111,34 @@ final class ContainerProbe {
     }
 }
 
+/// Pings a peer over IPv6 from within a container, so that the packets pass this machine's forward chains.
+enum ContainerPing {
+    /// False if no container has an address of the IPv6 subnet.
+    static func isLost(to target: AnyIPAddress, from subnet: IPv4Block, _ ipv6Subnet: AnyIPBlock) -> Bool {
+        var sockets: [Int32] = []
+        let containers = Container.all(in: subnet) { netlink in
+            let addresses = (try? netlink.addresses(family: .v6)) ?? []
+            guard sockets.isEmpty, addresses.contains(where: { ipv6Subnet.contains($0.address) && !$0.isTentative })
+            else { return }
+            sockets.append(ICMPPacket.openSocket(.v6))
+        }
+        defer { for socket in containers.map(\.socket) + sockets { close(socket) } }
+        guard let socket = sockets.first, socket >= 0 else { return false }
+        let request = ICMPPacket.request(identifier: .random(in: 0 ... .max), family: .v6)
+        for _ in 0..<4 {
+            _ = target.withSocketAddress { sendto(socket, request, request.count, 0, $0, $1) }
+            let end = ContinuousClock.now + .milliseconds(500)
+            var waited = pollfd(fd: socket, events: Int16(POLLIN), revents: 0)
+            while .now < end {
+                guard poll(&waited, 1, 50) > 0, let packet = ICMPPacket.receive(from: socket).flatMap(ICMPPacket.init)
+                else { continue }
+                if packet.isEchoReply, packet.source == target { return false }
+            }
+        }
+        return true
+    }
+}
+
 /// A container of this machine, and a UDP socket in its network namespace.
 private struct Container {
     var address: IPv4Address
@@ -141,7 +169,8 @@ private struct Container {
     }
 
     /// Searches every network namespace of the machine: those with a name, and those of processes.
-    static func all(in subnet: IPv4Block) -> [Container] {
+    /// - Parameter visit: runs inside each container's namespace.
+    static func all(in subnet: IPv4Block, visit: (inout NetlinkSocket) -> Void = { _ in }) -> [Container] {
         let own = "/proc/thread-self/ns/net"
         guard let home = try? Descriptor(opening: own, flags: O_RDONLY) else { return [] }
         let named = ["/run/netns", "/run/docker/netns"].flatMap { folder in
@@ -168,6 +197,7 @@ private struct Container {
             {
                 let socket = Glibc.socket(AF_INET, Int32(SOCK_DGRAM.rawValue | SOCK_CLOEXEC.rawValue), 0)
                 found.append(Container(address: address, socket: socket))
+                visit(&netlink)
             }
             guard clinux_enter_network_namespace(home.number) == 0 else {
                 fatalError("cannot return to the machine's own network namespace: \(errorText(errno))")

@@ -294,7 +294,8 @@ struct PathReport {
     var tunnelAddress: IPv4Address?
     /// Whether that device answers a ping.
     var answersTunnel: Bool?
-    /// The first address of the peer's IPv6 subnet, and whether only IPv4 reaches its device.
-    var ipv6Gateway: AnyIPAddress?
+    /// The addresses of the peer's device, and whether only IPv4 reaches it.
+    var gateways: (ipv4: AnyIPAddress, ipv6: AnyIPAddress)?
     var losesIPv6 = false
+    var answersIPv6 = false
 }

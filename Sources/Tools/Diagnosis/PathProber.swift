@@ -24,7 +24,8 @@ struct PathProber: ~Copyable {
     /// says so even if a firewall accepts no pings to the machine itself.
     private enum Kind: Int {
         case small, large, tunnel, size
-        case ipv6 = 14
+        case ipv4 = 13
+        case ipv6
         case hop
     }
 
@@ -79,8 +80,9 @@ struct PathProber: ~Copyable {
             pings.append(Ping(address: report.address, sequence: sequence(index, .small)))
             pings.append(
                 Ping(address: report.address, sequence: sequence(index, .large), bytes: report.largeBytes))
-            if let gateway = report.ipv6Gateway {
-                pings.append(Ping(address: gateway, sequence: sequence(index, .ipv6)))
+            if let (ipv4, ipv6) = report.gateways {
+                pings.append(Ping(address: ipv4, sequence: sequence(index, .ipv4)))
+                pings.append(Ping(address: ipv6, sequence: sequence(index, .ipv6), bytes: Int(IPFamily.v6.leastMTU)))
             }
             if let tunnel = report.tunnelAddress.map(AnyIPAddress.v4) {
                 pings.append(Ping(address: tunnel, sequence: sequence(index, .tunnel)))
@@ -101,9 +103,8 @@ struct PathProber: ~Copyable {
             if let vxlan = port.vxlan { reports[index].vxlan = vxlan.answer }
             reports[index].answers = answered.contains(sequence(index, .small))
             reports[index].answersLarge = answered.contains(sequence(index, .large))
-            reports[index].losesIPv6 =
-                reports[index].ipv6Gateway != nil && answered.contains(sequence(index, .tunnel))
-                && !answered.contains(sequence(index, .ipv6))
+            reports[index].answersIPv6 = answered.contains(sequence(index, .ipv6))
+            reports[index].losesIPv6 = answered.contains(sequence(index, .ipv4)) && !reports[index].answersIPv6
             if reports[index].tunnelAddress != nil {
                 reports[index].answersTunnel = [.tunnel, .hop].contains { answered.contains(sequence(index, $0)) }
                 // The hop answers from the machine's own address, which may pass where a container's does not.

@@ -4,7 +4,10 @@ internal import Netlink
 
 /// The kernel's state on a machine whose containers should have IPv6.
 struct IPv6Facts {
+    let subnet: AnyIPBlock
     var forwards = true
+    /// A peer that answers this machine's pings, but not a container's.
+    var peerOutOfReach: String?
     /// Interfaces with an address from a router whose advertisements they now ignore.
     var deafInterfaces: [String] = []
     /// Bridges that have the node's whole IPv4 subnet and nothing of its IPv6 subnet.
@@ -14,6 +17,7 @@ struct IPv6Facts {
 extension IPv6Facts {
     init(subnet: AnyIPBlock, beside ipv4: IPv4Block, links: [Link], addresses: [InterfaceAddress]) {
         func setting(_ path: String) -> String? { HostFiles().text("/proc/sys/net/ipv6/conf/\(path)")?.trimmed }
+        self.subnet = subnet
         forwards = setting("all/forwarding") != "0"
         for link in links {
             let own = addresses.filter { $0.interfaceIndex == link.index }
@@ -49,6 +53,14 @@ enum IPv6Checks {
                         "The kernel drops the containers' IPv6 packets. feltd turns it on once its rules are in place.",
                     fix: "journalctl -u feltd -p warning -n 20"))
         }
+        if let peer = ipv6.peerOutOfReach {
+            findings.append(
+                Finding(
+                    "ipv6-forward-drop", subject: "\(ipv6.subnet)",
+                    what: "\(peer) answers this machine over IPv6, but not its containers",
+                    why: "A forward chain here drops the containers' IPv6 packets, or they lack a route.",
+                    fix: "nft list ruleset; ip6tables -S FORWARD   # accept packets from and to \(ipv6.subnet)"))
+        }
         findings += ipv6.deafInterfaces.map {
             Finding(
                 "ipv6-accept-ra", subject: $0, what: "\($0) ignores router advertisements, because forwarding is on",
@@ -70,8 +82,9 @@ enum IPv6Checks {
         facts.paths.filter { $0.isLive && $0.losesIPv6 }.prefix(8).map {
             Finding(
                 "ipv6-lost", subject: $0.node,
-                what: "\($0.node) answers through the tunnel over IPv4, but not over IPv6",
-                why: "A firewall on one of the two drops IPv6, or that machine cannot use it now.",
+                what: "\($0.node) answers at its containers' IPv4 gateway, but not over IPv6",
+                why: "A firewall or a switch drops IPv6, that machine cannot use it now, or the path is too narrow "
+                    + "for packets of 1280 bytes.",
                 fix: "ssh \($0.address) leasectl doctor   # and see ip6tables-save on both")
         }
     }

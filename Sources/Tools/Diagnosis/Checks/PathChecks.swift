@@ -1,5 +1,6 @@
 internal import Addressing
 internal import ControlAPI
+internal import Inspection
 
 extension PathReport {
     var isLive: Bool { liveness == .alive }
@@ -17,6 +18,8 @@ extension PathReport {
     /// feltd's own probes need no pings.
     var lacksTunnel: Bool {
         if let verdict, verdict.fault { return verdict.cause == .blocked && tunnelAddress != nil }
+        // An encrypted tunnel takes nothing from a machine without a subnet.
+        if verdict?.cause == .untestable, verdict?.encrypted == true { return false }
         return isExpected && answersTunnel == false && answers
     }
 
@@ -91,7 +94,8 @@ enum PathChecks {
                     + "is broken.",
                 fix: isAlone
                     ? "leasectl token   # if the machine is on, give this to `feltd up --join -` there; it keeps its subnet"
-                    : "leasectl node forget \(path.nodeID)   # if the machine is gone for good")
+                    : "leasectl node \(facts.status?.access == nil ? "forget" : "remove") \(path.nodeID)   # if the machine is gone for good"
+            )
         }
     }
 
@@ -132,6 +136,8 @@ enum PathChecks {
     static func vxlan(_ facts: Facts) -> [Finding] {
         // A rule here that drops what comes out of the tunnel has a finding of its own.
         let isExplained = facts.drops.contains { $0.traffic == .toContainers || $0.traffic == .fromContainers }
+        // No peer is to blame for a tunnel that this machine lacks.
+        guard facts.isRunning || !facts.differences.contains(where: { $0.actual == nil }) else { return [] }
         let blocked = facts.paths.filter { $0.lacksTunnel && ($0.vxlan == .closed || !isExplained) }
         let findings = blocked.prefix(mostNamed).map { path in
             let (id, tunnel) = (path.tunnelKind, path.tunnelTitle)

@@ -35,7 +35,7 @@ struct KeyAdd: ParsableCommand {
             Example: leasectl key add --generate --wait --timeout 30
             """)
     @OptionGroup var operation: OperationOptions
-    @Flag(help: "Make a new key; it is printed once. It is a secret.")
+    @Flag(help: "Make a new key. An open cluster prints it once. It is a secret.")
     var generate = false
     @Argument(
         help: ArgumentHelp(

@@ -44,7 +44,9 @@ struct KeyOperations: Sendable {
             key = ClusterKey()
         }
         let ring = try await change(dryRun: addition.dryRun) { try $0.add(key) }
-        return KeyAddedInfo(id: "\(key.id)", key: addition.key == nil ? key.base64 : nil, ring: ring)
+        // A managed cluster's key travels only with the roster. From a key file it would let a machine run without one.
+        let isShown = await !daemon.gossip.isManaged && addition.key == nil
+        return KeyAddedInfo(id: "\(key.id)", key: isShown ? key.base64 : nil, ring: ring)
     }
 
     func use(_ choice: KeyChoice) async throws -> KeyRingInfo {

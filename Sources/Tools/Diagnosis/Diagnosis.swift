@@ -15,7 +15,8 @@ package enum Diagnosis {
 
     /// In the order in which a person should read the findings: the ones that explain most come first.
     private static let checks: [Check] = [
-        one(DaemonChecks.down), one(DaemonChecks.notReady), one(DaemonChecks.alone), one(MachineChecks.clock),
+        one(DaemonChecks.down), one(DaemonChecks.notReady), one(DaemonChecks.separated), one(DaemonChecks.alone),
+        one(MachineChecks.clock),
         one(StoreChecks.unreadable), one(StoreChecks.damaged), one(StoreChecks.unwritable), one(StoreChecks.slow),
         one(StoreChecks.busy), one(DaemonChecks.unenforced),
         one(ClusterChecks.unknownKey), one(ClusterChecks.fullTable), ClusterChecks.names, ClusterChecks.fingerprints,
@@ -40,7 +41,8 @@ package enum Diagnosis {
     package static func findings(of facts: Facts) -> [Finding] {
         // The other machines are silent on purpose, and no firewall is to blame.
         if facts.status?.access?.refusal != nil, let refusal = DaemonChecks.notReady(facts) { return [refusal] }
-        return checks.flatMap { $0(facts) }
+        let isSeparated = DaemonChecks.separated(facts) != nil
+        return checks.flatMap { $0(facts) }.filter { !isSeparated || $0.id != "gossip-blocked" }
     }
 }
 

@@ -66,6 +66,7 @@ package struct AccessKeeper: Sendable {
     private var budget = DoorBudget()
     private var knock: Knock?
     private var lastRefusal: (reason: Refusal.Reason, by: Endpoint, at: Instant)?
+    private var lastRival: (node: NodeID, at: Instant)?
     private var spreadsAt: Instant?
 
     /// On the admin: the versions of its generation from which it has nothing to take over.
@@ -124,6 +125,9 @@ package struct AccessKeeper: Sendable {
         lastRefusal.flatMap { now - $0.at < .seconds(300) ? ($0.reason, $0.by) : nil }
     }
 
+    /// A member that has lately offered an unrelated roster, because access was enabled twice.
+    package func rival(at now: Instant) -> NodeID? { lastRival.flatMap { now - $0.at < .seconds(300) ? $0.node : nil } }
+
     func isFromAdmin(_ command: SignedCommand, sender: NodeID) -> Bool {
         guard let appointment = roster?.appointment, appointment.admin == sender else { return false }
         return crypto.verify(command.signature, command.signedBytes(for: identity.nodeID), appointment.adminKey)
@@ -179,7 +183,8 @@ package struct AccessKeeper: Sendable {
     ) {
         switch message {
         case .offer(let theirs):
-            guard theirs.anchor == anchor ?? theirs.anchor, budget.spend(1, for: source, at: now) else { return }
+            guard budget.spend(1, for: source, at: now) else { return }
+            guard theirs.anchor == anchor ?? theirs.anchor else { return noteRival(at: source, situation, now) }
             if wants(theirs) { send(signedKnock(), to: source) }
             if let edition, theirs < edition.stamp { send(.offer(edition.stamp), to: source) }
         case .knock(let knock):
@@ -209,6 +214,12 @@ package struct AccessKeeper: Sendable {
             if former != refusal.reason { effects.append(.refused(refusal.reason, by: source)) }
             lastRefusal = (refusal.reason, source, now)
         }
+    }
+
+    /// An offer is not signed, so this goes by the member's address, and is only shown.
+    private mutating func noteRival(at source: Endpoint, _ situation: Situation?, _ now: Instant) {
+        guard let member = situation?.table.all.first(where: { $0.record.endpoints.contains(source) }) else { return }
+        lastRival = (member.nodeID, now)
     }
 
     private mutating func send(_ message: DoorMessage, to endpoint: Endpoint) {

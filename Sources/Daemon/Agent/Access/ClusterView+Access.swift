@@ -30,8 +30,10 @@ extension ClusterView {
         let refusal = gossip.access?.refusal(at: now).map { describe($0.reason, by: $0.by) }
         guard gossip.isManaged || refusal != nil else { return nil }
         let version = gossip.access?.shown.stamp?.version
-        return AccessStatus(
+        var status = AccessStatus(
             admin: roster.map { name(of: $0.admin) }, version: version == 0 ? nil : version, refusal: refusal)
+        if let rival = gossip.access?.rival(at: now), !gossip.isLive(rival) { status.rival = name(of: rival) }
+        return status
     }
 
     var accessInfo: AccessInfo {
@@ -124,6 +126,7 @@ extension ClusterView {
 
     func describe(_ reason: Refusal.Reason, by member: Endpoint) -> String {
         let invite = "join with a new line from `leasectl invite` on the admin"
+        let orApprove = "\(invite), or run there `leasectl node approve \(gossip.nodeID)` and try again"
         let why =
             switch reason {
             case .removed:
@@ -135,9 +138,9 @@ extension ClusterView {
                     + "or if the disk was the admin's, here: leasectl access recover --force -"
             case .notInvited:
                 "the cluster admits only invited machines, and no longer takes keys or felt1 tokens; \(invite)"
-            case .spent: "its invitation is used up; \(invite)"
-            case .expired: "its invitation has expired; \(invite)"
-            case .cancelled: "its invitation was cancelled; \(invite)"
+            case .spent: "its invitation is used up; \(orApprove)"
+            case .expired: "its invitation has expired; \(orApprove)"
+            case .cancelled: "its invitation was cancelled; \(orApprove)"
             case .overused:
                 "its invitation was used by too many machines; run on the admin: leasectl node approve \(gossip.nodeID)"
             default: "its invitation is unknown there or was closed long ago; \(invite)"

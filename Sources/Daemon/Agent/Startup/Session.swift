@@ -302,7 +302,8 @@ extension Launcher {
         else {
             throw StartFailure(
                 "\(shownPath(KeyRingFile.path(in: configuration.stateDirectory))) is missing, and with it the roster; put it back, "
-                    + "or start with any invitation of this cluster in --join", status: StartFailure.usage)
+                    + "copy it from another member, or start with any token of this cluster in --join",
+                status: StartFailure.usage)
         }
         return outside(clusterID, door: door, anchor: anchor)
     }

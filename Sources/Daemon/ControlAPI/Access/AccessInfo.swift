@@ -74,6 +74,8 @@ package struct AccessStatus: Codable, Hashable, Sendable {
     package var version: UInt64?
     /// Why the members do not let this node in, and what to do.
     package var refusal: String?
+    /// A member that follows another admin, because access was enabled twice.
+    package var rival: String?
 
     package init(admin: String?, version: UInt64?, refusal: String?) {
         (self.admin, self.version, self.refusal) = (admin, version, refusal)

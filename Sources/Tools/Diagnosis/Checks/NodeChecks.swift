@@ -70,6 +70,22 @@ enum DaemonChecks {
                 ?? "ssh \(host.asShellWord) leasectl doctor --from \(facts.ownAddress)")
     }
 
+    /// The causes for which no member hears this node, although the network is in order.
+    static func separated(_ facts: Facts) -> Finding? {
+        guard let status = facts.status, let access = status.access else { return nil }
+        if let rival = access.rival {
+            return Finding(
+                "access-split", subject: rival, what: "\(rival) follows another admin: access was enabled twice",
+                why: "The machines of the two admins have different keys, and ignore each other.",
+                fix: "leasectl invite   # on the admin that stays; paste a line on each of the other's machines")
+        }
+        guard access.admin == nil, access.refusal == nil else { return nil }
+        return Finding(
+            "access-waiting", what: "this node has not received the roster",
+            why: "No member is on or within reach, or they do not know the key in its key file.",
+            fix: "leasectl invite   # on the admin; paste the line here")
+    }
+
     static func unenforced(_ facts: Facts) -> Finding? {
         facts.accessProblem.map { problem in
             Finding(

@@ -1,6 +1,7 @@
 internal import ControlAPI
 internal import Gossip
 internal import LeaseLedger
+internal import LeaseStore
 internal import Logging
 
 /// Carries out the effects of the `AccessKeeper`.
@@ -37,6 +38,16 @@ extension Daemon {
         feedStoreKeeper(.keysWritten)
         showKeys()
         if let record = gossip.ledger?.table[nodeID] { feedStoreKeeper(.published(record)) }
+    }
+
+    /// At a stop, so that an invitation that has expired stays expired.
+    func storeClusterTime() async {
+        guard let time = gossip.ledger?.time(at: clock.now),
+            gossip.access?.roster?.invitations.contains(where: { $0.state == .open && $0.expires != nil }) == true
+        else { return }
+        var own = storeKeeper.own
+        own.clusterTime = time
+        try? await context.store.commitOwn(own)
     }
 
     func rosterChanged(from former: Roster?) {

@@ -157,6 +157,7 @@ actor Daemon {
         context.services.notify("STOPPING=1")
         feedGossip(.leave)
         await write(storeKeeper.batch)
+        await storeClusterTime()
         await storePaths()?.value
         finish(.stopped)
     }

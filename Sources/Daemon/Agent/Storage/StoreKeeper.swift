@@ -60,7 +60,7 @@ struct StoreKeeper: Sendable {
     /// Why the store could not be written. Nil if it works.
     private(set) var problem: String?
 
-    private var own: OwnState
+    private(set) var own: OwnState
     private var mayPublish = false
     private var isOwnChanged = false
     private var isWritingOwn = false

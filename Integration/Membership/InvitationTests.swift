@@ -82,7 +82,7 @@ extension Integration {
             let before = try admin.roster()
             let commands: [(String, Int32)] = [
                 ("invite --uses 0", 64), ("invite --uses 70000", 64), ("invite --expires soon", 64),
-                ("invite --expires 0", 64),
+                ("invite --expires 0", 64), ("invite --expires 7", 64), ("invite --group ,", 64),
                 ("invite --group all", 64), ("invite --group a;b", 64), ("invite -o svg", 64), ("invite cancel x", 64),
                 ("invite cancel 00000000", 4), ("allow n1 n2 5432", 64), ("allow n1 n2 ,", 64), ("allow shosp n1", 4),
                 ("allow n1 n2 --remove", 4), ("node groups nobody a", 4), ("node remove nobody", 4),

@@ -1,6 +1,8 @@
 import ArgumentParser
 internal import ControlAPI
 internal import Glibc
+internal import POSIX
+internal import Synchronization
 
 enum OutputFormat: String, ExpressibleByArgument, CaseIterable {
     case table, wide, json, jsonl, yaml, name
@@ -57,8 +59,14 @@ enum Console {
     /// Ends the program quietly if the reader has closed the pipe.
     static func print(_ bytes: [UInt8]) {
         let code = write(bytes)
-        if code != 0 { exit(code == EPIPE ? 0 : 1) }
+        guard code != 0 else { return }
+        if code != EPIPE { note("the output cannot be written: \(errorText(code))") }
+        complain(irreplaceable.withLock { $0 })
+        exit(code == EPIPE ? 0 : 1)
     }
+
+    /// What no later command can show again. It goes to standard error if the output cannot be written.
+    static let irreplaceable = Mutex("")
 
     static func note(_ text: String) { complain("leasectl: \(text.shown)\n") }
 

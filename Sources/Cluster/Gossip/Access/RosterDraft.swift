@@ -61,7 +61,9 @@ struct RosterDraft {
         case .recover(_, let removed): try recover(removing: removed)
         case .invite(let invitation): roster.invitations.append(invitation)
         case .cancel(let id):
-            guard roster.invitation(id) != nil else { throw .noSuchInvitation }
+            guard let invitation = roster.invitation(id) else { throw .noSuchInvitation }
+            // A machine that has just joined stays, as it would a second later.
+            _ = listUsers(of: invitation)
             close(id, as: .cancelled)
         case .approve(let node):
             guard !roster.hasRemoved(node) else { throw .wasRemoved(node) }
@@ -139,17 +141,22 @@ struct RosterDraft {
     /// Lists newcomers and subnets, and closes the invitations that are used up, or that expired by the given time.
     mutating func review(expiredBy time: ClusterTime?) {
         for invitation in roster.invitations where invitation.state == .open {
-            let users = roster.users(of: invitation.id, in: table)
-            guard users.count <= invitation.uses else {
-                // Nothing tells the invited machines from the others.
+            guard let users = listUsers(of: invitation) else {
                 close(invitation.id, as: .overused)
                 continue
             }
-            for node in users where !roster.hasRemoved(node) { list(node) }
-            if users.count == invitation.uses { close(invitation.id, as: .spent) }
+            if users == invitation.uses { close(invitation.id, as: .spent) }
             if let time, invitation.hasExpired(at: time) { close(invitation.id, as: .expired) }
         }
         listSubnets()
+    }
+
+    /// - Returns: their number. Nil if there are too many: then nothing tells the invited machines from the others.
+    private mutating func listUsers(of invitation: Roster.Invitation) -> Int? {
+        let users = roster.users(of: invitation.id, in: table)
+        guard users.count <= invitation.uses else { return nil }
+        for node in users where invitation.state == .open && !roster.hasRemoved(node) { list(node) }
+        return users.count
     }
 
     private mutating func listSubnets() {

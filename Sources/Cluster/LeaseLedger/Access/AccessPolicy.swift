@@ -23,6 +23,17 @@ package struct AccessPolicy: Hashable, Sendable {
         rules.filter { includes($0.from, sender) && includes($0.to, receiver) }
     }
 
+    /// Whether both rules allow some of the same traffic between these machines.
+    package func overlap(_ one: AllowRule, _ other: AllowRule, among nodes: Set<NodeID>) -> Bool {
+        let sharesService =
+            one.services.isEmpty || other.services.isEmpty
+            || one.services.contains { other.services.contains(where: $0.overlaps) }
+        return sharesService
+            && [(one.from, other.from), (one.to, other.to)].allSatisfy { first, second in
+                nodes.contains { includes(first, $0) && includes(second, $0) }
+            }
+    }
+
     package func name(of party: AllowRule.Party) -> String {
         switch party {
         case .all: "all"
@@ -72,6 +83,13 @@ package struct AllowRule: Hashable, Sendable {
                 return nil
             }
             return first...last
+        }
+
+        fileprivate func overlaps(_ other: Service) -> Bool {
+            switch (self, other) {
+            case (.tcp(let own), .tcp(let theirs)), (.udp(let own), .udp(let theirs)): own.overlaps(theirs)
+            default: self == other
+            }
         }
 
         package var description: String {

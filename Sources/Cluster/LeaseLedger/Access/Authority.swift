@@ -12,8 +12,15 @@ package struct Authority: Sendable {
         guard let roster else { return }
         policy.rules = roster.rules
         policy.groups = roster.machines.compactMapValues { $0.groups.isEmpty ? nil : $0.groups }
-        for case .machine(let node) in roster.rules.flatMap({ [$0.from, $0.to] }) {
-            policy.names[node] = roster.machines[node]?.name
+        let parties = roster.rules.flatMap { [$0.from, $0.to] }
+        let groups = Set(policy.groups.values.joined())
+        for case .machine(let node) in Set(parties) {
+            // Where a name could mean something else, rules show the machine's ID.
+            guard let name = roster.machines[node]?.name, case let word = name.lowercased(),
+                word != "all", !groups.contains(word), !parties.contains(.group(word)),
+                roster.machines.values.count(where: { $0.name == name }) == 1
+            else { continue }
+            policy.names[node] = name
         }
     }
 

@@ -1,5 +1,6 @@
 internal import Addressing
 internal import ControlAPI
+internal import Dataplane
 internal import Gossip
 internal import LeaseLedger
 
@@ -33,15 +34,16 @@ struct AccessOperations: Sendable {
             let change = AccessChange.recover(recoverySeed: seed, removing: removed)
             // A wrong code is reported first.
             _ = try view.gossip.access?.draft(change, RecordTable())
-            if request.force != true, let doubt {
+            if request.force != true, let doubt, doubt.isGrave {
                 throw ControlError(
                     .conflict,
-                    "\(doubt); run it on a machine that hears the others, or check `leasectl access` and add --force")
+                    "\(doubt.text); run it on a machine that hears the others, or check `leasectl access` and add --force"
+                )
             }
             return change
         }
         result.message = "\(await ownLabel) becomes the admin, with a new key; all invitations are closed"
-        if let doubt { result.notes.append(doubt) }
+        if let doubt { result.notes.append(doubt.text) }
         if let former, former != daemon.nodeID, former != removed {
             let label = await daemon.view.label(of: former)
             result.notes.append(
@@ -99,7 +101,9 @@ struct AccessOperations: Sendable {
     /// Nil: never.
     private static func validity(_ text: String) throws(ControlError) -> Duration? {
         if text.lowercased() == "never" { return nil }
-        guard let span = try? Duration.parse(text), span >= .seconds(1), span <= longestValidity else {
+        guard text.last?.isLetter == true, let span = try? Duration.parse(text), span >= .seconds(1),
+            span <= longestValidity
+        else {
             throw ControlError(
                 .badRequest, "--expires \(quoted(text)) is no duration from 1s to 3650d; write 15m, 24h, 7d or never")
         }
@@ -112,8 +116,8 @@ struct AccessOperations: Sendable {
             // The message must not contain a token.
             throw ControlError(.badRequest, "an invitation's id has eight hexadecimal digits; see: leasectl access")
         }
-        let notes = await daemon.view.notes(onUsersOf: id, besides: nil)
         var result = try await change(dryRun: choice.dryRun) { _ in .cancel(id) }
+        let notes = await daemon.view.notes(onUsersOf: id, besides: nil)
         result.message = "invitation \(id.hexadecimal) is \(result.changed ? "cancelled" : "closed already")"
         result.notes += notes
         return result
@@ -168,7 +172,11 @@ struct AccessOperations: Sendable {
         try await daemon.view.checkAdmin()
         guard let given = request.groups else { throw ControlError(.badRequest, "name the groups, or none with []") }
         let (node, groups) = (try await daemon.view.machine(request.node), try Self.groups(given))
+        let former = await daemon.view.gossip.ledger?.table.policy?.groups[node] ?? []
         var result = try await change(dryRun: request.dryRun) { _ in .groups(node, groups) }
+        if case let lost = former.filter({ !groups.contains($0) }), !lost.isEmpty {
+            result.notes.append("it leaves \(lost.joined(separator: ","))")
+        }
         let list = groups.isEmpty ? "no group" : groups.joined(separator: ",")
         result.message = "\(await daemon.view.label(of: node)) is in \(list)"
         return result
@@ -202,6 +210,12 @@ struct AccessOperations: Sendable {
         }
         result.message =
             "`\(policy.words(of: rule))` \(isRemoval ? "is removed" : result.changed ? "is added" : "stands already")"
+        if view.gossip.settings?.backend.carriesPackets == false {
+            result.notes.append("this cluster's backend carries no packets, so no machine enforces the rules")
+        }
+        if isRemoval, let others = view.rulesThatOverlap(rule, isDryRun: result.dryRun) {
+            result.notes.append("some of that traffic is still allowed by \(others)")
+        }
         if rule != .everything, view.roster?.rules.contains(.everything) == true {
             result.notes.append(
                 "`allow all all` still lets everything through; end that with: leasectl allow all all --remove")
@@ -269,14 +283,17 @@ extension ClusterView {
     }
 
     /// A new generation replaces all that the old admin has signed, so it must begin from a current roster.
-    fileprivate var doubtAboutRecovery: String? {
+    /// - Returns: `isGrave` unless the node hears most of the other members. One of them may be the removed machine.
+    fileprivate var doubtAboutRecovery: (text: String, isGrave: Bool)? {
         guard let roster, let table = gossip.ledger?.table else { return nil }
         let others = table.all.map(\.nodeID).filter { $0 != roster.admin && $0 != gossip.nodeID }
-        let absent = others.filter { !gossip.isLive($0) || gossip.isAssumed($0) }
-        guard !absent.isEmpty, !gossip.isSynchronised || 2 * absent.count > others.count else { return nil }
-        return
-            "this node does not hear \(absent.map(name).sorted().listed(8)), so it may have missed a removal, which a "
-            + "recovery undoes"
+        let absent = others.filter { gossip.members[$0]?.liveness != .alive || gossip.isAssumed($0) }
+        guard !absent.isEmpty else { return nil }
+        let names = absent.map(name).sorted().listed(8)
+        return (
+            "this node does not hear \(names), so it may have missed a removal, which a recovery undoes",
+            !gossip.isSynchronised || 2 * absent.count >= others.count
+        )
     }
 
     fileprivate func token(withSeed seed: [UInt8]) -> JoinToken? {
@@ -289,6 +306,13 @@ extension ClusterView {
     fileprivate func machineToRemove(_ request: MachineRequest) throws(ControlError) -> NodeID {
         guard let roster else { throw describe(AccessError.notManaged) }
         let node = try machine(request.node)
+        // Running the command again must not remove the machine's successor.
+        if !roster.hasRemoved(node), roster.removals.contains(where: { $0.name == request.node.trimmed }) {
+            throw ControlError(
+                .conflict,
+                "a machine called \(quoted(request.node)) is removed already; to remove the present one, give its ID: \(node.short)"
+            )
+        }
         if node != roster.admin {
             try checkAdmin()
         } else if node == gossip.nodeID {
@@ -312,9 +336,21 @@ extension ClusterView {
         let rules = roster.rules.filter { [$0.from, $0.to].contains(.machine(node)) }.map {
             "`\(policy.words(of: $0))` goes with it"
         }
-        guard let id else { return rules }
+        let open = roster.invitations.filter { $0.state == .open && $0.id != id }.map(\.id.hexadecimal)
+        let risk = "it can return with an open invitation that it has seen; if in doubt, cancel \(open.listed(8))"
+        let others = (open.isEmpty ? [] : [risk]) + notes(onLosingRelay: node)
+        guard let id else { return rules + others }
         let closing = roster.invitation(id)?.state == .open ? ["its invitation \(id.hexadecimal) is cancelled"] : []
-        return rules + closing + notes(onUsersOf: id, besides: node)
+        return rules + closing + notes(onUsersOf: id, besides: node) + others
+    }
+
+    private func notes(onLosingRelay relay: NodeID) -> [String] {
+        let names = memberIDs.filter { gossip.path(to: $0, at: now)?.path.relay == relay }.map(name).sorted()
+        guard !names.isEmpty else { return [] }
+        return [
+            "it relays to \(names.listed(8)); unless they reach another member, they are cut off and do not hear of the "
+                + "removal, so first invite a machine that all can reach"
+        ]
     }
 
     fileprivate func notes(onUsersOf id: Roster.Invitation.ID, besides node: NodeID?) -> [String] {
@@ -327,6 +363,14 @@ extension ClusterView {
                     ? nil
                     : "these machines joined with invitation \(id.hexadecimal) and \(fate): \(names.joined(separator: ", "))"
             }
+    }
+
+    /// The other rules that allow some of a removed rule's traffic. Nil if there are none.
+    fileprivate func rulesThatOverlap(_ removed: AllowRule, isDryRun: Bool) -> String? {
+        guard let policy = gossip.ledger?.table.policy, removed != .everything else { return nil }
+        let remaining = policy.rules.filter { $0 != .everything && !(isDryRun && $0 == removed) }
+        let found = remaining.filter { policy.overlap($0, removed, among: memberIDs) }
+        return found.isEmpty ? nil : found.map { "`\(policy.words(of: $0))`" }.listed(4)
     }
 
     fileprivate func rule(_ request: RuleRequest) throws(ControlError) -> AllowRule {

@@ -2,6 +2,7 @@ import ArgumentParser
 internal import ControlAPI
 internal import Glibc
 internal import Inspection
+internal import Synchronization
 
 struct AccessCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
@@ -51,6 +52,7 @@ struct EnableAccess: ParsableCommand {
             Console.print(notice)
         } else {
             for number in [SIGINT, SIGHUP, SIGTERM] { signal(number, SIG_IGN) }
+            Console.irreplaceable.withLock { $0 = notice }
         }
         do {
             try operation.run(ControlMethods.accessEnable, RecoveryRequest(recoveryCode: code, dryRun: false))
@@ -120,7 +122,8 @@ struct CreateInvitation: ParsableCommand {
     var expires = "24h"
 
     func run() throws {
-        let request = InvitationRequest(groups: entries(group), uses: uses, expires: expires, dryRun: operation.dryRun)
+        let request = InvitationRequest(
+            groups: group.flatMap(entries), uses: uses, expires: expires, dryRun: operation.dryRun)
         try operation.run(ControlMethods.invite, request)
     }
 }
@@ -189,7 +192,7 @@ struct NodeGroups: ParsableCommand {
     var groups: String
 
     func run() throws {
-        let names = groups == "-" ? [] : entries([groups])
+        let names = groups == "-" ? [] : entries(groups)
         try operation.run(
             ControlMethods.nodeGroups, MachineRequest(node: node, groups: names, dryRun: operation.dryRun))
     }
@@ -212,12 +215,14 @@ struct Allow: ParsableCommand {
 
     func run() throws {
         let request = RuleRequest(
-            from: from, to: to, services: services.map { entries([$0]) }, remove: remove,
+            from: from, to: to, services: services.map(entries), remove: remove,
             dryRun: operation.dryRun)
         try operation.run(ControlMethods.allow, request)
     }
 }
 
-private func entries(_ lists: [String]) -> [String] {
-    lists.flatMap { $0.split(separator: ",") }.map(\.trimmed).filter { !$0.isEmpty }
+/// An empty list gives one empty entry, which feltd refuses: it is more likely a script's mistake than a wish.
+private func entries(_ list: String) -> [String] {
+    let words = list.split(separator: ",").map(\.trimmed).filter { !$0.isEmpty }
+    return words.isEmpty ? [""] : words
 }

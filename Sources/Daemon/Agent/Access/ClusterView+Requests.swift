@@ -1,0 +1,143 @@
+internal import Addressing
+internal import ControlAPI
+internal import Gossip
+internal import LeaseLedger
+
+/// What an operator's request about the roster means, whether it is safe, and what else it affects.
+extension ClusterView {
+    func checkEnabling() throws(ControlError) {
+        guard accessStatus == nil else { throw describe(AccessError.alreadyManaged) }
+        let table = try ledger.table
+        guard gossip.isSynchronised || table.count == 1, !table.isBanned(gossip.nodeID) else {
+            throw ControlError(
+                .conflict,
+                "this node has heard no peer since its start, and may not know all members; try again when it has")
+        }
+        func names(where isWrong: (NodeRecord) -> Bool) -> String? {
+            let names = table.all.map(\.record).filter { $0.nodeID != gossip.nodeID && isWrong($0) }.map(\.name)
+            return names.isEmpty ? nil : names.sorted().listed(8)
+        }
+        let otherwise = "or if a machine is gone for good, `leasectl node forget NODE`"
+        if let older = names(where: { $0.access == nil }) {
+            throw ControlError(.conflict, "an older release runs on \(older); upgrade it, \(otherwise)")
+        }
+        // The sealing key becomes the door key, by which all members return.
+        if let behind = names(where: { $0.security?.keyIDs.first != keyKeeper.state?.sealingID.bits }) {
+            throw ControlError(
+                .conflict, "the last key rotation has not reached \(behind); wait for that, \(otherwise)")
+        }
+    }
+
+    /// A new generation replaces all that the old admin has signed, so it must begin from a current roster.
+    /// - Returns: `isGrave` unless the node hears most of the other members. One of them may be the removed machine.
+    var doubtAboutRecovery: (text: String, isGrave: Bool)? {
+        guard let roster, let table = gossip.ledger?.table else { return nil }
+        let others = table.all.map(\.nodeID).filter { $0 != roster.admin && $0 != gossip.nodeID }
+        let absent = others.filter { gossip.members[$0]?.liveness != .alive || gossip.isAssumed($0) }
+        guard !absent.isEmpty else { return nil }
+        let names = absent.map(name).sorted().listed(8)
+        return (
+            "this node does not hear \(names), so it may have missed a removal, which a recovery undoes",
+            !gossip.isSynchronised || 2 * absent.count >= others.count
+        )
+    }
+
+    func token(withSeed seed: [UInt8]) -> JoinToken? {
+        guard let door = keyKeeper.state?.ring.sealing, let anchor = gossip.access?.anchor else { return nil }
+        var token = JoinToken(key: door, clusterID: context.clusterID, seeds: tokenSeeds)
+        token.invitation = JoinToken.Invitation(anchor: anchor, seed: seed)
+        return token
+    }
+
+    func machineToRemove(_ request: MachineRequest) throws(ControlError) -> NodeID {
+        guard let roster else { throw describe(AccessError.notManaged) }
+        let node = try machine(request.node)
+        // Running the command again must not remove the machine's successor.
+        if !roster.hasRemoved(node), roster.removals.contains(where: { $0.name == request.node.trimmed }) {
+            throw ControlError(
+                .conflict,
+                "a machine called \(quoted(request.node)) is removed already; to remove the present one, give its ID: \(node.short)"
+            )
+        }
+        if node != roster.admin {
+            try checkAdmin()
+        } else if node == gossip.nodeID {
+            throw describe(AccessError.removesItself)
+        } else if request.recoveryCode == nil {
+            throw ControlError(
+                .needsRecoveryCode,
+                "\(label(of: node)) is the admin: to remove it, give the recovery code on standard input")
+        }
+        return node
+    }
+
+    func notes(onRemoving node: NodeID) -> [String] {
+        guard let roster else { return [] }
+        let id =
+            roster.machines[node]?.invitation ?? roster.removals.last { $0.nodeID == node }?.invitation
+            ?? gossip.ledger?.table[node]?.record.access?.voucher?.invitation
+        let isUnknown = !memberIDs.contains(node) && !roster.hasRemoved(node) && rosterName(of: node) == nil
+        if isUnknown { return ["this machine is unknown here and may hold any invitation, so all are cancelled"] }
+        let policy = gossip.ledger?.table.policy ?? AccessPolicy()
+        let rules = roster.rules.filter { [$0.from, $0.to].contains(.machine(node)) }.map {
+            "`\(policy.words(of: $0))` goes with it"
+        }
+        let open = roster.invitations.filter { $0.state == .open && $0.id != id }.map(\.id.hexadecimal)
+        let risk = "it can return with an open invitation that it has seen; if in doubt, cancel \(open.listed(8))"
+        let others = (open.isEmpty ? [] : [risk]) + notes(onLosingRelay: node)
+        guard let id else { return rules + others }
+        let closing = roster.invitation(id)?.state == .open ? ["its invitation \(id.hexadecimal) is cancelled"] : []
+        return rules + closing + notes(onUsersOf: id, besides: node) + others
+    }
+
+    private func notes(onLosingRelay relay: NodeID) -> [String] {
+        let names = memberIDs.filter { gossip.path(to: $0, at: now)?.path.relay == relay }.map(name).sorted()
+        guard !names.isEmpty else { return [] }
+        return [
+            "it relays to \(names.listed(8)); unless they reach another member, they are cut off and do not hear of the "
+                + "removal, so first invite a machine that all can reach"
+        ]
+    }
+
+    func notes(onUsersOf id: Roster.Invitation.ID, besides node: NodeID?) -> [String] {
+        guard let roster, let table = gossip.ledger?.table else { return [] }
+        let users = roster.users(of: id, in: table).filter { $0 != node }
+        return [(true, "stay members; check that they are yours"), (false, "wait for `leasectl node approve`")]
+            .compactMap { isListed, fate in
+                let names = users.filter { (roster.machines[$0] != nil) == isListed }.map(label).sorted()
+                return names.isEmpty
+                    ? nil
+                    : "these machines joined with invitation \(id.hexadecimal) and \(fate): \(names.joined(separator: ", "))"
+            }
+    }
+
+    /// The other rules that allow some of a removed rule's traffic. Nil if there are none.
+    func rulesThatOverlap(_ removed: AllowRule, isDryRun: Bool) -> String? {
+        guard let policy = gossip.ledger?.table.policy, removed != .everything else { return nil }
+        let remaining = policy.rules.filter { $0 != .everything && !(isDryRun && $0 == removed) }
+        let found = remaining.filter { policy.overlap($0, removed, among: memberIDs) }
+        return found.isEmpty ? nil : found.map { "`\(policy.words(of: $0))`" }.listed(4)
+    }
+
+    func rule(_ request: RuleRequest) throws(ControlError) -> AllowRule {
+        var services: [AllowRule.Service] = []
+        // An empty list is more likely a script's mistake than a wish to allow everything.
+        for text in request.services == [] ? [""] : request.services ?? [] {
+            guard let service = AllowRule.Service(parsing: text.trimmed) else {
+                throw ControlError(
+                    .badRequest, "\(quoted(text)) is not a service; write tcp/5432, udp/5000-5100, tcp or icmp")
+            }
+            services.append(service)
+        }
+        let (senders, receivers) = (try parties(request.from), try parties(request.to))
+        let meanings = senders.flatMap { from in receivers.map { AllowRule(from: from, to: $0, services: services) } }
+        // A rule for a machine stays removable after a group has taken the machine's name.
+        let standing = meanings.first { rule in
+            (roster?.rules ?? []).contains {
+                $0.from == rule.from && $0.to == rule.to
+                    && ($0 == rule || $0.services.contains(where: services.contains))
+            }
+        }
+        return (request.remove == true ? standing : nil) ?? meanings[0]
+    }
+}

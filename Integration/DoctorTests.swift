@@ -7,7 +7,10 @@ extension Integration {
     /// instructions until the fault is gone.
     @Suite(.serialized) struct DoctorTests {
         @Test func `a healthy node has no finding of its own making`() async throws {
-            let node = try await Lab.cluster(nodes: 2).nodes[0]
+            let lab = try await Lab.cluster(nodes: 2)
+            let node = lab.nodes[0]
+            // It is no container of this machine.
+            try lab.addNamespace("unrelated").ip("addr add \(node.subnetEnv().subnet.base.advanced(by: 9)) dev lo")
             let bare = try node.doctor()
             let isAsExpected = bare.unknown.map(\.what) == ["the containers' way through the firewall"]
             #expect(bare.ids.isEmpty && isAsExpected, "\(bare)")

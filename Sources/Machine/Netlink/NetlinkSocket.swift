@@ -258,6 +258,18 @@ package struct NetlinkSocket: ~Copyable {
         }
     }
 
+    /// Whether this namespace has a number for another one. The kernel gives one to each namespace at the far end of a
+    /// link when the links are read.
+    /// - Parameter descriptor: an open file of the other namespace.
+    package mutating func knows(namespace descriptor: Int32) throws(NetlinkError) -> Bool {
+        // NETNSA_NSID and NETNSA_FD (linux/net_namespace.h).
+        let (number, file) = (1, 3)
+        let answer = try ask("read a namespace's number", RTM_GETNSID, UInt32(0)) { $0.put(file, descriptor) }.get()
+        return answer.attributes(after: 4).contains {
+            $0.type == number && $0.value.integer(at: 0, as: Int32.self) != -1
+        }
+    }
+
     /// How the kernel would send a packet to an address. Nil if the address is unreachable.
     package mutating func lookup(_ address: AnyIPAddress) throws(NetlinkError) -> Route? {
         try route(to: address, flags: 0)

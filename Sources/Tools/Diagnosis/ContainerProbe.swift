@@ -75,7 +75,7 @@ final class ContainerProbe {
         guard targets.contains(where: arrived.contains) else {
             throw DoctorFailure("\(peer.prefix(8)) was asked for a packet, and none came")
         }
-        // A network namespace that is not connected to this machine may have an address of the subnet, too.
+        // A network namespace on another of this machine's bridges may have an address of the subnet, too.
         let unresponsive = isSpare ? [] : Container.unresponsiveAddresses(in: subnet)
         func isLost(_ addresses: [IPv4Address]) -> Bool {
             addresses.contains { arrived.contains($0) && !forwarded.contains($0) && !unresponsive.contains($0) }
@@ -168,7 +168,7 @@ private struct Container {
         return Set(neighbours.compactMap(\.address.v4))
     }
 
-    /// Searches every network namespace of the machine: those with a name, and those of processes.
+    /// Searches the network namespaces to which this machine has a link: those with a name, and those of processes.
     /// - Parameter visit: runs inside each container's namespace.
     static func all(in subnet: IPv4Block, visit: (inout NetlinkSocket) -> Void = { _ in }) -> [Container] {
         let own = "/proc/thread-self/ns/net"
@@ -181,6 +181,7 @@ private struct Container {
         // The addresses of the tunnel and of the containers' gateway belong to machines, even if this one has lost them.
         let machines = Set(
             ((try? netlink?.addresses()) ?? []).compactMap(\.address.v4) + [subnet.base, subnet.base.advanced(by: 1)])
+        _ = try? netlink?.links()
         var seen = [Files.place(of: own)]
         var found: [Container] = []
         for path in named + processes {
@@ -188,6 +189,7 @@ private struct Container {
             guard place != nil, !seen.contains(place) else { continue }
             seen.append(place)
             guard let space = try? Descriptor(opening: path, flags: O_RDONLY | O_NONBLOCK),
+                (try? netlink?.knows(namespace: space.number)) != false,
                 clinux_enter_network_namespace(space.number) == 0
             else { continue }
             if var netlink = try? NetlinkSocket(),

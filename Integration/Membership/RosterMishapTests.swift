@@ -16,6 +16,13 @@ extension Integration {
             try await waitUntil("it hears only n4", late.leasectl.status().peers.alive) { $0 == 1 }
             let refused = try late.leasectl.run("access", "recover", "-", input: code)
             #expect(refused.status == .exited(5) && refused.errors.contains("does not hear n2"), "\(refused)")
+            #expect(try late.leasectl.run("access", "recover", "--force", "-", input: code).succeeded)
+            let witness = lab.nodes[1]
+            try await witness.bringUp()
+            try await lab.waitRoster([late, witness])
+            #expect(try witness.doctor().finding("removal-undone")?.subject == "n4")
+            try late.leasectl.must("node", "remove", "n4", "--wait", "--timeout", "30")
+            #expect(try witness.doctor().finding("removal-undone") == nil)
         }
 
         @Test func `doctor names a member that follows another admin, until it is invited`() async throws {

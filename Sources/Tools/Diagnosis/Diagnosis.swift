@@ -18,7 +18,7 @@ package enum Diagnosis {
         one(DaemonChecks.down), one(DaemonChecks.notReady), one(DaemonChecks.separated), one(DaemonChecks.alone),
         one(MachineChecks.clock),
         one(StoreChecks.unreadable), one(StoreChecks.damaged), one(StoreChecks.unwritable), one(StoreChecks.slow),
-        one(StoreChecks.busy), one(DaemonChecks.unenforced),
+        one(StoreChecks.busy), one(DaemonChecks.unenforced), DaemonChecks.undoneRemovals,
         one(ClusterChecks.unknownKey), one(ClusterChecks.fullTable), ClusterChecks.names, ClusterChecks.fingerprints,
         ClusterChecks.gossipVersions,
         OverlapChecks.routes, OverlapChecks.addresses, OverlapChecks.pools,

@@ -57,6 +57,9 @@ package struct AccessKeeper: Sendable {
     /// The sealing key first. Empty in an open cluster, and until a member has let this machine in.
     package private(set) var keys: [[UInt8]] = []
 
+    /// The machines that this one knew as removed, and that a recovery has listed again.
+    package private(set) var restored: Set<NodeID> = []
+
     private var savedStamp: RosterStamp?
     private var saving: (edition: Edition, isProposal: Bool)?
     private var savesAt: Instant?
@@ -273,6 +276,7 @@ package struct AccessKeeper: Sendable {
         let former = roster
         if let signed { markExamined(signed.stamp) }
         (anchor, signed, keys, lastRefusal) = (new.stamp.anchor, new.signed, new.keys, nil)
+        restored = restored.union(former?.removals.map(\.nodeID) ?? []).filter { new.roster.machines[$0] != nil }
         fetcher.cancel(upTo: new.stamp)
         if let situation { door.follow(new.roster, situation.table) }
         effects += [.applied(former: former, source: source), .spread(toAll: false)]

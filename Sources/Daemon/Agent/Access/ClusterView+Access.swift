@@ -33,6 +33,7 @@ extension ClusterView {
         var status = AccessStatus(
             admin: roster.map { name(of: $0.admin) }, version: version == 0 ? nil : version, refusal: refusal)
         if let rival = gossip.access?.rival(at: now), !gossip.isLive(rival) { status.rival = name(of: rival) }
+        if let nodes = gossip.access?.restored, !nodes.isEmpty { status.restored = nodes.sorted().map(\.description) }
         return status
     }
 

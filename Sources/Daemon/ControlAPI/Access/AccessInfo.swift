@@ -76,6 +76,8 @@ package struct AccessStatus: Codable, Hashable, Sendable {
     package var refusal: String?
     /// A member that follows another admin, because access was enabled twice.
     package var rival: String?
+    /// The IDs of removed machines that a recovery has listed again since feltd started.
+    package var restored: [String]?
 
     package init(admin: String?, version: UInt64?, refusal: String?) {
         (self.admin, self.version, self.refusal) = (admin, version, refusal)

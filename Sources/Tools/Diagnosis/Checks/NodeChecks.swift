@@ -86,6 +86,18 @@ enum DaemonChecks {
             fix: "leasectl invite   # on the admin; paste the line here")
     }
 
+    static func undoneRemovals(_ facts: Facts) -> [Finding] {
+        (facts.status?.access?.restored ?? []).prefix(8).map { node in
+            let name = facts.members.first { $0.nodeID == node }?.node ?? node
+            return Finding(
+                "removal-undone", subject: name, what: "\(name) was removed, but a recovery has listed it again",
+                why: "The new admin had not heard of the removal, so the machine has the key and its routes again.",
+                fix:
+                    "leasectl node remove \(node)   # on the admin; if the machine is yours, restart feltd here instead"
+            )
+        }
+    }
+
     static func unenforced(_ facts: Facts) -> Finding? {
         facts.accessProblem.map { problem in
             Finding(

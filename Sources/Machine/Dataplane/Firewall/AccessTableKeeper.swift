@@ -19,7 +19,7 @@ struct AccessTableKeeper {
         // New rules are written without asking nft for the old ones first.
         let isChanged = kept != rules || (try? NFTListing.read(["table", "inet", table])).map(contents.matches) != true
         do {
-            if isChanged { try FirewallCommand.apply(contents.script(for: table)) }
+            if isChanged { try contents.load(as: table) }
         } catch {
             // Rules that have been lifted must not stay.
             if !rules.plan.restricts { _ = try? Self.remove { $0 == table } }

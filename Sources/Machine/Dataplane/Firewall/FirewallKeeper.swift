@@ -318,7 +318,7 @@ package struct FirewallKeeper {
         if isChanged {
             // Listing the flows walks the kernel's whole table, even if it is empty, as after a boot.
             let hadFlows = KernelSetting(name: "netfilter/nf_conntrack_count").value ?? 0 > 0
-            try FirewallCommand.apply(contents.script(for: table.name) + members.script(for: sets, in: table.name))
+            try contents.load(as: table.name, with: members.script(for: sets, in: table.name))
             // The flows end by themselves on a kernel that cannot list them.
             if rules.masquerades, hadFlows, let subnet = rules.ownSubnet, var socket = try? FirewallSocket(family) {
                 try? socket.forgetUnansweredFlows(from: subnet, leaving: rules.network)

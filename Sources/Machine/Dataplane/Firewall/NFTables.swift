@@ -1,5 +1,6 @@
 internal import Addressing
 internal import FoundationEssentials
+internal import Netlink
 
 /// The contents of a network's nftables table, in nft's syntax.
 ///
@@ -20,14 +21,25 @@ struct TableContents {
     var family = "ip"
 
     /// The input for `nft -f -`. It replaces an existing table atomically.
-    func script(for table: String) -> String {
+    func script(for table: String) -> String { Self.removal(of: table, family: family) + definition(of: table) }
+
+    /// Writes the table atomically. Deleting one makes nft wait 20 ms for the kernel, so a new table is only added.
+    /// - Parameter more: further commands for the same transaction.
+    func load(as table: String, with more: String = "") throws(FirewallError) {
+        // NFPROTO_INET is 1.
+        let number = IPFamily.allCases.first { $0.keyword == family }?.number ?? 1
+        let exists = FirewallCommand.hasTable { $0.family == number && $0.name == table }
+        try FirewallCommand.apply((exists ? script(for: table) : definition(of: table)) + more)
+    }
+
+    private func definition(of table: String) -> String {
         var lines = ["table \(family) \(table) {"] + declarations
         for chain in chains {
             lines.append("chain \(chain.name) {")
             if let hook = chain.hook { lines.append("    type \(hook); policy accept;") }
             lines += zip(chain.rules, comments(of: chain)).map { "    \($0) comment \"\($1)\"" } + ["}"]
         }
-        return Self.removal(of: table, family: family) + lines.joined(separator: "\n    ") + "\n}\n"
+        return lines.joined(separator: "\n    ") + "\n}\n"
     }
 
     /// The script that removes the table. It adds the table first, because deleting a missing one is an error.

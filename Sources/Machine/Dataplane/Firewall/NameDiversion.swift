@@ -31,7 +31,7 @@ package struct NameDiversion: Hashable, Sendable {
         if let other = listing?.network, other != network, NetworkClaim.all().contains(where: { $0.network == other }) {
             throw .failed("the network \(other) answers for \(suffix) on this machine; give this one an --instance")
         }
-        if listing.map(contents.matches) != true { try FirewallCommand.apply(contents.script(for: table)) }
+        if listing.map(contents.matches) != true { try contents.load(as: table) }
     }
 
     /// Removes a network's table.

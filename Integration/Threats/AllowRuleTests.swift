@@ -215,23 +215,6 @@ extension Integration {
             try await wait(untilFlowing: 0, of: ends)
         }
 
-        @Test func `an allowed connection goes on although its opener tracks it backwards`() async throws {
-            let company = try await Company()
-            let (pods, folder) = (company.pods, company.lab.folder)
-            try await company.enable()
-            try await company.restrict()
-            let lines = "for n in $(seq 3000); do echo $n; sleep 0.1; done | socat -u - TCP-LISTEN:7000"
-            let server = try BackgroundProcess(pods[0].namespace.inside(["sh", "-c", lines]), log: "\(folder)/server")
-            let client = try BackgroundProcess(
-                pods[1].namespace.inside(["socat", "-u", "TCP:\(pods[0].address):7000,retry=60", "-"]),
-                log: "\(folder)/client")
-            try await wait(untilFlowing: 1, of: [client])
-            try company.shop.namespace.run("conntrack", "-F")
-            let received = client.log.count
-            // More than a congestion window of lines needs the client's acknowledgements.
-            try await waitUntil("the stream goes on \(server.log)", client.log.count) { $0 > received + 120 }
-        }
-
         @Test func `a rule is in force when --wait returns, also after many changes`() async throws {
             let company = try await Company()
             let pods = company.pods

@@ -59,9 +59,7 @@ package struct AccessRules: Hashable, Sendable {
         arriving.rules += ingress.devices.map { "iifname \($0.asInterface) goto from_peer" }
         arriving.rules += matching("daddr", ingress.networks, "goto untunnelled")
         let (inbound, outbound) = atBoot ? (Grants(), Grants()) : (plan.inbound, plan.outbound)
-        let judging =
-            [Direction.from, .to].flatMap { chains($0, inbound) + [exceptions($0)] } + answers(outbound)
-            + opened(outbound)
+        let judging = [Direction.from, .to].flatMap { chains($0, inbound) + [exceptions($0)] } + answers(outbound)
         return TableContents(
             network: identity, declarations: ["counter denied { }"],
             chains: [arriving, untunnelled(interfaces), answering] + judging, family: "inet")
@@ -128,13 +126,6 @@ package struct AccessRules: Hashable, Sendable {
             + chains("answer", grants, port: "sport", otherwise: "goto unasked")
     }
 
-    /// The kernel takes the first packet that it tracks for the opening one. So an older TCP connection that this machine
-    /// has opened can look like the peer's.
-    private func opened(_ grants: Grants) -> [Chain] {
-        let peers = ingress.networks.flatMap { lookup("\($0.family.keyword) daddr", in: $0, grants, chains: "opened") }
-        return [Chain(name: "opened", rules: peers)] + chains("opened", grants, port: "dport", otherwise: "return")
-    }
-
     /// The rules that lead from a peer's address to the chain of its grant.
     private func lookup(_ address: String, in network: AnyIPBlock, _ grants: Grants, chains name: String) -> [String] {
         let entries = grants.peers.filter { $0.source.family == network.family }.map {
@@ -184,7 +175,6 @@ package struct AccessRules: Hashable, Sendable {
                 "\(here) \(own) udp dport \(TestTraffic.port) udp length \(8 + datagram.count) \(contains(datagram)) accept",
             ]
         }
-        if way == .to { rules.append("meta l4proto 6 jump opened") }
         return Chain(name: "\(way)_denied", rules: rules + [Self.denial])
     }
 }

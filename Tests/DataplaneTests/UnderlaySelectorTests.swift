@@ -125,7 +125,7 @@ import Testing
     @Test(
         arguments: [
             ("100.64.3.3", 32, 2, false, false, .v6), ("100.64.3.3", 10, 2, false, true, .v6),
-            ("192.168.50.1", 24, 2, false, false, .v4), ("192.168.50.1", 24, 2, true, true, .v4),
+            ("192.168.50.1", 24, 2, false, true, .v4), ("192.168.50.1", 24, 2, true, true, .v4),
             ("192.0.0.4", 32, 3, true, true, .v6), ("10.0.0.2", 24, 3, false, false, .v6),
         ] as [(String, Int, Int32, Bool, Bool, IPFamily)])
     func `IPv6 is the underlay if IPv4 leads to no peer`(

@@ -165,10 +165,10 @@ extension UnderlaySelector {
             let isRouted = defaultInterface != nil || defaultIPv6Interface == nil || !request.isEmpty
             if isRouted, !found.address.isLinkLocal, found.address.v4?.isOfTranslator != true { return found }
         }
-        // An IPv4 LAN without a gateway may hold the peers, unless it leads to none of the seeds.
-        guard request.isEmpty, request.seeds.isEmpty || request.kept?.family == .v4 else { return other }
+        guard request.isEmpty else { return other }
+        // An IPv4 LAN without a gateway may hold the peers. A provider's address without a route leads to none.
         let beside = ipv4.addresses.first {
-            $0.interfaceIndex == other.interfaceIndex && $0.isGlobal && !$0.isSingle
+            $0.interfaceIndex == other.interfaceIndex && $0.isGlobal && !$0.isSingle && !$0.address.isShared
                 && $0.address.v4?.isOfTranslator != true
         }
         return try ipv4.usable(beside?.address) ?? other

@@ -236,7 +236,7 @@ struct AccessOperations: Sendable {
         }
     }
 
-    /// Makes a change, and gives the live members a moment to store it.
+    /// Makes a change, and gives this node's kernel and the live members a moment to follow.
     private func change(dryRun: Bool?, _ make: @Sendable (ClusterView) throws -> AccessChange) async throws
         -> AccessResult
     {
@@ -250,10 +250,12 @@ struct AccessOperations: Sendable {
         if let refusal, new?.version != 1 { result.notes.append("others may ignore this, since \(refusal)") }
         guard !result.dryRun else { return result }
         let deadline = ContinuousClock.now + .milliseconds(1_500)
+        var isDone = false
         repeat {
             try await Task.sleep(for: .milliseconds(20))
             result.behind = await daemon.view.accessInfo.machines(behind: result.version)
-        } while result.behind.contains { $0.liveness?.isLive == true } && ContinuousClock.now < deadline
+            isDone = await !daemon.isKernelBehind && !result.behind.contains { $0.liveness?.isLive == true }
+        } while !isDone && ContinuousClock.now < deadline
         return result
     }
 }

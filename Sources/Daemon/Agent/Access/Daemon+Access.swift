@@ -92,15 +92,17 @@ extension Daemon {
         guard isSaved else {
             throw ControlError(.failed, "nothing has changed: \(storeKeeper.problem ?? "the disk refuses the roster")")
         }
-        await awaitKernel()
         return draft.signed
     }
 
-    /// Waits until the kernel follows the roster. On a machine that is starting or stays busy, it gives up.
+    /// Whether the kernel has yet to follow the roster. False while the node starts.
+    var isKernelBehind: Bool { reconciler.isReady && !reconciler.hasCaughtUp(with: view.situation) }
+
+    /// Gives up on a machine that stays busy.
     private func awaitKernel() async {
         let deadline = clock.now + .seconds(2)
-        while reconciler.isReady, !reconciler.hasCaughtUp(with: view.situation), clock.now < deadline {
-            guard (try? await Task.sleep(for: .milliseconds(5))) != nil else { return }
+        while isKernelBehind, clock.now < deadline {
+            guard (try? await Task.sleep(for: .milliseconds(10))) != nil else { return }
         }
     }
 

@@ -103,7 +103,7 @@ extension Integration {
             try lab.connectSecondLAN(lab.addNamespace("behind"), to: node)
             try await lab.joinByToken(.vxlan, flags: ["--ipv6"])
             for boots in [false, true] {
-                if boots { try node.stop(SIGKILL) }
+                if boots { try node.stop() }
                 try node.namespace.ip("-6 route del default", "-6 addr flush eth0 scope global")
                 if boots {
                     try node.namespace.ip("link del flannel.1")

@@ -21,7 +21,11 @@ extension Integration {
             let (db, folder) = (try peer.publish("db"), "\(lab.folder)/resolvers")
             try runtime.startContainer("web", options: kind == .lxd ? [] : ["--volume", "\(folder):\(folder)"])
             if kind == .lxd {
-                try runtime.mustRun(["file", "push", "--create-dirs"] + resolvers.programs + ["web\(folder)/"])
+                // LXD's own file server may not be there for a container that has just started.
+                let push = ["file", "push", "--create-dirs"] + resolvers.programs + ["web\(folder)/"]
+                try await waitUntil("LXD has taken the files", Result { try runtime.mustRun(push) }) {
+                    (try? $0.get()) != nil
+                }
                 // As DHCP tells it to.
                 try runtime.mustRun([
                     "exec", "web", "--", "sh", "-c", "echo nameserver \(node.subnetEnv().gateway) >/etc/resolv.conf",

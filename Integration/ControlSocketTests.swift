@@ -34,11 +34,13 @@ extension Integration {
         @Test func `readers that use up all connections do not lock out root`() async throws {
             let node = try await startForReaders()
             let flood = """
-                import socket, sys, time
+                import contextlib, socket, sys, time
                 clients = [socket.socket(socket.AF_UNIX) for _ in range(200)]
                 for client in clients:
                     client.connect(sys.argv[1])
-                    client.send(b'{"id":1,')
+                    # feltd closes those that are too many.
+                    with contextlib.suppress(ConnectionError):
+                        client.send(b'{"id":1,')
                 print("full", flush=True)
                 time.sleep(60)
                 """

@@ -228,6 +228,37 @@ extension Integration {
             }
         }
 
+        @Test(arguments: [0, 2]) func `--wait waits for a slow firewall, on the admin as on a member`(index: Int)
+            async throws
+        {
+            let company = try await Company()
+            let (slow, sender, target) = (company.lab.nodes[index], company.pods[1], company.pods[index])
+            let nft = """
+                #!/bin/sh
+                if rm \(slow.folder)/slow 2>/dev/null; then sleep 5; fi
+                exec /usr/sbin/nft "$@"
+                """
+            try writeText(nft, to: "\(slow.folder)/nft", mode: 0o755)
+            slow.wrapper = ["sh", "-c", #"PATH="$0:$PATH" exec "$@""#, slow.folder]
+            try await slow.restart()
+            try await company.enable()
+            try await company.restrict()
+            try company.command("allow n2 \(slow.name) icmp")
+            #expect(try sender.ping(target).succeeded)
+            try writeText("", to: "\(slow.folder)/slow")
+            try company.command("allow n2 \(slow.name) icmp --remove")
+            #expect(try !sender.ping(target, limit: 1).succeeded && !fileExists("\(slow.folder)/slow"))
+        }
+
+        @Test func `allow says that alloc enforces nothing`() async throws {
+            let lab = try Lab(nodes: 1)
+            lab.configure { ($0.backend, $0.extra) = (nil, ["--backend", "alloc"]) }
+            try await lab.nodes.bringUp()
+            try await lab.enableRoster()
+            let notes = try lab.nodes[0].leasectl.changeRoster("allow", "all", "n1", "icmp").notes
+            #expect(notes.contains { $0.contains("no machine enforces the rules") })
+        }
+
         @Test func `lifting the rules reopens a machine that has lost nft`() async throws {
             let company = try await Company()
             try await company.enable()

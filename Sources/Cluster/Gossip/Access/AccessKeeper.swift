@@ -9,7 +9,7 @@ package import LeaseLedger
 /// signer, its stamp is higher, and it undoes no removal of the same generation.
 ///
 /// The admin saves a version before it publishes it. Other machines apply it at once, so that a failing disk keeps no
-/// removed machine in, and show it in their records once it is saved.
+/// removed machine in. Each machine shows a version in its record once it is saved and in force, which `--wait` relies on.
 package struct AccessKeeper: Sendable {
     /// What the node knows at an input.
     package struct Situation {
@@ -30,6 +30,8 @@ package struct AccessKeeper: Sendable {
         /// Publish the result of `draft`. Ignored while `isSaving`.
         case propose(Edition)
         case saved(succeeded: Bool)
+        /// The kernel follows the roster that applies. Due while `awaitsKernel`.
+        case inForce
         case tick
     }
 
@@ -60,7 +62,8 @@ package struct AccessKeeper: Sendable {
     /// The machines that this one knew as removed, and that a recovery has listed again.
     package private(set) var restored: Set<NodeID> = []
 
-    private var savedStamp: RosterStamp?
+    package private(set) var savedStamp: RosterStamp?
+    private var shownStamp: RosterStamp?
     private var saving: (edition: Edition, isProposal: Bool)?
     private var savesAt: Instant?
 
@@ -95,7 +98,7 @@ package struct AccessKeeper: Sendable {
         door = Door(identity: identity, crypto: crypto)
         guard let stored, let found = SignedRoster(verifying: stored.signedRoster, crypto), found.stamp.anchor == anchor
         else { return }
-        (signed, savedStamp) = (found, found.stamp)
+        (signed, savedStamp, shownStamp) = (found, found.stamp, found.stamp)
         // A copied disk has another identity, and a new invitation has yet to be counted: both go through a door.
         let isSameVoucher = voucher?.invitation == stored.voucher?.invitation
         if isUsable(Edition(found, keys: stored.keys), with: isSameVoucher ? stored.voucher : nil) {
@@ -109,13 +112,14 @@ package struct AccessKeeper: Sendable {
     package var isOutside: Bool { isManaged && keys.isEmpty }
     package var isAdmin: Bool { signed?.roster.admin == identity.nodeID }
     package var isSaving: Bool { saving != nil }
+    package var awaitsKernel: Bool { shownStamp != savedStamp }
     package var pending: [PendingMachine] { door.pending }
     package var authority: Authority? { isManaged ? Authority(roster, verify: crypto.check) : nil }
 
     /// For the node's record.
     package var shown: NodeAccess {
         NodeAccess(
-            stamp: savedStamp ?? anchor.map(RosterStamp.init),
+            stamp: shownStamp ?? anchor.map(RosterStamp.init),
             voucher: roster?.machines[identity.nodeID] == nil ? voucher : nil)
     }
 
@@ -155,6 +159,9 @@ package struct AccessKeeper: Sendable {
         case .message(let message, let source): receive(message, from: source, situation, now)
         case .propose(let edition): save(edition, isProposal: true)
         case .saved(let succeeded): saved(succeeded, situation, now)
+        case .inForce:
+            shownStamp = savedStamp
+            effects.append(.show)
         case .tick: break
         }
         advance(situation, now)
@@ -302,7 +309,6 @@ package struct AccessKeeper: Sendable {
         }
         savedStamp = edition.stamp
         if isProposal { apply(edition, from: nil, situation, now) }
-        effects.append(.show)
     }
 
     // MARK: The admin

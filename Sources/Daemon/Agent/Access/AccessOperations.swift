@@ -253,8 +253,9 @@ struct AccessOperations: Sendable {
         var isDone = false
         repeat {
             try await Task.sleep(for: .milliseconds(20))
-            result.behind = await daemon.view.accessInfo.machines(behind: result.version)
-            isDone = await !daemon.isKernelBehind && !result.behind.contains { $0.liveness?.isLive == true }
+            let info = await daemon.view.accessInfo
+            result.behind = info.machines(behind: result.version)
+            isDone = info.applying != true && !result.behind.contains { $0.liveness?.isLive == true }
         } while !isDone && ContinuousClock.now < deadline
         return result
     }

@@ -29,9 +29,8 @@ extension ClusterView {
     var accessStatus: AccessStatus? {
         let refusal = gossip.access?.refusal(at: now).map { describe($0.reason, by: $0.by) }
         guard gossip.isManaged || refusal != nil else { return nil }
-        let version = gossip.access?.shown.stamp?.version
         var status = AccessStatus(
-            admin: roster.map { name(of: $0.admin) }, version: version == 0 ? nil : version, refusal: refusal)
+            admin: roster.map { name(of: $0.admin) }, version: gossip.access?.savedStamp?.version, refusal: refusal)
         if let rival = gossip.access?.rival(at: now), !gossip.isLive(rival) { status.rival = name(of: rival) }
         if let nodes = gossip.access?.restored, !nodes.isEmpty { status.restored = nodes.sorted().map(\.description) }
         return status
@@ -46,6 +45,7 @@ extension ClusterView {
                 own.map { stamp == $0 || stamp.hasSameAdmin(as: $0) && stamp.version < $0.version } ?? false
             })
         (info.managed, info.refusal) = (accessStatus != nil, accessStatus?.refusal)
+        if gossip.access?.awaitsKernel == true { info.applying = true }
         for machine in gossip.access?.pending ?? [] where table[machine.nodeID] == nil {
             var row = AccessInfo.Machine(node: machine.name, nodeID: "\(machine.nodeID)", state: "pending")
             (row.invitation, row.address) = (machine.invitation.hexadecimal, "\(machine.endpoint)")

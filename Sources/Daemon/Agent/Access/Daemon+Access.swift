@@ -18,12 +18,9 @@ extension Daemon {
         file.access = state
         let (store, bytes) = (context.store, file.encoded)
         let path = KeyRingFile.path(in: context.configuration.stateDirectory)
-        // The node's record shows a saved version, and `--wait` takes that to mean that it is in force.
-        let isApplied = state.signedRoster == gossip.access?.signed?.bytes
         Task { [weak self] in
             do {
                 try await store.saveKeyRing(bytes, at: path)
-                if isApplied { await self?.awaitKernel() }
                 await self?.savedAccess(problem: nil)
             } catch {
                 await self?.savedAccess(problem: "\(error)")
@@ -37,6 +34,12 @@ extension Daemon {
         if let problem { return feedStoreKeeper(.failed(problem: problem)) }
         feedStoreKeeper(.keysWritten)
         showKeys()
+        showRosterIfInForce()
+    }
+
+    func showRosterIfInForce() {
+        guard gossip.access?.awaitsKernel == true, reconciler.hasCaughtUp(with: view.situation) else { return }
+        feedGossip(.access(.inForce))
         if let record = gossip.ledger?.table[nodeID] { feedStoreKeeper(.published(record)) }
     }
 
@@ -93,17 +96,6 @@ extension Daemon {
             throw ControlError(.failed, "nothing has changed: \(storeKeeper.problem ?? "the disk refuses the roster")")
         }
         return draft.signed
-    }
-
-    /// Whether the kernel has yet to follow the roster. False while the node starts.
-    var isKernelBehind: Bool { reconciler.isReady && !reconciler.hasCaughtUp(with: view.situation) }
-
-    /// Gives up on a machine that stays busy.
-    private func awaitKernel() async {
-        let deadline = clock.now + .seconds(2)
-        while isKernelBehind, clock.now < deadline {
-            guard (try? await Task.sleep(for: .milliseconds(10))) != nil else { return }
-        }
     }
 
     private func awaitRosterWrite() async throws {

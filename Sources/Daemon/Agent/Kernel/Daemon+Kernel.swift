@@ -36,6 +36,7 @@ extension Daemon {
         // Not in one statement: the view must be gone before the reconciler changes.
         let situation = view.situation
         for effect in reconciler.handle(input, situation, at: clock.now) { carryOut(effect) }
+        showRosterIfInForce()
         arm()
     }
 

@@ -14,7 +14,7 @@ package struct AccessInfo: Codable, Hashable, Sendable {
         package var address: String?
         /// Nil unless it is a member.
         package var liveness: Liveness?
-        /// The version of this generation that the member has stored.
+        /// The version of this generation that the member has stored and applied.
         package var version: UInt64?
 
         package init(node: String, nodeID: String, state: String) {
@@ -54,6 +54,8 @@ package struct AccessInfo: Codable, Hashable, Sendable {
     package var version: UInt64?
     /// Why the members do not let this node in.
     package var refusal: String?
+    /// True while this node's kernel has yet to follow the roster, otherwise nil.
+    package var applying: Bool?
     package var machines: [Machine] = []
     /// The open ones.
     package var invitations: [Invitation] = []
@@ -61,7 +63,7 @@ package struct AccessInfo: Codable, Hashable, Sendable {
 
     package init(managed: Bool) { self.managed = managed }
 
-    /// The members that have not stored this version or a later one.
+    /// The members that have not applied this version or a later one.
     package func machines(behind version: UInt64) -> [Machine] {
         machines.filter { $0.liveness != nil && $0.state != "admin" && $0.version ?? 0 < version }
     }
@@ -92,7 +94,7 @@ package struct AccessResult: Codable, Hashable, Sendable {
     package var dryRun: Bool
     package var changed: Bool
     package var version: UInt64
-    /// The members that have not stored the change yet.
+    /// The members that have not applied the change yet.
     package var behind: [AccessInfo.Machine] = []
     /// The names of all listed machines, after `accessEnable` and a recovery.
     package var listed: [String]?

@@ -1,7 +1,7 @@
 internal import ControlAPI
 
 extension OperationOptions {
-    /// Changes the roster and prints the effect. With --wait it returns when every live member has stored the change.
+    /// Changes the roster and prints the effect. With --wait it returns when every live member enforces the change.
     func run<Request>(_ method: ControlMethod<Request, AccessResult>, _ request: Request) throws {
         try options.checkFormat()
         let patience = Patience(options)
@@ -11,7 +11,8 @@ extension OperationOptions {
                 try patience.wait(for: { try options.connect().call(ControlMethods.access) }) { info in
                     result.behind = info.machines(behind: result.version)
                     let live = result.behind.filter { $0.liveness?.isLive == true }
-                    return live.isEmpty ? nil : "not heard yet by \(live.map(\.node).listed(4))"
+                    guard live.isEmpty else { return "not heard yet by \(live.map(\.node).listed(4))" }
+                    return info.applying == true ? "not in force yet on this machine" : nil
                 }
             }
         } catch {

@@ -23,6 +23,8 @@ extension Integration {
             try await both.pods[0].exchanges(with: ipv6.pods[0], size: mtu)
             try await both.pods[0].exchanges(with: ipv4.pods[0], size: both.subnetEnv().mtu)
             #expect(try both.doctor().ids == [])
+            let export = try both.leasectl.must("export", "--format", "flannel-etcd").output
+            #expect(export.contains(ipv4.address) && !export.contains("2001:db8:50::2"))
             for node in [both, ipv6] {
                 try node.stop()
                 try node.leasectl.must("routes", "--diff")
@@ -82,6 +84,17 @@ extension Integration {
             ) { !$0.isEmpty }
             try await target.namespace.expectCall(
                 from: observer.namespace.inside([]), at: target.ipv6, seenAs: "2001:db8:50::3", in: lab)
+        }
+
+        @Test func `an observer's doctor blames no firewall for a peer with IPv6 alone`() async throws {
+            let lab = try Lab(nodes: 2)
+            for node in lab.nodes { try node.namespace.addIPv6(node.index, alone: node.index == 1) }
+            lab.configure { ($0.extra, $0.join) = (["--ipv6"], ["2001:db8:50::1"]) }
+            let (peer, observer) = (lab.nodes[0], lab.nodes[1])
+            observer.options.extra += ["--observer"]
+            for node in lab.nodes { try await node.bringUp() }
+            try await observer.namespace.reaches(peer.addPod().ipv6)
+            #expect(try observer.doctor().ids == [])
         }
 
         @Test func `machines follow a new prefix, whether they run or are off at the time`() async throws {

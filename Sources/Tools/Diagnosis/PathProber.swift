@@ -107,9 +107,10 @@ struct PathProber: ~Copyable {
             reports[index].losesIPv6 = answered.contains(sequence(index, .ipv4)) && !reports[index].answersIPv6
             if reports[index].tunnelAddress != nil {
                 reports[index].answersTunnel = [.tunnel, .hop].contains { answered.contains(sequence(index, $0)) }
-                // The hop answers from the machine's own address, which may pass where a container's does not.
+                // The hop answers from the machine's own address, which may pass where a container's does not. A
+                // peer that is reached over IPv6 has no way back to this machine's IPv4 address.
                 if reports[index].bypassesTunnel, !answered.contains(sequence(index, .tunnel)),
-                    reports[index].answersTunnel == true
+                    reports[index].answersTunnel == true || reports[index].address.family == .v6
                 {
                     reports[index].answersTunnel = nil
                 }

@@ -69,6 +69,7 @@ extension Integration {
             BadStart("--device a/b", "--device", "a/b", "15"),
             BadStart("--iface-regex [", "--iface-regex", "["),
             BadStart("--public-ip 1.2.3", "--public-ip", "1.2.3"),
+            BadStart("--public-ip fe80::1", "--public-ip", "fe80::1 is link-local"),
             BadStart("--log-level loud", "--log-level", "loud", "debug"),
             BadStart("--name ", "--name", "empty"),
         ]

@@ -33,6 +33,15 @@ extension Integration {
             try await lab.administrator.cure("vxlan-closed")
         }
 
+        @Test func `no peer is blamed after a boot without feltd`() async throws {
+            let lab = try await Lab.cluster(nodes: 2)
+            let node = lab.nodes[0]
+            try node.stop()
+            try node.namespace.shell("ip link del flannel.1; nft flush ruleset")
+            let report = try node.doctor()
+            #expect(report.ids.contains("daemon-down") && !report.ids.contains("vxlan-blocked"), "\(report)")
+        }
+
         @Test(arguments: [("forward-drop", 0), ("vxlan-blocked", 1)])
         func `a rule that drops what comes out of the tunnel, here or on the peer`(id: String, place: Int) async throws
         {

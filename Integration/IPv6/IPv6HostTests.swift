@@ -1,25 +1,47 @@
 internal import Glibc
 import Testing
 
+private let forwarding = "net/ipv6/conf/all/forwarding"
+
+/// A machine with --ipv6 in two LANs, on which a container runtime has turned forwarding on.
+private struct HostBetweenLANs {
+    let lab: Lab
+    let node: Node
+    private let neighbour: NetworkNamespace
+    private let behind: NetworkNamespace
+
+    init() async throws {
+        lab = try Lab(nodes: 1)
+        (node, neighbour, behind) = (lab.nodes[0], try lab.addHost("neighbour"), try lab.addNamespace("behind"))
+        try node.namespace.addIPv6(1)
+        try neighbour.addIPv6(200)
+        try neighbour.ip("-6 route replace default via 2001:db8:50::1")
+        try lab.connectSecondLAN(behind, to: node)
+        try node.namespace.ip("addr add 2001:db8:60::1/64 dev eth1 nodad")
+        try behind.ip("addr add 2001:db8:60::2/64 dev eth0 nodad")
+        try await lab.joinByToken(.vxlan, flags: ["--ipv6"])
+        try node.namespace.set(forwarding, to: "1")
+        try await waitUntil("feltd has seen it", node.namespace.run("nft", "list ruleset").output) {
+            $0.contains("chain exits")
+        }
+    }
+
+    /// What arrives in the second LAN: the machine's "own" datagram, and "transit" from the first LAN.
+    func arrivals() async throws -> Set<String> {
+        let letters = [
+            neighbour.letter("transit", to: "2001:db8:60::2"), node.namespace.letter("own", to: "2001:db8:60::2"),
+        ]
+        return try await Mailbox.deliver(letters, to: [lab.mailbox(in: behind)], awaiting: ["own"])
+    }
+}
+
 extension Integration {
     /// What --ipv6 does to the machine itself, and what doctor says if containers' IPv6 fails.
     @Suite(.serialized) struct IPv6HostTests {
         @Test(arguments: ["off", "cleanup", "release", "off beside other containers"])
         func `a machine whose runtime turned forwarding on does not become a router`(event: String) async throws {
-            let lab = try Lab(nodes: 1)
-            let (node, neighbour, behind) = (lab.nodes[0], try lab.addHost("neighbour"), try lab.addNamespace("behind"))
-            try node.namespace.addIPv6(1)
-            try neighbour.addIPv6(200)
-            try neighbour.ip("-6 route replace default via 2001:db8:50::1")
-            try lab.connectSecondLAN(behind, to: node)
-            try node.namespace.ip("addr add 2001:db8:60::1/64 dev eth1 nodad")
-            try behind.ip("addr add 2001:db8:60::2/64 dev eth0 nodad")
-            try await lab.joinByToken(.vxlan, flags: ["--ipv6"])
-            let forwarding = "net/ipv6/conf/all/forwarding"
-            try node.namespace.set(forwarding, to: "1")
-            try await waitUntil("feltd has seen it", node.namespace.run("nft", "list ruleset").output) {
-                $0.contains("chain exits")
-            }
+            let host = try await HostBetweenLANs()
+            let node = host.node
             let subnet = "\(try node.subnetEnv().subnet)"
             switch event {
             case "release":
@@ -42,10 +64,18 @@ extension Integration {
                 node.options.extra = ["--ipv6"]
                 try await node.restart()
             }
-            let letters = [
-                neighbour.letter("transit", to: "2001:db8:60::2"), node.namespace.letter("own", to: "2001:db8:60::2"),
-            ]
-            #expect(try await Mailbox.deliver(letters, to: [lab.mailbox(in: behind)], awaiting: ["own"]) == ["own"])
+            #expect(try await host.arrivals() == ["own"])
+        }
+
+        @Test func `a second network learns that the machine is no router, and guards it alone`() async throws {
+            let host = try await HostBetweenLANs()
+            let second = try host.lab.secondNetwork()[0]
+            second.options.network = "10.245.0.0/16"
+            second.options.extra = ["--bind", "0.0.0.0:8475", "--vni", "2", "--instance", "shop", "--ipv6"]
+            try await second.bringUp()
+            try host.node.stop()
+            try host.node.leasectl.must("cleanup")
+            #expect(try await host.arrivals() == ["own"])
         }
 
         @Test func `a later uplink hears its router, although a runtime turned forwarding on`() async throws {

@@ -58,8 +58,9 @@ extension Integration {
         }
 
         @Test func `the remains of a crashed run are removed, those of a running one are not`() async throws {
-            let ended = try Command.mustRun(["sh", "-c", "echo $$"]).lines.joined()
-            let (abandoned, folder) = (NetworkNamespace(name: "ft\(ended)-1-n1"), "/tmp/ft\(ended)-1")
+            // It runs until all is set up. Otherwise a suite that starts beside this one would remove its remains.
+            let owner = try BackgroundProcess(["sleep", "1000"], log: "/dev/null")
+            let (abandoned, folder) = (NetworkNamespace(name: "ft\(owner.pid)-1-n1"), "/tmp/ft\(owner.pid)-1")
             let used = NetworkNamespace(name: "ft\(getpid())-0-n1")
             defer { for space in [abandoned, used] { space.remove() } }
             for space in [abandoned, used] { try space.make() }
@@ -69,6 +70,7 @@ extension Integration {
             try await waitUntil("sleep runs inside", Command.run(["ip", "netns", "pids", abandoned.name]).lines) {
                 $0 == ["\(process.pid)"]
             }
+            try owner.stop(SIGKILL)
             Leftovers.sweep()
             #expect(!folderNames("/run/netns").contains(abandoned.name) && !fileExists(folder))
             #expect(folderNames("/run/netns").contains(used.name))

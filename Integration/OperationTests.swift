@@ -131,6 +131,8 @@ extension Integration {
             try copy.stop()
             try Command.mustRun(["sqlite3", "\(copy.stateFolder)/felt.db", "UPDATE own SET vtep_mac = '\(shared)'"])
             try copy.start()
+            // Until its feltd answers, leasectl shows the copy's stored record, with the former address.
+            try await waitUntil("one of them yields", original.log + copy.log) { $0.contains("vtep-address-shared") }
             try await waitUntil("each has an address of its own", addresses()) { Set($0).count == 3 }
             try await lab.waitConverged()
             #expect(try lab.pingMatrix() == [])

@@ -44,13 +44,16 @@ extension Integration {
             let lab = try await Lab.cluster(nodes: 2)
             let node = lab.nodes[0]
             let words = try node.leasectl.base.joined(separator: " ") + " top --interval 0.2"
-            for ending in ["sleep 1; printf q", "sleep 1; kill $(cat \(lab.folder)/pid) >/dev/null; sleep 1"] {
+            let screen = "\(lab.folder)/screen"
+            let drawn = "until grep -qsF 10.244. \(screen); do sleep 0.05; done"
+            for ending in ["printf q", "kill $(cat \(lab.folder)/pid) >/dev/null; sleep 1"] {
                 // The process id must be that of the shell that becomes leasectl, not that of the shell that reads the
                 // script.
                 let line =
                     ending.contains("kill")
                     ? "sh -c 'echo \\$\\$ >\(lab.folder)/pid; exec \(words)'" : words
-                let script = "(\(ending)) | TERM=xterm script -qec \"\(line)\" /dev/null"
+                unlink(screen)
+                let script = "(\(drawn); \(ending)) | TERM=xterm script -qfec \"\(line)\" \(screen)"
                 let run = try node.namespace.attempt(["sh", "-c", script], limit: .seconds(20))
                 #expect(run.output.contains("\u{1B}[?1049h"), "\(run.report.debugDescription)")
                 #expect(run.output.contains("10.244."), "\(run.report.debugDescription)")

@@ -47,8 +47,19 @@ extension Integration {
             let lab = try lab(nodes: 4, network: "10.244.0.0/22", 0, 3)
             let (left, right, leftNew, rightNew) = (lab.nodes[0], lab.nodes[1], lab.nodes[2], lab.nodes[3])
             try await [left, right].bringUp()
+            // After its short join timeout, a node is ready even if it has not heard its peers.
+            for node in [left, right] {
+                try await waitUntil("\(node.name) knows both leases", node.leasectl.list()) { leases in
+                    Set(leases.map(\.subnet)).count == 2 && leases.allSatisfy { $0.class == "confirmed" }
+                }
+            }
             try lab.partition([left, leftNew], [right], [rightNew])
             try await leftNew.bringUp()
+            try await waitUntil("the left half's new node holds a third subnet", leftNew.leasectl.list()) { leases in
+                let held = try leftNew.subnetEnv().subnet.description
+                let own = leases.first { $0.node == leftNew.name }
+                return Set(leases.map(\.subnet)).count == 3 && own?.subnet == held
+            }
             let contested = try leftNew.subnetEnv().subnet
             #expect(try leftNew.leasectl.list().count == 3)
             try await install(rightNew, untilItHolds: contested)

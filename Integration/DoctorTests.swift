@@ -65,6 +65,9 @@ extension Integration {
             try node.addPod()
             let old = try node.subnetEnv().subnet
             try node.leasectl.must("move", "--force", "--wait")
+            try await waitUntil("n2 knows that the subnet is free", lab.nodes[1].leasectl.list()) { leases in
+                !leases.contains { $0.subnet == "\(old)" }
+            }
             try lab.nodes[1].leasectl.must("reserve", "self", "\(old)", "--wait")
             try await waitUntil("doctor knows who holds it", node.doctor()) {
                 $0.finding("containers-stale")?.fix.contains("n2 holds it") == true

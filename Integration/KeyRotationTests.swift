@@ -103,6 +103,9 @@ extension Integration {
             let old = try here.leasectl.keys().sealing
             try away.stop()
             let second = try here.leasectl.addKey().id
+            // A command waits only a moment for the peers, and the next one is refused while a live peer is behind.
+            let running = Array(lab.nodes.prefix(2))
+            try await lab.waitKeys(running, sealing: old, holding: [old, second])
             // A node that is down does not delay the rotation.
             try here.leasectl.must("key", "use", second)
             try away.start()
@@ -112,7 +115,9 @@ extension Integration {
 
             try away.stop()
             let third = try here.leasectl.addKey().id
+            try await lab.waitKeys(running, sealing: second, holding: [old, second, third])
             try here.leasectl.must("key", "use", third)
+            try await lab.waitKeys(running, sealing: third, holding: [old, second, third])
             #expect(try !here.leasectl.must("key", "remove", old).errors.contains("n3"))
             let removal = (try here.leasectl.base + ["key", "remove", second]).joined(separator: " ")
             let asked = try Command.run([
@@ -122,7 +127,7 @@ extension Integration {
             let warning = try here.leasectl.must("key", "remove", second).errors
             #expect(warning.contains(": n3;") && warning.contains("leasectl token"))
             // A node that still has an old key would admit it and pass the new one on.
-            try await lab.waitKeys(Array(lab.nodes.prefix(2)), sealing: third, holding: [third])
+            try await lab.waitKeys(running, sealing: third, holding: [third])
             try away.start()
             try await waitUntil("n1 has refused its old key", here.leasectl.count("datagramsUnknownKey")) { $0 > 0 }
             let holders = try here.leasectl.keys().nodes

@@ -10,7 +10,7 @@ extension Integration {
             let lab = try await Lab.cluster(nodes: nodes) { $0.network = network }
             for node in lab.nodes {
                 try await waitUntil("\(node.name) knows \(nodes) confirmed leases", node.leasectl.list()) { leases in
-                    leases.count == nodes && leases.allSatisfy { $0.class != "tentative" }
+                    leases.count == nodes && leases.allSatisfy { $0.class == "confirmed" }
                 }
             }
             return lab
@@ -38,6 +38,7 @@ extension Integration {
             #expect(try lab.pingMatrix() == [])
             try await two.restart()
             #expect(try two.leasectl.lease(of: two)?.class == "static")
+            try await waitUntil("n1 knows that n2 is back", one.leasectl.lease(of: two)?.liveness) { $0 == "alive" }
             #expect(try one.leasectl.must("reserve", "n2", wanted, "-o", "json").output.contains("unchanged"))
         }
 

@@ -21,9 +21,12 @@ extension Integration {
         @Test func `eight nodes that start at once with the same seeds hold eight different subnets, all routed`()
             async throws
         {
-            let leases = try await Lab.cluster(nodes: 8).nodes[7].leasectl.list()
-            #expect(Set(leases.map(\.subnet)).count == 8)
-            #expect(leases.allSatisfy { $0.liveness == "alive" })
+            let node = try await Lab.cluster(nodes: 8).nodes[7]
+            #expect(try Set(node.leasectl.list().map(\.subnet)).count == 8)
+            // A node that answered late during the start is suspected until it objects.
+            try await waitUntil("all are alive", node.leasectl.list()) { leases in
+                leases.allSatisfy { $0.liveness == "alive" }
+            }
         }
 
         @Test(arguments: Backend.allCases)

@@ -38,6 +38,8 @@ extension Integration {
             let after = try lab.nodes.map { try $0.leasectl.status() }
             #expect(after.map(\.lease) == before.map(\.lease) && after.map(\.nodeID) == before.map(\.nodeID))
             for node in lab.nodes {
+                // Routes outlast a restart, so they do not show that the nodes have heard each other again.
+                try await waitUntil("\(node.name) hears the others", node.leasectl.status().peers.alive) { $0 == 2 }
                 for lease in try node.leasectl.list() {
                     // The test takes minutes. If the wall clock counted, the tenure would be decades.
                     #expect(lease.tenureSeconds >= 0 && lease.tenureSeconds < 3_600, "\(lease)")

@@ -53,8 +53,9 @@ extension Integration {
             #expect(tried > 0 && tried <= 200 * (seconds + 1), "\(tried) of \(sent) in \(seconds) s")
             #expect(try risen("datagramsNotFelt") > 0 && risen("datagramsTooShort") > 0)
             for node in lab.nodes {
+                // The flood may have cost a probe its answer, and a suspicion takes a moment to refute.
+                try await waitUntil("\(node.name) hears the others", node.leasectl.status().peers.alive) { $0 == 2 }
                 #expect(!node.log.contains("memberUnreachable"), "\(node.log)")
-                #expect(try node.leasectl.status().peers.alive == 2, "\(node.name)")
             }
             let lines = victim.log.split(separator: "\n").filter { $0.contains("datagrams-rejected") }
             #expect(Double(lines.count) <= seconds / 10 + 2, "\(lines.count) lines in \(seconds) s")

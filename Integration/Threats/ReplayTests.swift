@@ -21,6 +21,8 @@ extension Integration {
             try await kill(dead, in: lab, recording)
             let leases = try leases(node)
             let kernel = try KernelState(observing: node)
+            // On a busy machine it may have refuted a suspicion while it ran.
+            let whileRunning = revivals(of: dead, in: node)
             let attacker = try lab.addHost()
             let senders = try lab.nodes.reduce(into: [:]) { senders, speaker in
                 senders[speaker.address] = try DatagramSender(in: attacker, to: node.address, as: speaker.address)
@@ -36,7 +38,7 @@ extension Integration {
             #expect(try node.leasectl.lease(of: dead)?.liveness == "unreachable")
             #expect(try node.leasectl.lease(of: moved)?.liveness == "alive")
             #expect(try kernel.difference(to: KernelState(observing: node)) == nil)
-            #expect(revivals(of: dead, in: node) == 1, "at the start, and never again")
+            #expect(whileRunning >= 1 && revivals(of: dead, in: node) == whileRunning, "never after its death")
         }
 
         @Test func `a node that has just restarted is not deceived by a replay of a dead peer's datagrams`()

@@ -31,8 +31,11 @@ import Testing
     }
 
     @Test func `top prints one screen without a terminal, and needs one for more`() throws {
-        let feltd = try Sample.feltd()
-        let once = try LeasectlRun(["top", "--once", "--socket", feltd.path, "--timeout", "0.3"])
+        let feltd = try FakeFeltd([
+            "list": [#""result":[\#(Sample.alpha),\#(Sample.hostile)]"#], "status": [#""result":\#(Sample.status)"#],
+            "members": [#""result":\#(Sample.members)"#], "events": [#""result":[\#(Sample.event)]"#],
+        ])
+        let once = try LeasectlRun(["top", "--once", "--socket", feltd.path])
         #expect(once.output.contains("alpha") && !once.output.contains("\u{1B}"), "\(once)")
         let live = try LeasectlRun(["top", "--socket", feltd.path])
         #expect(live.status == 64 && live.errors.contains("needs a terminal"), "\(live)")

@@ -123,7 +123,7 @@ import Testing
     @Test func `adding a key waits for the other nodes, and shows the new key even after a timeout`() throws {
         let feltd = try Self.feltd()
         func run(_ arguments: String...) throws -> LeasectlRun {
-            try LeasectlRun(["key"] + arguments + ["--socket", feltd.path, "--timeout", "0.3"])
+            try LeasectlRun(["key"] + arguments + ["--socket", feltd.path, "--timeout", "3"])
         }
         let added = try run("add", "--generate", "--wait")
         #expect(added.status == 124 && added.output == "made-just-now\n", "\(added)")

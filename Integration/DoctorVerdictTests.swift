@@ -141,6 +141,7 @@ extension Integration {
             try await waitPath(from: node, to: peer) { $0.mtu == mtu }
             try await waitPath(from: peer, to: node) { $0.mtu == mtu }
             #expect(try transfers(from: node, to: peer) && transfers(from: peer, to: node))
+            try await node.waitStored()
             try node.stop(SIGKILL)
             try node.leasectl.must("routes", "--diff")
             try await node.bringUp()

@@ -109,6 +109,15 @@ final class Node {
     /// Starts feltd and waits until it is ready.
     func bringUp() async throws { try await [self].bringUp() }
 
+    /// Waits until the database has the leases and addresses that the daemon knows. Peers are stored in batches.
+    func waitStored() async throws {
+        let database = Leasectl(socket: "/nonexistent", database: leasectl.database)
+        try await waitUntil("\(name) has stored its peers") {
+            let lists = try [leasectl, database].map { try $0.list().map { "\($0.subnet) \($0.publicIP)" } }
+            return lists[0] == lists[1] ? nil : "\(lists)"
+        }
+    }
+
     /// Ends feltd with a signal and returns how it ended.
     @discardableResult func stop(_ signal: Int32 = SIGTERM, limit: Duration = .seconds(60)) throws -> ExitStatus {
         guard let running = daemon else { throw LabError("\(name) is not running") }

@@ -114,6 +114,7 @@ extension Integration {
                 }
             }
             try await one.exchanges(with: other)
+            for node in lab.nodes { try await node.waitStored() }
             for node in lab.nodes {
                 try node.stop(SIGKILL)
                 try node.namespace.ip(

@@ -12,6 +12,8 @@ extension Integration {
             ) {
                 $0.succeeded && $0.output.contains("\"records\": \(records)")
             }
+            // A peer's first record has no claim yet.
+            try await node.waitStored()
         }
 
         @Test func `a backup made while feltd runs is complete, has no key, and restores the peers`() async throws {

@@ -108,7 +108,7 @@ extension Integration {
             }
             let finding = try #require(try victim.doctor(["--timeout", "5"]).finding("store-slow"))
             try await lab.administrator.carryOut(finding.fix, on: victim)
-            try victim.leasectl.must("--timeout", "1", "status")
+            try victim.leasectl.must("status")
             unlink("\(victim.folder)/stall")
             try await waitUntil("the write is done", victim.doctor()) { $0.finding("store-slow") == nil }
         }

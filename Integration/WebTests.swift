@@ -78,13 +78,13 @@ extension Integration {
                 ("GET / HTTP/1.1\r\nHost: evil.example\r\n\r\n", "421"), ("nonsense\r\n\r\n", "400"),
                 ("GET / HTTP/9.9\r\n\(end)", ""), ("\u{16}\u{3}\u{1}\u{2}", ""),
             ] {
-                let answer = try web.exchange(request, limit: 2)
+                let answer = try web.exchange(request, limit: status.isEmpty ? 2 : 20)
                 if !status.isEmpty {
                     #expect(answer.hasPrefix("HTTP/1.1 \(status) "), "\(request.prefix(60)): \(answer.prefix(200))")
                 }
                 #expect(!answer.hasPrefix("HTTP/1.1 2") && !answer.hasPrefix("HTTP/1.1 5"))
             }
-            let head = try web.exchange("HEAD / HTTP/1.1\r\nConnection: close\r\n\(end)", limit: 2)
+            let head = try web.exchange("HEAD / HTTP/1.1\r\nConnection: close\r\n\(end)")
             #expect(head.hasPrefix("HTTP/1.1 200 ") && head.hasSuffix("\r\n\r\n"))
             #expect(head.contains("Content-Security-Policy: default-src 'none';"))
             #expect(try web.get("/healthz").status == 200)

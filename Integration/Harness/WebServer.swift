@@ -54,13 +54,20 @@ final class WebServer {
         return (status, String(command.output[..<end]))
     }
 
-    /// Sends these bytes unchanged and returns the answer, until the server closes the connection or `limit` seconds
-    /// have passed.
-    func exchange(_ text: String, limit: Int = 5) throws -> String {
-        try writeText(text, to: "\(folder)/request")
-        let command =
-            "(cat \(folder)/request; sleep \(limit)) | timeout \(limit) socat -t \(limit) - TCP:\(address)"
-        return try Command.run(wrapper + ["sh", "-c", command]).output
+    /// Sends these bytes unchanged and returns the answer, until the server closes the connection or pauses.
+    /// - Parameter limit: seconds for the answer to begin.
+    func exchange(_ text: String, limit: Int = 20) throws -> String {
+        let client = """
+            import contextlib, socket, sys
+            server = socket.create_connection(sys.argv[1].split(":"), timeout=\(limit))
+            with contextlib.suppress(OSError):
+                server.sendall(sys.argv[2].encode())
+            with contextlib.suppress(OSError):
+                while piece := server.recv(65536):
+                    sys.stdout.buffer.write(piece)
+                    server.settimeout(0.5)
+            """
+        return try Command.mustRun(wrapper + ["/usr/bin/python3", "-c", client, address, text]).output
     }
 
     /// Saves a screenshot by Chromium below .build/screenshots, in dark mode if the picture's name says so.

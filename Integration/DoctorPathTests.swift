@@ -239,6 +239,7 @@ extension Integration {
             try await lab.nodes.bringUp()
             let subnet = try far.subnetEnv().subnet
             try await waitUntil("n1 knows n2's lease", near.leasectl.list().count) { $0 == 2 }
+            try await waitUntil("n1 has planned its routes", near.log) { $0.contains("peer-skipped") }
             let finding = try lab.administrator.find("peer-skipped", of: "n2", saying: ["not on-link"], isAlone: true)
             #expect(finding.fix == "leasectl trace \(subnet.base)")
             let trace = try near.leasectl.run(finding.fix.split(separator: " ").dropFirst().map(String.init))

@@ -235,7 +235,7 @@ extension Integration {
             let (slow, sender, target) = (company.lab.nodes[index], company.pods[1], company.pods[index])
             let nft = """
                 #!/bin/sh
-                if rm \(slow.folder)/slow 2>/dev/null; then sleep 5; fi
+                if [ "$1" = -f ] && rm \(slow.folder)/slow 2>/dev/null; then sleep 5; touch \(slow.folder)/slept; fi
                 exec /usr/sbin/nft "$@"
                 """
             try writeText(nft, to: "\(slow.folder)/nft", mode: 0o755)
@@ -243,11 +243,19 @@ extension Integration {
             try await slow.restart()
             try await company.enable()
             try await company.restrict()
-            try company.command("allow n2 \(slow.name) icmp")
+            let rule = ["allow", "n2", slow.name, "icmp"]
+            try company.command(rule.joined(separator: " "))
             #expect(try sender.ping(target).succeeded)
-            try writeText("", to: "\(slow.folder)/slow")
-            try company.command("allow n2 \(slow.name) icmp --remove")
-            #expect(try !sender.ping(target, limit: 1).succeeded && !fileExists("\(slow.folder)/slow"))
+            for isTakenBack in [false, true] {
+                try writeText("", to: "\(slow.folder)/slow")
+                if isTakenBack {
+                    #expect(try company.hq.leasectl.run(rule).succeeded)
+                    try await waitUntil("nft is adding the rule", fileExists("\(slow.folder)/slow")) { !$0 }
+                }
+                try company.command(rule.joined(separator: " ") + " --remove")
+                #expect(unlink("\(slow.folder)/slept") == 0, "nft has not ended")
+                #expect(try !sender.ping(target, limit: 1).succeeded)
+            }
         }
 
         @Test func `allow says that alloc enforces nothing`() async throws {

@@ -9,7 +9,7 @@ package import LeaseLedger
 /// signer, its stamp is higher, and it undoes no removal of the same generation.
 ///
 /// The admin saves a version before it publishes it. Other machines apply it at once, so that a failing disk keeps no
-/// removed machine in. Each machine shows a version in its record once it is saved and in force, which `--wait` relies on.
+/// removed machine in. A record shows a version once it is saved and in force, which `--wait` relies on.
 package struct AccessKeeper: Sendable {
     /// What the node knows at an input.
     package struct Situation {

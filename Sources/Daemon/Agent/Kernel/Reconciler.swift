@@ -157,6 +157,8 @@ struct Reconciler: Sendable {
     private var ruleChecks: [Instant] = []
     /// The rules that were last found in place.
     private var keptRules: FirewallPlan?
+    /// The rules of the last check, even if it failed. Nil while a check with other allow rules runs.
+    private var checkedRules: FirewallPlan?
 
     private var effects: [Effect] = []
 
@@ -183,7 +185,7 @@ struct Reconciler: Sendable {
     /// Whether the kernel has the present routes and allow rules, or has refused them.
     func hasCaughtUp(with situation: Situation) -> Bool {
         guard case .idle = work, !isOutdated else { return false }
-        return !isKeepingRules || keptRules != nil && keptRules?.access == situation.firewall?.access
+        return !isKeepingRules || checkedRules != nil && checkedRules?.access == situation.firewall?.access
     }
 
     /// When `handle(.tick)` is due. Nil if nothing is pending.
@@ -250,8 +252,7 @@ struct Reconciler: Sendable {
         }
         if let due = keepsRulesAt, due <= now {
             keepsRulesAt = nil
-            ruleChecks.append(now)
-            if let plan = situation.firewall { effects.append(.keepRules(plan)) } else { isKeepingRules = false }
+            if let plan = situation.firewall { checkRules(plan, now) } else { isKeepingRules = false }
         }
     }
 
@@ -421,18 +422,23 @@ struct Reconciler: Sendable {
         // Each check starts several processes. After ten checks within ten seconds, they run once a second.
         ruleChecks.removeAll { now - $0 > .seconds(10) }
         if ruleChecks.count < 10 || isUrgent {
-            ruleChecks.append(now)
-            effects.append(.keepRules(plan))
+            checkRules(plan, now)
         } else {
             keepsRulesAt = now + .seconds(1)
         }
+    }
+
+    private mutating func checkRules(_ plan: FirewallPlan, _ now: Instant) {
+        if checkedRules?.access != plan.access { checkedRules = nil }
+        ruleChecks.append(now)
+        effects.append(.keepRules(plan))
     }
 
     private mutating func rulesKept(
         _ outcome: Result<Bool, FirewallError>, _ plan: FirewallPlan, _ situation: Situation, _ now: Instant
     ) {
         isKeepingRules = false
-        keptRules = nil
+        (keptRules, checkedRules) = (nil, plan)
         let wasDisconnected = mustDisconnect
         switch outcome {
         case .success(let isChanged):
@@ -448,6 +454,9 @@ struct Reconciler: Sendable {
         }
         if mustDisconnect != wasDisconnected { (isOutdated, depth) = (true, .allRoutes) }
         if isOutdated { reconcile(situation, now) }
-        if mustKeepRulesAgain { keepRules(situation, now) }
+        // A change of the allow rules may have been taken back meanwhile.
+        if mustKeepRulesAgain || !isKeepingRules && plan.access != situation.firewall?.access {
+            keepRules(situation, now)
+        }
     }
 }

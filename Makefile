@@ -1,4 +1,5 @@
 # Needs the Swift toolchain, and root for deps, test and demo.
+$(if $(word 2,$(CURDIR)),$(error The path "$(CURDIR)" contains a space; move the clone to a folder without one))
 PACKAGES = libmnl-dev libsqlite3-dev pkg-config iproute2 iputils-ping nftables sqlite3 util-linux coreutils gcc python3 \
     dnsmasq-base
 # The container runtimes whose setup is documented, and the firewalls that affect them.

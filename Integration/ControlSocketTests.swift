@@ -38,7 +38,7 @@ extension Integration {
                 clients = [socket.socket(socket.AF_UNIX) for _ in range(200)]
                 for client in clients:
                     client.connect(sys.argv[1])
-                    # feltd closes those that are too many.
+                    # feltd closes each connection above its limit.
                     with contextlib.suppress(ConnectionError):
                         client.send(b'{"id":1,')
                 print("full", flush=True)

@@ -58,7 +58,7 @@ extension Integration {
         }
 
         @Test func `the remains of a crashed run are removed, those of a running one are not`() async throws {
-            // It runs until all is set up. Otherwise a suite that starts beside this one would remove its remains.
+            // The owner runs during the setup. Otherwise another suite would remove the namespace at its start.
             let owner = try BackgroundProcess(["sleep", "1000"], log: "/dev/null")
             let (abandoned, folder) = (NetworkNamespace(name: "ft\(owner.pid)-1-n1"), "/tmp/ft\(owner.pid)-1")
             let used = NetworkNamespace(name: "ft\(getpid())-0-n1")

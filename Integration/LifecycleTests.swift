@@ -23,7 +23,7 @@ extension Integration {
         {
             let node = try await Lab.cluster(nodes: 8).nodes[7]
             #expect(try Set(node.leasectl.list().map(\.subnet)).count == 8)
-            // A node that answered late during the start is suspected until it objects.
+            // A node that answered late during the start is suspected until it refutes the suspicion.
             try await waitUntil("all are alive", node.leasectl.list()) { leases in
                 leases.allSatisfy { $0.liveness == "alive" }
             }

@@ -54,7 +54,7 @@ extension Integration {
             for template in Self.damages + Self.replacements {
                 let damage = template.replacing("X", with: third).replacing("MAC", with: mac)
                 try await repair(node, after: damage, before)
-                // Only this shows another program's route in front of ours.
+                // Only `routes --diff` shows another program's route in front of ours.
                 try await waitUntil("nothing differs after \(damage)", node.leasectl.run("routes", "--diff")) {
                     $0.succeeded
                 }

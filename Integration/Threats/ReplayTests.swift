@@ -21,7 +21,7 @@ extension Integration {
             try await kill(dead, in: lab, recording)
             let leases = try leases(node)
             let kernel = try KernelState(observing: node)
-            // On a busy machine it may have refuted a suspicion while it ran.
+            // On a busy machine, the peer may have refuted a suspicion before it was killed.
             let whileRunning = revivals(of: dead, in: node)
             let attacker = try lab.addHost()
             let senders = try lab.nodes.reduce(into: [:]) { senders, speaker in

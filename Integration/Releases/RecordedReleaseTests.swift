@@ -17,6 +17,12 @@ extension Integration {
             #expect(run.succeeded, "\(run)")
         }
 
+        @Test(arguments: releases.filter { fileExists("\(folder)/\($0)/managed") })
+        func `a managed cluster of a release keeps its roster, invitation and recovery code`(release: String) throws {
+            let run = try check("managed", of: release)
+            #expect(run.succeeded, "\(run)")
+        }
+
         /// 35a265e has no list, because that of d6ac7d0 contains it.
         @Test(arguments: releases.filter { fileExists("\(folder)/\($0)/interface") })
         func `no command, flag, setting, JSON key, metric or route of a release is gone`(release: String) throws {

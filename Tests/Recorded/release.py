@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Records what a release stores and offers to other programs, or checks later programs against such a record.
 
-release.py record|check state|interface FOLDER-WITH-PROGRAMS Tests/Recorded/COMMIT
+release.py record|check state|managed|interface FOLDER-WITH-PROGRAMS Tests/Recorded/COMMIT
 
 A record is made once, with the programs of the release, and never changed. Its keys protect nothing."""
 
@@ -14,12 +14,15 @@ from pathlib import Path
 sys.path += [str(Path(__file__).resolve().parents[2] / "Integration" / name) for name in ("PythonLab", "Chaos")]
 
 import release_interface
+import release_managed
 import release_state
 from release_lab import Lab
 
 ACTIONS = {
     ("record", "state"): release_state.record,
     ("check", "state"): release_state.check,
+    ("record", "managed"): lambda lab, folder: release_managed.record(lab, folder / "managed"),
+    ("check", "managed"): lambda lab, folder: release_managed.check(lab, folder / "managed"),
     ("record", "interface"): release_interface.record,
     ("check", "interface"): release_interface.check,
 }

@@ -18,6 +18,11 @@ COMMANDS = [
     "list", "list n2", "get n2", "members", "status", "events", "explain n2", "routes", "trace n2", "ping n2",
     "doctor", "token", "version", "key list", "db check", "export", "reserve --dry-run self any", "release --dry-run --force",
     "leave --dry-run --force", "revoke --dry-run --force n2", "node ban --dry-run n2", "key add --generate --dry-run",
+    "access", "access enable --dry-run", "names",
+]
+MANAGED_COMMANDS = [
+    "status", "access", "invite --dry-run", "allow n3 n4 udp/53 --dry-run", "node groups n4 spares --dry-run",
+    "node remove n4 --dry-run --force", "trace n4",
 ]
 METHODS = ["hello", "list", "members", "status", "token", "keyList"]
 ROUTES = [
@@ -101,6 +106,22 @@ def answers(lab):
     yield from (f"subnet.env {name}" for name in re.findall(r"(?m)^(\w+)=", (lab.folder / "subnet1.env").read_text()))
 
 
+def start_managed_cluster(lab):
+    for node in (3, 4):
+        run(*lab.on(node, "sysctl", "-qw", "net.ipv6.conf.all.disable_ipv6=0", "net.ipv6.conf.default.disable_ipv6=0"))
+    lab.start(3, "--network", "10.245.0.0/16", "--ipv6")
+    lab.enable_access(3)
+    lab.start(4, "--join", lab.json(3, "invite", "--group", "shops", "--uses", "2")["token"], "--ipv6")
+    for command in ["allow shops all tcp/80", "allow all all --remove"]:
+        lab.leasectl(3, *command.split(), "--wait")
+
+
+def managed_answers(lab):
+    if (3, "feltd") in lab.running:
+        for command in MANAGED_COMMANDS:
+            yield from keys(f"json managed leasectl {command} $", lab.json(3, *command.split()))
+
+
 def get(lab, route, node=1):
     connection = http.client.HTTPConnection("localhost")
     connection.sock = lab.connect(node, 8474)
@@ -155,7 +176,7 @@ def with_wireguard(path):
     return server.server_address
 
 
-def observe(lab, has_web):
+def observe(lab, has_web, has_access):
     lines = set()
     for program in ["feltd", "leasectl"] + ["felt-web"] * has_web:
         lines.update(commands(json.loads(run(str(lab.programs / program), "--experimental-dump-help"))["command"]))
@@ -174,9 +195,14 @@ def observe(lab, has_web):
         lab.spawn(2, "felt-web", variables=[f"FELT_WEB_SOCKET={lab.socket(2)}"])
         wait_until("felt-web reads FELT_WEB_SOCKET", lambda: get(lab, "/readyz", node=2).status == 200)
         lines.add("variable FELT_WEB_SOCKET")
+    if has_access:
+        (lab.socket(1).parent / "names.d").mkdir(exist_ok=True)
+        (lab.socket(1).parent / "names.d/script").write_text("10.244.1.2 db\n")
+        wait_until("n1 has the name", lambda: "db" in lab.leasectl(1, "names"))
+        start_managed_cluster(lab)
     # So that doctor has a finding.
     run(*lab.on(1, "sysctl", "-qw", "net.ipv4.ip_forward=0"))
-    return lines | set(answers(lab))
+    return lines.union(answers(lab), managed_answers(lab))
 
 
 def recorded(folder):
@@ -186,7 +212,8 @@ def recorded(folder):
 def record(lab, folder):
     """Leaves out the lines that other records have already."""
     others = [recorded(file.parent) for file in folder.parent.glob("*/interface") if file.parent != folder]
-    lines = observe(lab, has_web=(lab.programs / "felt-web").exists()).difference(*others)
+    has_access = "access" in run(str(lab.programs / "leasectl"), "--help").split()
+    lines = observe(lab, (lab.programs / "felt-web").exists(), has_access).difference(*others)
     folder.mkdir(exist_ok=True)
     (folder / "interface").write_text("".join(f"{line}\n" for line in sorted(lines)))
 
@@ -198,10 +225,10 @@ def missing(wanted, lines):
 
 
 def check(lab, folder):
-    lines = observe(lab, has_web=True)
+    lines = observe(lab, has_web=True, has_access=(folder / "managed").exists())
     deadline = time.monotonic() + 60
     # Some keys appear only once feltd has noticed something.
     while (gone := missing(recorded(folder), lines)) and time.monotonic() < deadline:
         time.sleep(2)
-        lines.update(answers(lab), routes(lab))
+        lines.update(answers(lab), managed_answers(lab), routes(lab))
     assert not gone, f"{folder.name} had these, and programs may rely on them:\n" + "\n".join(sorted(gone))

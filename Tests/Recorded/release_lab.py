@@ -72,14 +72,19 @@ class Lab(Field):
             self.start(node, "--join", token)
         wait_until("n1 knows all leases", lambda: len(self.json(1, "list")) == count)
 
+    def enable_access(self, node):
+        """Returns the recovery code."""
+        wait_until("access can be enabled", lambda: self.leasectl(node, "access", "enable", "--dry-run"))
+        return self.json(node, "access", "enable", "--wait")["recoveryCode"]
+
     def stop(self, node):
         self.running[node, "feltd"].terminate()
         self.running[node, "feltd"].wait(60)
 
-    def leasectl(self, node, *words, statuses=(0,)):
+    def leasectl(self, node, *words, statuses=(0,), text=""):
         places = ["--socket", self.socket(node), "--database", self.state(node) / "felt.db"]
         command = self.on(node, self.programs / "leasectl", *words, *places)
-        ended = subprocess.run(command, capture_output=True, encoding="utf-8", timeout=90, check=False)
+        ended = subprocess.run(command, input=text, capture_output=True, encoding="utf-8", timeout=90, check=False)
         if ended.returncode not in statuses:
             raise RuntimeError(f"leasectl {words}: exit status {ended.returncode}\n{ended.stdout}{ended.stderr}")
         return ended.stdout

@@ -13,8 +13,9 @@ private struct Company {
 
     static let rule = "allow shops hq tcp/7000,udp/7001"
 
-    init(_ backend: Backend = .vxlan, flags: [String] = []) async throws {
+    init(_ backend: Backend = .vxlan, flags: [String] = [], nft: NFTFault? = nil) async throws {
         let lab = try Lab(nodes: 3)
+        for node in lab.nodes where nft != nil { try node.giveNFT(nft) }
         lab.configure { ($0.backend, $0.extra) = (backend, flags) }
         try await lab.nodes.bringUp()
         (self.lab, pods) = (lab, try lab.nodes.map { try $0.addPod() })
@@ -96,10 +97,11 @@ extension Integration {
             }
         }
 
-        @Test(arguments: Backend.allCases)
-        func `a shop cannot borrow an address of hq, whatever the flags`(backend: Backend) async throws {
+        @Test(arguments: [(Backend.vxlan, nil), (.hostGateway, nil), (.vxlan, NFTFault.lacksPairs)])
+        func `a shop cannot borrow an address of hq, whatever the flags`(backend: Backend, nft: NFTFault?) async throws
+        {
             let company = try await Company(
-                backend, flags: ["--ip-masq", "--no-tunnel-filter", "--allow-from", "0.0.0.0/0"])
+                backend, flags: ["--ip-masq", "--no-tunnel-filter", "--allow-from", "0.0.0.0/0"], nft: nft)
             let (hq, shop, pods, target) = (company.hq, company.shop, company.pods, company.pods[2].address)
             try await company.enable()
             try await company.restrict()
@@ -141,6 +143,12 @@ extension Integration {
             try company.shop.stop()
             company.shop.wrapper = ["env", "PATH=/nonexistent"]
             try await company.shop.bringUp()
+            // Rules that are in place need no nft.
+            try await company.expect(Array(letters[..<2]), closed: Array(letters[2...]))
+            try company.shop.namespace.run("nft", "flush ruleset")
+            try await waitUntil("the shop is cut off", company.shop.leasectl.run("status").output) {
+                $0.contains("cut off")
+            }
             try await company.expect([letters[0]], closed: Array(letters[1...]))
         }
 

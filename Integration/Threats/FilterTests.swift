@@ -34,8 +34,11 @@ extension Integration {
                 member.namespace.letter("machine", to: pods[0].address, from: member.address),
                 pods[1].namespace.letter("container", to: pods[0].address),
             ]
-            try node.namespace.run("nft", "flush set ip felt senders")
-            try await expect(["machine", "container"], of: letters, at: boxes)
+            let hasPairs = try node.namespace.hasRecentNFT()
+            try node.namespace.run("nft", "flush set ip felt \(hasPairs ? "senders" : "machines")")
+            try await expect(
+                Set(["machine", "container"] + (hasPairs ? [] : ["another's source"])), of: letters, at: boxes)
+            #expect(try node.leasectl.must("status").output.contains("another member's addresses") == !hasPairs)
             let doctor = try node.leasectl.run("doctor").output
             #expect(doctor.contains("--allow-from") && doctor.contains("--no-tunnel-filter"))
 
@@ -208,6 +211,27 @@ extension Integration {
 }
 
 extension WireGuardTests {
+    @Test(arguments: [NFTFault.missing, .crashes])
+    func `with --require-encryption members pass and cleartext does not, whatever nft does`(fault: NFTFault)
+        async throws
+    {
+        let lab = try Lab(nodes: 2)
+        let node = lab.nodes[0]
+        try node.giveNFT(fault)
+        try await lab.startCluster { ($0.backend, $0.extra) = (.wireGuard, ["--require-encryption"]) }
+        let pods = try lab.nodes.map { try $0.addPod() }
+        try await waitUntil("the containers reach each other", lab.pingMatrix()) { $0.isEmpty }
+        try node.stop()
+        try node.namespace.ip("link del flannel-wg")
+        try lab.fabric.ip("route add \(pods[0].address) via \(node.address)")
+        let (wire, inside) = (try PacketTap(in: lab.fabric), try PacketTap(in: pods[0].namespace))
+        try pods[0].namespace.letter("out", to: pods[1].address).send()
+        try pods[0].namespace.letter("control", to: "192.168.50.254").send()
+        try lab.fabric.letter("in", to: pods[0].address).send()
+        #expect(Set(wire.take().filter { $0.source == pods[0].address }.map(\.target)) == ["192.168.50.254"])
+        #expect(!inside.take().contains { $0.source == "192.168.50.254" && Array($0.bytes).contains("in\n".utf8) })
+    }
+
     @Test(arguments: [Backend.vxlan, .hostGateway, .wireGuard])
     func `with --require-encryption no cleartext leaves or arrives, also without the device and at boot`(
         backend: Backend

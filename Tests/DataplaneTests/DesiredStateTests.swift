@@ -173,7 +173,7 @@ import Testing
                     listed.contains("0x00004000") && listed.contains("224.0.0.0/4") && listed.contains("fully-random"))
                 #expect(listed.ranges(of: "table ip felt").count == 1)
             }
-            for _ in 0..<2 { try shell("nft -f - <<'END'\n\(TableContents.removal(of: "felt"))END") }
+            try shell("nft delete table ip felt")
             #expect(try shell("nft list ruleset") == "")
         }
     }

@@ -23,43 +23,43 @@ import Testing
     ])
     func `changes of Felt's table are reverted, and other tables stay`(damage: String) throws {
         try inPrivateNamespace {
-            var keeper = FirewallKeeper(instance: .unnamed)
-            #expect(try keeper.keep(try rules()))
-            #expect(try !keeper.keep(try rules()))
+            var keeper = TrafficTableKeeper(instance: .unnamed)
+            #expect(try keeper.repair(try rules()))
+            #expect(try !keeper.repair(try rules()))
             let before = try shell("nft -s list table ip felt")
             try shell("nft '\(damage)'; nft add table ip other; nft add chain ip other keep")
-            #expect(try keeper.keep(try rules()))
+            #expect(try keeper.repair(try rules()))
             #expect(try shell("nft -s list table ip felt") == before)
             #expect(try shell("nft list table ip other").contains("chain keep"))
-            #expect(try !keeper.keep(try rules()))
+            #expect(try !keeper.repair(try rules()))
         }
     }
 
     @Test func `rules that another program removes right after they were put in place come back`() throws {
         try inPrivateNamespace {
-            var keeper = FirewallKeeper(instance: .unnamed)
-            #expect(try keeper.keep(try rules()))
+            var keeper = TrafficTableKeeper(instance: .unnamed)
+            #expect(try keeper.repair(try rules()))
             let before = try shell("nft -s list table ip felt")
             let other = try shell(
                 "for i in $(seq 100); do nft flush chain ip felt sources; done >/dev/null 2>&1 & echo $!")
             while try shell("kill -0 \(other.prefix { $0.isNumber }) 2>/dev/null && echo runs || true") != "" {
-                _ = try keeper.keep(try rules())
+                _ = try keeper.repair(try rules())
             }
-            _ = try keeper.keep(try rules())
+            _ = try keeper.repair(try rules())
             #expect(try shell("nft -s list table ip felt") == before)
         }
     }
 
     @Test func `a new instance keeps rules that fit, replaces others, and removes unwanted ones`() throws {
         try inPrivateNamespace {
-            var keeper = FirewallKeeper(instance: .unnamed)
-            #expect(try keeper.keep(try rules()))
+            var keeper = TrafficTableKeeper(instance: .unnamed)
+            #expect(try keeper.repair(try rules()))
             let handles = try shell("nft -a list table ip felt")
-            var restarted = FirewallKeeper(instance: .unnamed)
-            #expect(try !restarted.keep(try rules()))
+            var restarted = TrafficTableKeeper(instance: .unnamed)
+            #expect(try !restarted.repair(try rules()))
             #expect(try shell("nft -a list table ip felt") == handles)
-            var moved = FirewallKeeper(instance: .unnamed)
-            #expect(try moved.keep(try rules("10.244.7.0/24")))
+            var moved = TrafficTableKeeper(instance: .unnamed)
+            #expect(try moved.repair(try rules("10.244.7.0/24")))
             #expect(try shell("nft list table ip felt").contains("10.244.7.0/24"))
             #expect(try remove(try block("10.244.0.0/16")))
             #expect(try !remove(try block("10.244.0.0/16")))
@@ -72,29 +72,30 @@ import Testing
             let second = TrafficRules(network: try block("10.245.0.0/16"), ownSubnet: try block("10.245.7.0/24"))
             let third = TrafficRules(network: try block("10.246.0.0/16"), ownSubnet: try block("10.246.7.0/24"))
             let shop = try Instance(parsing: "shop")
-            var keepers = [Instance.unnamed, .unnamed, shop].map { FirewallKeeper(instance: $0) }
+            var keepers = [Instance.unnamed, .unnamed, shop].map { TrafficTableKeeper(instance: $0) }
             let all = [try rules(), second, third]
-            for (index, rules) in all.enumerated() { #expect(try keepers[index].keep(rules)) }
+            for (index, rules) in all.enumerated() { #expect(try keepers[index].repair(rules)) }
             let before = try shell("nft -a list ruleset")
             for table in ["felt", "felt-10.245.0.0-16", "felt-shop"] { #expect(before.contains("table ip \(table) {")) }
             // Now, and again after a restart.
             for _ in 0..<2 {
-                for (index, rules) in all.enumerated() { #expect(try !keepers[index].keep(rules)) }
-                keepers = [Instance.unnamed, .unnamed, shop].map { FirewallKeeper(instance: $0) }
+                for (index, rules) in all.enumerated() { #expect(try !keepers[index].repair(rules)) }
+                keepers = [Instance.unnamed, .unnamed, shop].map { TrafficTableKeeper(instance: $0) }
             }
             #expect(try shell("nft -a list ruleset") == before)
             // A network without rules has none to remove.
             #expect(try !remove(try block("10.247.0.0/16")))
             #expect(try remove(try block("10.244.0.0/16")))
-            #expect(try !keepers[1].keep(second) && !keepers[2].keep(third))
+            #expect(try !keepers[1].repair(second) && !keepers[2].repair(third))
             #expect(try remove(second.identity) && remove(third.identity, of: shop))
             #expect(try shell("nft list ruleset") == "")
         }
     }
 
-    @Test func `a table without comments belongs to the network that its rules name`() throws {
+    @Test(arguments: ["10.244.7.0/24", "10.244.7.128/25"])
+    func `a table without comments belongs to the network that its rules name`(subnet: String) throws {
         try inPrivateNamespace {
-            try shell("nft 'table ip felt { chain forged { iifname eth0 ip saddr 10.244.7.0/24 drop; }; }'")
+            try shell("nft 'table ip felt { chain forged { iifname eth0 ip saddr \(subnet) drop; }; }'")
             #expect(try !remove(block("10.245.0.0/16")) && remove(block("10.244.0.0/16")))
         }
     }
@@ -114,15 +115,15 @@ import Testing
             rules.filter = PacketFilter(own, allowed: [try block("0.0.0.0/0"), try block("192.0.2.1/32")])
             rules.interfaces.uplinks = ["a\"b"]
             let (first, second) = (MemberSets(), MemberSets())
-            var keeper = FirewallKeeper(instance: .unnamed, members: first)
-            #expect(try keeper.keep(rules))
+            var keeper = TrafficTableKeeper(instance: .unnamed, members: first)
+            #expect(try keeper.repair(rules))
             first.admit(try ingress(2_500), keepsUnknown: false)
-            #expect(try count() == 2_500 && !keeper.keep(rules))
+            #expect(try count() == 2_500 && !keeper.repair(rules))
 
-            keeper = FirewallKeeper(instance: .unnamed, members: second)
+            keeper = TrafficTableKeeper(instance: .unnamed, members: second)
             second.admit(try ingress(2), keepsUnknown: true)
             rules.masquerades = false
-            #expect(try keeper.keep(rules) && count() == 2_500)
+            #expect(try keeper.repair(rules) && count() == 2_500)
             second.admit(try ingress(1), keepsUnknown: true)
             #expect(try count() == 2_499)
             second.admit(try ingress(1), keepsUnknown: false)
@@ -135,5 +136,16 @@ import Testing
             let error = #expect(throws: FirewallError.self) { try FirewallCommand.apply("add nonsense\n") }
             #expect(error?.description.contains("syntax error") == true)
         }
+    }
+}
+
+extension TrafficTableKeeper {
+    fileprivate init(instance: Instance) { self.init(instance: instance, members: MemberSets()) }
+
+    /// - Returns: whether anything was changed.
+    fileprivate mutating func repair(_ rules: TrafficRules) throws -> Bool {
+        let outcome = try keep(rules)
+        #expect(outcome.problem == nil)
+        return outcome.isChanged
     }
 }

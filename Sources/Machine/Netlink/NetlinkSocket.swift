@@ -334,10 +334,6 @@ package struct NetlinkSocket: ~Copyable {
         _ operation: String, _ type: Int, _ header: Header, _ attributes: (UnsafeMutablePointer<nlmsghdr>) -> Void
     ) throws(NetlinkError) {
         let sequence = appendRequest(type, flags: NLM_F_ACK, header, attributes)
-        try awaitAcknowledgement(operation, sequence)
-    }
-
-    private func awaitAcknowledgement(_ operation: String, _ sequence: UInt32) throws(NetlinkError) {
         var report: (code: Int32, text: String?) = (0, nil)
         try exchange(operation) { message in
             guard message.sequence == sequence, Int32(message.type) == NLMSG_ERROR else { return false }
@@ -347,18 +343,44 @@ package struct NetlinkSocket: ~Copyable {
         if report.code != 0 { throw NetlinkError(operation: operation, code: report.code, kernelText: report.text) }
     }
 
-    /// Like `change`, for nftables, which takes changes only between the two marks of a transaction.
+    /// Makes all changes of nftables or none. It takes them only in one datagram, between the two marks of a
+    /// transaction.
+    /// - Returns: the kernel's first refusal, with the index of the request if one is at fault.
     mutating func transact(
-        _ operation: String, _ type: Int, _ header: nfgenmsg, flags: Int32 = 0,
-        _ attributes: (UnsafeMutablePointer<nlmsghdr>) -> Void
-    ) throws(NetlinkError) {
+        _ operation: String, _ changes: [TableRequest], family: UInt8
+    ) throws(NetlinkError) -> (request: Int?, error: NetlinkError)? {
+        // The marks need room, too.
+        let size = changes.reduce(1024) { $0 + $1.size }
+        if size > Self.sendCapacity {
+            requests = RequestBuffer(capacity: size)
+            var bytes = Int32(clamping: size)
+            let length = socklen_t(MemoryLayout<Int32>.size)
+            setsockopt(mnl_socket_get_fd(handle), SOL_SOCKET, SO_SNDBUFFORCE, &bytes, length)
+        }
         let mark = nfgenmsg(nfgen_family: 0, version: 0, res_id: UInt16(NFNL_SUBSYS_NFTABLES).bigEndian)
-        // NFNL_MSG_BATCH_BEGIN and NFNL_MSG_BATCH_END.
-        let sequence = appendRequest(Int(NLMSG_MIN_TYPE), flags: 0, mark) { _ in }
-        requests.append(
-            type: type, flags: NLM_F_ACK | flags, sequence: sequence, header: header, attributes: attributes)
-        requests.append(type: Int(NLMSG_MIN_TYPE) + 1, flags: 0, sequence: sequence, header: mark)
-        try awaitAcknowledgement(operation, sequence)
+        // NFNL_MSG_BATCH_BEGIN.
+        let begin = appendRequest(Int(NLMSG_MIN_TYPE), flags: 0, mark) { _ in }
+        let header = nfgenmsg(nfgen_family: family, version: 0, res_id: 0)
+        for change in changes {
+            requests.append(type: change.type, flags: change.flags, sequence: sequence, header: header) { message in
+                for attribute in change.attributes { message.put(Int(attribute.type), bytes: attribute.value) }
+            }
+            sequence &+= 1
+        }
+        requests.acknowledgeLast()
+        // NFNL_MSG_BATCH_END.
+        requests.append(type: Int(NLMSG_MIN_TYPE) + 1, flags: 0, sequence: begin, header: mark)
+        var refusal: (request: Int?, error: NetlinkError)?
+        try exchange(operation) { message in
+            let position = Int(message.sequence &- begin)
+            guard Int32(message.type) == NLMSG_ERROR, position <= changes.count else { return false }
+            let (code, text) = message.errorReport()
+            guard code != 0 else { return position == changes.count }
+            let error = NetlinkError(operation: operation, code: code, kernelText: text)
+            refusal = (position == 0 ? nil : position - 1, error)
+            return true
+        }
+        return refusal
     }
 
     /// Makes one request the only one in the buffer.

@@ -265,6 +265,9 @@ struct ClusterView: Sendable {
             },
             notes: (report?.notes ?? []).map { StatusInfo.Note(subject: $0.subject, message: $0.message) },
             unencrypted: report?.plan?.unencryptedCount)
+        if let note = context.firewall.note {
+            info.notes?.append(StatusInfo.Note(subject: "the filter", message: note))
+        }
         (info.encryption, info.automatic) = (report?.plan?.encryption, report?.plan?.configuration.isAutomatic)
         return info
     }

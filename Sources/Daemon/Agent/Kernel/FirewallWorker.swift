@@ -11,6 +11,10 @@ actor FirewallWorker {
     private var role: IPv6Role
     nonisolated let members: MemberSets
     private let isCheckQueued = Atomic(false)
+    private let lastNote = Mutex<String?>(nil)
+
+    /// What is weaker than planned although the last check succeeded.
+    nonisolated var note: String? { lastNote.withLock { $0 } }
 
     nonisolated var unownedExecutor: UnownedSerialExecutor { executor.asUnownedSerialExecutor() }
 
@@ -36,6 +40,7 @@ actor FirewallWorker {
     func keep(_ plan: FirewallPlan) -> Result<Bool, FirewallError> {
         var plan = plan
         plan.ipv6?.follow(&role)
+        defer { lastNote.withLock { [note = keeper.note] in $0 = note } }
         return Result { () throws(FirewallError) in try keeper.keep(plan) }
     }
 }

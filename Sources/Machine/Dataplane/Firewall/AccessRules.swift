@@ -21,6 +21,8 @@ package struct AccessRules: Hashable, Sendable {
     private let probePort: UInt16
     /// --allow-from.
     private let allowed: [AnyIPBlock]
+    /// Whether the table checks that a VXLAN packet's source is its sender's, because the `PacketFilter` does not.
+    var checksSenders = false
 
     private typealias Chain = TableContents.Chain
 
@@ -61,8 +63,37 @@ package struct AccessRules: Hashable, Sendable {
         let (inbound, outbound) = atBoot ? (Grants(), Grants()) : (plan.inbound, plan.outbound)
         let judging = [Direction.from, .to].flatMap { chains($0, inbound) + [exceptions($0)] } + answers(outbound)
         return TableContents(
-            network: identity, declarations: ["counter denied { }"],
-            chains: [arriving, untunnelled(interfaces), answering] + judging, family: "inet")
+            network: identity, counters: ["denied"],
+            chains: [arriving, untunnelled(interfaces), answering] + judging + (atBoot ? [] : senders), family: "inet")
+    }
+
+    /// Leads from the address of a VXLAN packet's sender to a chain with the sources that the sender may use.
+    private var senders: [Chain] {
+        guard checksSenders, !ingress.vxlanConditions.isEmpty else { return [] }
+        var sources: [NodeID: [AnyIPBlock]] = [:]
+        var entries: [IPFamily: [String]] = [:]
+        // Several machines may publish one address.
+        var groups: [[NodeID]: Int] = [:]
+        for (source, nodes) in plan.senders.sorted(by: { $0.key < $1.key }) {
+            for node in nodes { sources[node, default: []].append(source) }
+            guard ingress.networks[source.family]?.contains(source) != true else { continue }
+            let number = groups[nodes] ?? groups.count
+            groups[nodes] = number
+            entries[source.family, default: []].append("\(source.base) : goto sender_\(number)")
+        }
+        let lookups = IPFamily.allCases.compactMap { family in
+            entries[family].map { "\(family.keyword) saddr vmap { \($0.joined(separator: ", ")) }" }
+        }
+        let outer = Chain(
+            name: "outer", hook: "filter hook input priority filter - 5",
+            rules: ingress.vxlanConditions.map { "\($0) goto senders" })
+        let each = groups.sorted { $0.value < $1.value }.map { nodes, number in
+            let rules = nodes.flatMap { sources[$0] ?? [] }.map {
+                "\(IPFamily.innerEtherType) \($0.family.etherType) \($0.isInnerSource) accept"
+            }
+            return Chain(name: "sender_\(number)", rules: rules + [Self.denial])
+        }
+        return [outer, Chain(name: "senders", rules: lookups + [Self.denial])] + each
     }
 
     private func matching(_ field: String, _ blocks: [AnyIPBlock], _ rest: String) -> [String] {

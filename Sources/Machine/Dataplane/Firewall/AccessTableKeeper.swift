@@ -5,7 +5,7 @@ internal import Netlink
 struct AccessTableKeeper {
     private let instance: Instance
     /// What was last put or found in place.
-    private var kept: AccessRules?
+    private var kept: TableContents?
     /// For felt-guard.service.
     private(set) var bootScript = ""
 
@@ -16,8 +16,8 @@ struct AccessTableKeeper {
         let (table, contents) = (Self.table(of: instance, rules.identity), rules.contents(on: interfaces))
         bootScript = rules.contents(on: interfaces, atBoot: true).script(for: table)
         if !rules.plan.restricts { try open(rules.identity) }
-        // New rules are written without asking nft for the old ones first.
-        let isChanged = kept != rules || (try? NFTListing.read(["table", "inet", table])).map(contents.matches) != true
+        let isChanged =
+            kept ?? contents != contents || (try? TableListing.read(table, nil)).map(contents.matches) != true
         do {
             if isChanged { try contents.load(as: table) }
         } catch {
@@ -25,7 +25,7 @@ struct AccessTableKeeper {
             if !rules.plan.restricts { _ = try? Self.remove { $0 == table } }
             throw error
         }
-        kept = rules
+        kept = contents
         if rules.plan.restricts { try open(rules.identity) }
         return isChanged
     }
@@ -36,7 +36,12 @@ struct AccessTableKeeper {
         return try !Self.clean(network, of: instance).isEmpty
     }
 
-    func close(_ rules: AccessRules, on interfaces: Interfaces) throws(NetlinkError) {
+    /// Whether the kernel has no table for the allow rules, or an empty one.
+    func isLost(_ network: IPv4Block) -> Bool {
+        (try? TableListing.read(Self.table(of: instance, network), nil))?.rules.isEmpty ?? true
+    }
+
+    func close(_ rules: AccessRules, on interfaces: Interfaces) throws {
         let barrier = Barrier(
             interfaces: interfaces.exits + rules.ingress.devices, networks: rules.ingress.networks,
             exceptions: interfaces.overlaps.map(\.address))

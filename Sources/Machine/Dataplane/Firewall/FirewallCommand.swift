@@ -1,45 +1,82 @@
-internal import Addressing
 internal import Glibc
 internal import Netlink
 package import POSIX
+internal import Synchronization
 
 /// Runs nft(8) and similar tools, with their input on standard input. Blocks until they have ended.
 package enum FirewallCommand {
     /// Whether nft is installed and the kernel has nftables.
-    package static var isAvailable: Bool {
-        guard (try? FirewallTable.all()) != nil else { return false }
+    package static var isAvailable: Bool { (try? FirewallTable.all()) != nil && isInstalled("nft") }
+
+    static func isInstalled(_ tool: String) -> Bool {
         let folders = getenv("PATH").map { String(cString: $0) } ?? "/usr/sbin:/usr/bin:/sbin:/bin"
-        return folders.split(separator: ":").contains { access("\($0)/nft", X_OK) == 0 }
+        return folders.split(separator: ":").contains { access("\($0)/\(tool)", X_OK) == 0 }
     }
 
     /// Runs a script atomically.
     package static func apply(_ script: String) throws(FirewallError) { _ = try run(["nft", "-f", "-"], script) }
 
-    /// Nil if there is no such table.
-    static func listing(of table: String, _ family: IPFamily = .v4) throws(FirewallError) -> NFTListing? {
-        guard hasTable(where: { $0.family == family.number && $0.name == table }) else { return nil }
-        do {
-            return try NFTListing.read(["table", family.keyword, table])
-        } catch .refused, .notUnderstood {
-            // It is gone, or damaged: nft 1.0.6 cannot print a dormant table. Either way it is written anew.
-            return nil
-        }
-    }
+    /// Whether nft and the kernel would take a script. Changes nothing.
+    static func accepts(_ script: String) -> Bool { (try? run(["nft", "--check", "-f", "-"], script)) != nil }
 
-    /// Asks the kernel, which takes much less time than starting nft. True if it gives no answer.
-    static func hasTable(where isWanted: (FirewallTable) -> Bool) -> Bool {
-        (try? FirewallTable.all())?.contains(where: isWanted) ?? true
-    }
-
+    /// - Parameter patience: a short time limit, for a caller that has another way. Nil for the usual one.
     /// - Returns: the tool's output.
-    static func run(_ arguments: [String], _ input: String = "") throws(FirewallError) -> String {
-        let (end, output): (ChildProcess.End, String)
-        do { (end, output) = try ChildProcess.run(arguments, input: Array(input.utf8), limit: .seconds(30)) } catch {
-            throw .notStarted(arguments[0], error)
+    static func run(_ arguments: [String], _ input: String = "", patience: Duration? = nil) throws(FirewallError)
+        -> String
+    {
+        let isNFT = arguments[0] == "nft"
+        let limit = isNFT ? try limitOfNFT() : .seconds(30)
+        do {
+            return try run(arguments, input, limit: patience ?? limit)
+        } catch {
+            if case .hung = error, isNFT, patience == nil { nft.withLock { $0 = .hung(at: .now) } }
+            throw error
         }
-        if end == .exited(status: 0) { return output }
-        if end == .tooLong { throw .refused(arguments[0], "it did not end within 30 s") }
-        throw .refused(arguments[0], output.split(separator: "\n").first.map(String.init) ?? "no reason given")
+    }
+
+    private static func run(_ arguments: [String], _ input: String, limit: Duration) throws(FirewallError) -> String {
+        let tool = arguments[0]
+        let (end, output): (ChildProcess.End, String)
+        do { (end, output) = try ChildProcess.run(arguments, input: Array(input.utf8), limit: limit) } catch {
+            throw .notStarted(tool, error)
+        }
+        let reason = output.split(separator: "\n").first.map(String.init)
+        switch end {
+        case .exited(status: 0): return output
+        case .exited(let status): throw .refused(tool, reason ?? "it ended with status \(status) and no message")
+        case .killed(let signal): throw .crashed(tool, signal: signal)
+        default: throw .hung(tool)
+        }
+    }
+
+    // MARK: An nft that hangs
+
+    private enum Health {
+        case good
+        case hung(at: ContinuousClock.Instant)
+        /// It has exceeded its time limit once, but answers.
+        case slow
+    }
+
+    private static let nft = Mutex(Health.good)
+
+    /// Each check of the rules runs nft several times, and the next check waits for it. So an nft that has hung gets
+    /// no more work until it passes a quick test.
+    private static func limitOfNFT() throws(FirewallError) -> Duration {
+        switch nft.withLock({ $0 }) {
+        case .good: return .seconds(10)
+        case .slow: return .seconds(30)
+        case .hung(let time):
+            guard .now - time > .seconds(5) else { throw .hung("nft") }
+            do {
+                _ = try run(["nft", "--check", "-f", "-"], "add table inet felt-test", limit: .seconds(2))
+            } catch {
+                nft.withLock { $0 = .hung(at: .now) }
+                throw error
+            }
+            nft.withLock { $0 = .slow }
+            return .seconds(30)
+        }
     }
 }
 
@@ -47,16 +84,28 @@ package enum FirewallCommand {
 package enum FirewallError: Error, Hashable, Sendable, CustomStringConvertible {
     case notStarted(String, SystemFailure)
     case refused(String, String)
+    case crashed(String, signal: Int32)
+    case hung(String)
     /// The command whose output has an unknown form.
     case notUnderstood(String)
     case failed(String)
+    /// nft failed, so feltd has written the network's table itself. `losses`: what that table does not do.
+    indirect case weakened(FirewallError, losses: [String])
+    /// The network's table could not be written in any way.
+    indirect case unfiltered(FirewallError)
     /// The allow rules are not in force. `isBarred`: the firewall drops all of the peers' packets instead.
     indirect case unenforced(FirewallError, isBarred: Bool)
 
     package var description: String {
         switch self {
         case .notStarted(let tool, let failure):
-            "\(tool) cannot be started: \(failure.reason); install \(tool == "nft" ? "nftables" : tool)"
+            "\(tool) cannot be started: \(failure.reason); install \(Self.package(of: tool))"
+        case .crashed(let tool, let signal): "\(tool) crashed (signal \(signal)); upgrade \(Self.package(of: tool))"
+        case .hung(let tool): "\(tool) did not end in time"
+        case .weakened(let cause, let losses):
+            "strangers stay out, but \(losses.joined(separator: ", and ")): \(cause)"
+        case .unfiltered(let cause):
+            "\(Self.unfilteredWords), so other hosts may reach this machine's containers: \(cause)"
         case .notUnderstood(let command):
             "the output of `\(command)` is not understood; add the rules by hand and use --no-runtime-rules"
         case .failed(let problem): problem
@@ -72,5 +121,16 @@ package enum FirewallError: Error, Hashable, Sendable, CustomStringConvertible {
         }
     }
 
-    var isMissingTool: Bool { if case .notStarted(_, let failure) = self { failure.code == ENOENT } else { false } }
+    var isRefusal: Bool { if case .refused = self { true } else { false } }
+
+    /// How the description of `unfiltered` begins. Clients of feltd get only the description.
+    package static let unfilteredWords = "Felt's filter is not in place"
+
+    private static func package(of tool: String) -> String {
+        switch tool {
+        case "nft": "nftables"
+        case "firewall-cmd": "firewalld"
+        default: "iptables"
+        }
+    }
 }

@@ -100,20 +100,24 @@ package struct FirewallPlan: Hashable, Sendable {
 /// Create and use it on one thread; calls block until the tools have ended.
 package struct FirewallKeeper {
     private let instance: Instance
-    private let members: MemberSets
+    private var tables: TrafficTableKeeper
     private var bootRules: BootRules?
     private var access: AccessTableKeeper
     /// The families whose filter vouched for sources at the last check.
     private var vouching: Set<IPFamily> = []
     private var firewalld: [IPFamily: FirewalldKeeper] = [:]
-    private var bootScripts: [IPFamily: String] = [:]
+    /// The families whose table lacked the pairs of senders and sources at the last check.
+    private var unpaired: Set<IPFamily> = []
     /// What the last check began with.
     private var checked: [IPFamily: (plan: FirewallPlan, interfaces: Interfaces)] = [:]
     /// The families in which unwanted rules of an earlier instance have been looked for.
     private var swept: Set<IPFamily> = []
+    /// What is weaker than planned although the last check succeeded.
+    package private(set) var note: String?
 
     package init(instance: Instance, members: MemberSets = MemberSets(), bootRules: BootRules? = nil) {
-        (self.instance, self.members, self.bootRules) = (instance, members, bootRules)
+        (self.instance, self.bootRules) = (instance, bootRules)
+        tables = TrafficTableKeeper(instance: instance, members: members)
         access = AccessTableKeeper(instance: instance)
     }
 
@@ -127,9 +131,15 @@ package struct FirewallKeeper {
     /// Checks the rules and repairs those that differ from the plan.
     /// - Returns: whether anything was changed.
     package mutating func keep(_ plan: FirewallPlan) throws(FirewallError) -> Bool {
+        note = nil
+        // nft may hang, and until it is given up the members would pass without any rule.
+        if let rules = plan.access, rules.plan.restricts, access.isLost(rules.identity) {
+            try? access.close(rules, on: plan.interfacesOfBothFamilies())
+        }
         // Other firewalls can take a second, so the allow rules come first if their filter is in place already.
-        let early = isVouched(plan) ? keepAccess(of: plan) : nil
-        vouching = []
+        var early = isVouched(plan) ? keepAccess(of: plan) : nil
+        let wasUnpaired = unpaired
+        (vouching, unpaired) = ([], [])
         var results = [Result { () throws(FirewallError) in try keepFamily(of: plan) }]
         if let ipv6 = plan.forIPv6 {
             results.append(Result { () throws(FirewallError) in try keepFamily(of: ipv6) })
@@ -140,10 +150,21 @@ package struct FirewallKeeper {
             let cause = results.lazy.compactMap { if case .failure(let error) = $0 { error } else { nil } }.first
             throw close(plan, because: cause ?? .failed("the tunnel filter is missing"))
         }
+        if unpaired != wasUnpaired { early = nil }
         results.append(.success(try (early ?? keepAccess(of: plan)).get()))
         // A table that could not be written says nothing about the next boot.
-        if let ipv4 = bootScripts[.v4] { try bootRules?.keep(ipv4 + (bootScripts[.v6] ?? "") + access.bootScript) }
-        return try results.map { result throws(FirewallError) in try result.get() }.contains(true)
+        let boot = tables.bootScripts[.v4].map { $0 + (tables.bootScripts[.v6] ?? "") + access.bootScript }
+        if let boot { try bootRules?.keep(boot) }
+        let isChanged = try results.map { result throws(FirewallError) in try result.get() }.contains(true)
+        if boot?.isEmpty == false, !FirewallCommand.isInstalled("nft") {
+            throw .failed("without nft, nothing holds back cleartext from a boot until feltd runs; install nftables")
+        }
+        if !unpaired.isEmpty, plan.filter?.vouchesForSources == false {
+            note =
+                "keeps strangers out, but \(TrafficTableKeeper.lossOfPairs): this nft is too old for one of its rules; "
+                + "upgrade nftables to 1.0.3 or later, and restart feltd"
+        }
+        return isChanged
     }
 
     private func isVouched(_ plan: FirewallPlan) -> Bool {
@@ -152,7 +173,8 @@ package struct FirewallKeeper {
 
     private mutating func keepAccess(of plan: FirewallPlan) -> Result<Bool, FirewallError> {
         Result { () throws(FirewallError) in
-            guard let rules = plan.access else { return try access.withdraw(plan.runtimes.identity) }
+            guard var rules = plan.access else { return try access.withdraw(plan.runtimes.identity) }
+            rules.checksSenders = !unpaired.isEmpty
             return try access.keep(rules, on: plan.interfacesOfBothFamilies())
         }.mapError { close(plan, because: $0) }
     }
@@ -163,9 +185,9 @@ package struct FirewallKeeper {
     }
 
     private mutating func withdrawIPv6(of plan: FirewallPlan) throws(FirewallError) -> Bool {
-        try? members[.v6].keep([], in: "")
+        tables.forget(.v6)
         let removed = try Self.cleanIPv6(plan.runtimes.identity, plan.ipv6?.network, of: instance)
-        (checked[.v6], bootScripts[.v6], firewalld[.v6]) = (nil, nil, nil)
+        (checked[.v6], firewalld[.v6]) = (nil, nil)
         swept.insert(.v6)
         return !removed.isEmpty
     }
@@ -196,22 +218,24 @@ package struct FirewallKeeper {
             rules.keepsSources = try plan.keepsRuntimes && others.masquerade()
             return false
         }
-        if plan.filter?.vxlan.isEmpty == false, plan.untracked?.family == family, others.passUntrackedPackets {
-            rules.untracked = plan.untracked
+        if plan.filter?.vxlan.isEmpty == false, plan.untracked?.family == family {
+            let patience = RulesTable.names(family).isEmpty ? TrafficTableKeeper.patience : nil
+            if others.passUntrackedPackets(patience: patience) { rules.untracked = plan.untracked }
         }
+        // VXLAN over IPv4 also carries IPv6, whose sources are then left to this table.
+        if !unpaired.isEmpty { rules.filter?.pairsSenders = false }
         // Forwarding ends before the chain that guards it, and begins after it.
         let needsGuard = interfaces.guardsAll
         if !needsGuard { attempt { try checked[family]?.interfaces.ipv6Forwarding?.apply() == true } }
         // Our own table comes first: it guards against what the other steps let in.
-        var isGuarded = attempt { try keep(rules) }
-        if plan.filter?.vouchesForSources == true {
-            if isGuarded { vouching.insert(family) }
-        } else if !isGuarded, case .refused = problem, plan.filter?.admitsOnlyMembers == true {
-            // An old nft or a small kernel may lack something that only the filter needs.
-            rules.filter?.admitsOnlyMembers = false
-            rules.untracked = nil
-            isGuarded = attempt { try keep(rules) }
+        var outcome = TrafficTableKeeper.Outcome()
+        let isGuarded = attempt {
+            outcome = try tables.keep(rules)
+            return outcome.isChanged
         }
+        problem = problem ?? outcome.problem
+        if outcome.lacksPairs { unpaired.insert(family) }
+        if isGuarded, plan.filter?.vouchesForSources == true { vouching.insert(family) }
         if isGuarded {
             if needsGuard { attempt { try checked[family]?.interfaces.ipv6Forwarding?.apply() == true } }
             attempt {
@@ -238,7 +262,7 @@ package struct FirewallKeeper {
         var others: [AnyIPBlock] = []
         // One network's chain must not take another one's packets for transit.
         if plan.network.family == .v4, !Forwarding.isOnForAll {
-            others = RulesTable.names(.v4).compactMap { try? FirewallCommand.listing(of: $0)?.network }.map {
+            others = RulesTable.names(.v4).compactMap { try? TableListing.read($0, .v4)?.network }.map {
                 AnyIPBlock($0)
             }
         }
@@ -285,7 +309,7 @@ package struct FirewallKeeper {
         guard !dryRun else { return found }
         var forwarding = IPv6Forwarding(wanted: .off, isShared: RulesTable.names(.v6) != [table.name])
         _ = try forwarding.apply()
-        try FirewallCommand.apply(TableContents.removal(of: table.name, family: "ip6"))
+        try listing.removeTable()
         return found
     }
 
@@ -293,88 +317,27 @@ package struct FirewallKeeper {
     private static func removeTable(
         of instance: Instance, in network: IPv4Block?, dryRun: Bool = false
     ) throws(FirewallError) -> String? {
-        do {
-            let table = try RulesTable.own(of: instance, in: network)
-            guard table.listing != nil else { return nil }
-            guard !dryRun else { return table.name }
-            if RulesTable.names(.v4) == [table.name] {
-                for name in Forwarding.opened { try Forwarding.off.set(on: name) }
-            }
-            try FirewallCommand.apply(TableContents.removal(of: table.name))
-            return table.name
-        } catch {
-            // Without nft there can be no table.
-            guard error.isMissingTool else { throw error }
-            return nil
+        let table = try RulesTable.own(of: instance, in: network)
+        guard let listing = table.listing else { return nil }
+        guard !dryRun else { return table.name }
+        if RulesTable.names(.v4) == [table.name] {
+            for name in Forwarding.opened { try Forwarding.off.set(on: name) }
         }
-    }
-
-    /// Keeps our own table in place.
-    mutating func keep(_ rules: TrafficRules) throws(FirewallError) -> Bool {
-        let (family, members) = (rules.network.family, members[rules.network.family])
-        let table = try RulesTable.own(of: instance, in: rules.identity, family)
-        let (contents, sets) = (rules.contents, rules.filter?.sets ?? [])
-        let isChanged = table.listing.map(contents.matches) != true
-        if isChanged {
-            // Listing the flows walks the kernel's whole table, even if it is empty, as after a boot.
-            let hadFlows = KernelSetting(name: "netfilter/nf_conntrack_count").value ?? 0 > 0
-            try contents.load(as: table.name, with: members.script(for: sets, in: table.name))
-            // The flows end by themselves on a kernel that cannot list them.
-            if rules.masquerades, hadFlows, let subnet = rules.ownSubnet, var socket = try? FirewallSocket(family) {
-                try? socket.forgetUnansweredFlows(from: subnet, leaving: rules.network)
-            }
-        }
-        do { try members.keep(sets, in: table.name) } catch { throw .failed("\(error)") }
-        var boot = ""
-        if var filter = rules.filter, filter.ingress.refusesCleartext || filter.ingress.isFenced {
-            filter.clampsSegments = false
-            let interfaces = Interfaces(uplinks: rules.interfaces.uplinks, overlaps: rules.interfaces.overlaps)
-            var contents = TrafficRules(
-                identity: rules.identity, network: rules.network, filter: filter, interfaces: interfaces
-            ).contents
-            if !filter.ingress.refusesCleartext { contents.chains.append(filter.leaving(interfaces)) }
-            boot = contents.script(for: table.name)
-        }
-        bootScripts[family] = boot
-        return isChanged
+        try listing.removeTable()
+        return table.name
     }
 
     /// The packets that a network's table has dropped since it was written.
     package static func drops(
         in network: IPv4Block, of instance: Instance
     ) throws(FirewallError) -> [PacketFilter.Drop: UInt64] {
-        var counters: [NFTListing.Counter] = []
+        var counters: [(name: String, packets: UInt64)] = []
         for family in IPFamily.allCases {
-            counters += try RulesTable.own(of: instance, in: network, family).listing?.counters ?? []
+            let table = try RulesTable.own(of: instance, in: network, family).listing?.table
+            do { counters += try table?.counters() ?? [] } catch { throw .failed("\(error)") }
         }
         return counters.reduce(into: [:]) { drops, counter in
             if let reason = PacketFilter.Drop(rawValue: counter.name) { drops[reason, default: 0] &+= counter.packets }
         }
-    }
-}
-
-/// The nftables table of one network.
-private struct RulesTable {
-    var name: String
-    /// Nil if there is no table.
-    var listing: NFTListing?
-
-    /// The tables of all Felt networks.
-    static func names(_ family: IPFamily) -> [String] {
-        ((try? FirewallTable.all()) ?? []).filter { $0.isFelts && $0.family == family.number }.map(\.name)
-    }
-
-    /// The instance's table. If another unnamed network has taken that, a table with this network's name. A table
-    /// without rules belongs to nobody.
-    static func own(of instance: Instance, in network: IPv4Block?, _ family: IPFamily = .v4) throws(FirewallError)
-        -> RulesTable
-    {
-        let common = RulesTable(name: instance.table, listing: try FirewallCommand.listing(of: instance.table, family))
-        guard instance == .unnamed, let network else { return common }
-        let name = "\(instance.table)-\(network.base)-\(network.prefixLength)"
-        if let listing = try FirewallCommand.listing(of: name, family) {
-            return RulesTable(name: name, listing: listing)
-        }
-        return common.listing?.network?.overlaps(network) == false ? RulesTable(name: name, listing: nil) : common
     }
 }

@@ -1,4 +1,5 @@
 internal import Addressing
+internal import Netlink
 
 /// firewalld's zones, as `firewall-cmd --list-all-zones` prints them.
 struct FirewalldZones {
@@ -113,11 +114,11 @@ struct FirewalldZones {
 struct FirewalldKeeper {
     /// What was last found in place, and firewalld's table at that time. firewall-cmd takes half a second, so it is asked
     /// again only if one of them has changed.
-    private var kept: (rules: RuntimeRules, alternatives: [String], table: String)?
+    private var kept: (rules: RuntimeRules, alternatives: [String], table: [FirewallTable.Rule])?
 
     /// - Returns: whether anything was changed.
     mutating func keep(_ rules: RuntimeRules, on interfaces: Interfaces) throws(FirewallError) -> Bool {
-        let table = try? FirewallCommand.run(["nft", "--json", "--terse", "list", "table", "inet", "firewalld"])
+        let table = try? TableListing.read("firewalld", nil)?.rules
         if let kept, kept.rules == rules, kept.alternatives == interfaces.alternatives, kept.table == table {
             return false
         }

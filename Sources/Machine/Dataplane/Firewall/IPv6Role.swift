@@ -57,7 +57,7 @@ package struct IPv6Role: Sendable {
     private static var isGuarded: Bool {
         ((try? FirewallTable.all()) ?? []).contains { table in
             table.isFelts && table.family == IPFamily.v6.number
-                && (try? FirewallCommand.listing(of: table.name, .v6))?.rules.contains { $0.chain == "exits" } == true
+                && (try? TableListing.read(table.name, .v6))?.rules.contains { $0.chain == "exits" } == true
         }
     }
 

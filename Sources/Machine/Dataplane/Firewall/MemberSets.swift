@@ -13,14 +13,18 @@ package final class MemberSets: Sendable {
         case senders, senders6
         /// All members' addresses and subnets.
         case sources
+        /// The machines' addresses, where the pairs cannot be used.
+        case machines
 
         static func senders(of inner: IPFamily) -> Name { inner == .v4 ? .senders : .senders6 }
 
         /// The family of the sources in a table of this family.
-        func sourceFamily(in family: IPFamily) -> IPFamily { self == .sources ? family : self == .senders ? .v4 : .v6 }
+        func sourceFamily(in family: IPFamily) -> IPFamily { !hasPairs ? family : self == .senders ? .v4 : .v6 }
+
+        var hasPairs: Bool { self == .senders || self == .senders6 }
 
         func declaration(in family: IPFamily) -> String {
-            let source = self == .sources ? "" : " . \(sourceFamily(in: family).innerSource)"
+            let source = hasPairs ? " . \(sourceFamily(in: family).innerSource)" : ""
             return "set \(rawValue) { typeof \(family.keyword) saddr\(source); }"
         }
     }
@@ -80,26 +84,27 @@ package final class MemberSets: Sendable {
         }
     }
 
-    /// The commands that fill the sets of a table that is being replaced, so that no member's packet is lost.
-    func script(for names: [Name], in table: String) -> String {
+    /// The elements for a set of a table that is being replaced, so that no member's packet is lost.
+    func elements(of name: Name, replacing table: String) -> [FirewallSocket.Element] {
         state.withLock { state in
-            var script = ""
+            var elements = Self.elements(of: name, in: state.family, state.ingress)
+            guard state.keepsUnknown else { return Array(elements) }
             if state.socket == nil { state.socket = try? FirewallSocket(state.family) }
-            for name in names {
-                var elements = Self.elements(of: name, in: state.family, state.ingress)
-                if state.keepsUnknown, let left = try? state.socket?.elements(of: name.rawValue, in: table) {
-                    elements.formUnion(left)
-                }
-                let words = elements.map { element in
-                    element.enumerated().map { $0 == 0 ? "\($1)" : $1.asNumber }.joined(separator: " . ")
-                }
-                if !words.isEmpty {
-                    script +=
-                        "add element \(state.family.keyword) \(table) \(name.rawValue) { \(words.joined(separator: ", ")) }\n"
-                }
-            }
-            return script
+            if let left = try? state.socket?.elements(of: name.rawValue, in: table) { elements.formUnion(left) }
+            return Array(elements)
         }
+    }
+
+    /// The commands of nft that add those elements.
+    func script(for names: [Name], in table: String) -> String {
+        let family = state.withLock { $0.family }
+        return names.map { name in
+            let words = elements(of: name, replacing: table).map { element in
+                element.enumerated().map { $0 == 0 ? "\($1)" : $1.asNumber }.joined(separator: " . ")
+            }
+            let list = words.joined(separator: ", ")
+            return words.isEmpty ? "" : "add element \(family.keyword) \(table) \(name.rawValue) { \(list) }\n"
+        }.joined()
     }
 
     private static func synchronise(_ state: inout State) throws(NetlinkError) {
@@ -131,6 +136,10 @@ package final class MemberSets: Sendable {
         for member in ingress.members {
             let addresses = member.addresses.prefix(mostAddresses)
             let machine = addresses.filter { $0.family == family }
+            guard name != .machines else {
+                elements.formUnion(machine.map { [$0] })
+                continue
+            }
             // A member states its addresses itself, and must not pass for another one's container.
             let sources =
                 member.prefixes.map(\.base)

@@ -1,13 +1,11 @@
 internal import Addressing
-internal import FoundationEssentials
 internal import Netlink
 
 /// The contents of a network's nftables table, in nft's syntax.
 ///
-/// What nft prints differs between its releases. So each rule has a comment with the network and a hash of its text,
-/// and a table is checked by these comments.
-struct TableContents {
-    struct Chain {
+/// Each rule has a comment with the network and a hash of its text, and a table is checked by these comments.
+struct TableContents: Equatable {
+    struct Chain: Equatable {
         var name: String
         /// Type, hook and priority. Nil for a chain to which others lead.
         var hook: String?
@@ -15,25 +13,52 @@ struct TableContents {
     }
 
     var network: IPv4Block
-    /// Sets and counters.
-    var declarations: [String] = []
+    var counters: [String] = []
+    var sets: [MemberSets.Name] = []
     var chains: [Chain] = []
     var family = "ip"
 
-    /// The input for `nft -f -`. It replaces an existing table atomically.
-    func script(for table: String) -> String { Self.removal(of: table, family: family) + definition(of: table) }
+    /// The input for `nft -f -`. It replaces an existing table atomically, and adds the table first because deleting a
+    /// missing one is an error.
+    func script(for table: String) -> String {
+        "add table \(family) \(table)\ndelete table \(family) \(table)\n" + definition(of: table)
+    }
 
     /// Writes the table atomically. Deleting one makes nft wait 20 ms for the kernel, so a new table is only added.
-    /// - Parameter more: further commands for the same transaction.
-    func load(as table: String, with more: String = "") throws(FirewallError) {
-        // NFPROTO_INET is 1.
-        let number = IPFamily.allCases.first { $0.keyword == family }?.number ?? 1
-        let exists = FirewallCommand.hasTable { $0.family == number && $0.name == table }
-        try FirewallCommand.apply((exists ? script(for: table) : definition(of: table)) + more)
+    /// - Parameters:
+    ///   - more: further commands for the same transaction.
+    ///   - patience: see `FirewallCommand.run`.
+    func load(as table: String, with more: String = "", patience: Duration? = nil) throws(FirewallError) {
+        let text = exists(table) ? script(for: table) : definition(of: table)
+        _ = try FirewallCommand.run(["nft", "-f", "-"], text + more, patience: patience)
+    }
+
+    /// Writes the table atomically over netlink. Its sets must hold single addresses.
+    func write(as table: String, with elements: (MemberSets.Name) -> [AnyIPAddress]) throws(TableDraft.Failure) {
+        var draft = TableDraft(FirewallTable(family: number, name: table), replaces: exists(table))
+        for counter in counters { draft.addCounter(counter) }
+        for set in sets { draft.addSet(set.rawValue, of: elements(set), in: ipFamily ?? .v4) }
+        for chain in chains { try draft.addChain(chain.name, hook: chain.hook) }
+        for chain in chains {
+            for (rule, comment) in zip(chain.rules, comments(of: chain)) {
+                try draft.addRule(rule, to: chain.name, comment: comment)
+            }
+        }
+        try draft.write()
+    }
+
+    /// Nil for a table of both families.
+    private var ipFamily: IPFamily? { IPFamily.allCases.first { $0.keyword == family } }
+    private var number: UInt8 { ipFamily.map { UInt8($0.number) } ?? FirewallTable.bothFamilies }
+
+    /// True if the kernel gives no answer.
+    private func exists(_ table: String) -> Bool {
+        (try? FirewallTable.all())?.contains { $0.family == number && $0.name == table } ?? true
     }
 
     private func definition(of table: String) -> String {
-        var lines = ["table \(family) \(table) {"] + declarations
+        var lines = ["table \(family) \(table) {"] + counters.map { "counter \($0) { }" }
+        lines += sets.map { $0.declaration(in: ipFamily ?? .v4) }
         for chain in chains {
             lines.append("chain \(chain.name) {")
             if let hook = chain.hook { lines.append("    type \(hook); policy accept;") }
@@ -42,15 +67,10 @@ struct TableContents {
         return lines.joined(separator: "\n    ") + "\n}\n"
     }
 
-    /// The script that removes the table. It adds the table first, because deleting a missing one is an error.
-    static func removal(of table: String, family: String = "ip") -> String {
-        "add table \(family) \(table)\ndelete table \(family) \(table)\n"
-    }
-
-    func matches(_ listing: NFTListing) -> Bool {
+    func matches(_ listing: TableListing) -> Bool {
         let rules = Dictionary(grouping: listing.rules, by: \.chain)
-        return !listing.hasFlags && listing.chains.count == chains.count
-            && listing.chains.allSatisfy { $0.policy != "drop" }
+        return !listing.table.hasFlags && listing.chains.count == chains.count
+            && listing.chains.allSatisfy { !$0.dropsByDefault }
             && chains.allSatisfy { (rules[$0.name] ?? []).map { $0.comment ?? "" } == comments(of: $0) }
     }
 
@@ -72,6 +92,17 @@ extension IPFamily {
     /// The source address within a VXLAN packet. Offsets are bits from the UDP header, which VXLAN's, Ethernet's and the
     /// inner IP header follow (RFC 7348 §5).
     var innerSource: String { self == .v4 ? "@th,336,32" : "@th,304,128" }
+
+    /// The field of a VXLAN packet that says which family it carries, and the value for this one.
+    static let innerEtherType = "@th,224,16"
+    var etherType: String { self == .v4 ? "0x0800" : "0x86dd" }
+}
+
+extension AnyIPBlock {
+    /// The condition that the source within a VXLAN packet of this family lies in the block.
+    var isInnerSource: String {
+        prefixLength == 0 ? "" : "\(family.innerSource) & \(family.mask(prefixLength).asNumber) == \(base.asNumber)"
+    }
 }
 
 extension AnyIPAddress {
@@ -87,81 +118,33 @@ extension String {
     var asInterface: String { plainInterfacePrefix == self ? "\"\(self)\"" : "\"\(plainInterfacePrefix)*\"" }
 }
 
-/// The output of `nft --json list` (libnftables-json(5)).
-struct NFTListing: Decodable {
-    struct Chain: Decodable {
-        var family: String
-        var table: String
-        var type: String?
-        var hook: String?
-        var policy: String?
-    }
+/// What the kernel has in a table, without the elements of sets.
+struct TableListing {
+    let table: FirewallTable
+    let chains: [FirewallTable.Chain]
+    let rules: [FirewallTable.Rule]
 
-    struct Rule: Decodable {
-        var chain: String
-        var comment: String?
-        fileprivate var expr: [Statement]
-    }
-
-    struct Counter: Decodable {
-        var name: String
-        var packets: UInt64
-    }
-
-    fileprivate struct Statement: Decodable {
-        private enum Key: CodingKey { case match, right, prefix, addr, len }
-
-        /// The prefix with which it compares an address.
-        var block: IPv4Block?
-
-        init(from decoder: any Decoder) {
-            var place = try? decoder.container(keyedBy: Key.self)
-            for key in [Key.match, .right, .prefix] {
-                place = try? place?.nestedContainer(keyedBy: Key.self, forKey: key)
-            }
-            guard let base = try? place?.decode(String.self, forKey: .addr),
-                let length = try? place?.decode(Int.self, forKey: .len)
-            else { return }
-            block = try? IPv4Block(parsing: "\(base)/\(length)")
+    /// Nil if there is no such table, or no nftables.
+    /// - Parameter family: nil for a table of both families.
+    static func read(_ name: String, _ family: IPFamily?) throws(FirewallError) -> TableListing? {
+        let number = family.map { UInt8($0.number) } ?? FirewallTable.bothFamilies
+        guard let table = (try? FirewallTable.all())?.first(where: { $0.family == number && $0.name == name }) else {
+            return nil
+        }
+        do {
+            return TableListing(table: table, chains: try table.chains(), rules: try table.rules())
+        } catch {
+            throw .failed("\(error)")
         }
     }
-
-    private struct Object: Decodable {
-        struct Table: Decodable {
-            /// Any value: its type differs between releases.
-            struct Flags: Decodable { init(from _: any Decoder) {} }
-            var flags: Flags?
-        }
-
-        var table: Table?
-        var chain: Chain?
-        var rule: Rule?
-        var counter: Counter?
-    }
-
-    private var nftables: [Object]
-
-    var chains: [Chain] { nftables.compactMap(\.chain) }
-    var rules: [Rule] { nftables.compactMap(\.rule) }
-    var counters: [Counter] { nftables.compactMap(\.counter) }
-    /// Whether the table is dormant, or owned by a process.
-    var hasFlags: Bool { nftables.contains { $0.table?.flags != nil } }
 
     /// The network of one of Felt's tables, or a part of it. Rules of earlier releases have no comments.
     var network: IPv4Block? {
         let words = rules.lazy.compactMap(\.comment).flatMap { $0.split(separator: " ") }
-        return words.compactMap { try? IPv4Block(parsing: $0) }.first
-            ?? rules.flatMap(\.expr).compactMap(\.block).first
+        return words.compactMap { try? IPv4Block(parsing: $0) }.first ?? rules.lazy.compactMap(\.firstPrefix).first
     }
 
-    /// Lists without the elements of sets.
-    static func read(_ what: [String]) throws(FirewallError) -> NFTListing { try read(what, as: Self.self) }
-
-    static func read<Form: Decodable>(_ what: [String], as form: Form.Type) throws(FirewallError) -> Form {
-        let text = try FirewallCommand.run(["nft", "--json", "--terse", "list"] + what)
-        guard let listing = try? JSONDecoder().decode(form, from: Data(text.utf8)) else {
-            throw .notUnderstood("nft --json list \(what.joined(separator: " "))")
-        }
-        return listing
+    func removeTable() throws(FirewallError) {
+        do { try table.remove() } catch { throw .failed("\(error)") }
     }
 }

@@ -1,5 +1,4 @@
 package import Addressing
-internal import Netlink
 
 /// The nftables table that sends DNS queries for Felt's suffix to this machine's dnsmasq, whichever server they were
 /// meant for. Other queries pass unchanged, so they work whether or not Felt does.
@@ -27,7 +26,7 @@ package struct NameDiversion: Hashable, Sendable {
 
     /// Loads the table unless it is in place. Blocks until nft has ended.
     package func keep() throws(FirewallError) {
-        let (contents, listing) = (contents, try? NFTListing.read(["table", "inet", table]))
+        let (contents, listing) = (contents, try TableListing.read(table, nil))
         if let other = listing?.network, other != network, NetworkClaim.all().contains(where: { $0.network == other }) {
             throw .failed("the network \(other) answers for \(suffix) on this machine; give this one an --instance")
         }
@@ -41,13 +40,9 @@ package struct NameDiversion: Hashable, Sendable {
         _ network: IPv4Block?, of instance: Instance, dryRun: Bool = false
     ) throws(FirewallError) -> [String] {
         let table = table(of: instance)
-        guard (try? FirewallTable.all())?.contains(where: { $0.family == 1 && $0.name == table }) == true else {
-            return []
-        }
-        if let network, (try? NFTListing.read(["table", "inet", table]))?.network?.overlaps(network) == false {
-            return []
-        }
-        if !dryRun { try FirewallCommand.apply(TableContents.removal(of: table, family: "inet")) }
+        guard let listing = try TableListing.read(table, nil) else { return [] }
+        if let network, listing.network?.overlaps(network) == false { return [] }
+        if !dryRun { try listing.removeTable() }
         return ["table inet \(table)"]
     }
 

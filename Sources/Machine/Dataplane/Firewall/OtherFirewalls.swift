@@ -16,9 +16,8 @@ package struct OtherFirewalls: Hashable, Sendable {
     init(_ family: IPFamily = .v4) {
         self.family = family
         let tables = ((try? FirewallTable.all()) ?? []).filter { !$0.isFelts && !$0.servesNamesOrAccess }
-        usesTables =
-            !Self.legacyTables(family).isEmpty
-            || tables.contains { $0.family == family.number && ["filter", "raw"].contains($0.name) }
+        let hasFilter = tables.contains { $0.family == family.number && ["filter", "raw"].contains($0.name) }
+        usesTables = !Self.legacyTables(family).isEmpty || hasFilter && Self.mayUseIPTables(family)
         hasFirewalld = tables.contains { $0.family == 1 && $0.name == "firewalld" }
         hasIPTables = tables.contains {
             $0.family == family.number && ["filter", "raw", "mangle", "nat"].contains($0.name)
@@ -30,9 +29,22 @@ package struct OtherFirewalls: Hashable, Sendable {
     func masquerade() throws(FirewallError) -> Bool {
         if Self.legacyTables(family).contains("nat") { return true }
         guard hasTables else { return false }
-        return try NFTListing.read(["chains"]).chains.contains {
-            ["inet", family.keyword].contains($0.family) && $0.type == "nat" && $0.hook == "postrouting"
-                && !$0.table.hasPrefix("felt")
+        do {
+            return try FirewallTable.allChains().contains { chain in
+                chain.isSourceNAT && !chain.table.name.hasPrefix("felt")
+                    && [FirewallTable.bothFamilies, UInt8(family.number)].contains(chain.table.family)
+            }
+        } catch {
+            throw .failed("\(error)")
+        }
+    }
+
+    /// Without iptables, a table with one of its names is the administrator's own. But feltd may run in a container
+    /// that lacks the iptables which Docker or ufw uses on the machine.
+    private static func mayUseIPTables(_ family: IPFamily) -> Bool {
+        if FirewallCommand.isInstalled("\(family.keyword)tables-save") { return true }
+        return ((try? FirewallTable.allChains()) ?? []).contains { chain in
+            chain.table.family == family.number && ["DOCKER", "ufw"].contains(where: chain.name.hasPrefix)
         }
     }
 

@@ -27,6 +27,10 @@ package struct PacketFilter: Hashable, Sendable {
     var admitsOnlyMembers: Bool
     /// Whether allow rules depend on the sources. Then --allow-from lets no host pass for a member.
     var vouchesForSources = false
+    /// Whether one lookup checks that the source within a VXLAN packet is its sender's. That takes nft 1.0.3: an
+    /// earlier one can neither load such a rule nor read back what it prints of it. Otherwise the sender and the source
+    /// are checked one by one, so a member can use another member's source.
+    var pairsSenders = true
     /// Whether some path is narrow. The chain for that costs every forwarded packet some time.
     package var clampsSegments = false
     let ingress: Ingress
@@ -51,6 +55,7 @@ package struct PacketFilter: Hashable, Sendable {
     /// The sets that the rules use. WireGuard checks its peers' sources itself.
     var sets: [MemberSets.Name] {
         guard admitsOnlyMembers else { return [] }
+        if !unpairedDevices.isEmpty { return vxlan.isEmpty ? [.sources] : [.machines, .sources] }
         return !vxlan.isEmpty
             ? ingress.networks.map { .senders(of: $0.family) } + [.sources]
             : ingress.acceptsPlainRoutes ? [.sources] : []
@@ -59,7 +64,7 @@ package struct PacketFilter: Hashable, Sendable {
     func chains(on interfaces: Interfaces) -> [TableContents.Chain] {
         var chains = clampsSegments ? [segments] : []
         if admitsOnlyMembers || ingress.refusesCleartext { chains += arriving(interfaces) }
-        if admitsOnlyMembers { chains += encapsulated + sizeErrors + [tunnelled] }
+        if admitsOnlyMembers { chains += encapsulated + decapsulated + sizeErrors + [tunnelled] }
         if ingress.refusesCleartext { chains.append(leaving(interfaces)) }
         return chains
     }
@@ -87,23 +92,40 @@ package struct PacketFilter: Hashable, Sendable {
 
     // MARK: Tunnels
 
-    /// The conditions for this network's VXLAN packets. Other networks may share the port.
-    var vxlan: [String] {
-        guard hasVXLAN, let tunnel = ingress.tunnels.first(where: { $0.vni != nil }), let vni = tunnel.vni,
-            let port = tunnel.port
-        else { return [] }
-        return ["udp dport \(port) @th,96,24 \(vni)"]
-    }
+    /// The conditions for the VXLAN packets that this table sees.
+    var vxlan: [String] { hasVXLAN ? ingress.vxlanConditions : [] }
 
     /// Only here are both sources known: the machine's, and the one inside.
     private var encapsulated: [Chain] {
         guard !vxlan.isEmpty else { return [] }
         let outer = Chain(
             name: "outer", hook: "filter hook input priority filter - 10", rules: vxlan.map { "\($0) goto frames" })
-        let etherType = "@th,224,16"
+        let etherType = IPFamily.innerEtherType
+        guard pairsSenders else {
+            let isNoIP = ingress.networks.map { "\(etherType) != \($0.family.etherType)" }.joined(separator: " ")
+            let senders = ["@machines"] + (vouchesForSources ? [] : allowed.map(\.description))
+            let rules = ["\(isNoIP) drop"] + senders.map { "\(ip) saddr \($0) accept" } + [Drop.strangers.verdict]
+            return [outer, Chain(name: "frames", rules: rules)]
+        }
         let ipv6 = ingress.networks[.v6].map { [Chain(name: "frames6", rules: frames(of: $0))] } ?? []
         let others = ipv6.map { "\(etherType) 0x86dd goto \($0.name)" } + ["\(etherType) != 0x0800 drop"]
         return [outer, Chain(name: "frames", rules: others + (ingress.networks[.v4].map(frames) ?? []))] + ipv6
+    }
+
+    /// The VXLAN devices whose packets' sources `encapsulated` does not check.
+    var unpairedDevices: [String] {
+        guard admitsOnlyMembers, !pairsSenders else { return [] }
+        return ingress.tunnels.filter { $0.vni != nil }.compactMap(\.device)
+    }
+
+    private var decapsulated: [Chain] {
+        guard !unpairedDevices.isEmpty else { return [] }
+        var sources = ["\(network) \(ip) saddr & \(subnetMask(network.family)) @sources", "@sources"]
+        // A host of --allow-from may send VXLAN from a subnet that no member holds.
+        if !vouchesForSources, !allAllowed.isEmpty { sources += ([network] + allowed).map(\.description) }
+        let forged = own.map { "\(ip) saddr \($0) \(Drop.strangers.verdict)" }
+        let rules = forged + sources.map { "\(ip) saddr \($0) goto tunnelled" } + [Drop.strangers.verdict]
+        return [Chain(name: "decapsulated", rules: rules)]
     }
 
     /// A packet that is too big for a container behind the machine's address must not lower a member's path MTU to that
@@ -118,16 +140,12 @@ package struct PacketFilter: Hashable, Sendable {
     private func frames(of inner: AnyIPBlock) -> [String] {
         let (family, source) = (inner.family, inner.family.innerSource)
         let senders = MemberSets.Name.senders(of: family).rawValue
-        func isFrom(_ block: AnyIPBlock) -> String {
-            block.prefixLength == 0
-                ? "" : "\(source) & \(family.mask(block.prefixLength).asNumber) == \(block.base.asNumber)"
-        }
         var rules = [
-            "\(isFrom(inner)) \(ip) saddr . \(source) & \(subnetMask(family).asNumber) @\(senders) accept",
+            "\(inner.isInnerSource) \(ip) saddr . \(source) & \(subnetMask(family).asNumber) @\(senders) accept",
             "\(ip) saddr . \(source) @\(senders) accept",
         ]
         guard !vouchesForSources else { return rules + [Drop.strangers.verdict] }
-        rules += allAllowed.filter { $0.family == family }.map { "\(ip) saddr @sources \(isFrom($0)) accept" }
+        rules += allAllowed.filter { $0.family == family }.map { "\(ip) saddr @sources \($0.isInnerSource) accept" }
         rules += allowed.map { "\(ip) saddr \($0) \(ip) saddr != @sources accept" }
         return rules + [Drop.strangers.verdict]
     }
@@ -142,7 +160,10 @@ package struct PacketFilter: Hashable, Sendable {
 
     /// Before destinations are translated, so that published ports and masqueraded connections are not affected.
     private func arriving(_ interfaces: Interfaces) -> [Chain] {
-        var all = devices.map { "iifname \($0) \(admitsOnlyMembers ? "goto tunnelled" : "accept")" }
+        var all = ingress.devices.map { device in
+            let chain = unpairedDevices.contains(device) ? "decapsulated" : "tunnelled"
+            return "iifname \(device.asInterface) \(admitsOnlyMembers ? "goto \(chain)" : "accept")"
+        }
         all.append("\(ip) daddr \(network) goto untunnelled")
         all += (ingress.refusesCleartext || ingress.isFenced ? [network] : own).map {
             "\(ip) saddr \($0) goto untunnelled"
@@ -151,7 +172,7 @@ package struct PacketFilter: Hashable, Sendable {
         var direct = ["iifname \"lo\" accept"]
         if network.family == .v6 {
             // IPv6's counterpart of ARP passes these chains.
-            direct.append("icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } fib daddr type local accept")
+            direct += ["solicit", "advert"].map { "icmpv6 type nd-neighbor-\($0) fib daddr type local accept" }
         }
         for overlap in interfaces.overlaps {
             direct.append("\(ip) daddr \(overlap.address) accept")
@@ -192,5 +213,15 @@ package struct PacketFilter: Hashable, Sendable {
         rules += ["meta oifkind \"bridge\" accept"] + own.map { "\(ip) daddr \($0) accept" }
         return Chain(
             name: "leaving", hook: "filter hook postrouting priority filter", rules: rules + [Drop.cleartext.verdict])
+    }
+}
+
+extension Ingress {
+    /// The conditions for this network's VXLAN packets. Other networks may share the port.
+    var vxlanConditions: [String] {
+        guard let tunnel = tunnels.first(where: { $0.vni != nil }), let vni = tunnel.vni, let port = tunnel.port else {
+            return []
+        }
+        return ["udp dport \(port) @th,96,24 \(vni)"]
     }
 }

@@ -46,9 +46,8 @@ package struct TrafficRules: Hashable, Sendable {
     var isPublic: Bool { network.base.v6?.isPrivate == false }
 
     var contents: TableContents {
-        let counters = PacketFilter.Drop.allCases.map { "counter \($0.rawValue) { }" }
-        return TableContents(
-            network: identity, declarations: counters + (filter?.sets ?? []).map { $0.declaration(in: network.family) },
+        TableContents(
+            network: identity, counters: PacketFilter.Drop.allCases.map(\.rawValue), sets: filter?.sets ?? [],
             chains: [translation, sharing, untracking, besideFirewalld, transit, filter?.chains(on: interfaces) ?? []]
                 .flatMap(\.self), family: ip)
     }
@@ -87,15 +86,19 @@ package struct TrafficRules: Hashable, Sendable {
     private var sharing: [Chain] {
         guard let (port, device) = sharedPort.map({ ($0.port, $0.wireGuard) }) else { return [] }
         // The kernel would send from a temporary address, for which the peer's router is not open.
+        let isUnpublished = published.map { "ip6 saddr != \($0)" }.joined(separator: " ")
         let sources = published.compactMap { address in
             AnyIPBlock(containing: address, prefixLength: 64).map {
-                "udp sport \(device) ip6 saddr \($0) ip6 saddr != { \(published.map(\.description).joined(separator: ", ")) } ip6 saddr set \(address)"
+                "udp sport \(device) ip6 saddr \($0) \(isUnpublished) ip6 saddr set \(address)"
             }
         }
+        let isWireGuard = "udp dport \(port) @th,72,24 0x0 iifname != \"lo\""
+        // Over IPv4 a checksum of 0 means none, and some routers send that. nft before 1.1.1 would update it all the same.
+        let unchecked = network.family == .v4 ? ["\(isWireGuard) udp checksum 0 @th,16,16 set \(device)"] : []
         return [
             Chain(
                 name: "wireguard_in", hook: "filter hook input priority security",
-                rules: ["udp dport \(port) @th,72,24 0x0 iifname != \"lo\" udp dport set \(device)"]),
+                rules: unchecked + ["\(isWireGuard) udp dport set \(device)"]),
             Chain(
                 name: "wireguard_out", hook: "filter hook output priority raw",
                 rules: sources + ["udp sport \(device) oifname != \"lo\" udp sport set \(port)"]),

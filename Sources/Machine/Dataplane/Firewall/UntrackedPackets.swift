@@ -1,20 +1,25 @@
 internal import Addressing
+internal import FoundationEssentials
 
 /// Each VXLAN packet counts as new, because no answer comes from its port. So the tunnel can stay out of connection
 /// tracking unless another firewall treats new and untracked UDP packets differently, or may translate them.
 extension OtherFirewalls {
     /// False if in doubt.
-    var passUntrackedPackets: Bool {
+    /// - Parameter patience: see `FirewallCommand.run`.
+    func passUntrackedPackets(patience: Duration?) -> Bool {
         // `iptables` is one of two variants, and the other one may have rules too.
         let variants = [(hasIPTables, "nft"), (!Self.legacyTables(family).isEmpty, "legacy")]
         for case (true, let variant) in variants {
-            guard let saved = try? FirewallCommand.run(["\(family.keyword)tables-\(variant)-save"]),
+            let command = ["\(family.keyword)tables-\(variant)-save"]
+            guard let saved = try? FirewallCommand.run(command, patience: patience),
                 !IPTables(saved: saved).rules.contains(where: \.needsTracking)
             else { return false }
         }
-        return !hasTables
-            || (try? NFTListing.read(["ruleset"], as: Ruleset.self))?.needsTracking(besides: family == .v4 ? .v6 : .v4)
-                == false
+        guard hasTables else { return true }
+        guard let text = try? FirewallCommand.run(["nft", "--json", "--terse", "list", "ruleset"], patience: patience),
+            let ruleset = try? JSONDecoder().decode(Ruleset.self, from: Data(text.utf8))
+        else { return false }
+        return !ruleset.needsTracking(besides: family == .v4 ? .v6 : .v4)
     }
 }
 

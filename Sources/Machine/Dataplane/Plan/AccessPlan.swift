@@ -6,7 +6,7 @@ package struct AccessPlan: Hashable, Sendable {
     package let policy: AccessPolicy
     package let own: NodeID
     /// The machines that may send from each source. Empty while the rules restrict nothing.
-    private var senders: [AnyIPBlock: [NodeID]] = [:]
+    private(set) var senders: [AnyIPBlock: [NodeID]] = [:]
 
     init(_ policy: AccessPolicy, own: NodeID, _ input: PlanInput) {
         (self.policy, self.own) = (policy, own)

@@ -25,7 +25,7 @@ package struct FirewallSocket: ~Copyable {
     package mutating func elements(of set: String, in table: String) throws(NetlinkError) -> Set<Element> {
         let length = family.bitWidth / 8
         let lists: [[Element]] = try socket.dump(
-            "set \(set)", Self.type(NFT_MSG_GETSETELEM), header, nil, answer: Self.type(NFT_MSG_NEWSETELEM),
+            "set \(set)", NFT_MSG_GETSETELEM.type, header, nil, answer: NFT_MSG_NEWSETELEM.type,
             names: [table, set]
         ) { message in
             let list = message.payload.aligned(from: 4).nested(NFTA_SET_ELEM_LIST_ELEMENTS.rawValue)
@@ -55,24 +55,12 @@ package struct FirewallSocket: ~Copyable {
         _ kind: nf_tables_msg_types, _ elements: [Element], _ set: String, _ table: String
     ) throws(NetlinkError) {
         for start in stride(from: 0, to: elements.count, by: Self.mostElements) {
-            try socket.transact("change the set \(set)", Self.type(kind), header) { message in
-                message.put(Int(NFTA_SET_ELEM_LIST_TABLE.rawValue), bytes: Array(table.utf8) + [0])
-                message.put(Int(NFTA_SET_ELEM_LIST_SET.rawValue), bytes: Array(set.utf8) + [0])
-                message.nest(Int(NFTA_SET_ELEM_LIST_ELEMENTS.rawValue)) {
-                    for element in elements[start...].prefix(Self.mostElements) {
-                        let key = element.flatMap(\.networkBytes)
-                        message.nest(Int(NFTA_LIST_ELEM.rawValue)) {
-                            message.nest(Int(NFTA_SET_ELEM_KEY.rawValue)) {
-                                message.put(Int(NFTA_DATA_VALUE.rawValue), bytes: key)
-                            }
-                        }
-                    }
-                }
-            }
+            let part = Array(elements[start...].prefix(Self.mostElements))
+            let request = TableRequest(kind, table: table, TableAttribute.elements(part, of: set))
+            let refusal = try socket.transact("change the set \(set)", [request], family: header.nfgen_family)
+            if let refusal { throw refusal.error }
         }
     }
-
-    private static func type(_ kind: nf_tables_msg_types) -> Int { Int(NFNL_SUBSYS_NFTABLES) << 8 | Int(kind.rawValue) }
 
     // MARK: Connections
 
@@ -105,15 +93,6 @@ package struct FirewallSocket: ~Copyable {
             } catch {
                 guard error.code == ENOENT else { throw error }
             }
-        }
-    }
-}
-
-extension UnsafeRawBufferPointer {
-    /// The value of an attribute among these, by its type and those of the attributes around it.
-    fileprivate func nested(_ path: UInt32...) -> Self? {
-        path.reduce(Optional(self)) { bytes, type in
-            bytes.flatMap { AttributeList($0).first { UInt32($0.type) == type }?.value }
         }
     }
 }

@@ -1,0 +1,210 @@
+internal import Addressing
+internal import Glibc
+import Testing
+
+/// What a machine's nft does instead of its work.
+enum NFTFault: String, CaseIterable {
+    case missing, crashes, hangs, refuses
+    /// As before 1.0.3. `make old-nft-sample` runs a real one.
+    case lacksPairs
+    case lacksJSON
+
+    fileprivate var script: String? {
+        switch self {
+        case .missing: nil
+        case .crashes: "kill -SEGV $$"
+        case .hangs: "exec /bin/sleep 100"
+        case .refuses: "echo 'Error: Could not process rule: Operation not supported' >&2; exit 1"
+        case .lacksPairs:
+            #"input=$(/bin/cat); case $input in *". @th"*) exit 1;; esac; echo "$input" | /usr/sbin/nft "$@""#
+        case .lacksJSON: #"[ "$1" != --json ] && exec /usr/sbin/nft "$@""#
+        }
+    }
+
+    /// What `status` and doctor say of it. Nil if it is no failure.
+    fileprivate var words: String? {
+        switch self {
+        case .missing: "install nftables"
+        case .crashes: "nft crashed (signal 11)"
+        case .hangs: "nft did not end in time"
+        case .refuses: "Operation not supported"
+        case .lacksPairs, .lacksJSON: nil
+        }
+    }
+}
+
+extension Node {
+    /// From its next start, feltd finds no other program than this nft.
+    func giveNFT(_ fault: NFTFault?) throws {
+        try makeFolder("\(folder)/bin")
+        unlink("\(folder)/bin/nft")
+        if let script = fault == nil ? #"exec /usr/sbin/nft "$@""# : fault?.script {
+            try writeText("#!/bin/sh\n\(script)\n", to: "\(folder)/bin/nft", mode: 0o755)
+        }
+        wrapper = ["env", "PATH=\(folder)/bin"]
+    }
+}
+
+extension NetworkNamespace {
+    /// Whether the nft in PATH is 1.0.3 or later.
+    func hasRecentNFT() throws -> Bool {
+        try attempt(["nft", "--check", "table ip t { set s { typeof ip saddr . @th,0,32; }; }"]).succeeded
+    }
+}
+
+/// A machine that forwards only for Felt, a peer, and a stranger on their LAN who tries the tunnel and a plain route.
+private struct Site {
+    let lab: Lab
+    var node: Node { lab.nodes[0] }
+    private let pods: [Pod]
+    private let stranger: NetworkNamespace
+    private let boxes: [Mailbox]
+
+    /// - Parameter prepare: runs before feltd starts.
+    init(_ backend: Backend = .vxlan, flags: [String] = [], prepare: (Node) throws -> Void) async throws {
+        let lab = try Lab(nodes: 2)
+        try lab.nodes[0].namespace.set("net/ipv4/ip_forward", to: "0")
+        try prepare(lab.nodes[0])
+        lab.configure { ($0.backend, $0.extra) = (backend, ["--forward-containers", "--ip-masq"] + flags) }
+        try await lab.nodes.bringUp()
+        (self.lab, pods, stranger) = (lab, try lab.nodes.map { try $0.addPod() }, try lab.addHost("stranger"))
+        let (node, behind) = (lab.nodes[0], try lab.addNamespace("behind"))
+        try lab.connectSecondLAN(behind, to: node)
+        boxes = [try await lab.mailbox(in: pods[0].namespace), try await lab.mailbox(in: behind)]
+        try stranger.ip("route add default via \(node.address)")
+        guard backend == .vxlan else { return }
+        let mac = try node.namespace.run("cat", "/sys/class/net/flannel.1/address").lines[0]
+        try stranger.ip(
+            "link add vx type vxlan id 1 dstport 8472 remote \(node.address)", "link set vx up",
+            "addr add \(pods[1].address)/32 dev vx", "neigh add \(pods[0].address) lladdr \(mac) dev vx",
+            "route add \(pods[0].address) dev vx table 7", "rule add from \(pods[1].address) table 7")
+    }
+
+    func expectOnlyMembers(sourceLocation: SourceLocation = #_sourceLocation) async throws {
+        let target = pods[0].address
+        let open = [
+            pods[1].namespace.letter("container", to: target), lab.nodes[1].namespace.letter("machine", to: target),
+            pods[0].namespace.letter("masqueraded", to: Lab.secondLANHost),
+        ]
+        var closed = [
+            stranger.letter("routed", to: target), stranger.letter("tunnelled", to: target, from: pods[1].address),
+            stranger.letter("transit", to: Lab.secondLANHost),
+        ]
+        if let ipv6 = pods[0].ipv6 {
+            try await waitUntil("IPv6 passes", pods[1].ping(ipv6, limit: 1)) { $0.succeeded }
+            _ = try lab.nodes[1].namespace.attempt(["ip", "addr", "add", "2001:db8::9/128", "dev", "lo"])
+            closed.append(lab.nodes[1].namespace.letter("foreign source", to: ipv6, from: "[2001:db8::9]"))
+            try await expect(open, closed, sourceLocation)
+            try lab.nodes[1].namespace.ip("addr del 2001:db8::9/128 dev lo")
+        } else {
+            try await expect(open, closed, sourceLocation)
+        }
+        try await waitUntil("a container gets out", pods[0].ping("192.168.50.254", limit: 1)) { $0.succeeded }
+    }
+
+    private func expect(_ open: [Mailbox.Letter], _ closed: [Mailbox.Letter], _ place: SourceLocation) async throws {
+        let wanted = Set(open.map(\.text))
+        #expect(try await Mailbox.deliver(closed + open, to: boxes, awaiting: wanted) == wanted, sourceLocation: place)
+    }
+
+    /// The control: without any rule, the stranger's packets do arrive.
+    func expectStrangerPassesWithoutFelt() async throws {
+        try node.stop()
+        try node.namespace.run("nft", "flush", "ruleset")
+        let letters = [
+            stranger.letter("routed", to: pods[0].address), stranger.letter("transit", to: Lab.secondLANHost),
+            stranger.letter("tunnelled", to: pods[0].address, from: pods[1].address),
+        ]
+        _ = try await Mailbox.deliver(letters, to: boxes, awaiting: Set(letters.map(\.text)))
+    }
+}
+
+extension Integration {
+    @Suite(.serialized) struct FailingNFTTests {
+        @Test(arguments: NFTFault.allCases)
+        func `members pass and strangers do not, whatever nft does, and the tools say what is weaker`(fault: NFTFault)
+            async throws
+        {
+            let site = try await Site(flags: ["--ipv6"]) { node in
+                try node.giveNFT(fault)
+                try node.namespace.run("nft", "add table inet other")
+            }
+            let node = site.node
+            try await site.expectOnlyMembers()
+            let status = try node.leasectl.run("status")
+            #expect(status.status == .exited(fault.words == nil ? 0 : 5), "\(status)")
+            #expect(status.output.contains("another member's addresses") == (fault != .lacksJSON), "\(status)")
+            if let words = fault.words {
+                #expect(status.output.contains(words), "\(status)")
+                #expect(try node.leasectl.run("doctor").output.contains(words))
+            }
+            try node.namespace.run("nft", "flush", "ruleset")
+            try await waitUntil("the table is back", node.namespace.run("nft", "list", "tables").output) {
+                $0.contains("ip felt") && $0.contains("ip6 felt")
+            }
+            try await site.expectOnlyMembers()
+            try await site.expectStrangerPassesWithoutFelt()
+        }
+
+        @Test(arguments: [NFTFault.missing, .lacksPairs, .lacksJSON])
+        func `the table is written once, admits a newcomer, and goes with cleanup`(fault: NFTFault) async throws {
+            let site = try await Site { try $0.giveNFT(fault) }
+            let node = site.node
+            try await site.expectOnlyMembers()
+            func table() throws -> String { try node.namespace.run("nft", "-a", "-s", "-t", "list ruleset").output }
+            let before = try table()
+            let newcomer = try site.lab.addNode()
+            (newcomer.options, newcomer.options.join) = (node.options, [node.address])
+            try await newcomer.bringUp()
+            try newcomer.namespace.run("ping", "-n", "-c", "1", "-w", "20", node.pods[0].address)
+            try await node.restart()
+            #expect(try table() == before)
+            try node.stop()
+            #expect(try node.leasectl.run(["cleanup"], environment: ["PATH": "/usr/bin:/nonexistent"]).succeeded)
+            #expect(try table() == "")
+        }
+
+        @Test(arguments: Backend.allCases)
+        func `a machine keeps working when its nft breaks, and gets its whole filter back with nft`(backend: Backend)
+            async throws
+        {
+            let site = try await Site(backend) { try $0.giveNFT(nil) }
+            let node = site.node
+            try await site.expectOnlyMembers()
+            let stream = try site.lab.stream(from: site.lab.nodes[1].pods[0], to: node.pods[0])
+            try node.giveNFT(.crashes)
+            node.options.extra += ["--allow-from", "192.0.2.0/24"]
+            try await node.restart()
+            #expect(try node.namespace.run("nft", "list ruleset").output.contains("192.0.2.0/24"))
+            try await site.expectOnlyMembers()
+            try node.giveNFT(nil)
+            try await waitUntil("status is content", node.leasectl.run("status")) {
+                $0.succeeded && !$0.output.contains("another member's")
+            }
+            try await site.expectOnlyMembers()
+            try await stream.finishWithoutLoss()
+        }
+
+        @Test func `a table named filter is no fault on a machine without iptables`() async throws {
+            let site = try await Site { node in
+                try node.giveNFT(nil)
+                try node.namespace.run("nft", "table ip filter { chain INPUT { type filter hook input priority 0; }; }")
+            }
+            try await site.expectOnlyMembers()
+            try site.node.leasectl.must("status")
+            try site.node.namespace.run("iptables", "-N", "DOCKER-USER")
+            try await waitUntil("Docker's chains need iptables", site.node.leasectl.run("status").output) {
+                $0.contains("install iptables;") || $0.contains("install iptables\n")
+            }
+        }
+
+        @Test func `a saved ruleset with Felt's table can be loaded again`() async throws {
+            let site = try await Site(flags: ["--ipv6"]) { _ in }
+            try await site.expectOnlyMembers()
+            try site.node.stop()
+            try site.node.namespace.shell(
+                "rules=$(nft list ruleset) && nft flush ruleset && echo \"$rules\" | nft -f -")
+            try await site.expectOnlyMembers()
+        }
+    }
+}

@@ -1,0 +1,198 @@
+internal import Addressing
+internal import Netlink
+
+/// Keeps the table of `TrafficRules` in place, whatever nft does.
+///
+/// nft loads the table as planned. If nft is old or missing, crashes, hangs or refuses a rule, feltd writes a fallback
+/// over netlink: the same rules without `PacketFilter.pairsSenders`, and without what the kernel lacks.
+struct TrafficTableKeeper {
+    struct Outcome {
+        var isChanged = false
+        /// Whether the kernel's table lacks the planned pairs of senders and sources.
+        var lacksPairs = false
+        /// Why the table is weaker than planned. Nil if it is not, or if nft is only too old for the pairs.
+        var problem: FirewallError?
+    }
+
+    /// How long nft may keep a machine without its rules. Then the fallback stands in while nft gets more time.
+    static let patience = Duration.seconds(2)
+    static let lossOfPairs = "a member can send from another member's addresses"
+
+    private let instance: Instance
+    private let members: MemberSets
+    /// The parts of the fallback that this kernel has refused.
+    private var unsupported: Set<TableDraft.Part> = []
+    /// For felt-guard.service.
+    private(set) var bootScripts: [IPFamily: String] = [:]
+
+    init(instance: Instance, members: MemberSets) { (self.instance, self.members) = (instance, members) }
+
+    /// - Throws: if the kernel has neither the table nor its fallback.
+    mutating func keep(_ rules: TrafficRules) throws(FirewallError) -> Outcome {
+        let table = try RulesTable.own(of: instance, in: rules.identity, rules.network.family)
+        // Listing the flows walks the kernel's whole table, even if it is empty, as after a boot.
+        let hadFlows = KernelSetting(name: "netfilter/nf_conntrack_count").value ?? 0 > 0
+        let outcome = try place(rules, in: table)
+        // The flows end by themselves on a kernel that cannot list them.
+        if outcome.isChanged, rules.masquerades, hadFlows, let subnet = rules.ownSubnet,
+            var socket = try? FirewallSocket(rules.network.family)
+        {
+            try? socket.forgetUnansweredFlows(from: subnet, leaving: rules.network)
+        }
+        bootScripts[rules.network.family] = rules.contentsAtBoot?.script(for: table.name) ?? ""
+        return outcome
+    }
+
+    /// Call this when the table of a family is no longer wanted.
+    mutating func forget(_ family: IPFamily) {
+        try? members[family].keep([], in: "")
+        bootScripts[family] = nil
+    }
+
+    private mutating func place(_ rules: TrafficRules, in table: RulesTable) throws(FirewallError) -> Outcome {
+        let (planned, members) = (rules.contents, members[rules.network.family])
+        func keepSets(of contents: TableContents) throws(FirewallError) {
+            do { try members.keep(contents.sets, in: table.name) } catch { throw .failed("\(error)") }
+        }
+        func load(patience: Duration?) -> FirewallError? {
+            do {
+                let elements = members.script(for: planned.sets, in: table.name)
+                try planned.load(as: table.name, with: elements, patience: patience)
+                return nil
+            } catch {
+                return error
+            }
+        }
+        if table.listing.map(planned.matches) == true {
+            try keepSets(of: planned)
+            return Outcome()
+        }
+        let hasFallback = table.listing.map(fallback(for: rules).matches) == true
+        if hasFallback { try keepSets(of: fallback(for: rules)) }
+        var failure = load(patience: hasFallback ? nil : Self.patience)
+        if let cause = failure, !hasFallback {
+            do { try writeFallback(for: rules, as: table.name) } catch {
+                throw .unfiltered(.failed("\(cause); \(error)"))
+            }
+            try keepSets(of: fallback(for: rules))
+            if case .hung = cause, fallback(for: rules) != planned { failure = load(patience: nil) }
+        }
+        guard let failure else {
+            try keepSets(of: planned)
+            return Outcome(isChanged: true)
+        }
+        return outcomeOfFallback(for: rules, as: table.name, because: failure, isNew: !hasFallback)
+    }
+
+    // MARK: The fallback
+
+    private func fallback(for rules: TrafficRules) -> TableContents { rules.unpaired.contents.leavingOut(unsupported) }
+
+    private mutating func writeFallback(for rules: TrafficRules, as table: String) throws(TableDraft.Failure) {
+        let members = members[rules.network.family]
+        while true {
+            let contents = fallback(for: rules)
+            do {
+                return try contents.write(as: table) { members.elements(of: $0, replacing: table).flatMap(\.self) }
+            } catch {
+                guard error.isUnsupported, let part = error.part, contents.canSpare(part),
+                    unsupported.insert(part).inserted
+                else { throw error }
+            }
+        }
+    }
+
+    private func outcomeOfFallback(
+        for rules: TrafficRules, as table: String, because cause: FirewallError, isNew: Bool
+    ) -> Outcome {
+        let (whole, written) = (rules.unpaired.contents, fallback(for: rules))
+        var outcome = Outcome(isChanged: isNew, lacksPairs: rules.contents.sets.contains(where: \.hasPairs))
+        // The table of the allow rules has pairs of its own.
+        var losses = outcome.lacksPairs && rules.filter?.vouchesForSources == false ? [Self.lossOfPairs] : []
+        if written != whole {
+            losses.append("the kernel lacks a module for \(whole.differences(from: written).joined(separator: ", "))")
+        } else if losses.isEmpty || cause.isRefusal && FirewallCommand.accepts(whole.script(for: table)) {
+            return outcome
+        }
+        outcome.problem = .weakened(cause, losses: losses)
+        return outcome
+    }
+}
+
+extension TrafficRules {
+    fileprivate var unpaired: TrafficRules {
+        var rules = self
+        rules.filter?.pairsSenders = false
+        return rules
+    }
+
+    /// The rules that hold back cleartext. Nil if none has to be. Their sets are empty, so they need no pairs.
+    fileprivate var contentsAtBoot: TableContents? {
+        guard var filter = unpaired.filter, filter.ingress.refusesCleartext || filter.ingress.isFenced else {
+            return nil
+        }
+        filter.clampsSegments = false
+        let interfaces = Interfaces(uplinks: interfaces.uplinks, overlaps: interfaces.overlaps)
+        var contents = TrafficRules(identity: identity, network: network, filter: filter, interfaces: interfaces)
+            .contents
+        if !filter.ingress.refusesCleartext { contents.chains.append(filter.leaving(interfaces)) }
+        return contents
+    }
+}
+
+extension TableContents {
+    /// Whether the table lets no more packets pass without this part.
+    fileprivate func canSpare(_ part: TableDraft.Part) -> Bool {
+        switch part {
+        case .counters: true
+        case .chain(let name): chains.contains { $0.name == name && $0.hook?.hasPrefix("nat ") == true }
+        case .rule(let rule): !rule.hasSuffix("drop") && !rule.contains("goto ")
+        }
+    }
+
+    func leavingOut(_ parts: Set<TableDraft.Part>) -> TableContents {
+        var contents = self
+        contents.chains.removeAll { parts.contains(.chain($0.name)) }
+        for index in contents.chains.indices {
+            contents.chains[index].rules.removeAll { parts.contains(.rule($0)) }
+            guard parts.contains(.counters) else { continue }
+            contents.chains[index].rules = contents.chains[index].rules.map { rule in
+                counters.reduce(rule) { $0.replacing("counter name \"\($1)\" ", with: "") }
+            }
+        }
+        if parts.contains(.counters) { contents.counters = [] }
+        return contents
+    }
+
+    /// Names the parts that a reduced form of the table lacks.
+    fileprivate func differences(from reduced: TableContents) -> [String] {
+        let incomplete = chains.filter { chain in
+            reduced.chains.first { $0.name == chain.name }?.rules.count != chain.rules.count
+        }
+        return (reduced.counters == counters ? [] : ["counters"]) + incomplete.map { "rules of the chain \($0.name)" }
+    }
+}
+
+/// The nftables table of one network.
+struct RulesTable {
+    var name: String
+    /// Nil if there is no table.
+    var listing: TableListing?
+
+    /// The tables of all Felt networks.
+    static func names(_ family: IPFamily) -> [String] {
+        ((try? FirewallTable.all()) ?? []).filter { $0.isFelts && $0.family == family.number }.map(\.name)
+    }
+
+    /// The instance's table. If another unnamed network has taken that, a table with this network's name. A table
+    /// without rules belongs to nobody.
+    static func own(of instance: Instance, in network: IPv4Block?, _ family: IPFamily = .v4) throws(FirewallError)
+        -> RulesTable
+    {
+        let common = RulesTable(name: instance.table, listing: try TableListing.read(instance.table, family))
+        guard instance == .unnamed, let network else { return common }
+        let name = "\(instance.table)-\(network.base)-\(network.prefixLength)"
+        if let listing = try TableListing.read(name, family) { return RulesTable(name: name, listing: listing) }
+        return common.listing?.network?.overlaps(network) == false ? RulesTable(name: name, listing: nil) : common
+    }
+}

@@ -1,0 +1,159 @@
+package import Addressing
+internal import CNetlink
+internal import Glibc
+
+/// A table of nftables in this thread's network namespace. iptables-nft has tables of the same kind.
+///
+/// Its contents are read over netlink, because nft may be missing, lack JSON, or crash on what a later nft has written.
+package struct FirewallTable: Hashable, Sendable {
+    package struct Chain: Sendable {
+        package let table: FirewallTable
+        package let name: String
+        /// Whether it translates the sources of connections.
+        package let isSourceNAT: Bool
+        package let dropsByDefault: Bool
+    }
+
+    package struct Rule: Hashable, Sendable {
+        package let chain: String
+        package let comment: String?
+        /// As the kernel encodes them.
+        fileprivate let expressions: [UInt8]
+    }
+
+    /// NFPROTO_INET.
+    package static let bothFamilies: UInt8 = 1
+
+    /// NFPROTO_*: 1 for inet, 2 for ip, 10 for ip6.
+    package var family: UInt8
+    package var name: String
+    /// Whether the table is dormant, or owned by a process.
+    package private(set) var hasFlags = false
+
+    package init(family: UInt8, name: String) { (self.family, self.name) = (family, name) }
+
+    package static func all() throws(NetlinkError) -> [FirewallTable] {
+        try dump("tables", NFT_MSG_GETTABLE, NFT_MSG_NEWTABLE) { table, attributes in
+            var table = table
+            table.hasFlags = attributes.number(NFTA_TABLE_FLAGS.rawValue) ?? 0 != 0
+            return table
+        }
+    }
+
+    /// The chains of all tables.
+    package static func allChains() throws(NetlinkError) -> [Chain] { try chains(of: nil) }
+
+    package func chains() throws(NetlinkError) -> [Chain] { try Self.chains(of: self) }
+
+    private static func chains(of only: FirewallTable?) throws(NetlinkError) -> [Chain] {
+        try dump("chains", NFT_MSG_GETCHAIN, NFT_MSG_NEWCHAIN, in: only) { table, attributes in
+            // NF_INET_POST_ROUTING is 4, and NF_DROP 0.
+            let isLastHook = attributes.number(NFTA_CHAIN_HOOK.rawValue, NFTA_HOOK_HOOKNUM.rawValue) == 4
+            return Chain(
+                table: table, name: attributes.nested(NFTA_CHAIN_NAME.rawValue)?.text ?? "",
+                isSourceNAT: isLastHook && attributes.nested(NFTA_CHAIN_TYPE.rawValue)?.text == "nat",
+                dropsByDefault: attributes.number(NFTA_CHAIN_POLICY.rawValue) == 0)
+        }
+    }
+
+    /// In their order within each chain.
+    package func rules() throws(NetlinkError) -> [Rule] {
+        try Self.dump("rules", NFT_MSG_GETRULE, NFT_MSG_NEWRULE, in: self) { _, attributes in
+            // Type, length and text. A comment has the type 0, and nft puts it first.
+            let data = attributes.nested(NFTA_RULE_USERDATA.rawValue)
+            return Rule(
+                chain: attributes.nested(NFTA_RULE_CHAIN.rawValue)?.text ?? "",
+                comment: data.flatMap { $0.first == 0 ? UnsafeRawBufferPointer(rebasing: $0.dropFirst(2)).text : nil },
+                expressions: attributes.nested(NFTA_RULE_EXPRESSIONS.rawValue).map(Array.init) ?? [])
+        }
+    }
+
+    /// The packets that each named counter has seen.
+    package func counters() throws(NetlinkError) -> [(name: String, packets: UInt64)] {
+        try Self.dump("counters", NFT_MSG_GETOBJ, NFT_MSG_NEWOBJ, in: self) { _, attributes in
+            guard attributes.number(NFTA_OBJ_TYPE.rawValue) == UInt32(NFT_OBJECT_COUNTER),
+                let name = attributes.nested(NFTA_OBJ_NAME.rawValue)?.text,
+                let count = attributes.nested(NFTA_OBJ_DATA.rawValue, NFTA_COUNTER_PACKETS.rawValue),
+                let packets = count.integer(at: 0, as: UInt64.self)
+            else { return nil }
+            return (name, UInt64(bigEndian: packets))
+        }
+    }
+
+    /// Removes the table with its contents.
+    package func remove() throws(NetlinkError) {
+        var socket = try NetlinkSocket(family: NETLINK_NETFILTER)
+        let request = TableRequest(NFT_MSG_DELTABLE, table: name, [])
+        let refusal = try socket.transact("remove the table \(name)", [request], family: family)
+        if let refusal, refusal.error.code != ENOENT { throw refusal.error }
+    }
+
+    /// - Parameter only: nil for all tables. The kernel does not filter every kind of object by its table.
+    private static func dump<Element>(
+        _ what: String, _ request: nf_tables_msg_types, _ answer: nf_tables_msg_types, in only: FirewallTable? = nil,
+        _ read: (FirewallTable, UnsafeRawBufferPointer) -> Element?
+    ) throws(NetlinkError) -> [Element] {
+        var socket = try NetlinkSocket(family: NETLINK_NETFILTER)
+        let header = nfgenmsg(nfgen_family: only?.family ?? 0, version: 0, res_id: 0)
+        return try socket.dump(
+            "firewall's \(what)", request.type, header, nil, answer: answer.type, names: only.map { [$0.name] } ?? []
+        ) { message in
+            let attributes = message.payload.aligned(from: MemoryLayout<nfgenmsg>.size)
+            guard let family = message.payload.first, let name = attributes.nested(NFTA_TABLE_NAME.rawValue)?.text,
+                only == nil || only?.name == name
+            else { return nil }
+            return read(FirewallTable(family: family, name: name), attributes)
+        }
+    }
+}
+
+extension FirewallTable.Rule {
+    /// The first IPv4 prefix with which the rule compares an address of the packet.
+    package var firstPrefix: IPv4Block? {
+        expressions.withUnsafeBytes { bytes in
+            // Nil unless the register holds an address.
+            var prefixLength: Int?
+            for (_, expression) in AttributeList(bytes) {
+                guard let data = expression.nested(NFTA_EXPR_DATA.rawValue) else { continue }
+                switch expression.nested(NFTA_EXPR_NAME.rawValue)?.text {
+                case "payload" where data.isIPv4Address:
+                    // nft loads only the whole bytes of a prefix, if it has no others.
+                    prefixLength = data.number(NFTA_PAYLOAD_LEN.rawValue).map { Int($0) * 8 }
+                case "bitwise" where prefixLength != nil:
+                    let mask = data.nested(NFTA_BITWISE_MASK.rawValue, NFTA_DATA_VALUE.rawValue)
+                    prefixLength = mask?.reduce(0) { $0 + $1.nonzeroBitCount }
+                case "cmp":
+                    guard let length = prefixLength.take(), length < 32,
+                        let value = data.nested(NFTA_CMP_DATA.rawValue, NFTA_DATA_VALUE.rawValue)
+                    else { continue }
+                    let bits = (Array(value) + [0, 0, 0, 0]).prefix(4).reduce(0) { $0 << 8 | UInt32($1) }
+                    return IPv4Block(base: IPv4Address(bits: bits), prefixLength: length)
+                default: prefixLength = nil
+                }
+            }
+            return nil
+        }
+    }
+}
+
+extension UnsafeRawBufferPointer {
+    /// The value of an attribute among these, by its type and those of the attributes around it.
+    func nested(_ path: UInt32...) -> Self? { nested(path) }
+
+    /// Like `nested`, for a number in network byte order.
+    fileprivate func number(_ path: UInt32...) -> UInt32? {
+        nested(path)?.integer(at: 0, as: UInt32.self).map(UInt32.init(bigEndian:))
+    }
+
+    private func nested(_ path: [UInt32]) -> Self? {
+        path.reduce(Optional(self)) { bytes, type in
+            bytes.flatMap { AttributeList($0).first { UInt32($0.type) == type }?.value }
+        }
+    }
+
+    /// Whether these attributes of a payload expression name IPv4's source or destination.
+    fileprivate var isIPv4Address: Bool {
+        number(NFTA_PAYLOAD_BASE.rawValue) == NFT_PAYLOAD_NETWORK_HEADER.rawValue
+            && [12, 16].contains(number(NFTA_PAYLOAD_OFFSET.rawValue))
+    }
+}

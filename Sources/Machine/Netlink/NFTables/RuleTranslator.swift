@@ -1,0 +1,211 @@
+internal import Addressing
+internal import CNetlink
+internal import Glibc
+
+/// Translates a rule from nft's syntax into the kernel's expressions, as nft does. So a rule is written once, and can
+/// still be loaded where nft fails.
+///
+/// It knows only the statements of a network's own table, in the family ip or ip6.
+struct RuleTranslator {
+    private struct UnknownWord: Error {}
+
+    private let family: IPFamily
+    private var words: ArraySlice<Substring>
+    private var expressions: [RuleExpression] = []
+    /// Whether the rule has checked that the packet is UDP.
+    private var isUDP = false
+
+    /// Nil if the rule has an unknown statement.
+    static func translate(_ rule: String, in family: IPFamily) -> [RuleExpression]? {
+        var translator = RuleTranslator(family: family, words: rule.split(separator: " ")[...])
+        while !translator.words.isEmpty {
+            guard (try? translator.translateStatement()) != nil else { return nil }
+        }
+        return translator.expressions
+    }
+
+    /// The statements that have no variable part.
+    private static let phrases: [(text: String, expressions: [RuleExpression])] = [
+        ("accept", [.accept]),
+        ("drop", [.drop]),
+        ("return", [.leaveChain]),
+        ("notrack", [.untrack]),
+        ("masquerade fully-random", [.masquerade]),
+        // linux/netfilter/nf_conntrack_common.h.
+        ("ct direction original", [.connection(NFT_CT_DIRECTION), .compare([0])]),
+        ("ct direction reply", [.connection(NFT_CT_DIRECTION), .compare([1])]),
+        ("ct state related", [.connection(NFT_CT_STATE)] + hasAny(of: 0x04)),
+        ("ct status dnat", [.connection(NFT_CT_STATUS)] + hasAny(of: 0x20)),
+        ("ct status snat,dnat", [.connection(NFT_CT_STATUS)] + hasAny(of: 0x30)),
+        ("fib saddr type local", isLocal(NFTA_FIB_F_SADDR)),
+        ("fib daddr type local", isLocal(NFTA_FIB_F_DADDR)),
+        (
+            "fib saddr . iif oif exists",
+            [.routeLookup(NFT_FIB_RESULT_OIF, by: NFTA_FIB_F_SADDR, NFTA_FIB_F_IIF, NFTA_FIB_F_PRESENT), .compare([1])]
+        ),
+        (
+            "tcp flags & (syn | rst) == syn",
+            isProtocol(IPPROTO_TCP) + [.load(.transport(offset: 13, length: 1)), .mask([0x06]), .compare([0x02])]
+        ),
+        ("tcp option maxseg size set rt mtu", [.routeSegmentSize, .toNetworkOrder, .storeSegmentSize]),
+        // RFC 4443 §3.2, RFC 4861 §4.3 and §4.4.
+        ("icmpv6 type packet-too-big", isICMPv6(type: 2)),
+        ("icmpv6 type nd-neighbor-solicit", isICMPv6(type: 135)),
+        ("icmpv6 type nd-neighbor-advert", isICMPv6(type: 136)),
+    ]
+
+    private static func hasAny(of bits: UInt32) -> [RuleExpression] {
+        [.mask(bits.bytesInMemory), .compare([0, 0, 0, 0], NFT_CMP_NEQ)]
+    }
+
+    private static func isLocal(_ address: nft_fib_flags) -> [RuleExpression] {
+        [.routeLookup(NFT_FIB_RESULT_ADDRTYPE, by: address), .compare(UInt32(RTN_LOCAL).bytesInMemory)]
+    }
+
+    private static func isProtocol(_ number: some BinaryInteger) -> [RuleExpression] {
+        [.meta(NFT_META_L4PROTO), .compare([UInt8(number)])]
+    }
+
+    private static func isICMPv6(type: UInt8) -> [RuleExpression] {
+        isProtocol(IPPROTO_ICMPV6) + [.load(.transport(offset: 0, length: 1)), .compare([type])]
+    }
+
+    // MARK: Statements
+
+    private mutating func translateStatement() throws {
+        for phrase in Self.phrases where skip(phrase.text) {
+            expressions += phrase.expressions
+            return
+        }
+        let word = try nextWord()
+        switch word {
+        case "goto": expressions.append(.goto(try nextWord()))
+        case "counter" where skip("name"): expressions.append(.count(in: try nextQuoted()))
+        case "iifname": try compareName(.meta(NFT_META_IIFNAME))
+        case "oifname": try compareName(.meta(NFT_META_OIFNAME))
+        case "meta" where skip("iifkind"): try compareName(.meta(NFT_META_IIFKIND))
+        case "meta" where skip("oifkind"): try compareName(.meta(NFT_META_OIFKIND))
+        case "meta" where skip("mark &"): try compareMark()
+        case "fib" where skip("daddr oifname"):
+            try compareName(.routeLookup(NFT_FIB_RESULT_OIFNAME, by: NFTA_FIB_F_DADDR))
+        case "rt" where skip("mtu"):
+            expressions += [.routeSegmentSize, .compare(try nextNumber(as: UInt16.self).bytesInMemory)]
+        case "tcp" where skip("option maxseg size set"):
+            expressions += [.constant(try nextNumber(length: 2)), .storeSegmentSize]
+        case "snat" where skip("to"):
+            let isOwnSource = skip("\(ip) saddr")
+            expressions.append(isOwnSource ? .load(.source(family)) : .constant(try nextAddress()))
+            expressions.append(.translateSource(family))
+        case ip where skip("saddr"): try translateAddress(.source(family))
+        case ip where skip("daddr"): try translateAddress(.destination(family))
+        case "udp": try translateUDP()
+        default: try translateRawField(word)
+        }
+    }
+
+    private var ip: Substring { family == .v4 ? "ip" : "ip6" }
+
+    private mutating func compareName(_ load: RuleExpression) throws {
+        let relation = nextRelation()
+        let name = try nextQuoted()
+        guard name != "*" else { throw UnknownWord() }
+        expressions += [load, .compare(name.hasSuffix("*") ? Array(name.dropLast().utf8) : name.paddedName, relation)]
+    }
+
+    private mutating func compareMark() throws {
+        let mask = try nextNumber(as: UInt32.self)
+        guard skip("==") else { throw UnknownWord() }
+        let value = try nextNumber(as: UInt32.self)
+        expressions += [.meta(NFT_META_MARK), .mask(mask.bytesInMemory), .compare(value.bytesInMemory)]
+    }
+
+    private mutating func translateAddress(_ field: PacketField) throws {
+        // Only IPv6 has no checksum of its own to update.
+        if family == .v6, skip("set") {
+            expressions += [.constant(try nextAddress()), .store(field, checksum: .pseudoHeader)]
+            return
+        }
+        expressions.append(.load(field))
+        if skip("&") { expressions.append(.mask(try nextAddress())) }
+        if words.first?.hasPrefix("@") == true {
+            expressions.append(.isElement(of: try nextWord().dropFirst()))
+            return
+        }
+        let relation = nextRelation()
+        guard words.first?.contains("/") == true else {
+            expressions.append(.compare(try nextAddress(), relation))
+            return
+        }
+        let block = try AnyIPBlock(parsing: try nextWord())
+        if block.prefixLength < family.bitWidth {
+            expressions.append(.mask(family.mask(block.prefixLength).networkBytes))
+        }
+        expressions.append(.compare(block.base.networkBytes, relation))
+    }
+
+    private mutating func translateUDP() throws {
+        if !isUDP { expressions += Self.isProtocol(IPPROTO_UDP) }
+        isUDP = true
+        // RFC 768.
+        guard let offset = ["sport": 0, "dport": 2, "checksum": 6][try nextWord()] else { throw UnknownWord() }
+        try translateNumber(in: .transport(offset: offset, length: 2), checksum: .udp)
+    }
+
+    /// `@th,OFFSET,LENGTH`, in bits.
+    private mutating func translateRawField(_ word: Substring) throws {
+        let bits = word.split(separator: ",").compactMap { Int($0) }
+        guard word.hasPrefix("@th,"), bits.count == 2, bits.allSatisfy({ $0.isMultiple(of: 8) }) else {
+            throw UnknownWord()
+        }
+        try translateNumber(in: .transport(offset: bits[0] / 8, length: bits[1] / 8), checksum: .unchanged)
+    }
+
+    private mutating func translateNumber(in field: PacketField, checksum: RuleExpression.Checksum) throws {
+        if skip("set") {
+            expressions += [.constant(try nextNumber(length: field.length)), .store(field, checksum: checksum)]
+        } else {
+            let relation = nextRelation()
+            expressions += [.load(field), .compare(try nextNumber(length: field.length), relation)]
+        }
+    }
+
+    // MARK: Words
+
+    /// Consumes these words if they come next.
+    private mutating func skip(_ phrase: String) -> Bool {
+        guard let first = words.first, phrase.hasPrefix(first) else { return false }
+        let wanted = phrase.split(separator: " ")
+        guard words.starts(with: wanted) else { return false }
+        words.removeFirst(wanted.count)
+        return true
+    }
+
+    private mutating func nextWord() throws -> Substring {
+        guard let word = words.popFirst() else { throw UnknownWord() }
+        return word
+    }
+
+    private mutating func nextRelation() -> nft_cmp_ops { skip("!=") ? NFT_CMP_NEQ : NFT_CMP_EQ }
+
+    private mutating func nextQuoted() throws -> Substring {
+        let word = try nextWord()
+        guard word.count > 2, word.hasPrefix("\""), word.hasSuffix("\"") else { throw UnknownWord() }
+        return word.dropFirst().dropLast()
+    }
+
+    private mutating func nextAddress() throws -> [UInt8] { try AnyIPAddress(parsing: try nextWord()).networkBytes }
+
+    private mutating func nextNumber<Number: FixedWidthInteger>(as _: Number.Type) throws -> Number {
+        let word = try nextWord()
+        guard let number = word.hasPrefix("0x") ? Number(word.dropFirst(2), radix: 16) : Number(word) else {
+            throw UnknownWord()
+        }
+        return number
+    }
+
+    /// In network byte order, with up to eight bytes.
+    private mutating func nextNumber(length: Int) throws -> [UInt8] {
+        guard (1...8).contains(length) else { throw UnknownWord() }
+        return try nextNumber(as: UInt64.self).bigEndian.bytesInMemory.suffix(length)
+    }
+}

@@ -1,0 +1,152 @@
+package import Addressing
+internal import CNetlink
+internal import Glibc
+
+/// The contents of an nftables table, which are written over netlink in one transaction. This needs no nft.
+package struct TableDraft {
+    /// A part of the table that the kernel may refuse.
+    package enum Part: Hashable, Sendable {
+        case counters
+        case chain(String)
+        /// In nft's syntax.
+        case rule(String)
+    }
+
+    package struct Failure: Error, CustomStringConvertible {
+        package let cause: NetlinkError
+        /// Nil if no single part is at fault.
+        package var part: Part?
+
+        /// Whether the kernel lacks a module, or was built without it.
+        package var isUnsupported: Bool { [ENOENT, EOPNOTSUPP].contains(cause.code) }
+        package var description: String { cause.description }
+    }
+
+    private let table: FirewallTable
+    private var requests: [(request: TableRequest, part: Part?)] = []
+
+    /// An attribute holds less than 64 KiB.
+    private static let mostElements = 512
+    /// NF_INET_* (linux/netfilter.h).
+    private static let hooks = ["prerouting", "input", "forward", "output", "postrouting"]
+    /// nft(8), "Standard priority names".
+    private static let priorities = [
+        "raw": -300, "mangle": -150, "dstnat": -100, "filter": 0, "security": 50, "srcnat": 100,
+    ]
+
+    /// - Parameter replaces: whether the table exists and its contents are removed.
+    package init(_ table: FirewallTable, replaces: Bool) {
+        self.table = table
+        if replaces { add(NFT_MSG_DELTABLE, []) }
+        add(NFT_MSG_NEWTABLE, [])
+    }
+
+    package mutating func addCounter(_ name: String) {
+        add(
+            NFT_MSG_NEWOBJ,
+            [.text(NFTA_OBJ_NAME, name), .number(NFTA_OBJ_TYPE, NFT_OBJECT_COUNTER), .nested(NFTA_OBJ_DATA, [])],
+            as: .counters)
+    }
+
+    package mutating func addSet(_ name: String, of addresses: [AnyIPAddress], in family: IPFamily) {
+        // The kernel stores the type only for nft, whose TYPE_IPADDR is 7 and TYPE_IP6ADDR 8.
+        add(
+            NFT_MSG_NEWSET,
+            [
+                .text(NFTA_SET_NAME, name), .number(NFTA_SET_KEY_TYPE, family == .v4 ? 7 : 8),
+                .number(NFTA_SET_KEY_LEN, family.bitWidth / 8), .number(NFTA_SET_ID, requests.count),
+            ])
+        for start in stride(from: 0, to: addresses.count, by: Self.mostElements) {
+            let elements = addresses[start...].prefix(Self.mostElements).map { [$0] }
+            add(NFT_MSG_NEWSETELEM, TableAttribute.elements(elements, of: name))
+        }
+    }
+
+    /// - Parameter hook: as in nft, such as "filter hook input priority filter - 10". Nil for a chain to which others
+    ///   lead.
+    package mutating func addChain(_ name: String, hook: String?) throws(Failure) {
+        var attributes: [TableAttribute] = [.text(NFTA_CHAIN_NAME, name)]
+        if let hook {
+            let words = hook.split(separator: " ").map(String.init)
+            guard words.count >= 5, let number = Self.hooks.firstIndex(of: words[2]),
+                let priority = Self.priorities[words[4]], let offset = words.count == 5 ? 0 : Int(words[5...].joined())
+            else { throw untranslatable(hook) }
+            let place: [TableAttribute] = [
+                .number(NFTA_HOOK_HOOKNUM, number), .number(NFTA_HOOK_PRIORITY, priority + offset),
+            ]
+            attributes += [.text(NFTA_CHAIN_TYPE, words[0]), .nested(NFTA_CHAIN_HOOK, place)]
+        }
+        add(NFT_MSG_NEWCHAIN, attributes, as: .chain(name))
+    }
+
+    /// - Parameter rule: in the part of nft's syntax that `RuleTranslator` knows.
+    package mutating func addRule(_ rule: String, to chain: String, comment: String) throws(Failure) {
+        guard let family = IPFamily.allCases.first(where: { $0.number == table.family }),
+            let expressions = RuleTranslator.translate(rule, in: family)
+        else { throw untranslatable(rule) }
+        addRule(expressions, to: chain, comment: comment, as: .rule(rule))
+    }
+
+    mutating func addRule(_ expressions: [RuleExpression], to chain: String, comment: String, as part: Part? = nil) {
+        // Type, length and text (libnftnl's NFTNL_UDATA_RULE_COMMENT).
+        let text = comment.utf8.prefix(127) + [0]
+        add(
+            NFT_MSG_NEWRULE,
+            [
+                .text(NFTA_RULE_CHAIN, chain), .nested(NFTA_RULE_EXPRESSIONS, expressions.map(\.attribute)),
+                .bytes(NFTA_RULE_USERDATA, [0, UInt8(text.count)] + text),
+            ], as: part)
+    }
+
+    /// The kernel takes all of the table or nothing.
+    package func write() throws(Failure) {
+        let refusal: (request: Int?, error: NetlinkError)?
+        do {
+            var socket = try NetlinkSocket(family: NETLINK_NETFILTER)
+            refusal = try socket.transact(operation, requests.map(\.request), family: table.family)
+        } catch {
+            throw Failure(cause: error)
+        }
+        if let refusal { throw Failure(cause: refusal.error, part: refusal.request.flatMap { requests[$0].part }) }
+    }
+
+    private var operation: String { "write the table \(table.name)" }
+
+    private mutating func add(_ kind: nf_tables_msg_types, _ attributes: [TableAttribute], as part: Part? = nil) {
+        requests.append((TableRequest(kind, table: table.name, attributes), part))
+    }
+
+    private func untranslatable(_ text: String) -> Failure {
+        Failure(cause: NetlinkError(operation: operation, code: EINVAL, kernelText: "only nft understands `\(text)`"))
+    }
+}
+
+/// One change of a table.
+struct TableRequest {
+    let type: Int
+    let flags: Int32
+    let attributes: [TableAttribute]
+
+    init(_ kind: nf_tables_msg_types, table: String, _ attributes: [TableAttribute]) {
+        type = kind.type
+        // In a request to delete, these bits mean something else.
+        flags = [NFT_MSG_DELTABLE, NFT_MSG_DELSETELEM].contains(kind) ? 0 : NLM_F_CREATE | NLM_F_APPEND
+        // Attribute 1 names the table in each kind of request.
+        self.attributes = [.text(NFTA_TABLE_NAME, table)] + attributes
+    }
+
+    /// At least the bytes of its message.
+    var size: Int { attributes.reduce(32) { $0 + 8 + $1.value.count } }
+}
+
+extension TableAttribute {
+    static func elements(_ elements: [[AnyIPAddress]], of set: String) -> [Self] {
+        let keys = elements.map { nested(NFTA_LIST_ELEM, [data(NFTA_SET_ELEM_KEY, $0.flatMap(\.networkBytes))]) }
+        return [text(NFTA_SET_ELEM_LIST_SET, set), nested(NFTA_SET_ELEM_LIST_ELEMENTS, keys)]
+    }
+}
+
+extension nf_tables_msg_types {
+    /// The type in a message's header.
+    var type: Int { Int(NFNL_SUBSYS_NFTABLES) << 8 | Int(rawValue) }
+}

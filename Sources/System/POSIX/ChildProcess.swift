@@ -10,6 +10,20 @@ package struct ChildProcess: ~Copyable {
         case killed(signal: Int32)
         /// It exceeded its time limit and was killed.
         case tooLong
+
+        /// It wrote more than 8 MiB, so its output is incomplete. The kernel uses this signal for too large a file.
+        package static let tooMuchOutput = End.killed(signal: SIGXFSZ)
+
+        /// What happened, after the program's name: "did not end within 5 s". Nil if it exited by itself.
+        /// - Parameter limit: the time that it was given.
+        package func interruption(after limit: Duration) -> String? {
+            switch self {
+            case .exited: nil
+            case .tooLong: "did not end within \(limit.components.seconds) s"
+            case .tooMuchOutput: "wrote more than \(ChildProcess.longestOutput >> 20) MiB"
+            case .killed(let signal): "was ended by signal \(signal) (\(String(cString: strsignal(signal))))"
+            }
+        }
     }
 
     private static let longestOutput = 8 << 20
@@ -78,13 +92,13 @@ package struct ChildProcess: ~Copyable {
         return String(decoding: bytes.prefix(max(0, length)), as: UTF8.self)
     }
 
-    /// Collects the program's output until it ends, the deadline passes, or there are 8 MiB.
+    /// Collects the program's output until it ends, the deadline passes, or it exceeds 8 MiB.
     /// - Returns: whether the program has ended.
     package mutating func wait(until deadline: ContinuousClock.Instant) -> Bool {
         // Linux before 5.3 has no descriptor that signals the end of a process, so this checks at growing intervals.
         // Most programs close their output as they end, which cuts the interval short.
         var interval = Duration.milliseconds(1)
-        while bytes.count < Self.longestOutput {
+        while bytes.count <= Self.longestOutput {
             // Checked before the output, so that the last of it is not missed.
             let hadEnded = hasEnded
             let pause = hadEnded ? .zero : min(interval, max(.zero, deadline - .now))
@@ -120,6 +134,7 @@ package struct ChildProcess: ~Copyable {
         var status: Int32 = 0
         while waitpid(pid, &status, 0) < 0, errno == EINTR {}
         isReaped = true
+        if bytes.count > Self.longestOutput { return .tooMuchOutput }
         if isRunning { return .tooLong }
         let signal = status & 0x7f
         return signal == 0 ? .exited(status: status >> 8 & 0xff) : .killed(signal: signal)

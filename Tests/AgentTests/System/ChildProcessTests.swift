@@ -17,6 +17,16 @@ import Testing
         #expect(hasEnded && end == .exited(status: 3) && text == "answer\n")
     }
 
+    @Test(
+        arguments: [
+            ("kill -SEGV $$", "was ended by signal 11 (Segmentation fault)"), ("yes", "wrote more than 8 MiB"),
+            ("head -c 8388609 /dev/zero", "wrote more than 8 MiB"), ("head -c 8388608 /dev/zero", nil), ("exit 1", nil),
+        ] as [(String, String?)])
+    func `a crash and too much output are neither a timeout nor a success`(script: String, words: String?) throws {
+        let end = try ChildProcess.run(["sh", "-c", "ulimit -c 0; " + script], limit: .seconds(60)).end
+        #expect(end.interruption(after: .seconds(60)) == words)
+    }
+
     @Test func `a program that exceeds its limit is killed`() throws {
         #expect(try ChildProcess.run(["sleep", "600"], limit: .milliseconds(100)).end == .tooLong)
     }

@@ -345,7 +345,7 @@ extension Integration {
             let finding = try #require(report.finding("versions-differ"), "\(report)")
             #expect(finding.what.contains("0.0.1 on"))
             try await lab.administrator.carryOut(finding.fix)
-            #expect(lab.administrator.calls == ["apt-get install --only-upgrade felt"])
+            #expect(lab.administrator.calls == ["apt-get install ./felt_*.deb"])
         }
 
         // MARK: Unknown peers

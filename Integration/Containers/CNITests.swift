@@ -126,6 +126,31 @@ extension Integration {
             }
         }
 
+        @Test func `doctor finds what keeps the plugins from connecting a container`() async throws {
+            let lab = try Lab(nodes: 1)
+            let node = lab.nodes[0]
+            let machine = try await Machine(node)
+            let plugins = CNIPlugins(node: node, path: "\(node.folder)/etc/cni/net.d/10-felt.conflist")
+            node.options.extra = ["--cni-conf", plugins.path]
+            try await node.bringUp()
+            func findings(plugins folder: String = CNIPlugins.folder) throws -> [DoctorReport.Finding] {
+                let run = try machine.run(["leasectl", "doctor", "-o", "json"], environment: ["CNI_PATH": folder])
+                let report: DoctorReport = try node.leasectl.decode(run)
+                return report.findings.filter { $0.id.hasPrefix("cni-") }
+            }
+            #expect(try findings().isEmpty)
+            #expect(try findings(plugins: node.folder).map(\.id) == ["cni-plugin-missing"])
+
+            try writeText(readText(plugins.path).replacing("0.4.0", with: "9.0.0"), to: plugins.path, mode: 0o644)
+            let container = try lab.addNamespace("container")
+            #expect(throws: LabError.self) { try plugins.add(container) }
+            let finding = try #require(try findings().first)
+            #expect(finding.id == "cni-version")
+            try machine.mustRun(["sh", "-euc", finding.fix])
+            #expect(try findings().isEmpty)
+            #expect(try plugins.add(container).ping("\(node.subnetEnv().gateway)").succeeded)
+        }
+
         /// flannel's own plugin, which Debian does not package, reads the variables under these names and requires the
         /// first three (flannel-io/cni-plugin, flannel.go: loadFlannelSubnetEnv).
         @Test(arguments: [[], ["--ip-masq"]])

@@ -13,15 +13,17 @@ final class ContainerRuntime {
     private var daemon: BackgroundProcess?
 
     /// Incus stands in for LXD if FELT_RUNTIMES has it.
-    private var name: String {
-        let hasIncus = getenv("FELT_RUNTIMES").map { fileExists(String(cString: $0) + "/incus") } == true
-        return kind == .lxd && hasIncus ? "incus" : kind.rawValue
-    }
+    private var name: String { kind == .lxd && otherProgram("incus") != nil ? "incus" : kind.rawValue }
+
+    /// podman 3 uses CNI, and cannot give an address to a container that exists.
+    let isPodman3: Bool
 
     private var program: String { name == "lxd" ? "lxc" : name }
 
     init(_ kind: Kind, on node: Node) async throws {
         self.kind = kind
+        let podman = kind == .podman ? otherProgram("podman") : nil
+        isPodman3 = try podman.map { try Command.mustRun([$0, "--version"]).output.contains("version 3.") } ?? false
         machine = try await Machine(node)
         folder = "\(node.folder)/containers"
         try makeFolder(folder)
@@ -80,7 +82,11 @@ final class ContainerRuntime {
             try RootFolder.archive(root, to: "\(folder)/image.tar")
             try mustRun(["import", "\(folder)/image.tar", "busybox"])
         case .podman:
-            // Small limits and runc, because the machine that runs the tests may itself be a container.
+            let network =
+                isPodman3
+                ? #"cni_plugin_dirs = ["\#(CNIPlugins.folder)"]"# : #"network_config_dir = "/etc/containers/networks""#
+            // Small limits and runc, because the machine that runs the tests may itself be a container. Locks
+            // in files, because /dev/shm outlasts the lab's reboots.
             try writeText(
                 """
                 [containers]
@@ -89,8 +95,9 @@ final class ContainerRuntime {
                 cgroup_manager = "cgroupfs"
                 events_logger = "file"
                 runtime = "runc"
+                lock_type = "file"
                 [network]
-                network_config_dir = "/etc/containers/networks"
+                \(network)
 
                 """, to: "\(folder)/containers.conf", mode: 0o644)
             try writeText(
@@ -111,7 +118,8 @@ final class ContainerRuntime {
             let bound =
                 "#!/bin/sh\n[ $1 = bound ] || exit 0\nip address add $ip/$mask dev eth0\nip route add default via $router\n"
             try writeText(bound, to: "\(root)/bin/bound", mode: 0o755)
-            let metadata = "architecture: x86_64\ncreation_date: 1700000000\n"
+            let architecture = try Command.mustRun(["uname", "--machine"]).lines.joined()
+            let metadata = "architecture: \(architecture)\ncreation_date: 1700000000\n"
             try writeText(metadata, to: "\(folder)/image/metadata.yaml")
             try RootFolder.archive("\(folder)/image", to: "\(folder)/image.tar")
             try mustRun(["storage", "create", "default", "dir"])
@@ -197,7 +205,7 @@ final class ContainerRuntime {
 
     /// A finding of doctor on this machine.
     func finding(_ id: String) throws -> DoctorReport.Finding? {
-        let run = try machine.run(["leasectl", "doctor", "-o", "json"])
+        let run = try machine.run(["leasectl", "doctor", "-o", "json"], environment: environment)
         return try JSONDecoder().decode(DoctorReport.self, from: Data(run.output.utf8)).finding(id)
     }
 

@@ -27,7 +27,7 @@ extension Integration {
             case (.lxd, .ufw): try run("ufw allow in on felt0")
             case (.lxd, .firewalld):
                 try run("firewall-cmd --permanent --zone=trusted --change-interface=felt0; firewall-cmd --reload")
-            case (_, .ufw): try run("ufw allow in on podman1 to any port 53")
+            case (_, .ufw): try run("ufw allow in on \(runtime.isPodman3 ? "cni-" : "")podman1 to any port 53")
             case (_, .firewalld): break
             }
             try runtime.startContainer("web")

@@ -127,13 +127,22 @@ extension Integration {
                         "sh", "-euc", String(advice).replacing("restart", with: "restart --force"),
                     ])
                 }
+                if runtime.isPodman3 {
+                    #expect(changed.errors.contains("new addresses for"), "\(changed)")
+                    #expect(changed.errors.contains("recreate fixed, off") == (subnet == 9), "\(changed)")
+                    for name in names {
+                        #expect(try await runtime.address(of: name).hasPrefix("10.244.\(subnet)."))
+                        #expect(try runtime.run(in: name, ["ip", "link"]).output.contains("mtu 1400"))
+                    }
+                    continue
+                }
                 for (name, address) in zip(names, before) {
                     #expect(try await runtime.address(of: name) == address.replacing(".7.", with: ".\(subnet)."))
                 }
                 let links = try runtime.run(in: "fixed", ["ip", "link"]).output
                 #expect(links.contains(mac) && links.contains("mtu 1400"))
             }
-            guard kind != .lxd else { return }
+            guard kind != .lxd, !runtime.isPodman3 else { return }
             try runtime.mustRun(["start", "off"])
             #expect(try await runtime.address(of: "off") == "10.244.9.88")
         }

@@ -1,10 +1,17 @@
 internal import ControlAPI
 internal import FoundationEssentials
+internal import Glibc
+
+/// The path of a program in FELT_RUNTIMES, a folder with older or newer programs than Debian's. Nil if it is not there.
+func otherProgram(_ name: String) -> String? {
+    getenv("FELT_RUNTIMES").map { "\(String(cString: $0))/\(name)" }.flatMap { fileExists($0) ? $0 : nil }
+}
 
 /// Calls Debian's CNI plugins as a container runtime does: the plugins of a configuration list run in order, each with
 /// the result of the previous one (CNI specification 1.0, section 3).
 struct CNIPlugins {
-    static let folder = "/usr/lib/cni"
+    /// Debian's plugins, unless FELT_RUNTIMES has others.
+    static let folder = otherProgram("cni") ?? "/usr/lib/cni"
 
     let node: Node
     /// The path of the configuration list.

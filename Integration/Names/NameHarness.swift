@@ -58,9 +58,11 @@ extension Lab {
 }
 
 extension Node {
+    /// As in felt-dns.service, root keeps only the capabilities to become another user.
     func serveNames() throws -> BackgroundProcess {
-        try BackgroundProcess(
-            namespace.inside([Binaries.path("leasectl"), "--socket", leasectl.socket, "names", "serve"]),
+        let confined = ["setpriv", "--bounding-set=-all,+setuid,+setgid"]
+        return try BackgroundProcess(
+            namespace.inside(confined + [Binaries.path("leasectl"), "--socket", leasectl.socket, "names", "serve"]),
             log: "\(folder)/names.log")
     }
 

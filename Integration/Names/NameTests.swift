@@ -185,11 +185,11 @@ extension Integration {
                     $0.ids.filter { $0.hasPrefix("names-") } == ids
                 }
             }
-            try writeText("#!/bin/sh\necho Dnsmasq version 2.86\n", to: "\(lab.folder)/dnsmasq", mode: 0o755)
+            try writeText("#!/bin/sh\necho Dnsmasq version 2.80\n", to: "\(lab.folder)/dnsmasq", mode: 0o755)
             let old = ["PATH": "\(lab.folder):/usr/sbin:/usr/bin"]
             try await expect("names-no-dnsmasq", environment: old)
             #expect(
-                try node.leasectl.run(["names", "serve"], environment: old).errors.contains("2.86 is too old; install"))
+                try node.leasectl.run(["names", "serve"], environment: old).errors.contains("2.80 is too old; install"))
             try lab.nodes[1].publish("db")
             try await expect("names-unanswered")
             let server = try node.serveNames()

@@ -54,6 +54,19 @@ extension Integration {
                 try await peer.expectNames("db", "web")
                 try runtime.mustRun(["kill", "app"])
             }
+            if kind == .lxd {
+                // Each snapshot repeats the configuration. Together they exceed what one answer may hold.
+                let program = otherProgram("incus") == nil ? "lxc" : "incus"
+                let script = """
+                    head -c 1000000 /dev/zero | tr '\\0' x | \(program) config set web user.notes -
+                    for i in 1 2 3 4; do \(program) \(program == "lxc" ? "snapshot" : "snapshot create") web; done
+                    test $(\(program) query '/1.0/instances?recursion=2' | wc -c) -gt \(8 << 20)
+                    """
+                try runtime.machine.mustRun(["sh", "-euc", script])
+                try runtime.startContainer("till")
+                try await peer.expectNames("db", "web", "till")
+                try runtime.mustRun(["stop", "--force", "till"])
+            }
             if kind == .podman {
                 try runtime.mustRun([
                     "pod", "create", "--name=till", "--network=felt", "--infra-image=busybox",

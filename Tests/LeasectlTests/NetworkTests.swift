@@ -40,6 +40,12 @@ import Testing
     }
 
     private static let noNetwork = "'network inspect') echo 'Error: No such network: felt' >&2; exit 1;;"
+    /// A network that leasectl has made for the subnet 10.244.N.0/24.
+    private static func network(_ subnet: Int, options: String = "") -> String {
+        let labels = #"{"felt.lease": "10.244.\#(subnet).1/24 mtu 1450 nat false"}"#
+        return #"'network inspect') echo '[{"Labels": \#(labels), "Options": {\#(options)}}]';;"#
+    }
+
     private static let withNftables = #"info*) echo '{"FirewallBackend":{"Driver":"nftables"}}';;"#
 
     @Test func `if Docker writes nftables rules, the network is opened for peers, and --print changes nothing`()
@@ -54,11 +60,30 @@ import Testing
         #expect(try run(["--print"]).output.contains("gateway_mode") == false)
     }
 
+    @Test(arguments: [false, true], [false, true])
+    func `the network is made anew if Docker has changed its firewall backend`(hadNftables: Bool, hasNftables: Bool)
+        throws
+    {
+        let mode = hadNftables ? #""com.docker.network.bridge.gateway_mode_ipv4": "nat-unprotected""# : ""
+        try docker(Self.network(7, options: mode) + (hasNftables ? Self.withNftables : ""))
+        let fitted = try run([])
+        #expect(fitted.output.contains(hadNftables == hasNftables ? " unchanged" : " changed"), "\(fitted)")
+        #expect(read("calls").contains("network create") == (hadNftables != hasNftables))
+        #expect(read("calls").contains("nat-unprotected") == (hasNftables && !hadNftables))
+    }
+
+    @Test(arguments: [("kill -KILL $$", "was ended by signal 9"), ("yes", "its answer is too large")])
+    func `a runtime that crashes or answers without end is not called slow`(script: String, words: String) throws {
+        try docker("*) \(script);;")
+        let failed = try run([])
+        #expect(failed.status == 5 && failed.errors.contains(words), "\(failed)")
+    }
+
     @Test func `a network that leasectl did not make is left alone`() throws {
-        try docker("'network inspect') echo;;")
+        try docker(#"'network inspect') echo '[{"Labels": {}}]';;"#)
         let refused = try run([])
         #expect(refused.status == 5 && refused.errors.contains("that leasectl did not make"), "\(refused)")
-        #expect(read("calls").split(separator: "\n").count == 1)
+        #expect(read("calls").hasSuffix("network inspect felt\n"))
     }
 
     @Test func `a runtime that is missing or does not answer is reported by name`() throws {
@@ -85,7 +110,7 @@ import Testing
     @Test func `if the new network cannot be made, the remaining commands are shown`() throws {
         try docker(
             """
-            'network inspect') echo '10.244.9.1/24 mtu 1450 nat false';;
+            \(Self.network(9))
             'ps --all') echo web;;
             'inspect --format') echo 0123456789ab www;;
             info*) echo '{}';;
@@ -100,7 +125,7 @@ import Testing
         try docker("\(Self.noNetwork)\ninfo*) echo '{}';;\n'network connect') echo 'busy' >&2; exit 1;;")
         let busy = try run([])
         #expect(busy.status == 5 && busy.errors.contains("web is without a network: busy"), "\(busy)")
-        try docker("'network inspect') echo '10.244.7.1/24 mtu 1450 nat false';;\ninfo*) echo '{}';;")
+        try docker("\(Self.network(7))\ninfo*) echo '{}';;")
         let finished = try run([])
         #expect(finished.status == 0 && finished.errors.contains("new addresses for web"), "\(finished)")
         #expect(read("calls").hasSuffix("network connect --alias www felt web\n"))
@@ -108,7 +133,7 @@ import Testing
     }
 
     private static let former =
-        "'network inspect') echo '10.244.9.1/24 mtu 1450 nat false';;\n'ps --all') echo web;;\n"
+        "\(network(9))\n'ps --all') echo web;;\n"
         + "'inspect --format') echo 0123456789ab;;\ninfo*) echo '{}';;\n"
 
     @Test func `a container that ends again and again is stopped while its network changes`() throws {
@@ -126,7 +151,7 @@ import Testing
             Self.former + "'network connect') echo 'could not find a network matching network mode 12ab' >&2; exit 1;;")
         let moved = try run([])
         #expect(moved.status == 5 && moved.errors.contains("recreate web"), "\(moved)")
-        try docker("'network inspect') echo '10.244.7.1/24 mtu 1450 nat false';;\ninfo*) echo '{}';;")
+        try docker("\(Self.network(7))\ninfo*) echo '{}';;")
         #expect(try run([]).status == 0)
     }
 

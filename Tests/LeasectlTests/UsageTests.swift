@@ -42,7 +42,7 @@ import Testing
     @Test func `this list has every existing command`() {
         var found: [String] = []
         for command in Leasectl.configuration.subcommands where command.configuration.shouldDisplay {
-            let inner = command.configuration.subcommands
+            let inner = command.configuration.subcommands.filter { $0.configuration.shouldDisplay }
             let name = command._commandName
             found += inner.isEmpty ? [name] : inner.map { "\(name) \($0._commandName)" }
         }

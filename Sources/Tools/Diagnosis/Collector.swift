@@ -62,6 +62,7 @@ package struct Collector {
         readKernel(&facts, underlay: wanted?.underlay)
         facts.pools = files.containerPools()
         readManagers(&facts)
+        readPrograms(&facts)
         progress("checking \(facts.store.path)")
         readStore(&facts)
         if facts.store.isReadable, let own = facts.ownSubnet,
@@ -125,6 +126,19 @@ package struct Collector {
             return try StoredCluster(database: database).dataplane(of: instance)
         }
         return try connect().call(ControlMethods.dataplane, LeaseSelection())
+    }
+
+    private func readPrograms(_ facts: inout Facts) {
+        facts.packages = files.packageManager ?? HostFiles().packageManager ?? .unknown
+        // `NameFacts` has dnsmasq.
+        var used: [Requirement] = [.linux, .nft]
+        if files.exists("/run/systemd/system") { used.append(.systemd) }
+        // No other runtime is asked: on Ubuntu, `lxc` installs LXD.
+        if facts.store.isReadable, let made = MadeNetwork(beside: database) {
+            used += [Requirement(rawValue: made.runtime)].compactMap(\.self)
+        }
+        for program in used { facts.versions[program] = program.installed }
+        if let own = facts.ownSubnet { facts.cni = CNIFacts.all(for: own, addresses: facts.addresses, in: files) }
     }
 
     /// Finds, for each network manager, the first of our devices that it would change.
@@ -427,9 +441,11 @@ package struct Collector {
             if !facts.idleBridges.isEmpty { facts.cutContainers = probe.unrouted() }
             guard facts.cutContainers.isEmpty else { return nil }
             facts.lost = try probe.lost()
-            if !facts.lost.isEmpty, let (_, rules) = try? ChildProcess.run(["ip", "rule"], limit: .seconds(5)) {
+            if !facts.lost.isEmpty, let run = try? ChildProcess.run(["ip", "rule"], limit: .seconds(5)),
+                run.end == .exited(status: 0)
+            {
                 let own = ["0:", "32766:", "32767:"]
-                let lines = rules.split(separator: "\n").map { $0.split(whereSeparator: \.isWhitespace) }
+                let lines = run.output.split(separator: "\n").map { $0.split(whereSeparator: \.isWhitespace) }
                 facts.routingRules = lines.map { $0.joined(separator: " ") }.filter { rule in
                     !own.contains { rule.hasPrefix($0) }
                 }

@@ -16,7 +16,7 @@ package enum Diagnosis {
     /// In the order in which a person should read the findings: the ones that explain most come first.
     private static let checks: [Check] = [
         one(DaemonChecks.down), one(DaemonChecks.notReady), one(DaemonChecks.separated), one(DaemonChecks.alone),
-        one(MachineChecks.clock),
+        one(MachineChecks.clock), ProgramChecks.versions, ProgramChecks.cni,
         one(StoreChecks.unreadable), one(StoreChecks.damaged), one(StoreChecks.unwritable), one(StoreChecks.slow),
         one(StoreChecks.busy), one(DaemonChecks.unenforced), DaemonChecks.undoneRemovals,
         one(ClusterChecks.unknownKey), one(ClusterChecks.fullTable), ClusterChecks.names, ClusterChecks.fingerprints,
@@ -123,6 +123,10 @@ package struct Facts: Sendable {
     var daemonProblem: String?
     var status: StatusInfo?
     var names: NameFacts?
+    var packages = PackageManager.unknown
+    /// The programs that this node uses, as far as they name a version.
+    var versions: [Requirement: ProgramVersion] = [:]
+    var cni: [CNIFacts] = []
     /// The increase of the daemon's counters while doctor ran.
     var counted: [String: UInt64] = [:]
     var network: IPv4Block?
@@ -224,6 +228,8 @@ struct AddressPool {
     var file: String?
     /// The contents of dockerd's configuration file.
     var settings: JSONValue?
+    /// The name of podman's network. Nil for a pool.
+    var network: String?
     /// Whether `leasectl network` made the network.
     var isOfLeasectl = false
 }

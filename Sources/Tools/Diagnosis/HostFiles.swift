@@ -28,6 +28,11 @@ package struct HostFiles: Sendable {
         return found.sorted { $0.key < $1.key }.map(\.value)
     }
 
+    /// Nil if the machine does not name its distribution.
+    var packageManager: PackageManager? {
+        (text("/etc/os-release") ?? text("/usr/lib/os-release")).map(PackageManager.init(osRelease:))
+    }
+
     // MARK: udev and systemd-networkd
 
     /// In the reverse order of systemd.link(5), so that later folders hide earlier ones.
@@ -150,27 +155,49 @@ package struct HostFiles: Sendable {
     /// What else gives containers addresses of a subnet, perhaps without a bridge yet, and how to end that. Docker's
     /// networks always have a bridge.
     package func otherUse(of subnet: IPv4Block) -> String? {
-        for path in paths(in: [Self.podmanNetworks], suffix: ".json") {
-            guard case .array(let subnets)? = json(path)?["subnets"] else { continue }
-            if subnets.contains(where: { Self.block($0["subnet"])?.overlaps(subnet) == true }) {
-                let name = path.dropFirst(Self.podmanNetworks.utf8.count + 1).dropLast(5)
-                return
-                    "podman's network \(name) has a part of \(subnet): run `podman network rm \(String(name).asShellWord)` first"
-            }
+        if let name = podmanNetworks().first(where: { $0.block.overlaps(subnet) })?.network {
+            return "podman's network \(name) has a part of \(subnet): run `podman network rm \(name.asShellWord)` first"
         }
-        let files = paths(in: ["/etc/cni/net.d"], suffix: ".conflist")
-        return files.first { text($0)?.contains("\"\(subnet)\"") == true }.map {
-            "\($0) gives \(subnet) to the containers of CNI: start feltd without --cni-conf and remove the file first"
+        return cniNetworks().first { $0.blocks.contains(subnet) }.map {
+            "\($0.path) gives \(subnet) to the containers of CNI: start feltd without --cni-conf and remove the file first"
         }
     }
 
-    private static let podmanNetworks = "/etc/containers/networks"
+    /// The CNI configurations in the folders of containerd, CRI-O, podman and Nomad.
+    func cniNetworks() -> [CNINetwork] {
+        let files = ["/etc/cni/net.d", "/opt/cni/config"].flatMap { paths(in: [$0], suffix: "") }
+        return files.filter { $0.hasSuffix(".conflist") || $0.hasSuffix(".conf") }.compactMap { path in
+            json(path).map { CNINetwork($0, path: path) }
+        }
+    }
+
+    private static let podmanFolder = "/etc/containers/networks"
+
+    /// The subnets of the networks that users have made. podman 3 keeps them as CNI configurations, and so does a later
+    /// release that was installed over it.
+    private func podmanNetworks() -> [AddressPool] {
+        func pools(_ name: String, _ blocks: [IPv4Block], labels: JSONValue?, file: String) -> [AddressPool] {
+            let isOfLeasectl = labels?["felt.lease"] != nil
+            return blocks.map {
+                AddressPool(owner: .podman, block: $0, file: file, network: name, isOfLeasectl: isOfLeasectl)
+            }
+        }
+        let own = paths(in: [Self.podmanFolder], suffix: ".json").flatMap { path in
+            let network = json(path)
+            let name = path.dropFirst(Self.podmanFolder.count + 1).dropLast(".json".count)
+            let blocks = (network?["subnets"]?.elements ?? []).compactMap { Self.block($0["subnet"]) }
+            return pools(String(name), blocks, labels: network?["labels"], file: path)
+        }
+        let ofCNI = cniNetworks().filter { $0.podmanLabels != nil && $0.name != "podman" }
+        return own + ofCNI.flatMap { pools($0.name, $0.blocks, labels: $0.podmanLabels, file: $0.path) }
+    }
 
     /// The blocks from which Docker and podman assign addresses.
     func containerPools() -> [AddressPool] { dockerPools() + podmanPools() }
 
     private func dockerPools() -> [AddressPool] {
-        guard ["/etc/docker", "/usr/bin/dockerd", "/usr/sbin/dockerd"].contains(where: exists) else { return [] }
+        let signs = ["/etc/docker", "/usr/bin/dockerd", "/usr/sbin/dockerd", "/usr/local/bin/dockerd"]
+        guard signs.contains(where: exists) else { return [] }
         let path = "/etc/docker/daemon.json"
         let settings = json(path)
         var blocks = ["bip", "fixed-cidr"].compactMap { Self.block(settings?[$0]) }
@@ -186,16 +213,9 @@ package struct HostFiles: Sendable {
     }
 
     private func podmanPools() -> [AddressPool] {
-        let folder = Self.podmanNetworks
-        guard ["/usr/bin/podman", folder].contains(where: exists) else { return [] }
-        var pools: [AddressPool] = []
-        for path in paths(in: [folder], suffix: ".json") {
-            let network = json(path)
-            guard case .array(let subnets)? = network?["subnets"] else { continue }
-            let isOfLeasectl = network?["labels"]?["felt.lease"] != nil
-            pools += subnets.compactMap { Self.block($0["subnet"]) }
-                .map { AddressPool(owner: .podman, block: $0, file: path, isOfLeasectl: isOfLeasectl) }
-        }
+        let pools = podmanNetworks()
+        let signs = ["/usr/bin/podman", "/usr/local/bin/podman", Self.podmanFolder]
+        guard signs.contains(where: exists) else { return pools }
         // The defaults of containers-common. podman uses the other pools after two thousand networks.
         var settings = [
             "default_subnet": Self.pools(.podman, ["10.88.0.0/16"]),

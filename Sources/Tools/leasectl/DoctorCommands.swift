@@ -296,8 +296,9 @@ struct Bundle: ParsableCommand {
         let command = source.command
         do throws(SystemFailure) {
             if command.count == 1 { return String(decoding: try Files.read(command[0]), as: UTF8.self) }
-            let (end, output) = try ChildProcess.run(command, limit: .seconds(20))
-            return end == .tooLong ? "\(command[0]) did not end in time\n" : output
+            let limit = Duration.seconds(20)
+            let (end, output) = try ChildProcess.run(command, limit: limit)
+            return output + (end.interruption(after: limit).map { "\n\(command[0]) \($0)\n" } ?? "")
         } catch {
             return "\(command[0]): \(error.reason)\n"
         }

@@ -82,6 +82,16 @@ import Testing
         #expect(scratch.text("subnet.env.new") == nil)
     }
 
+    @Test(arguments: ["0.4.0", "1.0.0"])
+    func `the CNI configuration is withdrawn, also that of an earlier release`(version: String) throws {
+        let file = CNIFile(path: "\(scratch.path)/felt.conflist")
+        try file.write(contents())
+        let text = try #require(scratch.text("felt.conflist")).replacing("0.4.0", with: version)
+        try Files.write(Array(text.utf8), to: "\(scratch.path)/felt.conflist")
+        #expect(file.withdraw())
+        #expect(scratch.text("felt.conflist") == nil)
+    }
+
     @Test func `the CNI configuration gives the bridge the leased subnet`() throws {
         let contents = LeaseForRuntimes(
             network: try IPv4Block(parsing: "10.5.0.0/16"), subnet: try IPv4Block(parsing: "10.5.72.0/24"), mtu: 1450,
@@ -93,7 +103,7 @@ import Testing
             Issue.record("\(members)")
             return
         }
-        #expect(members["cniVersion"] == .string("1.0.0") && members["name"] == .string("felt"))
+        #expect(members["cniVersion"] == .string("0.4.0") && members["name"] == .string("felt"))
         #expect(
             bridge["type"] == .string("bridge") && bridge["mtu"] == .number(1450) && bridge["ipMasq"] == .bool(false))
         // Without this the plugin fails once the subnet has changed.

@@ -1,4 +1,5 @@
 package import Addressing
+internal import ControlAPI
 internal import Glibc
 package import POSIX
 
@@ -66,8 +67,8 @@ package struct SubnetFile: Sendable {
     }
 }
 
-/// A CNI network configuration list (CNI specification 1.0) for the bridge, host-local, portmap and loopback plugins.
-/// --cni-conf keeps it in step with the lease.
+/// A CNI network configuration list for the bridge, host-local, portmap and loopback plugins. --cni-conf keeps it in
+/// step with the lease. It follows the specification 0.4.0, because plugins before 1.0 refuse a later one.
 package struct CNIFile: Sendable {
     private let file: RuntimeFile
     /// Each instance has its own bridge.
@@ -82,13 +83,19 @@ package struct CNIFile: Sendable {
 
     /// Removes the file if Felt wrote it.
     /// - Returns: whether it was removed.
-    func withdraw() -> Bool { file.text?.hasPrefix(head) == true && unlink(file.path) == 0 }
+    func withdraw() -> Bool {
+        // Earlier releases wrote 1.0.0.
+        let heads = [head(version: Self.version), head(version: "1.0.0")]
+        return heads.contains { file.text?.hasPrefix($0) == true } && unlink(file.path) == 0
+    }
 
-    /// What all versions of the file begin with.
-    private var head: String {
+    private static let version = Requirement.cni.oldest.description
+
+    /// What the file begins with, whatever the lease.
+    private func head(version: String) -> String {
         """
         {
-          "cniVersion": "1.0.0",
+          "cniVersion": "\(version)",
           "name": "\(instance.name.map { "felt-\($0)" } ?? "felt")",
           "disableCheck": true,
           "plugins": [
@@ -103,7 +110,7 @@ package struct CNIFile: Sendable {
     private func text(of lease: LeaseForRuntimes) -> String {
         let ranges = lease.subnets.map { #"[{ "subnet": "\#($0)" }]"# }.joined(separator: ", ")
         let routes = lease.subnets.map { #"{ "dst": "\#($0.family.unspecified)/0" }"# }.joined(separator: ", ")
-        return head + """
+        return head(version: Self.version) + """
 
                   "isGateway": true,
                   "forceAddress": true,

@@ -30,19 +30,19 @@ enum ClusterChecks {
         return Finding(
             "versions-differ", what: "nodes run different releases: \(words.joined(separator: "; "))",
             why: "This is normal during an upgrade, but new features work only once all nodes have them.",
-            fix: older.map { "ssh \($0.asShellWord) apt-get install --only-upgrade felt" }.joined(separator: "; "))
+            fix: PackageManager.upgradeFelt(on: older))
     }
 
     static func gossipVersions(_ facts: Facts) -> [Finding] {
         (facts.status?.incompatiblePeers ?? []).map { peer in
             let name = facts.members.first { $0.host == peer.address && $0.liveness != .alive }?.node
-            let older = peer.gossipVersion < peer.ownGossipVersion ? "ssh \(peer.address.asShellWord) " : ""
+            let isPeerOlder = peer.gossipVersion < peer.ownGossipVersion
             return Finding(
                 "gossip-version", subject: name ?? peer.address,
                 what: "\(name ?? "the machine") at \(peer.address) uses gossip version \(peer.gossipVersion), "
                     + "and this node version \(peer.ownGossipVersion)",
                 why: "Neither node learns of the other's changes until the older release is upgraded.",
-                fix: "\(older)apt-get install --only-upgrade felt")
+                fix: isPeerOlder ? PackageManager.upgradeFelt(on: [peer.address]) : facts.packages.upgradeFelt)
         }
     }
 

@@ -73,7 +73,7 @@ enum IPv6Checks {
                     "ipv6-bridge", subject: $0, what: "\($0) has no address of this machine's IPv6 subnet",
                     why: "Its containers have only IPv4.",
                     fix:
-                        "leasectl network \($0.hasPrefix("podman") ? "podman" : "docker")   # or their runtime; with CNI, restart the containers"
+                        "leasectl network \($0.isPodmanBridge ? "podman" : "docker")   # or their runtime; with CNI, restart the containers"
                 )
             }
     }

@@ -204,7 +204,7 @@ enum OverlapChecks {
 
     /// The runtime whose network `leasectl network` has probably made with this bridge.
     private static func runtime(of device: String) -> String? {
-        device == "felt0" ? "docker" : device.hasPrefix("podman") ? "podman" : nil
+        device == "felt0" ? "docker" : device.isPodmanBridge ? "podman" : nil
     }
 
     static func pools(_ facts: Facts) -> [Finding] {
@@ -236,8 +236,7 @@ enum OverlapChecks {
                     "overlap-docker", pool.settings == nil ? remedy : nil,
                     fix: "\(remedy.command) && systemctl restart docker")
             }
-            if let file = pool.file, file.hasPrefix("/etc/containers/networks/"), file.hasSuffix(".json") {
-                let name = String(file.dropFirst(25).dropLast(5)).asShellWord
+            if let name = pool.network?.asShellWord {
                 // This node's former subnet, or that of a network that was never removed.
                 if pool.isOfLeasectl {
                     return finding("overlap-podman", nil, fix: "leasectl network podman --name \(name)")
@@ -283,4 +282,9 @@ enum OverlapChecks {
     private static func isForeign(_ block: IPv4Block, _ network: IPv4Block, _ facts: Facts) -> Bool {
         network.contains(block) && facts.ownSubnet?.contains(block) != true
     }
+}
+
+extension String {
+    /// Whether podman gives its bridges such names, with netavark or with CNI.
+    var isPodmanBridge: Bool { hasPrefix("podman") || hasPrefix("cni-podman") }
 }

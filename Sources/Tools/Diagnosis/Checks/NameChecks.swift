@@ -10,7 +10,8 @@ enum NameChecks {
         if let problem = names.dnsmasqProblem {
             return Finding(
                 "names-no-dnsmasq", what: problem, why: why,
-                fix: "apt-get install dnsmasq-base && \(restart)   # 2.89 or later; or give feltd --no-names")
+                fix: facts.packages.install(.dnsmasq, then: restart)
+                    + "   # \(Requirement.dnsmasq.oldest) or later; or give feltd --no-names")
         }
         if let problem = names.status.diversionProblem {
             return Finding(

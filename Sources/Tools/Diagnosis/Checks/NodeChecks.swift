@@ -104,7 +104,7 @@ enum DaemonChecks {
                 "access-unenforced", what: problem,
                 why: "A machine that cannot tell allowed packets from forbidden ones accepts neither.",
                 fix: problem.contains("install nftables")
-                    ? "apt install nftables   # or your system's package of that name"
+                    ? facts.packages.install(.nft)
                     : "journalctl -u feltd -p warning -n 20")
         }
     }
@@ -220,7 +220,7 @@ enum StoreChecks {
             why: "A new lease is not used before it is on disk; a restart loses changes that were not written.",
             fix: store.isReadOnly
                 ? "mount -o remount,rw \"$(findmnt -no TARGET -T \(folder))\""
-                : "df -h \(folder); journalctl --vacuum-size=50M; apt-get clean")
+                : "df -h \(folder); journalctl --vacuum-size=50M" + (facts.packages.clean.map { "; \($0)" } ?? ""))
     }
 
     static func slow(_ facts: Facts) -> Finding? {

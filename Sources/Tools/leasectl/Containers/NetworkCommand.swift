@@ -52,28 +52,33 @@ struct NetworkCommand: ParsableCommand {
         let lease = try LeaseVariables.read(subnetFile ?? options.instance.subnetFile)
         if try compose || isForCompose(lease) { return try writeDefaults(lease) }
         let usual = options.instance.name.map { "felt-\($0)" } ?? (runtime.isLikeDocker ? "felt" : "felt0")
-        let network = RuntimeNetwork(runtime: runtime, name: name ?? usual, lease: lease)
+        let network = try RuntimeNetwork(runtime: runtime, name: name ?? usual, lease: lease)
         var result = Result(
             runtime: runtime.rawValue, network: network.name, subnet: "\(lease.subnet)",
-            ipv6Subnet: lease.ipv6Subnet?.description)
+            ipv6Subnet: network.ipv6Subnet?.description)
+        if let podman = network.oldPodman, lease.ipv6Subnet != nil {
+            Console.note("the containers get only IPv4: podman \(podman) takes one subnet; install podman 4 or later")
+        }
         let unconnected = UnconnectedContainers(
             path: Files.parent(of: options.database) + "/unconnected-\(runtime.rawValue)-\(network.name)")
         // Left by an earlier run that failed.
         var containers = unconnected.containers
         var steps: [RuntimeNetwork.Step]
         var (outdated, keepsSubnet): ([AttachedContainer], Bool) = ([], false)
+        var pinned: [String] = []
         switch try network.presence() {
         case .fitting: steps = network.connecting(containers)
         case .none:
             try lease.checkFree()
             try network.checkBridge()
             result.state = .made
-            steps = network.making(isFirewallOfNftables: try hasNftables()) + network.connecting(containers)
+            steps = network.making() + network.connecting(containers)
         case .outdated(let present, let hasSubnet):
             if !hasSubnet { try lease.checkFree() }
             result.state = .changed
-            keepsSubnet = hasSubnet
-            steps = network.moving(present, isFirewallOfNftables: try hasNftables())
+            keepsSubnet = hasSubnet && network.oldPodman == nil
+            if network.oldPodman != nil, !hasSubnet { pinned = present.filter(\.isFixed).map(\.name).sorted() }
+            steps = network.moving(present)
             if runtime.isLikeDocker {
                 containers.removeAll { container in present.contains { $0.name == container.name } }
                 steps += network.connecting(containers)
@@ -100,6 +105,11 @@ struct NetworkCommand: ParsableCommand {
             result.moved.contains($0.name) && network.restoreMAC(of: $0)
         }
         try show(result, keepsSubnet: keepsSubnet, outdated: outdated)
+        if !pinned.isEmpty {
+            Console.note(
+                "recreate \(pinned.joined(separator: ", ")): at the next start podman 3 asks for the former --ip, and fails"
+            )
+        }
         if !forgotten.isEmpty {
             Console.note(
                 "Docker gives \(forgotten.map(\.name).joined(separator: ", ")) another MAC address at the next start; "
@@ -121,7 +131,8 @@ struct NetworkCommand: ParsableCommand {
         while index < steps.count {
             let step = steps[index]
             index += 1
-            let (end, text) = try ChildProcess.run(step.arguments, limit: .seconds(120))
+            let limit = Duration.seconds(120)
+            let (end, text) = try ChildProcess.run(step.arguments, limit: limit)
             if end == .exited(status: 0) {
                 if let container = step.container?.name {
                     result.moved.append(container)
@@ -129,7 +140,7 @@ struct NetworkCommand: ParsableCommand {
                 }
                 continue
             }
-            let reason = end == .tooLong ? "it took longer than 120 s" : ContainerRuntime.reason(in: text)
+            let reason = end.interruption(after: limit).map { "it \($0)" } ?? ContainerRuntime.reason(in: text)
             if let stopping = step.stopping(after: reason) {
                 // Docker cannot disconnect a container in a restart loop while it waits to restart it.
                 steps.insert(contentsOf: [stopping.stop, step.retried], at: index)
@@ -157,17 +168,6 @@ struct NetworkCommand: ParsableCommand {
         }
     }
 
-    /// Docker 29 can work without iptables.
-    private func hasNftables() throws -> Bool {
-        guard runtime == .docker else { return false }
-        let info = try runtime.run(["info", "--format", "{{json .}}"])
-        guard !info.contains("buildahVersion") else {
-            throw ControlError(
-                .conflict, "`docker` is podman on this machine: run `leasectl network podman`")
-        }
-        return info.contains("\"Driver\":\"nftables")
-    }
-
     /// Whether an earlier run with --compose has given Docker's networks parts of a lease. Then that is kept up to
     /// date.
     private func isForCompose(_ lease: LeaseVariables) throws -> Bool {
@@ -180,7 +180,8 @@ struct NetworkCommand: ParsableCommand {
         let version = try runtime.run(["version", "--format", "{{.Server.Version}}"]).split(separator: "\n").last ?? ""
         let file = try DockerDefaults(reading: daemonFile)
         let text = try file.text(
-            for: lease, release: Int(version.prefix { $0 != "." }) ?? 0, isFirewallOfNftables: try hasNftables(),
+            for: lease, release: Int(version.prefix { $0 != "." }) ?? 0,
+            isFirewallOfNftables: try runtime.usesNftables(),
             dockerBridge: try lease.otherAddress(of: LeaseVariables.dockerBridge))
         guard !dryRun else { return Console.print(text) }
         var result = Result(runtime: "docker", network: "every Compose project's", subnet: "\(lease.subnet)")

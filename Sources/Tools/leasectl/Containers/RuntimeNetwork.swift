@@ -14,12 +14,23 @@ enum ContainerRuntime: String, CaseIterable, ExpressibleByArgument {
     var program: String { self == .lxd ? "lxc" : rawValue }
     var isLikeDocker: Bool { self == .docker || self == .podman }
 
+    private static let limit = Duration.seconds(15)
+
     /// Asks the runtime something.
     func run(_ arguments: [String]) throws -> String {
+        guard let answer = try runUnlessTooLarge(arguments) else {
+            throw ControlError(.unhealthy, "\(program) \(arguments[0]): its answer is too large to be read")
+        }
+        return answer
+    }
+
+    /// - Returns: nil if the answer is too large to be read.
+    func runUnlessTooLarge(_ arguments: [String]) throws -> String? {
         let (end, text) = try start([program] + arguments)
-        guard end != .tooLong else {
-            throw ControlError(
-                .unhealthy, "\(program) \(arguments[0]) gave no answer within 15 s; restart \(rawValue)'s daemon")
+        if end == .tooMuchOutput { return nil }
+        if let interruption = end.interruption(after: Self.limit) {
+            let advice = end == .tooLong && self != .podman ? "; restart \(rawValue)'s daemon" : ""
+            throw ControlError(.unhealthy, "\(program) \(arguments[0]) \(interruption)\(advice)")
         }
         guard end == .exited(status: 0) else {
             let reason = Self.reason(in: text)
@@ -28,6 +39,16 @@ enum ContainerRuntime: String, CaseIterable, ExpressibleByArgument {
                 .unhealthy, "\(program) \(arguments.prefix(2).joined(separator: " ")): \(reason)\(advice)")
         }
         return text
+    }
+
+    /// Docker 29 can work without iptables.
+    func usesNftables() throws -> Bool {
+        guard self == .docker else { return false }
+        let info = try run(["info", "--format", "{{json .}}"])
+        guard !info.contains("buildahVersion") else {
+            throw ControlError(.conflict, "`docker` is podman on this machine: run `leasectl network podman`")
+        }
+        return info.contains("\"Driver\":\"nftables")
     }
 
     /// Why a command failed: what follows the warnings in its output, as one line.
@@ -39,7 +60,7 @@ enum ContainerRuntime: String, CaseIterable, ExpressibleByArgument {
 
     private func start(_ arguments: [String]) throws -> (end: ChildProcess.End, output: String) {
         do {
-            return try ChildProcess.run(arguments, limit: .seconds(15))
+            return try ChildProcess.run(arguments, limit: Self.limit)
         } catch {
             throw ControlError(
                 .notFound,
@@ -55,6 +76,24 @@ struct RuntimeNetwork {
     let runtime: ContainerRuntime
     let name: String
     let lease: LeaseVariables
+    /// Docker's nftables rules cannot be combined with feltd's, so the network must let the peers in by itself.
+    private let usesNftables: Bool
+    /// The version of a podman before 4. It takes only one subnet, and chooses the addresses of containers that are
+    /// connected later. Nil for all others.
+    let oldPodman: ProgramVersion?
+
+    /// Asks the runtime what it can do.
+    init(runtime: ContainerRuntime, name: String, lease: LeaseVariables) throws {
+        self.runtime = runtime
+        self.name = name
+        self.lease = lease
+        usesNftables = try runtime.usesNftables()
+        let podman = runtime == .podman ? ProgramVersion(in: try runtime.run(["--version"])) : nil
+        oldPodman = podman.flatMap { $0 < ProgramVersion(4) ? $0 : nil }
+    }
+
+    /// The IPv6 subnet that the network gets.
+    var ipv6Subnet: AnyIPBlock? { oldPodman == nil ? lease.ipv6Subnet : nil }
 
     typealias Container = AttachedContainer
 
@@ -107,7 +146,7 @@ struct RuntimeNetwork {
     /// The network's label, which lists everything that it was created from.
     private var label: String {
         "\(lease.gateway)/\(lease.subnet.prefixLength) mtu \(mtu) nat \(!lease.isMasqueraded)"
-            + (lease.ipv6Subnet.map { " ipv6 \($0)" } ?? "")
+            + (ipv6Subnet.map { " ipv6 \($0)" } ?? "")
     }
     private static let labelName = "felt.lease"
     private var mtu: UInt32 { lease.mtu ?? 1_450 }
@@ -137,7 +176,8 @@ struct RuntimeNetwork {
     /// meanwhile, the bridge is in use.
     func removeLeftBridge() {
         guard runtime == .docker, let bridge, (try? presence()) == Presence.none else { return }
-        _ = try? ChildProcess.run(["ip", "link", "delete", bridge], limit: .seconds(5))
+        guard var netlink = try? NetlinkSocket(), let link = try? netlink.link(named: bridge) else { return }
+        _ = try? netlink.commit([.deleteLink(index: link.index, name: bridge)])
     }
 
     func presence() throws -> Presence {
@@ -145,8 +185,7 @@ struct RuntimeNetwork {
         do {
             found = try runtime.run(
                 runtime.isLikeDocker
-                    ? ["network", "inspect", "--format", "{{index .Labels \"\(Self.labelName)\"}}", name]
-                    : ["network", "get", name, "user.\(Self.labelName)"])
+                    ? ["network", "inspect", name] : ["network", "get", name, "user.\(Self.labelName)"])
         } catch let error as ControlError {
             let words = error.message.lowercased()
             if words.contains("not found") && error.code != .notFound || words.contains("no such network") {
@@ -154,14 +193,33 @@ struct RuntimeNetwork {
             }
             throw error
         }
-        let label = found.split(separator: "\n").last.map(String.init) ?? ""
+        var label = found.split(separator: "\n").last.map(String.init) ?? ""
+        var isUnprotected = false
+        if runtime.isLikeDocker {
+            let network = (try? JSONValue(parsing: found.utf8))?.elements.first
+            // Docker, podman, and podman 3, which shows a CNI configuration.
+            let labels = network?["Labels"] ?? network?["labels"] ?? network?["args"]?["podman_labels"]
+            label = labels?[Self.labelName]?.string ?? ""
+            isUnprotected =
+                network?["Options"]?["com.docker.network.bridge.gateway_mode_ipv4"] == .string("nat-unprotected")
+        }
         guard label.contains(" mtu ") else {
             throw ControlError(
                 .conflict, "\(runtime.rawValue) has a network \(name) that leasectl did not make; choose another --name"
             )
         }
         let hasSubnet = label.hasPrefix("\(lease.gateway)/\(lease.subnet.prefixLength) ")
-        return label == self.label ? .fitting : .outdated(try containers(), hasSubnet: hasSubnet)
+        if label == self.label, isUnprotected == usesNftables { return .fitting }
+        let containers = try containers()
+        // It would disconnect them, and then refuse to remove the network.
+        if let oldPodman, oldPodman < Requirement.podman.oldest, !containers.isEmpty {
+            throw ControlError(
+                .conflict,
+                "podman \(oldPodman) cannot move containers to a new network: remove "
+                    + "\(containers.map(\.name).listed(4)) first, or install podman \(Requirement.podman.oldest) or later"
+            )
+        }
+        return .outdated(containers, hasSubnet: hasSubnet)
     }
 
     private func containers() throws -> [Container] {
@@ -184,6 +242,7 @@ struct RuntimeNetwork {
         // The runtime adds the container's ID as an alias by itself.
         var found = Container(
             name: container, words: asked + words.dropFirst().filter { !all[0].hasPrefix($0) && $0 != container })
+        if asked.contains(where: { $0.hasPrefix("ip=") }) { found.isFixed = true }
         // Docker does not know a MAC address that `restoreMAC` has set.
         if runtime == .docker, let shown = link(of: found, "show"),
             let mac = shown.drop(while: { $0 != "link/ether" }).dropFirst().first
@@ -247,20 +306,19 @@ struct RuntimeNetwork {
     // MARK: Commands
 
     /// The commands that create the network.
-    func making(isFirewallOfNftables: Bool = false) -> [Step] {
+    func making() -> [Step] {
         let program = runtime.program
         let base = ["\(lease.gateway)", "\(lease.subnet)", "\(mtu)"]
         let ipv6 =
-            lease.ipv6Subnet.map { ["--ipv6", "--subnet", "\($0)", "--gateway", "\($0.base.advanced(by: 1))"] } ?? []
+            ipv6Subnet.map { ["--ipv6", "--subnet", "\($0)", "--gateway", "\($0.base.advanced(by: 1))"] } ?? []
         switch runtime {
         case .docker:
             let prefix = "com.docker.network.bridge."
             var options = ["com.docker.network.driver.mtu=\(base[2])", "\(prefix)name=\(bridge ?? name)"]
             // feltd masquerades traffic that leaves the cluster.
             if lease.isMasqueraded { options.append("\(prefix)enable_ip_masquerade=false") }
-            // Docker's nftables rules cannot be combined with feltd's.
-            if isFirewallOfNftables { options.append("\(prefix)gateway_mode_ipv4=nat-unprotected") }
-            if isFirewallOfNftables, !ipv6.isEmpty { options.append("\(prefix)gateway_mode_ipv6=nat-unprotected") }
+            if usesNftables { options.append("\(prefix)gateway_mode_ipv4=nat-unprotected") }
+            if usesNftables, !ipv6.isEmpty { options.append("\(prefix)gateway_mode_ipv6=nat-unprotected") }
             return [
                 Step(
                     arguments: [
@@ -306,7 +364,7 @@ struct RuntimeNetwork {
     }
 
     /// The commands that give the network the present lease. Containers keep the host parts of their addresses.
-    func moving(_ containers: [Container], isFirewallOfNftables: Bool = false) -> [Step] {
+    func moving(_ containers: [Container]) -> [Step] {
         let program = runtime.program
         guard runtime.isLikeDocker else {
             // IPv6 that the user has added stays.
@@ -332,7 +390,7 @@ struct RuntimeNetwork {
         }
         return containers.map { Step(arguments: [program, "network", "disconnect", "--force", name, $0.name]) }
             + [Step(arguments: [program, "network", "rm", name])]
-            + making(isFirewallOfNftables: isFirewallOfNftables) + connecting(containers)
+            + making() + connecting(containers)
     }
 
     /// The commands that put containers on the network, in the order of their addresses.
@@ -344,15 +402,15 @@ struct RuntimeNetwork {
         let sorted = containers.sorted { ($0.address(in: lease)?.bits ?? .max) < ($1.address(in: lease)?.bits ?? .max) }
         return sorted.map { container in
             var options = container.aliases.flatMap { ["--alias", $0] }
-            if let address = container.address(in: lease) {
+            if oldPodman == nil, let address = container.address(in: lease) {
                 if runtime == .docker, !container.isFixed, address == lowestFree {
                     lowestFree = address.advanced(by: 1)
                 } else {
                     options += ["--ip", "\(address)"]
                 }
             }
-            if let address = container.ipv6Address(in: lease) { options += ["--ip6", "\(address)"] }
-            if runtime == .podman, let mac = container.mac { options += ["--mac-address", mac] }
+            if oldPodman == nil, let address = container.ipv6Address(in: lease) { options += ["--ip6", "\(address)"] }
+            if runtime == .podman, oldPodman == nil, let mac = container.mac { options += ["--mac-address", mac] }
             return Step(
                 arguments: [runtime.program, "network", "connect"] + options + [name, container.name],
                 container: container)

@@ -71,9 +71,12 @@ struct PodmanNames: NameSource {
     func list() throws -> (containers: [NamedAddress], isPending: Bool) {
         let podman = ContainerRuntime.podman
         let running = try JSONValue(parsing: podman.run(["ps", "--pod", "--format", "json"]).utf8).elements
-        guard !running.isEmpty else { return ([], false) }
-        let inspected = try podman.run(["container", "inspect"] + running.compactMap { $0["Id"]?.string })
-        let containers = try JSONValue(parsing: inspected.utf8).elements.flatMap { container in
+        let ids = running.compactMap { $0["Id"]?.string }
+        // The description of one container takes about 10 KB.
+        let inspected = try stride(from: 0, to: ids.count, by: 50).flatMap { start in
+            try JSONValue(parsing: podman.run(["container", "inspect"] + ids[start...].prefix(50)).utf8).elements
+        }
+        let containers = inspected.flatMap { container in
             NamedAddress.all(
                 ofInspected: container, pod: running.first { $0["Id"] == container["Id"] }?["PodName"]?.string)
         }
@@ -111,9 +114,4 @@ extension NamedAddress {
                 }
         }
     }
-}
-
-extension JSONValue {
-    var string: String? { if case .string(let text) = self { text } else { nil } }
-    var elements: [JSONValue] { if case .array(let elements) = self { elements } else { [] } }
 }

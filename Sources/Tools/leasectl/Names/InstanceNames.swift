@@ -11,8 +11,7 @@ struct InstanceNames: NameSource {
     }
 
     func list() throws -> (containers: [NamedAddress], isPending: Bool) {
-        let answer = try runtime.run(["query", "/1.0/instances?recursion=2&all-projects=true"])
-        let running = try JSONValue(parsing: answer.utf8).elements.filter { $0["status"] != .string("Stopped") }
+        let running = try instances().filter { $0["status"] != .string("Stopped") }
         let interfaces = running.flatMap { instance in
             let (names, devices) = ([instance["name"]?.string ?? ""], instance["state"]?["network"]?.members ?? [])
             // Only interfaces that lead to this machine have a device here.
@@ -30,5 +29,20 @@ struct InstanceNames: NameSource {
                 || expectsIPv6 && !addresses.contains { $0.address.contains(":") }
         }
         return (Array(interfaces.joined()), isPending)
+    }
+
+    /// One query gives all instances, but includes their snapshots. If that is too much, each is asked for its state.
+    private func instances() throws -> [JSONValue] {
+        let answer = try runtime.runUnlessTooLarge(["query", "/1.0/instances?recursion=2&all-projects=true"])
+        if let answer, let all = try? JSONValue(parsing: answer.utf8) { return all.elements }
+        let paths = try JSONValue(parsing: runtime.run(["query", "/1.0/instances?all-projects=true"]).utf8)
+        // Such as "/1.0/instances/web?project=shop".
+        return try paths.elements.compactMap(\.string).map { path in
+            let instance = path.prefix { $0 != "?" }
+            let state = try JSONValue(
+                parsing: runtime.run(["query", "\(instance)/state\(path[instance.endIndex...])"]).utf8)
+            let name = String(instance.split(separator: "/").last ?? "")
+            return .object(["name": .string(name), "status": state["status"] ?? .null, "state": state])
+        }
     }
 }

@@ -11,7 +11,8 @@ struct NamesCommand: ParsableCommand {
 
             Example: leasectl names
             """,
-        subcommands: [ListNames.self, ServeNames.self, WatchNames.self], defaultSubcommand: ListNames.self)
+        subcommands: [ListNames.self, ServeNames.self, WatchNames.self, HostsReloader.self],
+        defaultSubcommand: ListNames.self)
 }
 
 struct ListNames: ParsableCommand {
@@ -99,11 +100,11 @@ extension GlobalOptions {
     func enableNames(of runtime: ContainerRuntime, explains: Bool) {
         let unit = instance.nameWatcherUnit(runtime.rawValue)
         switch socket == instance.socket ? systemctl("is-enabled", unit).first : nil {
-        case "enabled": systemctl("start", "--no-block", unit)
+        case "enabled", "enabled-runtime": systemctl("start", "--no-block", unit)
         case "disabled":
             if let status = try? connect().call(ControlMethods.status), status.names == nil { break }
             systemctl("enable", "--quiet", "--now", "--no-block", unit).forEach(Console.note)
-        case "masked": break
+        case "masked", "masked-runtime": break
         default:
             guard explains, Files.exists(nameFiles.sources), !Files.exists(nameFiles.lock(of: runtime.rawValue)) else {
                 break

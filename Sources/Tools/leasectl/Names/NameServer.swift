@@ -12,16 +12,24 @@ struct NameServer {
         let hosts = options.nameFiles.hosts
         var arguments = [
             "dnsmasq", "--keep-in-foreground", "--conf-file=/dev/null", "--pid-file=", "--no-resolv", "--no-hosts",
-            "--port=\(port)", "--local=/\(suffix)/", "--local-ttl=1", "--hostsdir=\(hosts)",
+            "--port=\(port)", "--local=/\(suffix)/", "--local-ttl=1",
             // This also sizes the hash table of the hosts files' names.
             "--cache-size=10000",
         ]
+        var user = geteuid() == 0 ? "nobody" : nil
         if geteuid() == 0, let folder = Self.privateFolder(above: hosts) {
             Console.note("dnsmasq keeps the user root, because other users may not enter \(folder)")
-            arguments.append("--user=root")
+            user = "root"
+        }
+        if let user { arguments.append("--user=\(user)") }
+        if Dnsmasq.followsHostsFolder {
+            arguments.append("--hostsdir=\(hosts)")
+        } else {
+            arguments.append("--addn-hosts=\(hosts)")
+            try HostsReloader.start(for: hosts, user: user)
         }
         Console.note("answering for \(suffix) at port \(port)")
-        execvp(arguments[0], arguments.map { strdup($0) } + [nil])
+        execvp(Requirement.path(of: "dnsmasq") ?? "dnsmasq", arguments.map { strdup($0) } + [nil])
         throw ControlError(.failed, "dnsmasq cannot be started: \(errorText(errno))")
     }
 

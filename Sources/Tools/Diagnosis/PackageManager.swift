@@ -1,0 +1,85 @@
+internal import ControlAPI
+
+/// The commands with which a distribution installs programs.
+enum PackageManager: Sendable {
+    case apt, dnf, zypper, pacman, unknown
+
+    /// - Parameter osRelease: the text of os-release(5). ID_LIKE names the distributions that this one derives from.
+    init(osRelease: String) {
+        let values = EnvironmentFile.variables(in: osRelease)
+        let names = ["ID", "ID_LIKE"].flatMap { values[$0]?.split(separator: " ") ?? [] }
+        let known: [Substring: PackageManager] = [
+            "debian": .apt, "ubuntu": .apt, "fedora": .dnf, "rhel": .dnf, "centos": .dnf, "suse": .zypper,
+            "opensuse": .zypper, "arch": .pacman,
+        ]
+        self = names.compactMap { known[$0] }.first ?? .unknown
+    }
+
+    /// dnf 5 does not upgrade a package that it is told to install. The others do.
+    func upgrade(_ program: Requirement) -> String {
+        self == .dnf ? "dnf upgrade \(package(of: program))" : install(program)
+    }
+
+    /// - Parameter next: a command to run afterwards.
+    func install(_ program: Requirement, then next: String? = nil) -> String {
+        install(package: package(of: program), then: next)
+    }
+
+    func install(package: String, then next: String? = nil) -> String {
+        let command: String
+        switch self {
+        case .apt: command = "apt-get install \(package)"
+        case .dnf: command = "dnf install \(package)"
+        case .zypper: command = "zypper install \(package)"
+        case .pacman: command = "pacman -S \(package)"
+        case .unknown: return "# install \(package)" + (next.map { ", then run: \($0)" } ?? "")
+        }
+        return command + (next.map { " && \($0)" } ?? "")
+    }
+
+    /// The command that removes downloaded packages.
+    var clean: String? {
+        switch self {
+        case .apt: "apt-get clean"
+        case .dnf: "dnf clean packages"
+        case .zypper: "zypper clean"
+        case .pacman: "pacman -Sc"
+        case .unknown: nil
+        }
+    }
+
+    private func package(of program: Requirement) -> String {
+        switch (program, self) {
+        case (.nft, _): "nftables"
+        case (.dnsmasq, .apt): "dnsmasq-base"
+        case (.docker, .apt): "docker.io"
+        case (.docker, .dnf): "docker-ce"
+        case (.cni, .apt), (.cni, .dnf): "containernetworking-plugins"
+        case (.cni, _): "cni-plugins"
+        default: program.rawValue
+        }
+    }
+
+    // MARK: Felt itself
+
+    /// No distribution has Felt, so it is installed from a file.
+    var upgradeFelt: String {
+        let command =
+            switch self {
+            case .apt: Self.installDeb
+            case .dnf, .zypper: Self.installRPM
+            case .pacman, .unknown: "tar -C / -xzf felt_*.tar.gz && systemctl restart feltd"
+            }
+        return command + "   # with the newer release in this folder"
+    }
+
+    /// The same for other machines, whose distributions are unknown.
+    static func upgradeFelt(on hosts: [String]) -> String {
+        let script = "if [ -e /etc/debian_version ]; then \(installDeb); else \(installRPM); fi"
+        return hosts.map { "ssh \($0.asShellWord) \(script.asShellWord)" }.joined(separator: "; ")
+            + "   # copy the newer package there first; or unpack the archive, and restart feltd"
+    }
+
+    private static let installDeb = "apt-get install ./felt_*.deb"
+    private static let installRPM = "rpm --upgrade felt*.rpm"
+}

@@ -3,7 +3,8 @@
 #   mkdir -p /run/felt /run/flannel
 #   podman run --network host --cap-add NET_ADMIN --volume felt:/var/lib/felt --volume /run/felt:/run/felt \
 #       --volume /run/flannel:/run/flannel felt
-FROM debian:bookworm-slim
+# The image's nft reads the host's sets. That of Debian 12 crashes on sets that nft 1.1.3 has made.
+FROM debian:trixie-slim
 COPY .build/files/*.deb /tmp/
 RUN apt-get update \
     && apt-get install -y --no-install-recommends "/tmp/felt_"*"_$(dpkg --print-architecture).deb" iptables nftables \

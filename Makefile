@@ -58,6 +58,12 @@ build: deps
 	$(SWIFT_RELEASE)
 	@touch $(PROGRAMS)
 
+# Only what is installed: no simulator, and no support for tests.
+.PHONY: programs
+programs: deps
+	for program in $(notdir $(PROGRAMS)); do $(SWIFT_RELEASE) --product $$program || exit; done
+	@touch $(PROGRAMS)
+
 # The tests run the release programs, so this leaves out felt-web and its HTTP server.
 .PHONY: build-tests
 build-tests: deps
@@ -100,15 +106,17 @@ wireguard-test: test-deps build build-tests
 wireguard-sample: test-deps build build-tests
 	Integration/with-wireguard $(call TESTS,$(WIREGUARD_SAMPLE))
 
-# Runs the integration suites with Former in their names, which mix the new programs with those of the release FORMER.
-# It is built from the git history, unless FELT_FORMER_BIN_DIR names a folder with its feltd and leasectl.
-FORMER = d6ac7d0
-FELT_FORMER_BIN_DIR ?= .build/former/$(FORMER)/.build/release
-WITH_FORMER = FELT_FORMER_BIN_DIR=$(abspath $(FELT_FORMER_BIN_DIR))
+# Runs the integration suites with Former in their names, which mix the new programs with those of each release in
+# FORMER. These are built from the git history, unless FELT_FORMER_BIN_DIR names one folder with a feltd and a leasectl.
+FORMER = d6ac7d0 abc102d
+FORMER_FOLDERS = $(or $(FELT_FORMER_BIN_DIR),$(FORMER:%=.build/former/%/.build/release))
+# Runs a command for each folder, which is in $former. All of them run, even if one fails.
+EACH_FORMER = for former in $(abspath $(FORMER_FOLDERS)); do echo "With $$former" && $(1) || failed="$$failed $$former"; \
+    done; [ -z "$$failed" ] || { echo "Failed with:$$failed" >&2; exit 1; }
 .PHONY: former-release-test
 former-release-test: JOBS ?= 2
-former-release-test: test-deps build build-tests $(FELT_FORMER_BIN_DIR)/feltd
-	$(WITH_FORMER) Integration/with-wireguard $(call TESTS,^IntegrationTests[\w./]*Former)
+former-release-test: test-deps build build-tests $(FORMER_FOLDERS:%=%/feltd)
+	$(call EACH_FORMER,FELT_FORMER_BIN_DIR=$$former Integration/with-wireguard $(call TESTS,^IntegrationTests[\w./]*Former))
 
 # Real daemons in many topologies, through many outages. ROWS selects topologies. .ci/run takes samples.
 MATRIX = Integration/PathMatrix/matrix.py --programs $(RELEASE)
@@ -117,8 +125,9 @@ ROWS = '^(?!former)'
 path-matrix: test-deps build
 	Integration/with-wireguard $(MATRIX) $(ROWS) --seed $(SEED)
 
-former-paths: test-deps build $(FELT_FORMER_BIN_DIR)/feltd
-	Integration/with-wireguard $(MATRIX) ^former --former $(FELT_FORMER_BIN_DIR) --outages restart,upgrade,uplink
+former-paths: OUTAGES = restart,upgrade,uplink
+former-paths: test-deps build $(FORMER_FOLDERS:%=%/feltd)
+	$(call EACH_FORMER,Integration/with-wireguard $(MATRIX) ^former --former $$former --outages $(OUTAGES))
 
 path-sample: test-deps build
 	$(MATRIX) '^(vxlan|host-gw|auto-lan)' --outages uplink,renumbering,blackout --seconds 8 --jobs 8
@@ -126,11 +135,14 @@ path-sample: test-deps build
 nat-sample: test-deps build
 	Integration/with-wireguard $(MATRIX) 'wg-(sites|cloud-relay)' --outages first-off,new-address --seconds 15
 
+# The script of d6ac7d0 writes a header. Later ones print an object for the linker.
 .build/former/%/.build/release/feltd: | deps
 	rm -rf .build/former/$*
 	git clone --quiet --no-checkout . .build/former/$*
-	cd .build/former/$* && git checkout --quiet $* && Packaging/scripts/generate-release.sh && \
-	    for program in leasectl feltd; do $(SWIFT_OPTIMISED) --product $$program || exit; done
+	cd .build/former/$* && git checkout --quiet $* && object=$$(Packaging/scripts/generate-release.sh) && \
+	    for program in leasectl feltd; do \
+	        $(SWIFT_OPTIMISED) $${object:+-Xlinker $$object} --product $$program || exit; \
+	    done
 
 # Runs the tests of container runtimes with what Debian lacks, or has in an old version: Nomad, and a podman of this year.
 # conda-forge has both (micromamba).
@@ -262,30 +274,34 @@ release-demo: build
 idle-writes: build
 	Benchmarks/idle-writes
 
-install: build
+install: programs
 	Packaging/scripts/install.sh $(RELEASE) "$(DESTDIR)"
 
 deb-deps:
 	@command -v dpkg-shlibdeps >/dev/null || apt-get install -y -qq --no-install-recommends dpkg-dev
 
-deb: build deb-deps
+.PHONY: rpm-deps
+rpm-deps:
+	@command -v rpmbuild >/dev/null || { apt-get update -qq && apt-get install -y -qq --no-install-recommends rpm; }
+
+deb: programs deb-deps
 	Packaging/scripts/deb.sh $(RELEASE) $(DEB_OUTPUT)
 
-# Leaves the package, an archive for other distributions and their checksums in .build/files.
-release: build deb-deps
+# Leaves a Debian package, an rpm, an archive for other distributions and their checksums in .build/files.
+release: programs deb-deps rpm-deps
 	Packaging/scripts/check-libraries.sh $(PROGRAMS)
 	Packaging/scripts/release.sh $(RELEASE) .build/files
 
 # Installs, runs, upgrades, removes and purges the package in a separate Debian root, and sets up two machines with it.
-# Then tests the units' sandbox and their order at boot.
-test-deb: build deb-deps
+# Then tests the units' sandbox, their order at boot, that they hold up no boot, and the rpm.
+test-deb: programs deb-deps rpm-deps
 	@{ $(call INSTALLED,debootstrap systemd-container procps); } || \
 	    apt-get install -y -qq --no-install-recommends debootstrap systemd-container procps
 	Packaging/scripts/test-deb.sh $(RELEASE)
 	Packaging/scripts/deb.sh $(RELEASE) $(DEB_OUTPUT)
-	Packaging/scripts/test-up.sh $(DEB_OUTPUT)/felt_"$$($(RELEASE)/leasectl --version)"_*.deb
-	Packaging/scripts/test-service.sh $(DEB_OUTPUT)/felt_"$$($(RELEASE)/leasectl --version)"_*.deb
-	Packaging/scripts/test-names.sh $(DEB_OUTPUT)/felt_"$$($(RELEASE)/leasectl --version)"_*.deb
+	for part in up service boot names rpm; do \
+	    Packaging/scripts/test-$$part.sh $(DEB_OUTPUT)/felt_"$$($(RELEASE)/leasectl --version)"_*.deb || exit; \
+	done
 
 # Lists the components of Felt with versions and licences (CycloneDX). Fails if one is missing.
 sbom: build

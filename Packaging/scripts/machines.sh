@@ -44,8 +44,14 @@ until_true() {
 with_cgroups=(unshare --mount --propagation private sh -euc
     'umount -R /sys/fs/cgroup; mount -t cgroup2 cgroup2 /sys/fs/cgroup; exec "$@"' sh)
 
+connect() {
+    ip -n "$name-$1" address add "192.168.60.$1/24" dev eth0
+    ip -n "$name-$1" link set eth0 up
+    ip -n "$name-$1" route add default via 192.168.60.254
+}
+
 # Starts a machine that is no router. It keeps its disk from an earlier boot.
-boot() {
+boot() { # machine, and `offline` if it has no network until `connect`
     local space=$name-$1
     if [ ! -d "$work/$1" ]; then
         cp -a "$image" "$work/$1"
@@ -56,9 +62,8 @@ boot() {
     ip netns exec "$space" sysctl -qw net.ipv4.ip_forward=0
     ip -n "$name-sw" link add "p$1" type veth peer name eth0 address "02:00:00:00:00:0$1" netns "$space"
     ip -n "$name-sw" link set "p$1" master switch up
-    ip -n "$space" address add "192.168.60.$1/24" dev eth0
-    for link in lo eth0; do ip -n "$space" link set "$link" up; done
-    ip -n "$space" route add default via 192.168.60.254
+    ip -n "$space" link set lo up
+    [ "${2:-}" = offline ] || connect "$1"
     local group=/sys/fs/cgroup/$space
     SYSTEMD_NSPAWN_API_VFS_WRITABLE=network "${with_cgroups[@]}" \
         sh -euc "mkdir -p $group; echo 0 >$group/cgroup.procs; exec \"\$@\"" sh \
@@ -103,6 +108,10 @@ install_on() { # machine, package
     on "$1" 'dpkg -i --force-confold --force-downgrade /root/felt.deb >/root/log 2>&1 || { cat /root/log; false; }'
 }
 
+drop_in() { # machine, unit; the text is on standard input
+    on "$1" "mkdir -p /etc/systemd/system/$2.d; cat >/etc/systemd/system/$2.d/test.conf; systemctl daemon-reload"
+}
+
 # Runtimes and firewalls are installed, but start only if a test says so.
 make_image() {
     local mirror root=$image.new
@@ -118,7 +127,7 @@ make_image() {
 }
 
 packages=systemd,systemd-sysv,libpam-systemd,dbus,iproute2,nftables,iptables,procps,curl,busybox-static
-packages+=,podman,netavark,docker.io,ufw,firewalld,polkitd,dnsmasq-base
+packages+=,podman,netavark,docker.io,ufw,firewalld,polkitd,dnsmasq-base,rpm
 suite=$(sed -n 's/^VERSION_CODENAME=//p' /etc/os-release)
 image=$(readlink -m "${BASH_SOURCE[0]}/../../../.build/$suite-$(sha256sum <<<"$packages" | cut -c-8)")
 [ -d "$image" ] || make_image

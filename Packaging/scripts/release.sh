@@ -6,6 +6,7 @@ cd "$(dirname "$0")/../.."
 rm -rf "$output"
 Packaging/scripts/deb.sh "$binaries" "$output"
 package=$(basename "$output"/felt_*.deb .deb)
+Packaging/scripts/rpm.sh "$output/$package.deb" "$output"
 root=$(mktemp -d)
 trap 'rm -rf "$root"' EXIT
 dpkg-deb --extract "$output/$package.deb" "$root"
@@ -14,5 +15,5 @@ dpkg-deb --extract "$output/$package.deb" "$root"
 (cd "$root" && find usr ! -type d | LC_ALL=C sort) |
     tar -C "$root" --owner=0 --group=0 --numeric-owner --files-from=- -czf "$output/$package.tar.gz"
 cd "$output"
-sha256sum "$package.deb" "$package.tar.gz" >"$package.sha256"
+sha256sum "$package.deb" "$package.tar.gz" felt-*.rpm >"$package.sha256"
 ls -l

@@ -4,7 +4,6 @@ set -euo pipefail
 # shellcheck source=Packaging/scripts/machines.sh
 . "$(dirname "$0")/machines.sh"
 
-drop_in() { on 1 "mkdir -p /etc/systemd/system/$1.d; cat >/etc/systemd/system/$1.d/test.conf; systemctl daemon-reload"; }
 reaches() { ip netns exec "$name-$1" ping -c 1 -W 1 "$(pod_address 1)"; }
 expect_connected() {
     until_true reaches pod2
@@ -47,24 +46,45 @@ expect_sockets() {
 on 1 'echo 0 >/proc/sys/net/ipv4/conf/flannel.1/rp_filter'
 expect_sockets 'docker systemd end'
 on 1 'grep -qx 2 /proc/sys/net/ipv4/conf/flannel.1/rp_filter'
-on 1 'cat /usr/share/doc/felt/examples/hide-sockets.conf' | drop_in feltd.service
+on 1 'cat /usr/share/doc/felt/examples/hide-sockets.conf' | drop_in 1 feltd.service
 expect_sockets end
 expect_connected "hide-sockets.conf hides Docker and systemd, and feltd still passes Docker's rules"
-drop_in feltd.service </dev/null
+drop_in 1 feltd.service </dev/null
+
+# As on a large arm64 machine. Without /lib64, amd64's programs start only through their loader.
+loader=$(on 1 'readlink -f /lib64/ld-linux-x86-64.so.2 || true')
+on 1 'echo 0-63 >/run/processors'
+for unit in feltd felt-dns felt-web; do
+    printf '[Service]\nBindReadOnlyPaths=/run/processors:/sys/devices/system/cpu/online\n' | drop_in 1 $unit.service
+done
+on 1 'systemctl restart feltd felt-dns felt-web'
+until_true on 1 'curl -f localhost:8474/readyz && pgrep --exact dnsmasq'
+# TasksMax has no effect where the build machine keeps the pids controller to itself.
+for unit in feltd felt-dns felt-web; do
+    threads=$(on 1 "wc -l </sys/fs/cgroup/system.slice/$unit.service/cgroup.threads")
+    ((threads < 32)) || { echo "$unit has $threads threads" >&2; exit 1; }
+done
+if [ -n "$loader" ]; then
+    printf '[Service]\nType=exec\nExecStart=\nExecStart=%s /usr/bin/true\n' "$loader" | drop_in 1 felt-web.service
+    on 1 "mv /usr/lib64 /usr/away; trap '$loader /usr/bin/mv /usr/away /usr/lib64' EXIT
+        $loader /usr/bin/systemctl restart felt-web"
+fi
+for unit in feltd felt-dns felt-web; do drop_in 1 $unit.service </dev/null; done
+step "the units start with 64 processors, and without /lib64"
 
 # The present table stands in for that of --require-encryption, which needs a kernel with WireGuard.
 on 1 'systemctl stop feltd; nft list table ip felt >/var/lib/felt/boot.nft'
 on 1 'systemctl enable --quiet nftables docker podman-restart'
-printf '[Service]\nExecStartPre=sleep 3\n' | drop_in nftables.service
-printf '[Unit]\nAfter=docker.service podman-restart.service\n' | drop_in feltd.service
+printf '[Service]\nExecStartPre=sleep 3\n' | drop_in 1 nftables.service
+printf '[Unit]\nAfter=docker.service podman-restart.service\n' | drop_in 1 feltd.service
 for unit in docker podman-restart; do
-    printf '[Service]\nExecStartPre=-sh -c "nft list tables >/run/before-%%N"\n' | drop_in $unit.service
+    printf '[Service]\nExecStartPre=-sh -c "nft list tables >/run/before-%%N"\n' | drop_in 1 $unit.service
 done
 reboot
 for unit in docker podman-restart; do until_true on 1 "grep -x 'table ip felt' /run/before-$unit"; done
 on 1 'iptables --list-rules FORWARD | grep -qx -- "-P FORWARD DROP"'
 expect_connected "at boot the saved rules come after nftables.service and before the runtimes"
-drop_in feltd.service </dev/null
+drop_in 1 feltd.service </dev/null
 
 on 1 'systemctl disable --quiet nftables podman-restart; systemctl enable --quiet firewalld'
 reboot
@@ -74,7 +94,7 @@ expect_connected "the service configures firewalld"
 on 1 'systemctl disable --quiet firewalld; sed -i s/ENABLED=no/ENABLED=yes/ /etc/ufw/ufw.conf'
 for variant in nft legacy; do
     for program in iptables ip6tables; do on 1 "update-alternatives --quiet --set $program /usr/sbin/$program-$variant"; done
-    [ $variant = nft ] || printf '[Service]\nCapabilityBoundingSet=CAP_NET_RAW\n' | drop_in feltd.service
+    [ $variant = nft ] || printf '[Service]\nCapabilityBoundingSet=CAP_NET_RAW\n' | drop_in 1 feltd.service
     reboot
     on 1 'ufw status | grep -qx "Status: active"'
     until_true on 1 'iptables --list-rules INPUT | grep 8472'

@@ -17,6 +17,8 @@ struct Server {
 
     /// Serves until the process ends.
     func run() async throws {
+        // The default is one event loop for each processor, and each takes a thread and three file descriptors.
+        NIOSingletons.groupLoopCountSuggestion = 1
         let isLoopback =
             switch host {
             case .v4(let address): address.isLoopback

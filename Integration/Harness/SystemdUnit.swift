@@ -8,10 +8,16 @@ struct SystemdUnit {
     }
 
     init(_ name: String) throws {
-        settings = try readText(Self.path(name)).split(separator: "\n").compactMap { line in
+        let lines = try readText(Self.path(name)).replacing("\\\n", with: " ").split(separator: "\n")
+        settings = lines.compactMap { line in
             guard !line.hasPrefix("#"), let sign = line.firstIndex(of: "=") else { return nil }
             return (name: String(line[..<sign]), value: String(line[line.index(after: sign)...]))
         }
+    }
+
+    /// All of Felt's services, by name.
+    static func services() throws -> [(name: String, unit: SystemdUnit)] {
+        try folderNames(path("")).filter { $0.hasSuffix(".service") }.map { ($0, try SystemdUnit($0)) }
     }
 
     /// The values of a setting, in the order of their lines.

@@ -26,12 +26,14 @@ file Packaging/systemd/hide-sockets.conf /usr/share/doc/felt/examples/hide-socke
 file Packaging/systemd/felt-guard.service /usr/lib/systemd/system/felt-guard.service
 file Packaging/systemd/felt-network@.service /usr/lib/systemd/system/felt-network@.service
 file Packaging/systemd/felt-network@.path /usr/lib/systemd/system/felt-network@.path
+file Packaging/systemd/felt-subnet.service /usr/lib/systemd/system/felt-subnet.service
+file Packaging/systemd/felt-subnet.path /usr/lib/systemd/system/felt-subnet.path
 file Packaging/systemd/felt-names@.service /usr/lib/systemd/system/felt-names@.service
 file Packaging/systemd/felt-dns.service /usr/lib/systemd/system/felt-dns.service
 file Packaging/systemd/felt-dns.service /usr/lib/systemd/system/felt-dns@.service
 # A Wants= in feltd.service would also apply to its copy, feltd@.service.
 mkdir -p "$root/usr/lib/systemd/system/feltd.service.wants"
-ln -sf ../felt-dns.service "$root/usr/lib/systemd/system/feltd.service.wants/"
+ln -sf ../felt-dns.service ../felt-subnet.path "$root/usr/lib/systemd/system/feltd.service.wants/"
 if [ -x "$binaries/felt-web" ]; then
     program felt-web bin
     file Packaging/systemd/felt-web.service /usr/lib/systemd/system/felt-web.service

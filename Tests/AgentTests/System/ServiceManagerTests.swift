@@ -49,6 +49,29 @@ import Testing
         #expect(manager.received() == "STOPPING=1")
     }
 
+    @Test func `a long start is reported as done, and its signs of life end when the daemon runs`() async throws {
+        let scratch = try Scratch()
+        let manager = try Manager(Array("\(scratch.path)/notify".utf8))
+        func next() async throws -> String? {
+            for _ in 0..<600 {
+                if let message = manager.received() { return message }
+                try await Task.sleep(for: .milliseconds(50))
+            }
+            return nil
+        }
+        let services = ServiceManager(path: "\(scratch.path)/notify", watchdog: .seconds(30))
+        let notifier = StartupNotifier(services, patience: .zero)
+        #expect(try await next()?.hasPrefix("STATUS=not ready yet") == true)
+        #expect(try await next() == "READY=1")
+        #expect(try await next() == "WATCHDOG=1")
+        notifier.handOver()
+        while manager.received() != nil {}
+        try await Task.sleep(for: .seconds(1))
+        // One message may have been under way.
+        _ = manager.received()
+        #expect(manager.received() == nil)
+    }
+
     @Test(arguments: [nil, "", "/nowhere/notify", String(repeating: "x", count: 200)] as [String?])
     func `without a service manager nothing happens`(path: String?) {
         #expect(!ServiceManager(path: path, watchdog: nil).notify("READY=1"))

@@ -33,6 +33,7 @@ package struct Launcher: Sendable {
         SignalWaiter.wait { signal in
             if signal == SIGHUP { reload.raise() } else { stop.raise() }
         }
+        let notifier = StartupNotifier(ServiceManager())
         for warning in configuration.warnings { log.warning("\(warning)", id: "setting-tolerated") }
         for sentence in configuration.leftOut { log.notice(sentence, id: "setting-left-out") }
         try checkPrivileges()
@@ -69,6 +70,7 @@ package struct Launcher: Sendable {
             retirement = nil
             stop.onRaise { Task { await daemon.stop() } }
             reload.onRaise { Task { await daemon.rereadKeyFile() } }
+            notifier.handOver()
             let end = await daemon.run()
             // The machine may have moved to another network in the meantime.
             session.attachment = await daemon.addresses.attachment

@@ -13,7 +13,9 @@ package struct ServiceManager: Sendable {
     }
 
     /// Sets the line of state that `systemctl status` shows.
-    package func status(_ text: String) {
+    /// - Returns: whether the message was sent.
+    @discardableResult
+    package func status(_ text: String) -> Bool {
         notify("STATUS=" + text.unicodeScalars.map { $0.value < 0x20 ? " " : String($0) }.joined())
     }
 

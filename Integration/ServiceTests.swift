@@ -1,0 +1,93 @@
+import Testing
+
+extension Integration {
+    /// What the units take for granted. `make test-deb` runs them under systemd.
+    @Suite(.serialized) struct ServiceTests {
+        @Test func `without a member or a network, feltd counts as started, and gets its subnet later`()
+            async throws
+        {
+            let lab = try Lab(nodes: 3)
+            let (member, unanswered, offline) = (lab.nodes[0], lab.nodes[1], lab.nodes[2])
+            try await member.bringUp()
+            for node in [unanswered, offline] {
+                (node.options.keyFile, node.options.network, node.options.backend) = (nil, nil, nil)
+                node.options.join = try member.leasectl.must("token").lines
+            }
+            try member.stop()
+            try offline.namespace.ip("link set eth0 down")
+            var managers: [BackgroundProcess] = []
+            for node in [unanswered, offline] {
+                let socket = "\(node.folder)/notify"
+                managers.append(
+                    try BackgroundProcess(["socat", "-u", "UNIX-RECV:\(socket)", "-"], log: "\(node.folder)/told"))
+                try await waitUntil("the service manager listens", fileExists(socket)) { $0 }
+                node.options.environment["NOTIFY_SOCKET"] = socket
+                node.options.environment["WATCHDOG_USEC"] = "30000000"
+                try node.start()
+            }
+            for (node, manager) in zip([unanswered, offline], managers) {
+                try await waitUntil("READY=1 has come", manager.log) { $0.contains("READY=1") }
+                #expect(manager.log.contains("STATUS=not ready yet"))
+                #expect(!fileExists(node.subnetFile))
+                #expect(try node.leasectl.run("status").status != .exited(0))
+            }
+            try await waitUntil("signs of life follow", managers[1].log) { $0.contains("READY=1WATCHDOG=1") }
+
+            try await member.bringUp()
+            try offline.namespace.ip("link set eth0 up", "route add default via 192.168.50.254")
+            for (node, manager) in zip([unanswered, offline], managers) {
+                try await waitUntil("the status names the subnet", manager.log) { $0.contains("STATUS=holds 10.") }
+                #expect(fileExists(node.subnetFile))
+            }
+        }
+
+        @Test func `all units that the boot waits for have limits, which add up to 30 seconds at most`() throws {
+            var limits: [String: Int] = [:]
+            for (name, unit) in try SystemdUnit.services() {
+                #expect(!(unit["Wants"] + unit["After"]).joined().contains("network-online"), "\(name)")
+                guard unit["Type"] != [] else { continue }
+                limits[name] = try #require(unit["TimeoutStartSec"].first.flatMap { Int($0) }, "\(name)")
+            }
+            let guardLimit = try #require(limits["felt-guard.service"])
+            let daemonLimit = try #require(limits["feltd.service"])
+            #expect(guardLimit + daemonLimit <= 30)
+            #expect(limits.values.allSatisfy { $0 <= 30 })
+        }
+
+        @Test func `no unit needs a path that some machines lack`() throws {
+            let everywhere: Set<Substring> = ["/", "/usr/lib", "/usr/bin/felt-web", "/proc/sys/net/ipv4/conf"]
+            for (name, unit) in try SystemdUnit.services() {
+                let settings = ["ExecPaths", "NoExecPaths", "ReadWritePaths", "ReadOnlyPaths", "InaccessiblePaths"]
+                let paths = settings.flatMap { unit[$0] }.flatMap { $0.split(separator: " ") }
+                #expect(Set(paths.filter { !$0.hasPrefix("-") }).subtracting(everywhere) == [], "\(name)")
+            }
+        }
+
+        @Test func `felt-web starts no thread for each processor`() async throws {
+            let lab = try Lab(nodes: 1)
+            try writeText("0-63\n", to: "\(lab.folder)/online")
+            let script = "mount --bind \(lab.folder)/online /sys/devices/system/cpu/online && exec \"$0\" --socket none"
+            let namespace = lab.nodes[0].namespace
+            let web = try BackgroundProcess(
+                namespace.inside(["sh", "-c", script, Binaries.path("felt-web")]), log: "\(lab.folder)/web")
+            try await waitUntil("felt-web serves", web.log) { $0.contains("serving") }
+            let names = folderNames("/proc/\(web.pid)/task").map { try? readText("/proc/\(web.pid)/task/\($0)/comm") }
+            #expect(names.count { $0?.hasPrefix("NIO") == true } == 1, "\(names)")
+        }
+
+        @Test func `saved rules that nft refuses keep no other network's from loading`() throws {
+            let node = try Lab(nodes: 1).nodes[0]
+            for (name, rules) in [("a", "table ip a {}"), ("b", "nonsense"), ("c", "table ip c {}")] {
+                try makeFolder("\(node.folder)/saved-\(name)")
+                try writeText(rules + "\n", to: "\(node.folder)/saved-\(name)/boot.nft")
+            }
+            let boot = try #require(SystemdUnit("felt-guard.service")["ExecStart"].first)
+            let result = try node.namespace.attempt(
+                ["sh", "-c", boot.replacing("/var/lib/felt", with: "\(node.folder)/saved")])
+            #expect(result.status == .exited(1))
+            #expect(result.errors.contains("nft has not loaded \(node.folder)/saved-b/boot.nft"))
+            let tables = try node.namespace.run("nft", "list", "tables").output.split(separator: "\n")
+            #expect(tables.sorted() == ["table ip a", "table ip c"])
+        }
+    }
+}

@@ -17,7 +17,7 @@ License: Apache-2.0
 Requires: nftables
 Requires(post): coreutils, shadow-utils
 Requires(preun): coreutils
-Recommends: dnsmasq, iproute
+Recommends: dnsmasq >= 2.85, iproute
 
 %description
 %include %{_sourcedir}/description

@@ -40,7 +40,10 @@ final class BackgroundProcess {
     fileprivate init(
         _ arguments: [String], _ environment: [String: String], output: Int32, errors: Int32, log: String
     ) throws {
-        var variables = ["PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL": "C"]
+        let others = getenv("FELT_RUNTIMES").map { String(cString: $0) + ":" } ?? ""
+        var variables = [
+            "PATH": others + "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL": "C",
+        ]
         // The options of the sanitizers, which decide what happens when they find something.
         for name in ["ASAN_OPTIONS", "TSAN_OPTIONS"] { variables[name] = getenv(name).map { String(cString: $0) } }
         variables.merge(environment) { $1 }

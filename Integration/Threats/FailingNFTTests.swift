@@ -136,8 +136,10 @@ extension Integration {
             #expect(status.output.contains("another member's addresses") == (fault != .lacksJSON), "\(status)")
             if let words = fault.words {
                 #expect(status.output.contains(words), "\(status)")
-                #expect(try node.leasectl.run("doctor").output.contains(words))
             }
+            let doctor = try node.leasectl.run("doctor").output
+            #expect(doctor.contains("another member's addresses") == (fault != .lacksJSON), "\(doctor)")
+            #expect(!doctor.contains("cannot be reached from here"), "\(doctor)")
             try node.namespace.run("nft", "flush", "ruleset")
             try await waitUntil("the table is back", node.namespace.run("nft", "list", "tables").output) {
                 $0.contains("ip felt") && $0.contains("ip6 felt")
@@ -185,6 +187,33 @@ extension Integration {
             try await stream.finishWithoutLoss()
         }
 
+        @Test func `feltd up says what is weaker without nft`() async throws {
+            let lab = try Lab(nodes: 1)
+            let machine = try await Machine(lab.nodes[0])
+            let up = try machine.start(
+                ["env", "PATH=/nonexistent", Binaries.path("feltd"), "up"], log: "\(lab.folder)/up")
+            try await waitUntil("feltd up warns", up.log) { $0.contains("Warning: firewall: strangers stay out, but") }
+        }
+
+        @Test func `a machine on which no table can be written forwards nothing, and says so`() async throws {
+            let lab = try Lab(nodes: 1)
+            let node = lab.nodes[0]
+            try node.namespace.set("net/ipv4/ip_forward", to: "0")
+            // Stands for a kernel without nf_tables: only the owner of a table can change it.
+            let lock = "exec /usr/sbin/nft -i < <(echo 'add table ip felt { flags owner; }'; sleep 300)"
+            let owner = try BackgroundProcess(node.namespace.inside(["bash", "-c", lock]), log: "\(node.folder)/owner")
+            try await waitUntil("the table is locked", node.namespace.run("nft", "list", "tables").lines) {
+                !$0.isEmpty
+            }
+            try await lab.startCluster { $0.extra = ["--forward-containers"] }
+            let forwarding = "/proc/sys/net/ipv4/conf/eth0/forwarding"
+            #expect(try node.namespace.run("cat", forwarding).lines == ["0"])
+            #expect(try node.leasectl.run("status").output.contains("other hosts may reach this machine's containers"))
+            #expect(try node.leasectl.run("doctor").output.contains("Without the filter"))
+            try owner.stop(SIGKILL)
+            try await waitUntil("the machine forwards", node.namespace.run("cat", forwarding).lines) { $0 == ["2"] }
+        }
+
         @Test func `a table named filter is no fault on a machine without iptables`() async throws {
             let site = try await Site { node in
                 try node.giveNFT(nil)
@@ -194,7 +223,7 @@ extension Integration {
             try site.node.leasectl.must("status")
             try site.node.namespace.run("iptables", "-N", "DOCKER-USER")
             try await waitUntil("Docker's chains need iptables", site.node.leasectl.run("status").output) {
-                $0.contains("install iptables;") || $0.contains("install iptables\n")
+                $0.contains("install iptables\n")
             }
         }
 

@@ -171,6 +171,9 @@ private struct Newcomer {
     /// What keeps this machine's containers from reaching others. Nil if nothing does.
     private func missing(_ status: StatusInfo, _ peers: [LeaseInfo]) -> String? {
         guard status.ready else { return "this machine has no subnet yet (\(status.state))." }
+        if let failure = status.dataplane.failures.first(where: { ["access", "filter"].contains($0.subject) }) {
+            return "\(failure.message)."
+        }
         guard !settings.joins.isEmpty || !peers.isEmpty else { return nil }
         guard !peers.isEmpty else {
             return "no machine of the cluster answers; is UDP port \(settings.bindPort) open between the machines?"
@@ -182,14 +185,15 @@ private struct Newcomer {
         let notes = ((status.settingWarnings ?? []) + (status.dataplane.notes ?? [])).map {
             "\nNote: \($0.subject) \($0.message)"
         }.joined()
+        let warnings = status.dataplane.failures.map { "\nWarning: \($0.subject): \($0.message)" }.joined()
         let lease = (status.lease ?? "none") + (status.pool.ipv6Subnet.map { " (IPv6: \($0))" } ?? "")
         let encryption = status.dataplane.encryption.map { "\nEncryption: \($0)." } ?? ""
         let dnsmasq = (status.names == nil ? nil : Dnsmasq.problem).map {
             "\nNote: \($0), so containers' names do not resolve here; \(Dnsmasq.advice), then run `feltd up` again"
         }
         return """
-            \(status.node) has the subnet \(lease)\(reach.clause).\(reach.exceptions)\(encryption)\(notes)\
-            \(dnsmasq ?? "")
+            \(status.node) has the subnet \(lease)\(reach.clause).\(reach.exceptions)\(encryption)\(warnings)\
+            \(notes)\(dnsmasq ?? "")
 
             \(invitation)
             To connect containers, see `leasectl network --help`.

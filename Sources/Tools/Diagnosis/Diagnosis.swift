@@ -134,6 +134,11 @@ package struct Facts: Sendable {
     var ipv6: IPv6Facts?
     var hasAllowRules = false
     /// Why the allow rules are not in force.
+    /// What is weaker than planned on this machine, and is no fault.
+    package var weaknesses: [String] {
+        (status?.dataplane.notes ?? []).filter { $0.subject == "filter" }.map { "the filter \($0.message)" }
+    }
+
     var accessProblem: String? { status?.dataplane.failures.first { $0.subject == "access" }?.message }
     var backend: String?
     var carriesPackets: Bool { backend.flatMap(BackendKind.init(named:))?.carriesPackets != false }

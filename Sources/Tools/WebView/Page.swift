@@ -162,6 +162,7 @@ enum SummaryView {
     /// Problems of the data plane and the store.
     private static func notes(_ status: StatusInfo) -> String {
         var notes = status.dataplane.failures.prefix(8).map { "\($0.subject): \($0.message)" }
+        notes += (status.dataplane.notes ?? []).filter { $0.subject == "filter" }.map { "The filter \($0.message)" }
         notes += status.dataplane.skipped.prefix(8).map { "\($0.subject) is left out: \($0.message)" }
         let faults = status.paths?.faults.filter { $0.path.cause != .skipped } ?? []
         notes += faults.prefix(8).map { "No path to \($0.node): \($0.path.message ?? ""). Do: \($0.path.fix ?? "")" }

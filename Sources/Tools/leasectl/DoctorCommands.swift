@@ -17,7 +17,7 @@ struct Doctor: ParsableCommand {
         discussion: """
             Checks routes, addresses, container runtimes, network managers, the database and the kernel's entries, \
             probes every peer, and asks one peer to send packets to this machine's containers. If packets are lost, the \
-            kernel names the firewall rule that drops them. Takes about three seconds, or up to twenty if a peer is \
+            kernel names the firewall rule that drops them. Takes about three seconds, or half a minute if a peer is \
             missing. Run it as root where feltd runs.
 
             --fix applies only safe fixes: kernel settings, and new files that keep other programs off Felt's devices.
@@ -57,6 +57,7 @@ struct Doctor: ParsableCommand {
         var findings: [Finding]
         var unknown: [Facts.Unknown]
         var dropped: [DroppedPackets]
+        var notes: [String]
     }
 
     func run() throws {
@@ -70,7 +71,8 @@ struct Doctor: ParsableCommand {
         var findings = Diagnosis.findings(of: facts).map { $0.of(options.instance) }
         if fix, !dryRun { findings = findings.map { fixed($0, files) } }
         let isOK = findings.allSatisfy { $0.fixed == true }
-        let report = Report(ok: isOK, findings: findings, unknown: facts.unknown, dropped: facts.dropped)
+        let report = Report(
+            ok: isOK, findings: findings, unknown: facts.unknown, dropped: facts.dropped, notes: facts.weaknesses)
         try options.print(report, lines: findings, names: findings.map(\.id)) { _ in text(report) }
         if !isOK { throw ExitCode(Status.unhealthy) }
     }
@@ -106,6 +108,7 @@ struct Doctor: ParsableCommand {
         for unknown in report.unknown {
             text += "\(Tone.faint.applied(to: "?"))      \(unknown.what.shown): \(unknown.reason.shown)\n"
         }
+        for note in report.notes { text += "\(Tone.faint.applied(to: "NOTE"))   \(note.shown)\n" }
         for drop in report.dropped {
             text += "\(Tone.faint.applied(to: "NOTE"))   Felt has dropped \(drop.packets) of the packets \(drop.what)\n"
             text += "       to let them pass: \(drop.fix)\n"

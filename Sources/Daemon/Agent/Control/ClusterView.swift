@@ -250,7 +250,12 @@ struct ClusterView: Sendable {
             StatusInfo.Note(subject: "\($0.change.object)", message: $0.reason)
         }
         if let problem = reconciler.rulesProblem {
-            let subject = if case .unenforced = problem { "access" } else { "firewall" }
+            let subject =
+                switch problem {
+                case .unenforced: "access"
+                case .unfiltered: "filter"
+                default: "firewall"
+                }
             failures.append(StatusInfo.Note(subject: subject, message: "\(problem)"))
         }
         if let problem = reconciler.problem {
@@ -266,7 +271,7 @@ struct ClusterView: Sendable {
             notes: (report?.notes ?? []).map { StatusInfo.Note(subject: $0.subject, message: $0.message) },
             unencrypted: report?.plan?.unencryptedCount)
         if let note = context.firewall.note {
-            info.notes?.append(StatusInfo.Note(subject: "the filter", message: note))
+            info.notes?.append(StatusInfo.Note(subject: "filter", message: note))
         }
         (info.encryption, info.automatic) = (report?.plan?.encryption, report?.plan?.configuration.isAutomatic)
         return info

@@ -44,8 +44,9 @@ package enum FirewallCommand {
         switch end {
         case .exited(status: 0): return output
         case .exited(let status): throw .refused(tool, reason ?? "it ended with status \(status) and no message")
+        case .tooMuchOutput: throw .failed("\(tool) \(end.interruption(after: limit) ?? "")")
         case .killed(let signal): throw .crashed(tool, signal: signal)
-        default: throw .hung(tool)
+        case .tooLong: throw .hung(tool)
         }
     }
 
@@ -105,7 +106,7 @@ package enum FirewallError: Error, Hashable, Sendable, CustomStringConvertible {
         case .weakened(let cause, let losses):
             "strangers stay out, but \(losses.joined(separator: ", and ")): \(cause)"
         case .unfiltered(let cause):
-            "\(Self.unfilteredWords), so other hosts may reach this machine's containers: \(cause)"
+            "Felt's filter is not in place, so other hosts may reach this machine's containers: \(cause)"
         case .notUnderstood(let command):
             "the output of `\(command)` is not understood; add the rules by hand and use --no-runtime-rules"
         case .failed(let problem): problem
@@ -122,9 +123,6 @@ package enum FirewallError: Error, Hashable, Sendable, CustomStringConvertible {
     }
 
     var isRefusal: Bool { if case .refused = self { true } else { false } }
-
-    /// How the description of `unfiltered` begins. Clients of feltd get only the description.
-    package static let unfilteredWords = "Felt's filter is not in place"
 
     private static func package(of tool: String) -> String {
         switch tool {

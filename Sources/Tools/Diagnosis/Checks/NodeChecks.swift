@@ -103,14 +103,29 @@ enum DaemonChecks {
             Finding(
                 "access-unenforced", what: problem,
                 why: "A machine that cannot tell allowed packets from forbidden ones accepts neither.",
-                fix: problem.contains("install nftables")
-                    ? facts.packages.install(.nft)
-                    : "journalctl -u feltd -p warning -n 20")
+                fix: cure(for: problem, facts))
         }
+    }
+
+    /// feltd tries again within 30 s, so no cure restarts it.
+    private static func cure(for firewallProblem: String, _ facts: Facts) -> String {
+        if firewallProblem.contains("upgrade nftables") {
+            return facts.packages.upgrade(.nft) + "   # if feltd runs in a container, use a newer image"
+        }
+        let missing = ["nftables", "iptables", "firewalld"].first { firewallProblem.contains("install \($0)") }
+        return missing.map { facts.packages.install(package: $0) } ?? "journalctl -u feltd -p warning -n 20"
     }
 
     static func refused(_ facts: Facts) -> [Finding] {
         (facts.status?.dataplane.failures ?? []).filter { $0.subject != "access" }.prefix(8).map { note in
+            if ["firewall", "filter"].contains(note.subject) {
+                return Finding(
+                    "dataplane-refused", subject: note.subject, what: "the firewall: \(note.message)",
+                    why: note.subject == "filter"
+                        ? "Without the filter, every host that reaches this machine can send to its containers."
+                        : "The firewall's rules are not as planned.",
+                    fix: cure(for: note.message, facts))
+            }
             let other = facts.otherTunnels.first { note.message.contains(quoted($0)) }
             return Finding(
                 "dataplane-refused", subject: note.subject, what: "the kernel refused \(note.subject): \(note.message)",

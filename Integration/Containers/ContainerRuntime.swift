@@ -86,7 +86,7 @@ final class ContainerRuntime {
                 isPodman3
                 ? #"cni_plugin_dirs = ["\#(CNIPlugins.folder)"]"# : #"network_config_dir = "/etc/containers/networks""#
             // Small limits and runc, because the machine that runs the tests may itself be a container. Locks
-            // in files, because /dev/shm outlasts the lab's reboots.
+            // in /dev/shm would outlast the lab's reboots, and keep podman 3 from freeing its containers' addresses.
             try writeText(
                 """
                 [containers]
@@ -95,7 +95,7 @@ final class ContainerRuntime {
                 cgroup_manager = "cgroupfs"
                 events_logger = "file"
                 runtime = "runc"
-                lock_type = "file"
+                lock_type = "\(isPodman3 ? "file" : "shm")"
                 [network]
                 \(network)
 

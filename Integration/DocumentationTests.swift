@@ -3,10 +3,11 @@ import Testing
 extension Integration {
     /// Everything that the documentation names exists, and the commands that it tells readers to run work.
     @Suite(.serialized) struct DocumentationTests {
-        /// The labels of runnable blocks. The blocks labelled `lab` run here, the others in the tests in Containers and
-        /// FlannelMoveTests.
+        /// The labels of runnable blocks. The blocks labelled `lab` run here, the others in the tests in Containers,
+        /// FlannelMoveTests and WalkThroughTests.
         private static let labels = Set(
-            ["lab", "podman", "docker", "nspawn", "hook"] + FlannelMoveTests.Step.allCases.map(\.rawValue))
+            ["lab", "podman", "docker", "nspawn", "hook"] + FlannelMoveTests.Step.allCases.map(\.rawValue)
+                + WalkThrough.Step.allCases.map(\.rawValue))
         private static let withoutNode = "lab without "
 
         @Test func `every runnable block has a label that a test runs`() throws {
@@ -69,6 +70,17 @@ extension Integration {
                         let option = "--" + part.dropFirst("FELTD_".count).lowercased().replacing("_", with: "-")
                         #expect(options[0].contains(option), "\(page.name):\(line): \(part)")
                     }
+                }
+            }
+        }
+
+        @Test func `the README and the guide name no release by its commit`() throws {
+            let commits = folderNames("\(DocumentationPage.packageFolder)/Tests/Recorded")
+                .filter { $0.count == 7 && $0.allSatisfy(\.isHexDigit) }
+            #expect(!commits.isEmpty)
+            for page in try DocumentationPage.all() where page.name == "README.md" || page.name.contains("/guide/") {
+                for commit in commits {
+                    #expect(!page.lines.contains { $0.contains(commit) }, "\(page.name) names \(commit)")
                 }
             }
         }

@@ -51,7 +51,7 @@ struct DocumentationPage: Sendable {
             if trimmed.hasPrefix("```") {
                 fence = fence == nil ? trimmed.dropFirst(3) : nil
             } else if let fence {
-                if fence == "sh" || fence == "ini" { found.append((index + 1, line)) }
+                if ["sh", "ini", "yaml"].contains(fence) { found.append((index + 1, line)) }
             } else {
                 let parts = line.split(separator: "`", omittingEmptySubsequences: false)
                 for (number, part) in parts.enumerated() where number % 2 == 1 {

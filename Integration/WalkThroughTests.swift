@@ -1,0 +1,154 @@
+import Testing
+
+extension Integration {
+    @Suite(.serialized) struct WalkThroughTests {
+        @Test func `the walk-through connects three machines of one LAN, also after their disks have died`()
+            async throws
+        {
+            try await WalkThrough(Lab(nodes: 3)).run()
+        }
+    }
+}
+
+@Suite(.serialized, .timeLimit(.minutes(30)), LabScope()) struct WireGuardWalkThroughTests {
+    @Test func `the walk-through connects two shops behind NAT, also after their disks have died`() async throws {
+        let lab = try Lab(nodes: 3)
+        try lab.putBehindNAT(lab.nodes[1], .filtering)
+        try lab.putBehindNAT(lab.nodes[2], .symmetric)
+        try await WalkThrough(lab).run()
+    }
+}
+
+/// Pastes the commands of Documentation/guide/walk-through.md into three machines, and judges by TCP connections
+/// between their containers.
+final class WalkThrough {
+    /// The page's runnable blocks, by label.
+    enum Step: String, CaseIterable {
+        case found = "chain found"
+        case join = "chain join"
+        case network = "chain network"
+        case database = "chain database"
+        case query = "chain query"
+        case rules = "chain rules"
+        case backup = "chain backup"
+        case replace = "chain replace"
+        case restore = "chain restore"
+    }
+
+    /// A container that answers on port 7000.
+    private struct Witness {
+        let network: [String]
+        let address: String
+        let server: BackgroundProcess
+
+        func reaches(_ other: Witness) throws -> Bool {
+            let call = ["socat", "-u", "-T", "20", "TCP:\(other.address):7000,connect-timeout=3", "-"]
+            return try Command.run(network + call).lines == [address]
+        }
+    }
+
+    private let lab: Lab
+    private static let patience = Duration.seconds(180)
+    private var image: String { "\(lab.folder)/postgres.tar" }
+    /// The latest invitation that a step has printed.
+    private var token = ""
+
+    init(_ lab: Lab) { self.lab = lab }
+
+    func run() async throws {
+        try makeImage()
+        var hq = try await install("hq", on: lab.nodes[0])
+        let shop1 = try await install("shop1", on: lab.nodes[1])
+        var shop2 = try await install("shop2", on: lab.nodes[2])
+        try paste([.found, .network, .database], on: hq)
+        for shop in [shop1, shop2] { try paste([.join, .network], on: shop) }
+        var db = try await witness("db", on: hq)
+        let till1 = try await startTill(on: shop1)
+        var till2 = try await startTill(on: shop2)
+        try await waitReaching([(till1, db), (till1, till2), (till2, till1)])
+
+        try paste([.rules], on: hq)
+        try await expectRules(db: db, shops: [(shop1, till1), (shop2, till2)])
+        try paste([.backup], on: hq)
+        try await waitUntil("feltd is back", hq.node.leasectl.status().peers.alive) { $0 == 2 }
+
+        try shop2.loseDisk()
+        try paste([.replace], on: hq)
+        shop2 = try await install("shop2", on: shop2.node)
+        try paste([.join, .network], on: shop2)
+        till2 = try await startTill(on: shop2)
+        try await expectRules(db: db, shops: [(shop1, till1), (shop2, till2)])
+
+        // The backup is older than shop2's replacement, and lacks the present key.
+        let formerAddress = db.address
+        try hq.loseDisk()
+        hq = try await install("hq", on: hq.node)
+        try paste([.restore, .network, .database], on: hq)
+        db = try await witness("db", on: hq)
+        #expect(db.address == formerAddress)
+        try await expectRules(db: db, shops: [(shop1, till1), (shop2, till2)])
+        // hq is still the admin.
+        try hq.paste("leasectl allow shops shops")
+        try await waitReaching([(till1, till2)])
+    }
+
+    /// Shops reach the database by name and nothing else, and hq reaches the shops.
+    private func expectRules(db: Witness, shops: [(machine: InstalledMachine, till: Witness)]) async throws {
+        try await waitReaching(shops.map { (db, $0.till) })
+        for (shop, other) in zip(shops, shops.reversed()) {
+            try await waitUntil("\(shop.machine.node.name) reaches the database", within: Self.patience) {
+                try paste([.query], on: shop.machine)
+                return nil
+            }
+            #expect(try !shop.till.reaches(db))
+            #expect(try !shop.till.reaches(other.till))
+        }
+    }
+
+    private func waitReaching(_ pairs: [(Witness, Witness)]) async throws {
+        for (caller, target) in pairs {
+            try await waitUntil("\(caller.address) reaches \(target.address)", within: Self.patience) {
+                try caller.reaches(target) ? nil : "an answer"
+            }
+        }
+    }
+
+    private func paste(_ steps: [Step], on machine: InstalledMachine) throws {
+        for block in try steps.flatMap({ try DocumentationBlock.labelled($0.rawValue) }) {
+            let output = try machine.paste(block.text.replacing("felt2-Ap…", with: token)).output
+            if let printed = output.split(whereSeparator: \.isWhitespace).last(where: { $0.hasPrefix("felt2-") }) {
+                token = String(printed)
+            }
+        }
+    }
+
+    // MARK: Machines and containers
+
+    /// Makes a stand-in for PostgreSQL's image: a web server on its port, and a `pg_isready -h HOST` that asks it.
+    private func makeImage() throws {
+        let root = "\(lab.folder)/postgres"
+        try RootFolder.make(root)
+        let client = "#!/bin/sh\nexec busybox timeout 20 busybox wget -qO- http://$2:5432/os-release\n"
+        try writeText(client, to: "\(root)/bin/pg_isready", mode: 0o755)
+        try RootFolder.archive(root, to: image)
+    }
+
+    private func install(_ name: String, on node: Node) async throws -> InstalledMachine {
+        let machine = try await InstalledMachine(name, on: node, home: lab.folder)
+        try machine.docker.mustRun([
+            "import", "--change", "CMD busybox httpd -f -p 5432 -h /usr/lib", image, "postgres",
+        ])
+        return machine
+    }
+
+    private func startTill(on shop: InstalledMachine) async throws -> Witness {
+        try shop.paste("docker run --detach --network felt --name till postgres")
+        return try await witness("till", on: shop)
+    }
+
+    private func witness(_ container: String, on machine: InstalledMachine) async throws -> Witness {
+        Witness(
+            network: try machine.docker.inside(container), address: try await machine.docker.address(of: container),
+            server: try machine.docker.answerCallers(of: container))
+    }
+}

@@ -46,7 +46,8 @@ extension Integration {
             for (name, unit) in try SystemdUnit.services() {
                 #expect(!(unit["Wants"] + unit["After"]).joined().contains("network-online"), "\(name)")
                 guard unit["Type"] != [] else { continue }
-                limits[name] = try #require(unit["TimeoutStartSec"].first.flatMap { Int($0) }, "\(name)")
+                let seconds = try #require(Int(unit["TimeoutStartSec"].joined()), "\(name)")
+                limits[name] = seconds
             }
             let guardLimit = try #require(limits["felt-guard.service"])
             let daemonLimit = try #require(limits["feltd.service"])
@@ -58,7 +59,8 @@ extension Integration {
             let everywhere: Set<Substring> = ["/", "/usr/lib", "/usr/bin/felt-web", "/proc/sys/net/ipv4/conf"]
             for (name, unit) in try SystemdUnit.services() {
                 let settings = ["ExecPaths", "NoExecPaths", "ReadWritePaths", "ReadOnlyPaths", "InaccessiblePaths"]
-                let paths = settings.flatMap { unit[$0] }.flatMap { $0.split(separator: " ") }
+                let paths = settings.map { unit[$0].joined(separator: " ") }.joined(separator: " ").split(
+                    separator: " ")
                 #expect(Set(paths.filter { !$0.hasPrefix("-") }).subtracting(everywhere) == [], "\(name)")
             }
         }

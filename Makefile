@@ -85,7 +85,7 @@ integration-test: test-deps build build-tests
 
 # The long proofs, which take hours. All of them run, even if one fails.
 DEEP = fresh-seeds wireguard-test former-release-test path-matrix former-paths crash-test sim fuzz chaos cold-demo test-deb \
-    newer-firewalls-test
+    newer-firewalls-test oldest-programs-test
 .PHONY: deep fresh-seeds
 deep:
 	@for target in $(DEEP); do $(MAKE) $$target MINUTES=20 || failed="$$failed $$target"; done; \
@@ -159,6 +159,19 @@ SUITE = trixie
 newer-firewalls-test: test-deps build build-tests
 	Integration/Containers/unpack-debian $(SUITE) .build/$(SUITE)
 	FELT_RUNTIMES=$(CURDIR)/.build/$(SUITE)/bin $(call TESTS,/AccessTests /Firewall\w*Tests /RuntimeTests /Name\w+Tests)
+
+# The filter, names, CNI and the runtimes with the oldest programs that can be had (micromamba). .ci/run takes a sample
+# with the old nft.
+OLD_NFT_SAMPLE = a.tunnel.takes.only.members a.shop.cannot.borrow a.saved.ruleset doctor.resolves.a.real.name
+.PHONY: oldest-programs-test old-nft-sample
+oldest-programs-test: test-deps build build-tests
+	Integration/Containers/unpack-oldest .build/oldest
+	FELT_RUNTIMES=$(CURDIR)/.build/oldest/bin $(call TESTS,/FilterTests /AllowRuleTests /Name\w*Tests /CNITests \
+	    /RuntimeTests /AccessTests /Firewall\w*Tests)
+
+old-nft-sample: test-deps build build-tests
+	Integration/Containers/unpack-oldest .build/old-nft nft
+	FELT_RUNTIMES=$(CURDIR)/.build/old-nft/bin $(call TESTS,$(OLD_NFT_SAMPLE))
 
 runtimes:
 	[ -x .build/runtimes/bin/nomad -a -x .build/runtimes/bin/podman ] || \

@@ -1,0 +1,59 @@
+internal import CNetlink
+internal import Glibc
+internal import POSIX
+
+/// A subscription to the changes of the firewall after which our rules may need a repair. In the network namespace of
+/// the thread that made it. One thread reads it; any thread may cancel it.
+///
+/// The elements that this process removes from its sets do not count: that happens whenever a member moves or leaves.
+package struct FirewallChanges: ~Copyable {
+    private let socket: NotificationSocket
+    private let table: String
+    package var cancellation: NetlinkMonitor.Cancellation { socket.cancellation }
+
+    private static let elementRemoved = UInt16(NFNL_SUBSYS_NFTABLES) << 8 | UInt16(NFT_MSG_DELSETELEM.rawValue)
+
+    /// Subscribes, which takes CAP_NET_ADMIN.
+    package init(table: String) throws(NetlinkError) {
+        self.table = table
+        // NFNLGRP_NFTABLES (linux/netfilter/nfnetlink.h).
+        socket = try NotificationSocket(family: NETLINK_NETFILTER, groups: [7], receiveBuffer: 1 << 20)
+    }
+
+    /// Waits for such a change.
+    /// - Returns: false once cancelled.
+    /// - Throws: if the socket is unusable.
+    package func next() throws(NetlinkError) -> Bool {
+        let table = table
+        return try socket.next(overrun: true) { bytes in
+            var messages = NetlinkMessages(bytes)
+            var hasRemovedElements = false
+            while let message = messages.next() {
+                guard message.concernsRules(of: table) else { continue }
+                guard message.type == Self.elementRemoved else { return true }
+                hasRemovedElements = true
+            }
+            return messages.isMalformed || hasRemovedElements && !Self.isCausedByThisProcess(bytes) ? true : nil
+        } ?? false
+    }
+
+    /// A datagram reports one transaction, and names the port of the socket that sent it (netlink(7), nlmsg_pid).
+    private static func isCausedByThisProcess(_ datagram: UnsafeRawBufferPointer) -> Bool {
+        let requester = datagram.loadUnaligned(as: nlmsghdr.self).nlmsg_pid
+        return Files.entries(of: "/proc/self/fd").contains { Int32($0).flatMap(netfilterPort) == requester }
+    }
+
+    /// Nil unless the descriptor is a socket of NETLINK_NETFILTER. Each netlink protocol has ports of its own.
+    private static func netfilterPort(of descriptor: Int32) -> UInt32? {
+        var address = sockaddr_nl()
+        var length = socklen_t(MemoryLayout<sockaddr_nl>.size)
+        let status = withUnsafeMutablePointer(to: &address) { pointer in
+            pointer.withMemoryRebound(to: sockaddr.self, capacity: 1) { getsockname(descriptor, $0, &length) }
+        }
+        guard status == 0, address.nl_family == AF_NETLINK else { return nil }
+        var family: Int32 = 0
+        length = socklen_t(MemoryLayout<Int32>.size)
+        guard getsockopt(descriptor, SOL_SOCKET, SO_PROTOCOL, &family, &length) == 0 else { return nil }
+        return family == NETLINK_NETFILTER ? address.nl_pid : nil
+    }
+}

@@ -1,9 +1,9 @@
 import Addressing
-import Dataplane
 import LeaseLedger
 import Testing
 
 @testable import Agent
+@testable import Dataplane
 
 /// When the kernel is compared and repaired, tested without a kernel.
 @Suite struct ReconcilerTests {
@@ -39,6 +39,44 @@ import Testing
             var report = ReconcileReport()
             report.changesSent = changes
             give(.reconciled(.success(report), mayHaveMissed: false))
+        }
+
+        /// Applies a new plan, lets 100 ms pass, and ends the work that begins meanwhile.
+        /// - Returns: the rules that were checked.
+        mutating func change(to plan: FirewallPlan, outcome: Result<Bool, FirewallError> = .success(true))
+            -> [FirewallPlan]
+        {
+            var checked: [FirewallPlan] = []
+            situation.firewall = plan
+            give(.planChanged)
+            for _ in 0..<10 {
+                while let effect = effects.popLast() {
+                    if case .reconcile = effect { finish(after: .zero) }
+                    guard case .keepRules(let rules) = effect else { continue }
+                    checked.append(rules)
+                    give(.rulesKept(outcome, rules))
+                }
+                run(for: .milliseconds(10))
+            }
+            return checked
+        }
+
+        /// The rules of a managed cluster in which each peer is in the group shops.
+        func firewall(peers: UInt8, rules: [AllowRule] = []) throws -> FirewallPlan {
+            let pool = try SubnetPool(network: IPv4Block(parsing: "10.244.0.0/16"))
+            let configuration = DataplaneConfiguration(
+                settings: NetworkSettings(pool: pool), vtepMAC: MACAddress(locallyAdministered: 1))
+            var input = PlanInput(configuration, underlay: reconciler.underlay, peers: [])
+            var policy = AccessPolicy(rules: rules)
+            for number in 1...peers {
+                let (node, address) = (NodeID(bits: UInt128(number)), try AnyIPAddress(parsing: "192.0.2.\(number)"))
+                input.members.append(Ingress.Member(nodeID: node, addresses: [address], prefixes: []))
+                policy.groups[node] = ["shops"]
+            }
+            var plan = FirewallPlan(
+                masquerades: false, runtimes: RuntimeRules(network: pool.network, devices: []), keepsRuntimes: true)
+            plan.enforce(AccessRules(AccessPlan(policy, own: NodeID(bits: 0), input), configuration, probePort: 8473))
+            return plan
         }
 
         /// Lets time pass and ticks at each deadline.
@@ -255,6 +293,39 @@ import Testing
             bench.give(.rulesKept(.success(true), plan))
         }
         #expect((60...110).contains(kept), "\(kept)")
+    }
+
+    @Test func `ten joins a second change the allow rules once a second, and the last one is applied`() throws {
+        var bench = try Bench()
+        _ = bench.change(to: try bench.firewall(peers: 1))
+        let second = try bench.firewall(peers: 2)
+        #expect(bench.change(to: second) == [second])
+        var checked: [FirewallPlan] = []
+        for peers in UInt8(3)...41 { checked += bench.change(to: try bench.firewall(peers: peers)) }
+        let last = try bench.firewall(peers: 41)
+        for _ in 0..<20 { checked += bench.change(to: last) }
+        #expect(checked.count == 4)
+        #expect(checked.last == last)
+    }
+
+    @Test(arguments: [true, false])
+    func `a new allow rule or a lost group does not wait for a batch of joins`(isRule: Bool) throws {
+        var bench = try Bench()
+        for peers in UInt8(1)...3 { _ = bench.change(to: try bench.firewall(peers: peers)) }
+        let rule = AllowRule(from: .group("shops"), to: .all)
+        let plan = try isRule ? bench.firewall(peers: 3, rules: [rule]) : bench.firewall(peers: 1)
+        #expect(bench.change(to: plan) == [plan])
+    }
+
+    @Test func `peers' changes do not try rules again that have failed`() throws {
+        var bench = try Bench()
+        let runtimes = RuntimeRules(network: try IPv4Block(parsing: "10.244.0.0/16"), devices: ["flannel.1"])
+        var plan = FirewallPlan(masquerades: false, runtimes: runtimes, keepsRuntimes: true)
+        let failure = Result<Bool, FirewallError>.failure(.refused("nft", "no"))
+        for _ in 0..<400 { _ = bench.change(to: plan, outcome: failure) }
+        for _ in 0..<100 { #expect(bench.change(to: plan, outcome: failure) == []) }
+        plan.masquerades = true
+        #expect(bench.change(to: plan) == [plan])
     }
 
     @Test func `the kernel is read after its notifications and at an audit, and not for a changed plan`() throws {

@@ -155,6 +155,8 @@ struct Reconciler: Sendable {
     private var retriesRulesAt: Instant?
     /// When the rules were last checked.
     private var ruleChecks: [Instant] = []
+    /// When the table of allow rules may follow the members' addresses and subnets again.
+    private var followsMembersAt = Instant.zero
     /// The rules that were last found in place.
     private var keptRules: FirewallPlan?
     /// The rules of the last check, even if it failed. Nil while a check with other allow rules runs.
@@ -165,6 +167,7 @@ struct Reconciler: Sendable {
     /// A single change is applied at once. The changes of a burst share a few reconciliations.
     private static let shortestRest = Duration.milliseconds(10)
     private static let longestRest = Duration.milliseconds(50)
+    private static let memberBatch = Duration.seconds(1)
     private static let firstRetry = Duration.milliseconds(250)
     private static let firstHandshakeCheck = Duration.milliseconds(20)
 
@@ -273,7 +276,7 @@ struct Reconciler: Sendable {
         effects.append(.reconcile(depth))
         (isOutdated, depth, isRepair) = (false, .changes, false)
         // Allow rules change even if the reconciliation fails.
-        if situation.firewall?.access != keptRules?.access { keepRules(situation, now) }
+        if situation.firewall?.access != checkedRules?.access { keepRules(situation, now) }
         // At the start nft runs beside the first reconciliation, unless the rules depend on the new devices.
         if !hasTriedRules, !isKeepingRules, situation.firewall?.forwardsContainers == false {
             keepRules(situation, now)
@@ -360,7 +363,9 @@ struct Reconciler: Sendable {
         case .subnet(let subnet): effects.append(.publishLease(subnet, mtu: new.effectiveMTU))
         case .none: effects.append(.withdrawLease)
         }
-        if keptRules != situation.firewall { keepRules(situation, now) }
+        // A peer's change is no reason to try rules again that have failed.
+        let compared = formerDepth == .changes ? checkedRules : keptRules
+        if compared != situation.firewall { keepRules(situation, now) }
     }
 
     /// Reports the first repair at once, and those of the following second together at its end.
@@ -413,23 +418,32 @@ struct Reconciler: Sendable {
     /// Runs one check at a time. Every change of the rules triggers one, our own changes included.
     private mutating func keepRules(_ situation: Situation, _ now: Instant) {
         // The admin's changes do not wait.
-        let isUrgent = keptRules.map { $0.policy != situation.firewall?.policy } ?? false
+        let isUrgent = checkedRules.map { situation.firewall?.keepsPolicy(of: $0) != true } ?? false
         if isUrgent, keepsRulesAt.take() != nil { isKeepingRules = false }
         guard !isKeepingRules else { return mustKeepRulesAgain = true }
         guard let plan = situation.firewall else { return }
         isKeepingRules = true
-        mustKeepRulesAgain = false
         // Each check starts several processes. After ten checks within ten seconds, they run once a second.
         ruleChecks.removeAll { now - $0 > .seconds(10) }
-        if ruleChecks.count < 10 || isUrgent {
+        if !isUrgent, now < followsMembersAt, differsInMembers(plan) {
+            keepsRulesAt = followsMembersAt
+        } else if ruleChecks.count < 10 || isUrgent {
             checkRules(plan, now)
         } else {
             keepsRulesAt = now + .seconds(1)
         }
     }
 
+    /// Whether the same allow rules now apply to other members or addresses. The first such change is applied at once, and those
+    /// that follow it share one check in each `memberBatch`.
+    private func differsInMembers(_ plan: FirewallPlan) -> Bool {
+        checkedRules.map { plan.keepsPolicy(of: $0) && plan.access != $0.access } ?? false
+    }
+
     private mutating func checkRules(_ plan: FirewallPlan, _ now: Instant) {
+        if differsInMembers(plan) { followsMembersAt = now + Self.memberBatch }
         if checkedRules?.access != plan.access { checkedRules = nil }
+        mustKeepRulesAgain = false
         ruleChecks.append(now)
         effects.append(.keepRules(plan))
     }
@@ -454,9 +468,17 @@ struct Reconciler: Sendable {
         }
         if mustDisconnect != wasDisconnected { (isOutdated, depth) = (true, .allRoutes) }
         if isOutdated { reconcile(situation, now) }
-        // A change of the allow rules may have been taken back meanwhile.
-        if mustKeepRulesAgain || !isKeepingRules && plan.access != situation.firewall?.access {
+        // The plan may have changed meanwhile, even back to that of the check before.
+        if mustKeepRulesAgain || !isKeepingRules && plan != situation.firewall {
             keepRules(situation, now)
         }
+    }
+}
+
+extension FirewallPlan {
+    /// Whether the allow rules are the same, and every machine has kept its groups. A newcomer may bring its own.
+    fileprivate func keepsPolicy(of former: FirewallPlan) -> Bool {
+        guard let policy, let old = former.policy else { return policy == former.policy }
+        return policy.rules == old.rules && old.groups.allSatisfy { policy.groups[$0.key] == $0.value }
     }
 }

@@ -114,6 +114,31 @@ import Testing
         #expect(reads == [40] && prober.handle(.tick, at: .zero + .milliseconds(5_200)) == [.readTargets])
     }
 
+    /// How many of 64 new paths get a probe within two seconds.
+    private func pathsTested(timersLateBy delay: Duration = .zero, isRequested: Bool = false) -> Int {
+        var (prober, now) = (Prober(nodeID: Network.id(0), seed: 1), Instant.zero + .seconds(100))
+        var targets: [NodeID: Prober.Target] = [:]
+        for node in 1...64 {
+            let endpoint = Endpoint(address: .v4(Network.subnet(node).base), port: UInt16(node))
+            targets[Network.id(node)] = Prober.Target(subnet: Network.subnet(node), endpoint: endpoint, mtu: 1_450)
+        }
+        _ = prober.handle(.targets(targets, routed: []), at: now)
+        if isRequested { _ = prober.handle(.retest(nil), at: now) }
+        let end = now + .seconds(2)
+        var tested: Set<Endpoint> = []
+        while let due = prober.nextDeadline, due + delay < end {
+            now = max(now, due + delay)
+            for case .send(_, let endpoint) in prober.handle(.tick, at: now) { tested.insert(endpoint) }
+        }
+        return tested.count
+    }
+
+    @Test func `new paths are tested in turn, more slowly by a node that is behind, and at once for an operator`() {
+        #expect((30...36).contains(pathsTested()))
+        #expect((3...5).contains(pathsTested(timersLateBy: .milliseconds(60))))
+        #expect(pathsTested(isRequested: true) == 64)
+    }
+
     @Test func `a node that misses all of 64 peers reports it soon, and sends little`() {
         let network = Network(64)
         for node in 1..<64 { network.stalled.insert(node) }

@@ -6,6 +6,8 @@ package import LeaseLedger
 /// A path is tested at once after a change, and slowly otherwise. One answered probe proves it. While probes are missed,
 /// the two nodes compare by gossip what they see (`ReachTest`). The asked node probes in return, which also opens
 /// firewalls that admit only answers. A proven path is measured now and then (`SizeSearch`).
+///
+/// All of this can wait, so it has budgets: the paths that change together are tested in turn.
 package struct Prober: Sendable {
     /// A live peer to whose subnet this node has a route.
     package struct Target: Hashable, Sendable {
@@ -29,7 +31,7 @@ package struct Prober: Sendable {
         case targetsMayDiffer
         /// `routed`: the subnets of all peers, live or not.
         case targets([NodeID: Target], routed: Set<IPv4Block>)
-        /// Test and measure the path to one peer now, or to all.
+        /// Test and measure the path to one peer, or at an operator's request the paths to all.
         case retest(NodeID?)
         /// The daemon has answered it already if it is a question.
         case received(Probe)
@@ -62,6 +64,8 @@ package struct Prober: Sendable {
         var test: ReachTest?
         var search: SizeSearch?
         var isAsked = false
+        /// Whether a change has planned the test, and it has not begun.
+        var isQueued = false
         var testedAt: Instant?
         /// The tests in a row without an answer. Between them, single probes find out when the path is back.
         var unansweredTests = 0
@@ -83,13 +87,14 @@ package struct Prober: Sendable {
     private var peers: [NodeID: Peer] = [:]
     private var heard: [NodeID: Instant] = [:]
     private var readsTargetsAt: Instant?
-    /// The steps that may still be taken before this time. Answers must not speed the probes up.
-    private var allowance = (steps: 0, until: Instant.zero)
+    /// Answers must not speed the probes up.
+    private var steps = WorkBudget(burst: 8, interval: .microseconds(6_250))
+    /// For the tests after changes. In a mass start every node has one for every other.
+    private var queuedTests = WorkBudget(burst: 16, interval: .milliseconds(100))
     private var burst = (changes: 0, end: Instant.zero)
     private var calledWitnessesAt: Instant?
     private var effects: [Effect] = []
 
-    private static let peersAtOnce = 8
     private static let longestBurst = Duration.seconds(4)
     private static let shortPause = Duration.milliseconds(50)
     private static let roundLimit = Duration.seconds(1)
@@ -115,6 +120,10 @@ package struct Prober: Sendable {
     }
 
     package mutating func handle(_ input: Input, at now: Instant) -> [Effect] {
+        if let due = nextDeadline {
+            steps.noteDelay(now - due, at: now)
+            queuedTests.noteDelay(now - due, at: now)
+        }
         switch input {
         case .targetsMayDiffer:
             // Probes that are sent during a burst of changes are lost, and delay the routes that they wait for.
@@ -126,11 +135,17 @@ package struct Prober: Sendable {
         case .targets(let targets, let routed):
             routeMTUs = routeMTUs.filter { routed.contains($0.key) }
             follow(targets, now)
-        case .retest(let node): for node in node.map({ [$0] }) ?? Array(peers.keys) { retest(node, now) }
+        case .retest(let node?): retest(node, now)
+        case .retest(nil):
+            for node in Array(peers.keys) {
+                retest(node, now)
+                skipQueue(node, now)
+            }
         case .received(let probe):
             heard[probe.sender] = now
             if probe.isAnswer { acceptAnswer(probe, now) } else { noteQuestion(probe, now) }
         case .asked(let node):
+            skipQueue(node, now)
             hasten(node, now)
             callWitnesses(besides: node, now)
         case .reported(let node, let here, let there): acceptReport(of: node, here, there, now)
@@ -171,7 +186,15 @@ package struct Prober: Sendable {
         peers[node]?.nextSearch = nil
         guard peer.isIdle else { return }
         peers[node]?.test = ReachTest()
+        peers[node]?.isQueued = true
         schedule(node, at: now)
+    }
+
+    /// For a test that an operator or the peer waits for.
+    private mutating func skipQueue(_ node: NodeID, _ now: Instant) {
+        guard peers[node]?.isQueued == true else { return }
+        peers[node]?.isQueued = false
+        wake(at: now)
     }
 
     /// Moves the next probe forward, at most once a second.
@@ -200,13 +223,17 @@ package struct Prober: Sendable {
             effects.append(.readTargets)
         }
         let due = peers.filter { $0.value.due <= now }.map { ($0.value.due, $0.key) }.sorted { $0 < $1 }
-        if allowance.until <= now { allowance = (Self.peersAtOnce, now + Self.shortPause) }
-        for (_, node) in due.prefix(allowance.steps) {
-            allowance.steps -= 1
+        for (_, node) in due where steps.nextStep <= now {
+            if peers[node]?.isQueued == true, !queuedTests.spend(at: now) { continue }
+            _ = steps.spend(at: now)
+            peers[node]?.isQueued = false
             if peers[node]?.search == nil { advanceTest(of: node, now) } else { advanceSearch(of: node, now) }
         }
         nextDeadline = readsTargetsAt
-        if let next = peers.values.lazy.map(\.due).min() { wake(at: next <= now ? allowance.until : next) }
+        let nextQueued = queuedTests.nextStep
+        if let next = peers.values.lazy.map({ $0.isQueued ? max($0.due, nextQueued) : $0.due }).min() {
+            wake(at: max(next, steps.nextStep, now))
+        }
     }
 
     // MARK: Testing

@@ -96,6 +96,9 @@ struct SingleNode {
         return messages
     }
 
+    /// Lets time pass in which the node gets no processor.
+    mutating func starve(for span: Duration) { now = now + span }
+
     mutating func run(for span: Duration) {
         let end = now + span
         while let due = gossip.nextDeadline, due < end {

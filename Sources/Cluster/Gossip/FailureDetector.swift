@@ -136,6 +136,7 @@ struct FailureDetector: Sendable {
     private static let contactsAtOnce = 8
     private static let contactInterval = Duration.milliseconds(20)
     private static let viewLength = 48
+    private static let viewPause = Duration.seconds(2)
     /// The pause between two series of re-probes, in case many members are gone for good and one flaps.
     private static let reprobePause = Duration.seconds(30)
     /// An unhealthy node waits at most this many times longer before it declares a member unreachable: every suspicion
@@ -368,17 +369,20 @@ struct FailureDetector: Sendable {
         if member.isOverridden(byLifeAt: header.incarnation) {
             let wasLive = member.liveness.isLive
             change(header.sender, to: .alive, header.incarnation, accuser: nil, now)
-            if !wasLive { showView(to: source) }
+            if !wasLive { showView(to: header.sender, at: source, now) }
         } else if member.liveness != .alive, now - (member.lastContact ?? .zero) > .milliseconds(200) {
             members[header.sender]?.lastContact = now
             if let rumour = update(of: header.sender) { effects.append(.inform(rumour, to: source)) }
-            if !member.liveness.isLive { showView(to: source) }
+            // An overloaded member sends many datagrams before it reads the first view.
+            let isViewDue = member.lastView.map { now - $0 >= Self.viewPause } ?? true
+            if !member.liveness.isLive, isViewDue { showView(to: header.sender, at: source, now) }
         }
     }
 
     /// Tells a member that is back which others are alive. After a partition, it learns of many at once.
-    private mutating func showView(to destination: Destination) {
+    private mutating func showView(to receiver: NodeID, at destination: Destination, _ now: Instant) {
         guard !live.isEmpty else { return }
+        members[receiver]?.lastView = now
         let start = Int.random(in: 0..<live.count, using: &random)
         // The order is random, so any part of it will do.
         let seen = (live[start...] + live[..<start]).lazy.compactMap { [members] subject -> LivenessUpdate? in
@@ -766,6 +770,7 @@ package struct Member: Sendable {
     /// The instance of the member that has answered one of our pings.
     fileprivate(set) var answeredInstance: UInt32?
     fileprivate(set) var lastContact: Instant?
+    fileprivate(set) var lastView: Instant?
     /// When the member was last told that its incarnation is outdated. A node that lost its state answers this node's
     /// contacts, so these must not delay it.
     fileprivate(set) var lastCorrection: Instant?

@@ -21,6 +21,7 @@ package struct Gossip: Sendable {
     private var acknowledgements = Acknowledgements()
     private var relay = CommandRelay()
     private var unknownPeers = UnknownPeers()
+    private var backlog = Backlog()
     private var paths: PathTable
     private var twins: Twins
     private var exchange: DocumentExchange
@@ -107,7 +108,9 @@ package struct Gossip: Sendable {
     // MARK: Inputs
 
     package mutating func handle(_ input: GossipInput, at now: Instant) -> [GossipEffect] {
-        if let due = nextDeadline, now - due >= Self.longestStall { stalled(for: now - due, now) }
+        let delay = nextDeadline.map { now - $0 } ?? .zero
+        if delay >= WorkBudget.tolerance { route(.delayed(delay), now) }
+        if delay >= Self.longestStall { stalled(for: delay, now) }
         // After `stalled`, which excludes the time of a suspension.
         clusterTime = ledger?.time(at: now) ?? .zero
         switch input {
@@ -501,6 +504,7 @@ package struct Gossip: Sendable {
 
     private mutating func receive(_ batch: [IncomingDatagram], _ now: Instant) {
         guard isRunning else { return }
+        backlog.noteBatch(of: batch.count, at: now)
         var decoded: [(datagram: Datagram, incoming: IncomingDatagram)] = []
         var atDoor: [(datagram: Datagram, source: Endpoint)] = []
         for incoming in batch {
@@ -600,7 +604,9 @@ package struct Gossip: Sendable {
         }
         acknowledgeAgain(datagram, at: source)
         if joiner.awaitsMember { answerFormerPeer(datagram, at: source, now) }
-        for message in datagram.messages { receive(message, from: header.sender, at: source, now) }
+        for message in datagram.messages where backlog.admit(message, at: now) {
+            receive(message, from: header.sender, at: source, now)
+        }
         // A message may have banned this node or the sender.
         guard isRunning, ledger?.table.isBanned(header.sender) != true else { return }
         guard members[header.sender] != nil else { return requestRecord(header, at: source, now) }

@@ -36,11 +36,15 @@ struct TableSync: Sendable {
     private var lastChange = Instant.zero
     /// When a peer last had an equal table.
     private var lastAgreement = Instant.zero
+    /// The peer that has left the last exchange unanswered. If it is overloaded, its late acknowledgements carry old
+    /// hashes, and each would start another exchange.
+    private var abandoned: (peer: NodeID, until: Instant)?
     private var nextCheck: Instant?
     private var checksLeft = 0
 
     private static let patience = Duration.milliseconds(250)
     private static let mostTimeouts = 4
+    private static let pauseAfterTimeouts = Duration.seconds(5)
     private static let checkPause = Duration.milliseconds(50)
     /// Between two rounds with the same peer, while more nodes are expected.
     private static let rest = Duration.milliseconds(150)
@@ -86,7 +90,8 @@ struct TableSync: Sendable {
         }
         // On a cluster that never stops changing, `mostSettling` limits how long to wait.
         let isDue = now - lastChange >= timing.settling || now - lastAgreement >= timing.mostSettling
-        guard !isSynchronised || isDue else { return [] }
+        let isSlow = abandoned.map { $0.peer == peer && now < $0.until } ?? false
+        guard !isSynchronised || isDue && !isSlow else { return [] }
         return start(with: peer, table, now)
     }
 
@@ -186,6 +191,7 @@ struct TableSync: Sendable {
         if !isDone, !session.isResting { session.giveUpOutstanding() }
         guard session.timeouts < Self.mostTimeouts, session.round < Session.mostRounds else {
             self.session = nil
+            if session.timeouts >= Self.mostTimeouts { abandoned = (session.peer, now + Self.pauseAfterTimeouts) }
             counters[.exchangesAborted, default: 0] += 1
             return []
         }

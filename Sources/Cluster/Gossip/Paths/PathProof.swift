@@ -88,7 +88,7 @@ struct Challenges: Sendable {
     private var recent: [UInt64: (asked: NodeID, question: Question)] = [:]
     private var earlier: [UInt64: (asked: NodeID, question: Question)] = [:]
     private var recentSince = Instant.zero
-    private var signatures = 0
+    private var signatures = WorkBudget(burst: mostSignatures, interval: generation / mostSignatures)
 
     private static let generation = Duration.seconds(2)
     /// For each generation: enough for a search for 250 peers at once.
@@ -117,15 +117,13 @@ struct Challenges: Sendable {
     }
 
     /// - Returns: whether this node may sign one more answer now.
-    mutating func spendSignature(_ now: Instant) -> Bool {
-        age(now)
-        signatures += 1
-        return signatures <= Self.mostSignatures
-    }
+    mutating func spendSignature(_ now: Instant) -> Bool { signatures.spend(at: now) }
+
+    mutating func noteDelay(_ delay: Duration, at now: Instant) { signatures.noteDelay(delay, at: now) }
 
     private mutating func age(_ now: Instant) {
         guard now - recentSince >= Self.generation else { return }
         earlier = now - recentSince < Self.generation * 2 ? recent : [:]
-        (recent, recentSince, signatures) = ([:], now, 0)
+        (recent, recentSince) = ([:], now)
     }
 }

@@ -34,6 +34,8 @@ struct PathTable: Sendable {
         /// The containers' packets do not arrive.
         case doubted(NodeID)
         case paused(Duration)
+        /// The node's timer was late by this much.
+        case delayed(Duration)
         case tick
     }
 
@@ -61,6 +63,7 @@ struct PathTable: Sendable {
     private var searches: [NodeID: PathSearch] = [:]
     /// No search is due earlier.
     private var nextSearch: Instant?
+    private var rounds = WorkBudget(burst: 16, interval: .microseconds(1_250))
     private var nextKeepalive: Instant?
     private var nextReconnect: Instant?
     /// When all paths are tested, because this node has moved, and when that last happened.
@@ -74,7 +77,6 @@ struct PathTable: Sendable {
     private static let reconnectInterval = Duration.seconds(2)
     private static let reviewPause = Duration.seconds(1)
     private static let sourcePause = Duration.milliseconds(250)
-    private static let roundsAtOnce = 16
     private static let roundPause = Duration.milliseconds(20)
     private static let relaysPerRound = 2
 
@@ -106,6 +108,9 @@ struct PathTable: Sendable {
         case .paused(let span):
             checks.delayAll(by: span)
             searches.delayAll(by: span)
+        case .delayed(let delay):
+            rounds.noteDelay(delay, at: now)
+            challenges.noteDelay(delay, at: now)
         case .tick: advance(now)
         }
         defer { effects = [] }
@@ -211,9 +216,12 @@ struct PathTable: Sendable {
     }
 
     /// Whether nothing speaks against the first endpoint in the peer's record, so that no search is needed.
-    private func isPlain(_ peer: PeerPaths) -> Bool {
+    private func isPlain(_ peer: PeerPaths) -> Bool { !peer.hasMoved && hasPlainAddress(peer) }
+
+    /// Whether the path is the first endpoint in the peer's record, with no NAT before it and no better candidate.
+    private func hasPlainAddress(_ peer: PeerPaths) -> Bool {
         guard !surroundings.isBehindNAT, !peer.published.isBehindNAT, let first = peer.published.endpoints.first,
-            peer.path == .direct(first), !peer.hasMoved, surroundings.hasFamily(of: first)
+            peer.path == .direct(first), surroundings.hasFamily(of: first)
         else { return false }
         return peer.published.endpoints.count == 1 || surroundings.mayBePeer(first) && isBest(peer)
     }
@@ -240,6 +248,11 @@ struct PathTable: Sendable {
         if peer.worksDirectly { reached.insert(node) }
         effects.append(.changed(node))
         guard peer.isLive else { return }
+        if peer.hasMoved, hasPlainAddress(peer), searches[node] == nil {
+            // All nodes get this record at once. They let it spread first, and search only if their pings fail.
+            check(node, now + PathCheck.interval)
+            return
+        }
         if former.endpoints != published.endpoints { check(node, now) }
         if !isPlain(peer) { search(for: node, now) }
     }
@@ -290,8 +303,8 @@ struct PathTable: Sendable {
         checks[node, default: PathCheck(pingsLeft: pings, deadline: now + PathCheck.patience)].add(sequence)
     }
 
-    private mutating func check(_ node: NodeID, _ now: Instant) {
-        if checks[node] == nil { checks[node] = PathCheck(pingsLeft: PathCheck.pings, deadline: now) }
+    private mutating func check(_ node: NodeID, _ start: Instant) {
+        if checks[node] == nil { checks[node] = PathCheck(pingsLeft: PathCheck.pings, deadline: start) }
     }
 
     private mutating func advance(_ check: PathCheck, of node: NodeID, _ now: Instant) {
@@ -370,7 +383,7 @@ struct PathTable: Sendable {
 
     private mutating func advanceSearches(_ now: Instant) {
         let due = searches.due(now).sorted { $0.value.deadline < $1.value.deadline }
-        for (node, search) in due.prefix(Self.roundsAtOnce) { advance(search, of: node, now) }
+        for (node, search) in due where rounds.spend(at: now) { advance(search, of: node, now) }
         nextSearch = searches.earliestDeadline.map { $0 <= now ? now + Self.roundPause : $0 }
     }
 

@@ -175,10 +175,11 @@ extension Daemon {
 
     private func feedDiscovery(_ input: Discovery.Input) {
         let isJoining = gossip.members.isEmpty && !gossip.isSynchronised && context.configuration.token != nil
-        // A member that has stopped searches by itself when it is back.
+        // A member that has stopped searches by itself when it is back. A suspicion counts only if no peer answers.
+        let isAlone = gossip.aliveCount == 0
         let missesMember =
             gossip.aliveCount < gossip.members.count
-            && gossip.members.all.values.contains { $0.liveness == .suspect || $0.liveness == .unreachable }
+            && gossip.members.all.values.contains { $0.liveness == .unreachable || isAlone && $0.liveness == .suspect }
         let situation = Discovery.Situation(alivePeers: gossip.aliveCount, missesPeers: isJoining || missesMember)
         for effect in addresses.discovery.handle(input, situation, at: clock.now) {
             switch effect {

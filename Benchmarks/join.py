@@ -7,6 +7,7 @@ import argparse
 import contextlib
 import json
 import os
+import re
 import select
 import shutil
 import socket
@@ -241,6 +242,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--feltd", required=True, help="the program to measure")
     parser.add_argument("--former", help="feltd of another release, to compare with")
+    parser.add_argument("--only", default="", help="a regular expression for some of the setups")
     parser.add_argument("--rounds", type=int, default=9)
     parser.add_argument("--joins", type=int, nargs="*", default=[10, 30], help="how many machines one more joins")
     parser.add_argument("--at-once", type=int, nargs="*", default=[30])
@@ -255,6 +257,7 @@ def main():
         systems["former release"] = lambda *place: Masquerading(*place, options.former)
     if shutil.which("flanneld") and shutil.which("etcd"):
         systems["flannel"] = lambda network, folder: Flannel(network, folder, "--ip-masq")
+    systems = {name: make for name, make in systems.items() if re.search(options.only, name)}
     samples = {}
     print(f"{'median of ' + str(options.rounds) + ', ms':<54}{'ready':>8}{'routes':>8}{'pods':>8}{'CPU':>8}")
     for count, at_once in [(number + 1, False) for number in options.joins] + [(number, True) for number in options.at_once]:

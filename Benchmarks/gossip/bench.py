@@ -73,6 +73,8 @@ def alone(network, system, results, options, rng):
         names = {f"n{node}" for node in killed}
         later = cluster.events_since(first_kill, "failed")
         results.add("startingFailures", starting)
+        results.add("roundSuspicions", sum(
+            event.time < first_kill or not killed for event in cluster.events_since(0, "suspect")))
         results.add("roundFailures", starting + sum(
             event.node not in killed and event.subject not in names for event in later))
 

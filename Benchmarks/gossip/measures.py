@@ -30,7 +30,9 @@ def since(cause, effect):
 def changes(cluster, results, count, rng):
     """Changes something on one node and waits until all others have reported it, for each kind of change that the
     system has."""
+    agents = [process.pid for process in cluster.running.values()]
     for key, change in cluster.system.changes().items():
+        cpu_before = total(cpu_with_children, agents)
         for _ in range(count):
             cluster.observer.spend(rng.uniform(0.2, 0.5))
             node = rng.choice(cluster.network.nodes)
@@ -50,6 +52,16 @@ def changes(cluster, results, count, rng):
             complete = len(told) == cluster.network.count - 1
             results.add(f"{key}All", max(told.values()) - began if complete else None)
             results.add_all(f"{key}Node", [moment - began for moment in told.values()])
+        if count:
+            cluster.observer.spend(1)
+            results.add(f"{key}CPU", (total(cpu_with_children, agents) - cpu_before) / count)
+
+
+def cpu_with_children(pid: int) -> float:
+    """Seconds, with those of the children that have ended (proc(5): cutime and cstime)."""
+    with open(f"/proc/{pid}/stat") as file:
+        children = file.read().rpartition(")")[2].split()[13:15]
+    return processes.cpu_seconds(pid) + sum(map(int, children)) / processes.TICKS
 
 
 def kills(cluster, results, count, rng):

@@ -55,9 +55,10 @@ package struct FirewallMonitor: ~Copyable {
 
     /// Subscribes, which takes CAP_NET_ADMIN.
     package init(table: String) throws(NetlinkError) {
-        self.table = table
         // NFNLGRP_NFTABLES (linux/netfilter/nfnetlink.h).
         socket = try NotificationSocket(family: NETLINK_NETFILTER, groups: [7], receiveBuffer: 1 << 20)
+        // Last, because Swift 6.2 releases it twice if the initializer of a noncopyable type throws afterwards.
+        self.table = table
     }
 
     /// Waits for such a change.

@@ -55,12 +55,14 @@ package struct FakeCluster: Sendable {
     }
 
     package var leases: [LeaseInfo] {
-        (0..<size).map { index in
-            LeaseInfo(
+        (0..<size).map { (index: Int) in
+            let leaseClass: LeaseClass = index % 11 == 5 ? .pinned : .confirmed
+            let heldSeconds = 3_600 + index * 977
+            return LeaseInfo(
                 subnet: subnet(index), node: name(index), nodeID: id(index), publicIP: .v4(address(index)),
-                backend: "vxlan", vtepMAC: mac(index), leaseClass: index % 11 == 5 ? .pinned : .confirmed,
+                backend: "vxlan", vtepMAC: mac(index), leaseClass: leaseClass,
                 liveness: liveness(index), isSelf: index == 0, seq: UInt64(7 + index), claimEpoch: 3, tenure: 0,
-                heldSeconds: 3_600 + index * 977, lastSeenSeconds: index == 0 ? 0 : 1)
+                heldSeconds: heldSeconds, lastSeenSeconds: index == 0 ? 0 : 1)
         }
     }
 

@@ -15,6 +15,8 @@ let logging = Target.Dependency.product(name: "Logging", package: "swift-log")
 
 /// `make demo` builds only feltd and leasectl, as fast as possible.
 let isDemo = Context.environment["FELT_DEMO"] != nil
+/// `make arm64-test` builds only what it runs.
+let isCrossBuild = Context.environment["FELT_CROSS"] != nil
 
 let webServer: [Package.Dependency] = [
     .package(url: "https://github.com/apple/swift-http-types", exact: "1.8.0", traits: []),
@@ -36,7 +38,7 @@ let package = Package(
         .package(url: "https://github.com/apple/swift-argument-parser", exact: "1.8.2"),
         .package(url: "https://github.com/apple/swift-crypto", exact: "4.5.2"),
         .package(url: "https://github.com/apple/swift-log", exact: "1.16.2"),
-    ] + (isDemo ? [] : webServer + [.package(path: "Packaging/Pins")]),
+    ] + (isDemo || isCrossBuild ? [] : webServer + [.package(path: "Packaging/Pins")]),
     // Each folder of Sources is a layer. A target depends on its own layer and on those above it in this list; Proof is
     // for tests, and depends on Cluster alone.
     targets: [
@@ -175,6 +177,7 @@ let package = Package(
             path: "Integration",
             exclude: [
                 "demo.py", "with-wireguard", "side-by-side", "FaultInjection", "Chaos", "PythonLab", "PathMatrix",
+                "arm64",
             ]),
     ],
     swiftLanguageModes: [.v6]
@@ -205,13 +208,14 @@ if Context.environment["FELT_FUZZ"] != nil {
 
 for target in package.targets where target.type == .test { target.dependencies.append("TestSeed") }
 
-if isDemo {
-    let others = [
-        "felt-web", "WebView", "felt-sim", "Simulation", "check-ledger", "Exploration", "bench-entries", "TestSupport",
-        "NetworkTestSupport", "TestSeed",
-    ]
+if isDemo || isCrossBuild {
+    var others = ["felt-web", "check-ledger", "Exploration", "bench-entries", "IntegrationTests"]
+    if isDemo {
+        others += ["WebView", "felt-sim", "Simulation", "TestSupport", "NetworkTestSupport", "TestSeed"]
+        others += package.targets.filter { $0.type == .test }.map(\.name)
+    }
     package.products.removeAll { others.contains($0.name) }
-    package.targets.removeAll { $0.type == .test || others.contains($0.name) }
+    package.targets.removeAll { others.contains($0.name) }
 }
 
 for target in package.targets where target.type != .system && target.name != "CLinux" {

@@ -45,65 +45,6 @@ package struct NetlinkMonitor: ~Copyable {
     }
 }
 
-/// A subscription to changes of the firewall: of our nftables table, of tables whose name is its name, a dash and more,
-/// and of other tables where our rules may have been removed or become necessary. In the network namespace of the
-/// thread that made it. One thread reads it; any thread may cancel it.
-package struct FirewallMonitor: ~Copyable {
-    private let socket: NotificationSocket
-    private let table: String
-    package var cancellation: NetlinkMonitor.Cancellation { socket.cancellation }
-
-    /// Subscribes, which takes CAP_NET_ADMIN.
-    package init(table: String) throws(NetlinkError) {
-        // NFNLGRP_NFTABLES (linux/netfilter/nfnetlink.h).
-        socket = try NotificationSocket(family: NETLINK_NETFILTER, groups: [7], receiveBuffer: 1 << 20)
-        // Last, because Swift 6.2 releases it twice if the initializer of a noncopyable type throws afterwards.
-        self.table = table
-    }
-
-    /// Waits for such a change.
-    /// - Returns: false once cancelled.
-    /// - Throws: if the socket is unusable.
-    package func next() throws(NetlinkError) -> Bool {
-        let table = table
-        return try socket.next(overrun: true) { bytes in
-            var messages = NetlinkMessages(bytes)
-            while let message = messages.next() {
-                if message.concernsRules(of: table) { return true }
-            }
-            return messages.isMalformed ? true : nil
-        } ?? false
-    }
-}
-
-extension NetlinkMessage {
-    /// Whether our rules may have to be repaired. Another firewall's new chain or rule may drop or masquerade, and a
-    /// rule that iptables deletes may be ours.
-    func concernsRules(of ownTable: String) -> Bool {
-        // NFNL_SUBSYS_NFTABLES, and NFPROTO_INET, IPV4 or IPV6. Attribute 1 names the table in each message, after
-        // the four bytes of nfgenmsg (linux/netfilter/nfnetlink.h, nf_tables.h).
-        guard type >> 8 == 10, let family = payload.first, [1, 2, 10].contains(family),
-            let table = attributes(after: 4).first(where: { $0.type == 1 })?.value.text
-        else { return false }
-        return switch type & 0xFF {
-        case 15: false  // NFT_MSG_NEWGEN
-        case 12: false  // NFT_MSG_NEWSETELEM, at every join
-        case 3: true  // NFT_MSG_NEWCHAIN
-        // NFT_MSG_NEWRULE with an expression that may depend on the tunnel's packets being tracked.
-        case 6 where ["\0ct\0", "\0conntrack\0", "\0state\0", "NAT\0"].contains(where: { payload.contains($0.utf8) }):
-            true
-        case _ where family == 1 && (table == ownTable + "-names" || table.hasPrefix(ownTable + "-access.")): true
-        // firewalld removes and adds rules of its own table when its settings change.
-        case let kind where family == 1 && table == "firewalld": [2, 5, 8].contains(kind)
-        case let kind where family != 1:
-            // NFT_MSG_DELTABLE, DELCHAIN, NEWRULE and DELRULE.
-            table == ownTable || table.hasPrefix(ownTable + "-")
-                || ["filter", "raw"].contains(table) && [2, 5, 6, 8].contains(kind)
-        default: false
-        }
-    }
-}
-
 /// A netlink socket that receives the notifications of multicast groups.
 struct NotificationSocket: ~Copyable {
     private let socket: Descriptor

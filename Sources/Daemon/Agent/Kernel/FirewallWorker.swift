@@ -52,7 +52,7 @@ final class FirewallWatch: Sendable {
     func start(table: String, log: Logger, rulesMayDiffer: @escaping @Sendable () async -> Void) {
         Threads.start { [self] in
             do {
-                let monitor = try FirewallChanges(table: table)
+                let monitor = try FirewallMonitor(table: table)
                 cancellation.withLock { $0 = monitor.cancellation }
                 while try monitor.next() { Task { await rulesMayDiffer() } }
             } catch {

@@ -71,7 +71,7 @@ private struct Site {
         let (node, behind) = (lab.nodes[0], try lab.addNamespace("behind"))
         try lab.connectSecondLAN(behind, to: node)
         boxes = [try await lab.mailbox(in: pods[0].namespace), try await lab.mailbox(in: behind)]
-        try stranger.ip("route add default via \(node.address)")
+        try stranger.ip("route replace default via \(node.address)")
         guard backend == .vxlan else { return }
         let mac = try node.namespace.run("cat", "/sys/class/net/flannel.1/address").lines[0]
         try stranger.ip(

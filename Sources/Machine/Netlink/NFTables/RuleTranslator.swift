@@ -41,7 +41,10 @@ struct RuleTranslator {
         ("fib daddr type local", isLocal(NFTA_FIB_F_DADDR)),
         (
             "fib saddr . iif oif exists",
-            [.routeLookup(NFT_FIB_RESULT_OIF, by: NFTA_FIB_F_SADDR, NFTA_FIB_F_IIF, NFTA_FIB_F_PRESENT), .compare([1])]
+            [
+                .routeLookup(NFT_FIB_RESULT_OIF, by: NFTA_FIB_F_SADDR, NFTA_FIB_F_IIF, NFTA_FIB_F_PRESENT),
+                .compare([1, 0, 0, 0]),
+            ]
         ),
         (
             "tcp flags & (syn | rst) == syn",

@@ -177,7 +177,7 @@ let package = Package(
             path: "Integration",
             exclude: [
                 "demo.py", "with-wireguard", "side-by-side", "FaultInjection", "Chaos", "PythonLab", "PathMatrix",
-                "arm64",
+                "arm64", "Containers/unpack-debian", "Containers/unpack-oldest",
             ]),
     ],
     swiftLanguageModes: [.v6]

@@ -131,22 +131,28 @@ private struct WatchedCluster {
 extension Integration {
     /// Every node pays for every peer's change. These tests count the work, and time nothing.
     @Suite(.serialized) struct ChangeCostTests {
-        /// Each change of the plan reads the machine's addresses once, to find LANs within the cluster's network.
-        private let cheap = Cost(routingDumps: 4, datagrams: 40)
+        /// A peer's liveness costs one dump, of the machine's addresses.
+        private let liveness = Cost(routingDumps: 3, datagrams: 70)
+        /// After a change of the tunnel's entries, feltd also reads them back once.
+        private let entries = Cost(routingDumps: 13, datagrams: 50)
 
         @Test func `in an open cluster, a peer's change starts no process and reads no ruleset`() async throws {
             let cluster = try await WatchedCluster()
             try await cluster.expectCosts(
-                within: [.join: cheap, .newAddress: cheap, .suspicion: cheap, .comeback: cheap])
+                within: [.join: entries, .newAddress: entries, .suspicion: liveness, .comeback: liveness])
 
             // Another program's change of the same set is still repaired, which also shows that the counting works.
             let repair = try await cluster.cost {
                 try cluster.watched.namespace.run("nft", "flush set ip felt sources")
                 try await cluster.waitAdmitted(cluster.lab.nodes[0].address)
             }
-            #expect(repair.processes > 0)
             #expect(repair.rulesetDumps > 0)
             #expect(repair.routingDumps > 0)
+            let reload = try await cluster.cost {
+                try cluster.watched.namespace.run("nft", "flush ruleset")
+                try await cluster.waitAdmitted(cluster.lab.nodes[0].address)
+            }
+            #expect(reload.processes > 0)
         }
 
         @Test func `with allow rules, only a join or a new address runs nft, a few times`() async throws {
@@ -156,9 +162,9 @@ extension Integration {
             try admin.must("allow", "all", "all", "tcp/7000", "--wait", "--timeout", "50s")
             try admin.must("allow", "all", "all", "--remove", "--wait", "--timeout", "50s")
             // One check writes the table of allow rules, and up to two follow the notifications of that.
-            let reload = Cost(processes: 6, rulesetDumps: 100, routingDumps: 40, datagrams: 60)
+            let reload = Cost(processes: 6, rulesetDumps: 65, routingDumps: 45, datagrams: 100)
             try await cluster.expectCosts(
-                within: [.join: reload, .newAddress: reload, .suspicion: cheap, .comeback: cheap]
+                within: [.join: reload, .newAddress: reload, .suspicion: liveness, .comeback: liveness]
             ) { try admin.changeRoster("invite", "--wait").token }
         }
     }

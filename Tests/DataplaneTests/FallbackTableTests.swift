@@ -114,6 +114,7 @@ import Testing
             } else {
                 try rules.contents.load(as: "felt")
             }
+            try shell("rules=$(nft list ruleset) && nft flush ruleset && echo \"$rules\" | nft -f -")
             let sender = """
                 import socket, struct
                 def checksum(data):

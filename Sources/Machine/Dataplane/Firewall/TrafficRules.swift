@@ -93,8 +93,10 @@ package struct TrafficRules: Hashable, Sendable {
             }
         }
         let isWireGuard = "udp dport \(port) @th,72,24 0x0 iifname != \"lo\""
-        // Over IPv4 a checksum of 0 means none, and some routers send that. nft before 1.1.1 would update it all the same.
-        let unchecked = network.family == .v4 ? ["\(isWireGuard) udp checksum 0 @th,16,16 set \(device)"] : []
+        // Over IPv4 a checksum of 0 means none, and some routers send that. nft before 1.1.1 updates it with the port all
+        // the same, unless the port is set as raw bytes. Both bytes at once would be saved as `udp dport set`.
+        let setPort = "@th,16,8 set \(device >> 8) @th,24,8 set \(device & 0xFF)"
+        let unchecked = network.family == .v4 ? ["\(isWireGuard) udp checksum 0 \(setPort)"] : []
         return [
             Chain(
                 name: "wireguard_in", hook: "filter hook input priority security",

@@ -187,6 +187,24 @@ extension Integration {
             try await stream.finishWithoutLoss()
         }
 
+        @Test func `a table that is removed while nft hangs comes back before nft is given up`() async throws {
+            let site = try await Site { try $0.giveNFT(nil) }
+            let node = site.node
+            try await site.expectOnlyMembers()
+            let script =
+                "#!/bin/sh\necho $$ >\(node.folder)/hangs\n[ \"$1\" = --json ] && exec /bin/sleep 100\nexit 1\n"
+            try writeText(script, to: "\(node.folder)/bin/nft", mode: 0o755)
+            try node.namespace.run("nft", "table inet other { chain c { }; }")
+            try await waitUntil("nft hangs", fileExists("\(node.folder)/hangs")) { $0 }
+            let process = try readText("\(node.folder)/hangs")
+            try node.namespace.run("nft", "delete table ip felt")
+            try await waitUntil("the table is back", node.namespace.run("nft", "list tables").output) {
+                $0.contains("ip felt")
+            }
+            #expect(try readText("\(node.folder)/hangs") == process)
+            try await site.expectOnlyMembers()
+        }
+
         @Test func `feltd up says what is weaker without nft`() async throws {
             let lab = try Lab(nodes: 1)
             let machine = try await Machine(lab.nodes[0])

@@ -35,6 +35,18 @@ import Testing
         }
     }
 
+    @Test func `a rule that is edited under its comment is restored`() throws {
+        try inPrivateNamespace {
+            var keeper = TrafficTableKeeper(instance: .unnamed)
+            #expect(try keeper.repair(try rules()))
+            let before = try shell("nft -s list ruleset")
+            try shell(
+                "rules=$(nft list ruleset) && nft flush ruleset && echo \"$rules\" | sed s/return/drop/ | nft -f -")
+            #expect(try keeper.repair(try rules()))
+            #expect(try shell("nft -s list ruleset") == before)
+        }
+    }
+
     @Test func `rules that another program removes right after they were put in place come back`() throws {
         try inPrivateNamespace {
             var keeper = TrafficTableKeeper(instance: .unnamed)

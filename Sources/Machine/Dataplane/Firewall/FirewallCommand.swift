@@ -13,6 +13,9 @@ package enum FirewallCommand {
         return folders.split(separator: ":").contains { access("\($0)/\(tool)", X_OK) == 0 }
     }
 
+    /// Runs twice a second while a tool keeps its caller waiting.
+    @TaskLocal static var meanwhile: @Sendable () -> Void = {}
+
     /// Runs a script atomically.
     package static func apply(_ script: String) throws(FirewallError) { _ = try run(["nft", "-f", "-"], script) }
 
@@ -25,7 +28,7 @@ package enum FirewallCommand {
         -> String
     {
         let isNFT = arguments[0] == "nft"
-        let limit = isNFT ? try limitOfNFT() : .seconds(30)
+        let limit = isNFT ? try limitOfNFT(mayTest: patience == nil) : .seconds(30)
         do {
             return try run(arguments, input, limit: patience ?? limit)
         } catch {
@@ -36,14 +39,21 @@ package enum FirewallCommand {
 
     private static func run(_ arguments: [String], _ input: String, limit: Duration) throws(FirewallError) -> String {
         let tool = arguments[0]
-        let (end, output): (ChildProcess.End, String)
-        do { (end, output) = try ChildProcess.run(arguments, input: Array(input.utf8), limit: limit) } catch {
-            throw .notStarted(tool, error)
+        var child: ChildProcess
+        do { child = try ChildProcess(arguments, input: Array(input.utf8)) } catch { throw .notStarted(tool, error) }
+        let deadline = ContinuousClock.now + limit
+        while true {
+            let pause = min(deadline, .now + .milliseconds(500))
+            // Too much output ends the wait early.
+            if child.wait(until: pause) || pause == deadline || .now < pause { break }
+            meanwhile()
         }
-        let reason = output.split(separator: "\n").first.map(String.init)
+        let end = child.end()
         switch end {
-        case .exited(status: 0): return output
-        case .exited(let status): throw .refused(tool, reason ?? "it ended with status \(status) and no message")
+        case .exited(status: 0): return child.text
+        case .exited(let status):
+            let reason = (child.text + child.errorText).split(separator: "\n").first.map(String.init)
+            throw .refused(tool, reason ?? "it ended with status \(status) and no message")
         case .tooMuchOutput: throw .failed("\(tool) \(end.interruption(after: limit) ?? "")")
         case .killed(let signal): throw .crashed(tool, signal: signal)
         case .tooLong: throw .hung(tool)
@@ -63,12 +73,12 @@ package enum FirewallCommand {
 
     /// Each check of the rules runs nft several times, and the next check waits for it. So an nft that has hung gets
     /// no more work until it passes a quick test.
-    private static func limitOfNFT() throws(FirewallError) -> Duration {
+    private static func limitOfNFT(mayTest: Bool) throws(FirewallError) -> Duration {
         switch nft.withLock({ $0 }) {
         case .good: return .seconds(10)
         case .slow: return .seconds(30)
         case .hung(let time):
-            guard .now - time > .seconds(5) else { throw .hung("nft") }
+            guard mayTest, .now - time > .seconds(5) else { throw .hung("nft") }
             do {
                 _ = try run(["nft", "--check", "-f", "-"], "add table inet felt-test", limit: .seconds(2))
             } catch {

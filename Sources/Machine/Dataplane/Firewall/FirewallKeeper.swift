@@ -131,11 +131,22 @@ package struct FirewallKeeper {
     /// Checks the rules and repairs those that differ from the plan.
     /// - Returns: whether anything was changed.
     package mutating func keep(_ plan: FirewallPlan) throws(FirewallError) -> Bool {
-        note = nil
-        // nft may hang, and until it is given up the members would pass without any rule.
-        if let rules = plan.access, rules.plan.restricts, access.isLost(rules.identity) {
+        // A tool may hang for half a minute, and no table must be missing for so long.
+        let guardTables: @Sendable () -> Void = { [rescue = tables.rescue, access] in
+            let wasLost = rescue.restoreLostTables()
+            guard let rules = plan.access, rules.plan.restricts, wasLost || access.isLost(rules.identity) else {
+                return
+            }
             try? access.close(rules, on: plan.interfacesOfBothFamilies())
         }
+        if plan.access?.plan.restricts == true { guardTables() }
+        return try FirewallCommand.$meanwhile.withValue(guardTables) {
+            Result { () throws(FirewallError) in try check(plan) }
+        }.get()
+    }
+
+    private mutating func check(_ plan: FirewallPlan) throws(FirewallError) -> Bool {
+        note = nil
         // Other firewalls can take a second, so the allow rules come first if their filter is in place already.
         var early = isVouched(plan) ? keepAccess(of: plan) : nil
         let wasUnpaired = unpaired
@@ -162,7 +173,7 @@ package struct FirewallKeeper {
         if !unpaired.isEmpty, plan.filter?.vouchesForSources == false {
             note =
                 "keeps strangers out, but \(TrafficTableKeeper.lossOfPairs): this nft is too old for one of its rules; "
-                + "upgrade nftables to 1.0.3 or later, and restart feltd"
+                + "upgrade nftables, or else the operating system, to get 1.0.3 or later, and restart feltd"
         }
         return isChanged
     }
@@ -180,7 +191,10 @@ package struct FirewallKeeper {
     }
 
     private func close(_ plan: FirewallPlan, because cause: FirewallError) -> FirewallError {
-        guard let rules = plan.access, rules.plan.restricts else { return cause }
+        guard let rules = plan.access else { return cause }
+        guard rules.plan.restricts else {
+            return .failed("an allow rule would cut this machine's containers off: \(cause)")
+        }
         return .unenforced(cause, isBarred: (try? access.close(rules, on: plan.interfacesOfBothFamilies())) != nil)
     }
 

@@ -1,5 +1,6 @@
 internal import Addressing
 internal import Netlink
+internal import Synchronization
 
 /// Keeps the table of `TrafficRules` in place, whatever nft does.
 ///
@@ -22,35 +23,47 @@ struct TrafficTableKeeper {
     private let members: MemberSets
     /// The parts of the fallback that this kernel has refused.
     private var unsupported: Set<TableDraft.Part> = []
+    /// The rules as the kernel listed them after the last check. Comments alone would hide an edit.
+    private var placed: [IPFamily: [FirewallTable.Rule]] = [:]
+    let rescue: TableRescue
     /// For felt-guard.service.
     private(set) var bootScripts: [IPFamily: String] = [:]
 
-    init(instance: Instance, members: MemberSets) { (self.instance, self.members) = (instance, members) }
+    init(instance: Instance, members: MemberSets) {
+        self.instance = instance
+        self.members = members
+        rescue = TableRescue(members: members)
+    }
 
     /// - Throws: if the kernel has neither the table nor its fallback.
     mutating func keep(_ rules: TrafficRules) throws(FirewallError) -> Outcome {
-        let table = try RulesTable.own(of: instance, in: rules.identity, rules.network.family)
+        let family = rules.network.family
+        var table = try RulesTable.own(of: instance, in: rules.identity, family)
+        if let former = placed.removeValue(forKey: family), former != table.listing?.rules { table.listing = nil }
         // Listing the flows walks the kernel's whole table, even if it is empty, as after a boot.
         let hadFlows = KernelSetting(name: "netfilter/nf_conntrack_count").value ?? 0 > 0
         let outcome = try place(rules, in: table)
+        rescue.expect(fallback(for: rules), as: table.name, in: family)
+        placed[family] = (outcome.isChanged ? try TableListing.read(table.name, family) : table.listing)?.rules
         // The flows end by themselves on a kernel that cannot list them.
         if outcome.isChanged, rules.masquerades, hadFlows, let subnet = rules.ownSubnet,
-            var socket = try? FirewallSocket(rules.network.family)
+            var socket = try? FirewallSocket(family)
         {
             try? socket.forgetUnansweredFlows(from: subnet, leaving: rules.network)
         }
-        bootScripts[rules.network.family] = rules.contentsAtBoot?.script(for: table.name) ?? ""
+        bootScripts[family] = rules.contentsAtBoot?.script(for: table.name) ?? ""
         return outcome
     }
 
     /// Call this when the table of a family is no longer wanted.
     mutating func forget(_ family: IPFamily) {
         try? members[family].keep([], in: "")
-        bootScripts[family] = nil
+        rescue.forget(family)
+        (bootScripts[family], placed[family]) = (nil, nil)
     }
 
     private mutating func place(_ rules: TrafficRules, in table: RulesTable) throws(FirewallError) -> Outcome {
-        let (planned, members) = (rules.contents, members[rules.network.family])
+        let (planned, members, rescue) = (rules.contents, members[rules.network.family], rescue)
         func keepSets(of contents: TableContents) throws(FirewallError) {
             do { try members.keep(contents.sets, in: table.name) } catch { throw .failed("\(error)") }
         }
@@ -68,13 +81,17 @@ struct TrafficTableKeeper {
             return Outcome()
         }
         let hasFallback = table.listing.map(fallback(for: rules).matches) == true
-        if hasFallback { try keepSets(of: fallback(for: rules)) }
+        func relyOnFallback(_ contents: TableContents) throws(FirewallError) {
+            try keepSets(of: contents)
+            rescue.expect(contents, as: table.name, in: rules.network.family)
+        }
+        if hasFallback { try relyOnFallback(fallback(for: rules)) }
         var failure = load(patience: hasFallback ? nil : Self.patience)
         if let cause = failure, !hasFallback {
             do { try writeFallback(for: rules, as: table.name) } catch {
                 throw .unfiltered(.failed("\(cause); \(error)"))
             }
-            try keepSets(of: fallback(for: rules))
+            try relyOnFallback(fallback(for: rules))
             if case .hung = cause, fallback(for: rules) != planned { failure = load(patience: nil) }
         }
         guard let failure else {
@@ -116,6 +133,37 @@ struct TrafficTableKeeper {
         }
         outcome.problem = .weakened(cause, losses: losses)
         return outcome
+    }
+}
+
+/// Puts the fallback in place of a table that is removed while its keeper waits for a tool. The next check, which the
+/// removal has caused, sees to the rest.
+final class TableRescue: Sendable {
+    private let members: MemberSets
+    private let tables = Mutex<[IPFamily: (name: String, fallback: TableContents)]>([:])
+
+    init(members: MemberSets) { self.members = members }
+
+    func expect(_ fallback: TableContents, as name: String, in family: IPFamily) {
+        tables.withLock { $0[family] = (name, fallback) }
+    }
+
+    func forget(_ family: IPFamily) { tables.withLock { $0[family] = nil } }
+
+    /// - Returns: whether a table was lost.
+    func restoreLostTables() -> Bool {
+        var wasLost = false
+        for (family, table) in tables.withLock({ $0 })
+        where table.fallback.chains.contains(where: { !$0.rules.isEmpty }) {
+            guard (try? FirewallTable(family: UInt8(family.number), name: table.name).rules()) == [] else { continue }
+            wasLost = true
+            let members = members[family]
+            try? table.fallback.write(as: table.name) {
+                members.elements(of: $0, replacing: table.name).flatMap(\.self)
+            }
+            try? members.keep(table.fallback.sets, in: table.name)
+        }
+        return wasLost
     }
 }
 

@@ -245,6 +245,16 @@ extension Integration {
             }
         }
 
+        @Test func `a table that drops by default and that iptables cannot read is reported`() async throws {
+            let lab = try await Lab.cluster(nodes: 1)
+            let node = lab.nodes[0]
+            try node.namespace.shell(
+                "iptables -P FORWARD DROP; nft add rule ip filter FORWARD ct mark set numgen inc mod 2")
+            try await waitUntil("status says so", node.leasectl.run("status")) {
+                $0.status == .exited(5) && $0.output.contains("iptables cannot read the table ip filter")
+            }
+        }
+
         @Test func `a saved ruleset with Felt's table can be loaded again`() async throws {
             let site = try await Site(flags: ["--ipv6"]) { _ in }
             try await site.expectOnlyMembers()

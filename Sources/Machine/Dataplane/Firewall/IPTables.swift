@@ -33,6 +33,9 @@ struct IPTables {
     private(set) var chains: [String: [String: String]] = [:]
     private(set) var rules: [Rule] = []
 
+    /// Whether iptables has left out its table `filter`, because that has rules which only nft understands.
+    private(set) var lacksFilter = false
+
     private let family: IPFamily
 
     init(saved text: String, _ family: IPFamily = .v4) {
@@ -44,6 +47,8 @@ struct IPTables {
             } else if line.hasPrefix(":") {
                 let words = line.dropFirst().split(separator: " ")
                 if words.count >= 2 { chains[table, default: [:]][String(words[0])] = String(words[1]) }
+            } else if line.hasPrefix("# Table `filter' ") {
+                lacksFilter = true
             } else if line.hasPrefix("-A ") {
                 rules.append(Rule(table: table, text: String(line.dropFirst(3))))
             }

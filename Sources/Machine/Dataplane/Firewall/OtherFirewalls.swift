@@ -42,10 +42,17 @@ package struct OtherFirewalls: Hashable, Sendable {
     /// Without iptables, a table with one of its names is the administrator's own. But feltd may run in a container
     /// that lacks the iptables which Docker or ufw uses on the machine.
     private static func mayUseIPTables(_ family: IPFamily) -> Bool {
-        if FirewallCommand.isInstalled("\(family.keyword)tables-save") { return true }
-        return ((try? FirewallTable.allChains()) ?? []).contains { chain in
-            chain.table.family == family.number && ["DOCKER", "ufw"].contains(where: chain.name.hasPrefix)
-        }
+        FirewallCommand.isInstalled("\(family.keyword)tables-save")
+            || filterChains(family).contains(where: \.isOfRuntime)
+    }
+
+    /// Whether iptables' table `filter` drops forwarded packets that it does not know.
+    static func guardsForwarding(_ family: IPFamily) -> Bool {
+        filterChains(family).contains { $0.isOfRuntime || $0.name == "FORWARD" && $0.dropsByDefault }
+    }
+
+    private static func filterChains(_ family: IPFamily) -> [FirewallTable.Chain] {
+        (try? FirewallTable(family: UInt8(family.number), name: "filter").chains()) ?? []
     }
 
     /// Whether iptables-legacy has tables. Changes to them cause no notification.
@@ -55,6 +62,10 @@ package struct OtherFirewalls: Hashable, Sendable {
         let names = (try? Files.read("/proc/thread-self/net/\(family.keyword)_tables_names")) ?? []
         return String(decoding: names, as: UTF8.self).split(separator: "\n").map(String.init)
     }
+}
+
+extension FirewallTable.Chain {
+    fileprivate var isOfRuntime: Bool { name.hasPrefix("DOCKER") || name.hasPrefix("ufw") }
 }
 
 extension FirewallTable {

@@ -56,7 +56,12 @@ package struct RuntimeRules: Hashable, Sendable {
             let ipv4 = try IPTables.read(.v4)
             open.removeAll { ipv4.restricts($0, of: ports) }
         }
-        return try tables.replace(mark, by: forwarding(tables, own, interfaces) + local(tables, interfaces, open: open))
+        let wanted = forwarding(tables, own, interfaces) + local(tables, interfaces, open: open)
+        let isChanged = try tables.replace(mark, by: wanted)
+        guard tables.lacksFilter, OtherFirewalls.guardsForwarding(network.family) else { return isChanged }
+        throw .failed(
+            "iptables cannot read the table \(network.family.keyword) filter, which may drop peers' packets; move the rules "
+                + "that nft added there to another table, or accept peers by hand and use --no-runtime-rules")
     }
 
     /// Removes our rules from iptables and our settings from firewalld.

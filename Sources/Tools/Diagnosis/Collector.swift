@@ -422,7 +422,7 @@ package struct Collector {
                     ControlMethods.testPackets, TestPacketRequest(node: peer, addresses: [target]))
             }
         } catch {
-            facts.unknown.append(.init(what: "who drops packets", reason: "\(error)"))
+            facts.unknown.append(.init(what: Facts.Unknown.droppingRules, reason: "\(error)"))
         }
     }
 

@@ -68,6 +68,8 @@ package struct Facts: Sendable {
     }
 
     package struct Unknown: Encodable, Sendable {
+        static let droppingRules = "who drops packets"
+
         package var what: String
         package var reason: String
     }

@@ -218,7 +218,7 @@ final class ConfigurationReader {
     func bind(defaultPort: UInt16) throws(ConfigurationError) -> (AnyIPAddress?, UInt16) {
         let parsed = try parsed { text throws(AddressError) in try HostPort(parsing: text) }
         guard let address = try? AnyIPAddress(parsing: parsed.host) else {
-            throw fail("\(quoted(parsed.host)) is not an address; write ADDRESS[:PORT], such as 0.0.0.0:8473")
+            throw fail("\(quoted(parsed.host)) is not an address; write ADDRESS[:PORT], such as [::]:8473")
         }
         return (address, parsed.port ?? defaultPort)
     }

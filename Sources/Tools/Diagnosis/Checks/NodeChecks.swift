@@ -110,7 +110,8 @@ enum DaemonChecks {
     /// feltd tries again within 30 s, so no cure restarts it.
     private static func cure(for firewallProblem: String, _ facts: Facts) -> String {
         if firewallProblem.contains("upgrade nftables") {
-            return facts.packages.upgrade(.nft) + "   # if feltd runs in a container, use a newer image"
+            return facts.packages.upgrade(.nft)
+                + "   # nft crashes on sets that a later nft has made: if there is no update, use the same nft everywhere"
         }
         let missing = ["nftables", "iptables", "firewalld"].first { firewallProblem.contains("install \($0)") }
         return missing.map { facts.packages.install(package: $0) } ?? "journalctl -u feltd -p warning -n 20"

@@ -252,17 +252,24 @@ enum FirewallChecks {
         let network = facts.network ?? subnet
         let command = "ip rule add pref 1 to \(network) lookup main"
         let isDiverted = !facts.routingRules.isEmpty && !facts.routingRules.contains { $0.hasPrefix("1:") }
+        let isTraced = !facts.unknown.contains { $0.what == Facts.Unknown.droppingRules }
+        let ending =
+            isTraced ? "no rule of iptables or of an nftables chain for ip drops them" : "nft cannot trace them"
+        let search =
+            isTraced
+            ? "nft list ruleset; tc filter show dev \(facts.deviceName.asShellWord) ingress"
+            : facts.packages.install(.nft) + "   # or upgrade it; then doctor can name the rule"
         return [Traffic.toContainers, .fromContainers].filter(unexplained.contains).map { traffic in
             let isComing = traffic == .toContainers
             return Finding(
                 "forward-lost", subject: "\(subnet)",
                 what:
                     "packets \(isComing ? "from other nodes to" : "to other nodes from") the containers here arrive at "
-                    + "this machine and go no further, and no rule of iptables or of an nftables chain for ip drops them",
+                    + "this machine and go no further, and \(ending)",
                 why: why,
                 fix: isDiverted
                     ? "\(command)   # precedes \(quoted(facts.routingRules[0])), as VPNs make them"
-                    : "nft list ruleset; tc filter show dev \(facts.deviceName.asShellWord) ingress")
+                    : search)
         }
     }
 }

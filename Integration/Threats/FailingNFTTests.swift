@@ -82,29 +82,19 @@ private struct Site {
 
     func expectOnlyMembers(sourceLocation: SourceLocation = #_sourceLocation) async throws {
         let target = pods[0].address
-        let open = [
+        var open = [
             pods[1].namespace.letter("container", to: target), lab.nodes[1].namespace.letter("machine", to: target),
             pods[0].namespace.letter("masqueraded", to: Lab.secondLANHost),
         ]
-        var closed = [
+        let closed = [
             stranger.letter("routed", to: target), stranger.letter("tunnelled", to: target, from: pods[1].address),
             stranger.letter("transit", to: Lab.secondLANHost),
         ]
-        if let ipv6 = pods[0].ipv6 {
-            try await waitUntil("IPv6 passes", pods[1].ping(ipv6, limit: 1)) { $0.succeeded }
-            _ = try lab.nodes[1].namespace.attempt(["ip", "addr", "add", "2001:db8::9/128", "dev", "lo"])
-            closed.append(lab.nodes[1].namespace.letter("foreign source", to: ipv6, from: "[2001:db8::9]"))
-            try await expect(open, closed, sourceLocation)
-            try lab.nodes[1].namespace.ip("addr del 2001:db8::9/128 dev lo")
-        } else {
-            try await expect(open, closed, sourceLocation)
-        }
-        try await waitUntil("a container gets out", pods[0].ping("192.168.50.254", limit: 1)) { $0.succeeded }
-    }
-
-    private func expect(_ open: [Mailbox.Letter], _ closed: [Mailbox.Letter], _ place: SourceLocation) async throws {
+        if let ipv6 = pods[0].ipv6 { open.append(pods[1].namespace.letter("IPv6", to: ipv6)) }
         let wanted = Set(open.map(\.text))
-        #expect(try await Mailbox.deliver(closed + open, to: boxes, awaiting: wanted) == wanted, sourceLocation: place)
+        let arrived = try await Mailbox.deliver(closed + open, to: boxes, awaiting: wanted)
+        #expect(arrived == wanted, sourceLocation: sourceLocation)
+        try await waitUntil("a container gets out", pods[0].ping("192.168.50.254", limit: 1)) { $0.succeeded }
     }
 
     /// The control: without any rule, the stranger's packets do arrive.

@@ -15,8 +15,9 @@ let logging = Target.Dependency.product(name: "Logging", package: "swift-log")
 
 /// `make demo` builds only feltd and leasectl, as fast as possible.
 let isDemo = Context.environment["FELT_DEMO"] != nil
-/// `make arm64-test` builds only what it runs.
-let isCrossBuild = Context.environment["FELT_CROSS"] != nil
+/// `make arm64-test` builds only what it runs. It indexes only the tests, into this folder, because SwiftPM needs that.
+let crossIndex = Context.environment["FELT_CROSS_INDEX"]
+let isCrossBuild = crossIndex != nil
 
 let webServer: [Package.Dependency] = [
     .package(url: "https://github.com/apple/swift-http-types", exact: "1.8.0", traits: []),
@@ -223,5 +224,8 @@ for target in package.targets where target.type != .system && target.name != "CL
     // Without optimisation the tests would need ten times as long for the clusters that they simulate.
     if !isDemo, ["Addressing", "LeaseLedger", "Gossip", "Simulation"].contains(target.name) {
         target.swiftSettings?.append(.unsafeFlags(["-O"], .when(configuration: .debug)))
+    }
+    if let crossIndex, target.type == .test {
+        target.swiftSettings?.append(.unsafeFlags(["-index-store-path", crossIndex, "-index-ignore-system-modules"]))
     }
 }

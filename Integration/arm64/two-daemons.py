@@ -12,20 +12,34 @@ import tempfile
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 INTEGRATION = Path(__file__).resolve().parent.parent
 sys.path += [f"{INTEGRATION}/PythonLab", f"{INTEGRATION}/Chaos"]
 
 from commands import run
-from felt import Felt
+from felt import Felt, ask
 from field import Field, pod_address
 
 MEMBERS = (1, 2)
 STRANGER = 3
 # In seconds. An emulated machine is slow.
-PATIENCE = 120
+PATIENCE = 300
+
+
+def await_subnet(felt: Felt, node: int) -> str:
+    """Waits until the daemon is ready and knows the other's lease. Gives it more time to answer than `Felt.settle`."""
+    path = felt.socket_path(node)
+    deadline = time.monotonic() + PATIENCE
+    while felt.running[node].poll() is None and time.monotonic() < deadline:
+        # The daemon may not listen yet, or refuse while it starts.
+        with suppress(OSError, RuntimeError):
+            status = ask(path, "status", timeout=PATIENCE)
+            if status["ready"] and len(ask(path, "list", timeout=PATIENCE)) == len(MEMBERS):
+                return str(status["lease"])
+        time.sleep(1)
+    sys.exit(f"feltd on n{node} did not become ready")
 
 
 @contextmanager
@@ -34,8 +48,7 @@ def cluster(field: Field, feltd: str, *options: str) -> Iterator[dict[int, str]]
     with tempfile.TemporaryDirectory() as folder, Felt(field, folder, feltd, seeds=len(MEMBERS)) as felt:
         try:
             felt.start(MEMBERS, *options)
-            felt.settle(PATIENCE)
-            subnets = {node: felt.ask(node, "status")["lease"] for node in MEMBERS}
+            subnets = {node: await_subnet(felt, node) for node in MEMBERS}
             for node, subnet in subnets.items():
                 field.wire(node, subnet)
             yield {node: pod_address(subnet) for node, subnet in subnets.items()}

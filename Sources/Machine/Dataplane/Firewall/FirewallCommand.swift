@@ -13,8 +13,15 @@ package enum FirewallCommand {
         return folders.split(separator: ":").contains { access("\($0)/\(tool)", X_OK) == 0 }
     }
 
+    /// A task-local value must not be a bare function: Swift 6.3 crashes on that in optimised code.
+    final class Chore: Sendable {
+        let run: @Sendable () -> Void
+
+        init(_ run: @escaping @Sendable () -> Void) { self.run = run }
+    }
+
     /// Runs twice a second while a tool keeps its caller waiting.
-    @TaskLocal static var meanwhile: @Sendable () -> Void = {}
+    @TaskLocal static var meanwhile: Chore?
 
     /// Runs a script atomically.
     package static func apply(_ script: String) throws(FirewallError) { _ = try run(["nft", "-f", "-"], script) }
@@ -46,7 +53,7 @@ package enum FirewallCommand {
             let pause = min(deadline, .now + .milliseconds(500))
             // Too much output ends the wait early.
             if child.wait(until: pause) || pause == deadline || .now < pause { break }
-            meanwhile()
+            meanwhile?.run()
         }
         let end = child.end()
         switch end {

@@ -132,14 +132,14 @@ package struct FirewallKeeper {
     /// - Returns: whether anything was changed.
     package mutating func keep(_ plan: FirewallPlan) throws(FirewallError) -> Bool {
         // A tool may hang for half a minute, and no table must be missing for so long.
-        let guardTables: @Sendable () -> Void = { [rescue = tables.rescue, access] in
+        let guardTables = FirewallCommand.Chore { [rescue = tables.rescue, access] in
             let wasLost = rescue.restoreLostTables()
             guard let rules = plan.access, rules.plan.restricts, wasLost || access.isLost(rules.identity) else {
                 return
             }
             try? access.close(rules, on: plan.interfacesOfBothFamilies())
         }
-        if plan.access?.plan.restricts == true { guardTables() }
+        if plan.access?.plan.restricts == true { guardTables.run() }
         return try FirewallCommand.$meanwhile.withValue(guardTables) {
             Result { () throws(FirewallError) in try check(plan) }
         }.get()

@@ -150,6 +150,8 @@ struct Reconciler: Sendable {
 
     private var isKeepingRules = false
     private var mustKeepRulesAgain = false
+    /// Whether the firewall has changed since the last check began.
+    private var mayRulesBeDamaged = false
     private var keepsRulesAt: Instant?
     private var ruleFailures = 0
     private var retriesRulesAt: Instant?
@@ -216,7 +218,9 @@ struct Reconciler: Sendable {
             selectUnderlay()
         case .underlayDoubted: selectUnderlay()
         case .underlaySelected(let outcome): selected(outcome, situation, now)
-        case .rulesChanged: keepRules(situation, now)
+        case .rulesChanged:
+            mayRulesBeDamaged = true
+            keepRules(situation, now)
         case .rulesKept(let outcome, let wanted): rulesKept(outcome, wanted, situation, now)
         case .containersSearched: isSearching = false
         case .audit(let includingRules):
@@ -364,7 +368,7 @@ struct Reconciler: Sendable {
         case .none: effects.append(.withdrawLease)
         }
         // A peer's change is no reason to try rules again that have failed.
-        let compared = formerDepth == .changes ? checkedRules : keptRules
+        let compared = formerDepth == .allRoutes ? keptRules : checkedRules
         if compared != situation.firewall { keepRules(situation, now) }
     }
 
@@ -419,14 +423,16 @@ struct Reconciler: Sendable {
     private mutating func keepRules(_ situation: Situation, _ now: Instant) {
         // The admin's changes do not wait.
         let isUrgent = checkedRules.map { situation.firewall?.keepsPolicy(of: $0) != true } ?? false
-        if isUrgent, keepsRulesAt.take() != nil { isKeepingRules = false }
+        // A check may start several processes. After ten checks within ten seconds, they run once a second.
+        ruleChecks.removeAll { now - $0 > .seconds(10) }
+        let mayRepair = mayRulesBeDamaged && ruleChecks.count < 10
+        if isUrgent || mayRepair, keepsRulesAt.take() != nil { isKeepingRules = false }
         guard !isKeepingRules else { return mustKeepRulesAgain = true }
         guard let plan = situation.firewall else { return }
         isKeepingRules = true
-        // Each check starts several processes. After ten checks within ten seconds, they run once a second.
-        ruleChecks.removeAll { now - $0 > .seconds(10) }
         if !isUrgent, now < followsMembersAt, differsInMembers(plan) {
-            keepsRulesAt = followsMembersAt
+            // A repair does not wait for the batch. It restores the last plan.
+            if mayRepair, let checkedRules { checkRules(checkedRules, now) } else { keepsRulesAt = followsMembersAt }
         } else if ruleChecks.count < 10 || isUrgent {
             checkRules(plan, now)
         } else {
@@ -444,6 +450,7 @@ struct Reconciler: Sendable {
         if differsInMembers(plan) { followsMembersAt = now + Self.memberBatch }
         if checkedRules?.access != plan.access { checkedRules = nil }
         mustKeepRulesAgain = false
+        mayRulesBeDamaged = false
         ruleChecks.append(now)
         effects.append(.keepRules(plan))
     }

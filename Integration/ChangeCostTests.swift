@@ -148,6 +148,8 @@ extension Integration {
             }
             #expect(repair.rulesetDumps > 0)
             #expect(repair.routingDumps > 0)
+            try cluster.watched.namespace.run("nft", "add element ip felt sources { 192.0.2.77 }")
+            try await cluster.waitAdmitted(cluster.lab.nodes[0].address, insteadOf: "192.0.2.77")
             let reload = try await cluster.cost {
                 try cluster.watched.namespace.run("nft", "flush ruleset")
                 try await cluster.waitAdmitted(cluster.lab.nodes[0].address)

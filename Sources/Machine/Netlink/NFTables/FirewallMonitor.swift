@@ -5,13 +5,14 @@ internal import POSIX
 /// A subscription to the changes of the firewall after which our rules may need a repair. In the network namespace of
 /// the thread that made it. One thread reads it; any thread may cancel it.
 ///
-/// The elements that this process removes from its sets do not count: that happens whenever a member moves or leaves.
+/// The elements that this process changes in its sets do not count: that happens whenever a member joins, moves or
+/// leaves.
 package struct FirewallMonitor: ~Copyable {
     private let socket: NotificationSocket
     private let table: String
     package var cancellation: NetlinkMonitor.Cancellation { socket.cancellation }
 
-    private static let elementRemoved = UInt16(NFNL_SUBSYS_NFTABLES) << 8 | UInt16(NFT_MSG_DELSETELEM.rawValue)
+    private static let elementChanges = [NFT_MSG_NEWSETELEM.type, NFT_MSG_DELSETELEM.type]
 
     /// Subscribes, which takes CAP_NET_ADMIN.
     package init(table: String) throws(NetlinkError) {
@@ -28,13 +29,13 @@ package struct FirewallMonitor: ~Copyable {
         let table = table
         return try socket.next(overrun: true) { bytes in
             var messages = NetlinkMessages(bytes)
-            var hasRemovedElements = false
+            var hasChangedElements = false
             while let message = messages.next() {
                 guard message.concernsRules(of: table) else { continue }
-                guard message.type == Self.elementRemoved else { return true }
-                hasRemovedElements = true
+                guard Self.elementChanges.contains(Int(message.type)) else { return true }
+                hasChangedElements = true
             }
-            return messages.isMalformed || hasRemovedElements && !Self.isCausedByThisProcess(bytes) ? true : nil
+            return messages.isMalformed || hasChangedElements && !Self.isCausedByThisProcess(bytes) ? true : nil
         } ?? false
     }
 
@@ -70,7 +71,6 @@ extension NetlinkMessage {
         else { return false }
         return switch type & 0xFF {
         case 15: false  // NFT_MSG_NEWGEN
-        case 12: false  // NFT_MSG_NEWSETELEM, at every join
         case 3: true  // NFT_MSG_NEWCHAIN
         // NFT_MSG_NEWRULE with an expression that may depend on the tunnel's packets being tracked.
         case 6 where ["\0ct\0", "\0conntrack\0", "\0state\0", "NAT\0"].contains(where: { payload.contains($0.utf8) }):

@@ -21,8 +21,8 @@ import Testing
         (0x0A02, 10, "felt", true), (0x0A02, 1, "felt", false), (0x0A02, 2, "felt2", false),
         (0x0A02, 2, "felt-10.245.0.0-16", true),
         (0x0A0F, 2, "felt", false), (0x0B02, 2, "felt", false),
-        // A member was added to a set, and removed.
-        (0x0A0C, 2, "felt", false), (0x0A0E, 2, "felt", true),
+        // An element was added to a set, and removed. The monitor skips feltd's own.
+        (0x0A0C, 2, "felt", true), (0x0A0E, 2, "felt", true),
         // Another firewall was started. iptables has deleted a rule, and has added one.
         (0x0A03, 1, "firewalld", true), (0x0A08, 1, "firewalld", true), (0x0A06, 1, "firewalld", false),
         (0x0A08, 2, "filter", true), (0x0A06, 2, "filter", true), (0x0A06, 2, "nat", false),

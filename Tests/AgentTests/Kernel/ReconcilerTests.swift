@@ -317,6 +317,17 @@ import Testing
         #expect(bench.change(to: plan) == [plan])
     }
 
+    @Test func `a repair does not wait for a batch of joins, and does not end it early`() throws {
+        var bench = try Bench()
+        for peers in UInt8(1)...3 { _ = bench.change(to: try bench.firewall(peers: peers)) }
+        let (applied, waiting) = (try bench.firewall(peers: 2), try bench.firewall(peers: 3))
+        bench.give(.rulesChanged)
+        #expect(bench.count { if case .keepRules(applied) = $0 { true } else { false } } == 1)
+        bench.give(.rulesKept(.success(true), applied))
+        #expect(bench.change(to: waiting) == [])
+        #expect((0..<10).flatMap { _ in bench.change(to: waiting) } == [waiting])
+    }
+
     @Test func `peers' changes do not try rules again that have failed`() throws {
         var bench = try Bench()
         let runtimes = RuntimeRules(network: try IPv4Block(parsing: "10.244.0.0/16"), devices: ["flannel.1"])

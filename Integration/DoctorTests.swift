@@ -343,10 +343,11 @@ extension Integration {
             let found = try Command.mustRun(["grep", "-rhoE", pattern, "\(folder)/Sources/Tools/Diagnosis/Checks"])
             // These are not findings.
             let ids = Set(found.lines.map { $0.replacing("\"", with: "") })
-                .subtracting(["iptables-legacy", "fixed-cidr", "default-address-pools"])
+                .subtracting(["iptables-legacy", "fixed-cidr", "default-address-pools", "cni-podman"])
             #expect(ids.count > 30, "the sources were not read")
-            let tests = try Command.mustRun(["grep", "-rhoE", pattern, "\(folder)/Integration", "--include=*.swift"])
-                .output
+            // The checks of other programs' versions are tested on facts alone.
+            let places = ["\(folder)/Integration", "\(folder)/Tests/DiagnosisTests/ProgramTests.swift"]
+            let tests = try Command.mustRun(["grep", "-rhoE", pattern, "--include=*.swift"] + places).output
             let page = try readText("\(folder)/Documentation/reference/findings.md")
             for id in ids {
                 #expect(tests.contains("\"\(id)\""), "no test sees \(id)")

@@ -61,14 +61,14 @@ package struct NameDiversion: Hashable, Sendable {
                 name: "containers",
                 rules: ["iifname \(underlay.asInterface) accept"] + containers.map { "\($0) goto suffix" }),
             .init(name: "pre", hook: "filter hook prerouting priority raw", rules: ["udp dport 53 goto containers"]),
-            .init(name: "out", hook: "filter hook output priority raw", rules: ["udp dport 53 goto suffix"]),
+            .init(name: "outgoing", hook: "filter hook output priority raw", rules: ["udp dport 53 goto suffix"]),
             .init(name: "natpre", hook: "nat hook prerouting priority -110", rules: redirect),
             .init(name: "natout", hook: "nat hook output priority -110", rules: redirect),
             .init(
                 name: "server",
                 rules: ["iifname \"lo\" accept", "ct status dnat accept", "ct direction reply accept", "drop"]),
             .init(
-                name: "in", hook: "filter hook input priority filter",
+                name: "incoming", hook: "filter hook input priority filter",
                 rules: ["udp", "tcp"].map { "\($0) dport \(port) goto server" }),
         ]
         return TableContents(network: network, chains: chains, family: "inet")

@@ -198,7 +198,7 @@ extension Integration {
             try await expect("names-no-nameserver", servers: "nameserver 192.0.2.53\n")
             try await expect(servers: "nameserver 192.0.2.53\nnameserver 127.0.0.1\n")
             try node.namespace.run(
-                "nft", "table ip other { chain in { type filter hook input priority 0; ct status dnat drop; }; }")
+                "nft", "table ip other { chain i { type filter hook input priority 0; ct status dnat drop; }; }")
             try node.publish("web")
             try await expect("names-label-shared", "names-not-diverted")
             #expect(server.status == nil)

@@ -182,7 +182,7 @@ extension Integration {
                 $0.contains("seed-unresolved: no address is found for \(nobody)")
             }
             try node.namespace.run(
-                "nft", "table ip lab { chain out { type filter hook output priority 0; udp sport 8473 drop; }; }")
+                "nft", "table ip lab { chain outgoing { type filter hook output priority 0; udp sport 8473 drop; }; }")
             try await waitUntil("the firewall is named", node.log) {
                 $0.contains("datagrams-unsent:") && $0.contains("Operation not permitted")
             }

@@ -135,8 +135,8 @@ import Testing
         let lab = try await Lab.cluster(nodes: 2)
         let pods = try lab.nodes.map { try $0.addPod() }
         let other = lab.nodes[1].namespace
-        try other.run("nft", "add table inet lan; add chain inet lan in { type filter hook input priority 0; }")
-        try other.run("nft", "add rule inet lan in udp dport 51820 drop")
+        try other.run("nft", "add table inet lan; add chain inet lan incoming { type filter hook input priority 0; }")
+        try other.run("nft", "add rule inet lan incoming udp dport 51820 drop")
         for node in lab.nodes {
             try node.stop()
             node.options.backend = .wireGuard
@@ -157,8 +157,8 @@ import Testing
         try other.namespace.run(
             "nft",
             """
-            add table inet lan; add chain inet lan in { type filter hook input priority 0; }
-            add rule inet lan in udp dport 51820 drop
+            add table inet lan; add chain inet lan incoming { type filter hook input priority 0; }
+            add rule inet lan incoming udp dport 51820 drop
             """)
         try await lab.administrator.cure("wireguard-blocked", of: "n2", saying: ["51820"])
         try other.stop(SIGKILL)

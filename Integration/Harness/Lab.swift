@@ -133,9 +133,9 @@ final class Lab {
             "nft",
             """
             table ip nat {
-                chain to { type nat hook prerouting priority dstnat; }
-                chain out { type nat hook postrouting priority srcnat; oifname eth0 masquerade; }
-                chain in { type filter hook input priority 0; iifname eth0 ct state new drop; }
+                chain arriving { type nat hook prerouting priority dstnat; }
+                chain outgoing { type nat hook postrouting priority srcnat; oifname eth0 masquerade; }
+                chain incoming { type filter hook input priority 0; iifname eth0 ct state new drop; }
                 chain through {
                     type filter hook forward priority 0
                     ct status dnat accept
@@ -144,9 +144,9 @@ final class Lab {
             }
             """)
         switch kind {
-        case .open: try router.run("nft", "add rule ip nat to iifname eth0 udp dport 8473 dnat to \(lan).2")
+        case .open: try router.run("nft", "add rule ip nat arriving iifname eth0 udp dport 8473 dnat to \(lan).2")
         case .filtering: break
-        case .symmetric: try router.run("nft", "insert rule ip nat out oifname eth0 masquerade fully-random")
+        case .symmetric: try router.run("nft", "insert rule ip nat outgoing oifname eth0 masquerade fully-random")
         }
         try router.shell(
             "sysctl -qw net.netfilter.nf_conntrack_udp_timeout=30 net.netfilter.nf_conntrack_udp_timeout_stream=30")

@@ -72,7 +72,8 @@ extension Integration {
                 "the former subnet is refused", node.pods[0].ping(#require(peer.pods[0].ipv6), limit: 1)
             ) { $0.output.contains("unreachable") }
 
-            try peer.namespace.run("nft", "table ip6 admin { chain in { type filter hook input priority 0; drop; }; }")
+            try peer.namespace.run(
+                "nft", "table ip6 admin { chain incoming { type filter hook input priority 0; drop; }; }")
             #expect(try node.doctor().finding("ipv6-lost")?.subject == "n2")
 
             node.options.extra = []

@@ -45,7 +45,7 @@ extension NetworkNamespace {
     /// Makes the namespace drop fragments, so that a tunnel's packets pass only if they fit the link.
     func dropFragments() throws {
         let rules = "exthdr frag exists drop; ip frag-off & 0x3fff != 0 drop;"
-        try run("nft", "table inet whole { chain in { type filter hook prerouting priority -500; \(rules) }; }")
+        try run("nft", "table inet whole { chain incoming { type filter hook prerouting priority -500; \(rules) }; }")
     }
 
     /// Waits until a TCP connection over IPv6 arrives from the expected address.

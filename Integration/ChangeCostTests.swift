@@ -133,8 +133,8 @@ extension Integration {
     @Suite(.serialized) struct ChangeCostTests {
         /// A peer's liveness costs one dump, of the machine's addresses.
         private let liveness = Cost(routingDumps: 3, datagrams: 70)
-        /// After a change of the tunnel's entries, feltd also reads them back once.
-        private let entries = Cost(routingDumps: 13, datagrams: 50)
+        /// feltd does not read the entries back that it has changed.
+        private let entries = Cost(routingDumps: 6, datagrams: 50)
 
         @Test func `in an open cluster, a peer's change starts no process and reads no ruleset`() async throws {
             let cluster = try await WatchedCluster()

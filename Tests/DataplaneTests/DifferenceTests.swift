@@ -40,6 +40,22 @@ import Testing
         return state
     }
 
+    @Test func `only notifications that leave an entry as it should be confirm the plan`() throws {
+        let peer = try vxlanPeer(1, "10.244.78.0/24", "192.168.50.2")
+        let desired = try Planned(try configuration(), underlay: try underlay(), peers: [peer], onLink: []).desired
+        let (entry, neighbour) = (desired.forwarding[0], desired.neighbours[0])
+        var (moved, foreign) = (entry, entry)
+        moved.destination = try address("192.168.50.9")
+        foreign.mac = MACAddress(locallyAdministered: 99)
+        #expect(desired.isConfirmed(by: [.forwarding(moved), .forwarding(entry), .neighbour(neighbour)]))
+        #expect(desired.isConfirmed(by: [.removed(.forwarding(foreign))]))
+        #expect(!desired.isConfirmed(by: [.forwarding(entry), .forwarding(moved)]))
+        #expect(!desired.isConfirmed(by: [.forwarding(foreign)]))
+        #expect(!desired.isConfirmed(by: [.removed(.forwarding(entry))]))
+        #expect(!desired.isConfirmed(by: [.removed(.neighbour(neighbour))]))
+        #expect(!desired.isConfirmed(by: [.overrun]))
+    }
+
     /// Changes the state as other programs might: removes, alters, adds and duplicates entries.
     static func meddle(_ state: inout ObservedState, _ random: inout TestRandom) {
         state.routes.removeAll { _ in Int.random(in: 0..<5, using: &random) == 0 }

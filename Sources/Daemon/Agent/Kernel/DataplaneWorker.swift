@@ -35,6 +35,9 @@ actor DataplaneWorker {
         }
     }
 
+    /// Runs after the reconciliation that may have caused the notifications.
+    func isConfirmed(by notifications: [NetlinkNotification]) -> Bool { driver?.isConfirmed(by: notifications) == true }
+
     /// The machine that a network is to run on.
     struct Machine: Sendable {
         /// Whether the cluster already runs here. Then its network stays even if it overlaps the LAN, and peers in the

@@ -12,13 +12,19 @@ final class KernelWatch: Sendable {
         var gate: NotificationGate?
         var rule: NotificationGate.Rule?
         var cancellation: NetlinkMonitor.Cancellation?
+        /// Changed neighbours and forwarding entries that have not been compared with the plan yet.
+        var entries: [NetlinkNotification] = []
     }
+
+    /// More are not compared, and cause a reconciliation.
+    private static let mostEntries = 4_096
 
     private let state = Mutex(State())
     /// Up while a call is queued and has not begun. That call will also cover new notifications.
     private let isReconcileQueued = Flag()
     private let isFullReconcileQueued = Flag()
     private let isSelectionQueued = Flag()
+    private let isComparisonQueued = Flag()
 
     private final class Flag: Sendable {
         let isUp = Atomic<Bool>(false)
@@ -39,11 +45,13 @@ final class KernelWatch: Sendable {
 
     /// - Parameters:
     ///   - requester: the port of the socket that changes the entries.
+    ///   - isEcho: whether changes of neighbours and forwarding entries agree with the plan.
     ///   - underlayMayMove: called when links, addresses or default routes have changed.
     ///   - entriesMayDiffer: called when the kernel may differ from the plan. True if another program's route may take
     ///     precedence over one of ours.
     func start(
-        requester: UInt32, log: Logger, underlayMayMove: @escaping @Sendable () async -> Void,
+        requester: UInt32, log: Logger, isEcho: @escaping @Sendable ([NetlinkNotification]) async -> Bool,
+        underlayMayMove: @escaping @Sendable () async -> Void,
         entriesMayDiffer: @escaping @Sendable (Bool) async -> Void
     ) {
         Threads.start { [self] in
@@ -56,18 +64,45 @@ final class KernelWatch: Sendable {
                     if notifications.contains(where: { Self.mayMoveUnderlay($0) && interest?.isOwn($0) != true }) {
                         Self.once(isSelectionQueued, underlayMayMove)
                     }
-                    if notifications.contains(where: { interest?.concerns($0) ?? true }) {
-                        if notifications.contains(where: { interest?.mayBeInFront($0) ?? true }) {
-                            Self.once(isFullReconcileQueued) { await entriesMayDiffer(true) }
-                        } else {
-                            Self.once(isReconcileQueued) { await entriesMayDiffer(false) }
+                    let concerning = notifications.filter { interest?.concerns($0) ?? true }
+                    guard !concerning.isEmpty else { continue }
+                    if concerning.allSatisfy(Self.isAboutEntry), collect(concerning) {
+                        Self.once(isComparisonQueued) { [self] in
+                            if await !isEcho(takeEntries()) { await entriesMayDiffer(false) }
                         }
+                    } else if notifications.contains(where: { interest?.mayBeInFront($0) ?? true }) {
+                        Self.once(isFullReconcileQueued) { await entriesMayDiffer(true) }
+                    } else {
+                        Self.once(isReconcileQueued) { await entriesMayDiffer(false) }
                     }
                 }
             } catch {
                 log.error(
                     "\(error); other programs' changes are found only by the audit every 30 s", id: "monitor-failed")
             }
+        }
+    }
+
+    /// - Returns: false if there is no room.
+    private func collect(_ entries: [NetlinkNotification]) -> Bool {
+        state.withLock { state in
+            guard state.entries.count + entries.count <= Self.mostEntries else { return false }
+            state.entries += entries
+            return true
+        }
+    }
+
+    private func takeEntries() -> [NetlinkNotification] {
+        state.withLock { state in
+            defer { state.entries = [] }
+            return state.entries
+        }
+    }
+
+    private static func isAboutEntry(_ notification: NetlinkNotification) -> Bool {
+        switch notification {
+        case .neighbour, .forwarding, .removed(.neighbour), .removed(.forwarding): true
+        default: false
         }
     }
 

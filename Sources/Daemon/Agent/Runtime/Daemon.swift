@@ -124,6 +124,7 @@ actor Daemon {
         guard context.configuration.request.backend?.carriesPackets != false else { return }
         kernelWatch.start(
             requester: requester, log: log,
+            isEcho: { [worker = context.dataplane] in await worker.isConfirmed(by: $0) },
             underlayMayMove: { [weak self] in await self?.feedReconciler(.networkChanged) },
             entriesMayDiffer: { [weak self] mayBeInFront in
                 await self?.feedReconciler(.kernelChanged(mayBeInFront: mayBeInFront))

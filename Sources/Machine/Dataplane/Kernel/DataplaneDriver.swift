@@ -14,6 +14,8 @@ package final class DataplaneDriver {
     private var claim: NetworkClaim?
     /// What the kernel was last given. Nil unless it took all of that, and holds nothing else.
     private var applied: (desired: DesiredState, devices: [BackendKind: Link], report: ReconcileReport)?
+    /// What the kernel was last asked for, even if it holds more or refused a part.
+    private var lastDesired: DesiredState?
     /// Changes sent since the driver was made.
     package var changesSent: Int { kernel.changesSent }
     /// The port of the socket that sends them. The kernel names it in notifications.
@@ -66,6 +68,7 @@ package final class DataplaneDriver {
         if let lastResort = tunnels.first, evidence.unavailable.contains(lastResort.kind) { return report }
         let plan = try NetworkPlan(input, evidence)
         let desired = DesiredState(plan, devices: report.devices)
+        lastDesired = desired
         report.describe(plan, desired)
         for (kind, device) in devices { try keepers[kind]?.addPeers(desired, to: device, report: &report) }
         try reconcileEntries(
@@ -90,6 +93,7 @@ package final class DataplaneDriver {
         else { return nil }
         let plan = try NetworkPlan(input, try evidence(input, devices))
         let desired = DesiredState(plan, devices: last.devices)
+        lastDesired = desired
         var report = last
         (report.changesSent, report.hasMovedEndpoints) = (0, false)
         report.describe(plan, desired)
@@ -106,6 +110,11 @@ package final class DataplaneDriver {
         }
         applied = (desired, devices, report)
         return report
+    }
+
+    /// Whether notifications of neighbours and forwarding entries only echo the last reconciliation.
+    package func isConfirmed(by notifications: [NetlinkNotification]) -> Bool {
+        lastDesired?.isConfirmed(by: notifications) == true
     }
 
     /// Call this before the firewall's rules replace those of the boot. A failure is left to `reconcile`.

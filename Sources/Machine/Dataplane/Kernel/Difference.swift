@@ -103,6 +103,28 @@ extension ForwardingEntry {
     fileprivate var key: EntryKey<MACAddress> { EntryKey(device: interfaceIndex, address: mac) }
 }
 
+extension DesiredState {
+    /// Whether these notifications leave every neighbour and forwarding entry that they name as it should be. The
+    /// kernel does not say who changed such an entry, so only its contents tell our changes from other programs'.
+    func isConfirmed(by notifications: [NetlinkNotification]) -> Bool {
+        var lastNeighbours: [EntryKey<AnyIPAddress>: [Neighbour]] = [:]
+        var lastForwarding: [EntryKey<MACAddress>: [ForwardingEntry]] = [:]
+        for notification in notifications {
+            switch notification {
+            case .neighbour(let entry): lastNeighbours[entry.key] = ObservedState.isOurs(entry) ? [entry] : []
+            case .forwarding(let entry): lastForwarding[entry.key] = ObservedState.isOurs(entry) ? [entry] : []
+            case .removed(.neighbour(let entry)): lastNeighbours[entry.key] = []
+            case .removed(.forwarding(let entry)): lastForwarding[entry.key] = []
+            default: return false
+            }
+        }
+        let wantedNeighbours = Dictionary(grouping: neighbours, by: \.key)
+        let wantedForwarding = Dictionary(grouping: forwarding, by: \.key)
+        return lastNeighbours.allSatisfy { $0.value == wantedNeighbours[$0.key, default: []] }
+            && lastForwarding.allSatisfy { $0.value == wantedForwarding[$0.key, default: []] }
+    }
+}
+
 /// The changes that turn `observed` into `desired`, without the devices themselves.
 ///
 /// No packet meets a route without its neighbour and forwarding entry. So neighbours and forwarding entries are added

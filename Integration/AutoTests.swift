@@ -191,6 +191,9 @@ extension Integration {
                 "iptables -t nat -A OUTPUT -d 192.168.50.99 -j DNAT --to 192.168.50.1",
                 "nft 'add map inet own m { typeof ct state : verdict; elements = { untracked : drop }; }; "
                     + "add rule inet own i ct state vmap @m'",
+                "nft 'add table ip felting; add chain ip felting c; add rule ip felting c ct state untracked drop'",
+                "nft 'add chain inet own n { type nat hook output priority 0; }'; sleep 2; "
+                    + "nft add rule inet own n ip daddr 192.168.50.99 dnat ip to 192.168.50.1",
                 "iptables-legacy -A INPUT -m state --state UNTRACKED -j DROP",
             ] {
                 try space.run("nft", "flush ruleset; \(base)")

@@ -65,7 +65,7 @@ struct AccessTableKeeper {
     }
 
     private static func remove(dryRun: Bool = false, where isOurs: (String) -> Bool) throws(FirewallError) -> [String] {
-        let tables = ((try? FirewallTable.all()) ?? []).filter { $0.family == 1 && isOurs($0.name) }
+        let tables = ((try? FirewallTable.all()) ?? []).filter { OwnTable($0) == .access && isOurs($0.name) }
         for table in tables where !dryRun {
             do { try table.remove() } catch { throw .failed("\(error)") }
         }

@@ -56,7 +56,7 @@ package struct IPv6Role: Sendable {
     /// Whether another Felt network on this machine knows that it is no router.
     private static var isGuarded: Bool {
         ((try? FirewallTable.all()) ?? []).contains { table in
-            table.isFelts && table.family == IPFamily.v6.number
+            table.isOwn && table.family == IPFamily.v6.number
                 && (try? TableListing.read(table.name, .v6))?.rules.contains { $0.chain == "exits" } == true
         }
     }

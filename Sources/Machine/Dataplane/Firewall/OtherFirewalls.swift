@@ -15,10 +15,10 @@ package struct OtherFirewalls: Hashable, Sendable {
     /// Asks the kernel, and needs no nft.
     init(_ family: IPFamily = .v4) {
         self.family = family
-        let tables = ((try? FirewallTable.all()) ?? []).filter { !$0.isFelts && !$0.servesNamesOrAccess }
+        let tables = ((try? FirewallTable.all()) ?? []).filter { !$0.isOwn }
         let hasFilter = tables.contains { $0.family == family.number && ["filter", "raw"].contains($0.name) }
         usesTables = !Self.legacyTables(family).isEmpty || hasFilter && Self.mayUseIPTables(family)
-        hasFirewalld = tables.contains { $0.family == 1 && $0.name == "firewalld" }
+        hasFirewalld = tables.contains(where: \.isOfFirewalld)
         hasIPTables = tables.contains {
             $0.family == family.number && ["filter", "raw", "mangle", "nat"].contains($0.name)
         }
@@ -31,7 +31,7 @@ package struct OtherFirewalls: Hashable, Sendable {
         guard hasTables else { return false }
         do {
             return try FirewallTable.allChains().contains { chain in
-                chain.isSourceNAT && !chain.table.name.hasPrefix("felt")
+                chain.isSourceNAT && !chain.table.isOwn
                     && [FirewallTable.bothFamilies, UInt8(family.number)].contains(chain.table.family)
             }
         } catch {
@@ -66,11 +66,4 @@ package struct OtherFirewalls: Hashable, Sendable {
 
 extension FirewallTable.Chain {
     fileprivate var isOfRuntime: Bool { name.hasPrefix("DOCKER") || name.hasPrefix("ufw") }
-}
-
-extension FirewallTable {
-    var isFelts: Bool { [2, 10].contains(family) && (name == "felt" || name.hasPrefix("felt-")) }
-    fileprivate var servesNamesOrAccess: Bool {
-        family == 1 && name.hasPrefix("felt-") && (name.hasSuffix("-names") || name.contains("-access."))
-    }
 }

@@ -229,7 +229,7 @@ struct RulesTable {
 
     /// The tables of all Felt networks.
     static func names(_ family: IPFamily) -> [String] {
-        ((try? FirewallTable.all()) ?? []).filter { $0.isFelts && $0.family == family.number }.map(\.name)
+        ((try? FirewallTable.all()) ?? []).filter { $0.isOwn && $0.family == family.number }.map(\.name)
     }
 
     /// The instance's table. If another unnamed network has taken that, a table with this network's name. A table

@@ -1,5 +1,6 @@
 internal import Addressing
 internal import FoundationEssentials
+internal import Netlink
 
 /// Each VXLAN packet counts as new, because no answer comes from its port. So the tunnel can stay out of connection
 /// tracking unless another firewall treats new and untracked UDP packets differently, or may translate them.
@@ -51,7 +52,8 @@ private struct Ruleset: Decodable {
                 $0.all.contains("==") && !$0.all.contains("udp")
                     && !$0.all.isDisjoint(with: ["tcp", "icmp", "icmpv6", other.keyword])
             }
-            guard family != other.keyword, !table.hasPrefix("felt"), !isOtherProtocol else { return false }
+            let isOwn = FirewallTable(familyName: family, name: table)?.isOwn == true
+            guard family != other.keyword, !isOwn, !isOtherProtocol else { return false }
             let namesPort = expr.contains { $0.all.contains("dport") }
             return expr.map(\.all).contains { words in
                 guard words.contains("ct") else { return !namesPort && !words.isDisjoint(with: ["dnat", "snat"]) }

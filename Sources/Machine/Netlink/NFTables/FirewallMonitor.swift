@@ -64,25 +64,25 @@ extension NetlinkMessage {
     /// Whether our rules may have to be repaired. Another firewall's new chain or rule may drop or masquerade, and a
     /// rule that iptables deletes may be ours.
     func concernsRules(of ownTable: String) -> Bool {
-        // NFNL_SUBSYS_NFTABLES, and NFPROTO_INET, IPV4 or IPV6. Attribute 1 names the table in each message, after
-        // the four bytes of nfgenmsg (linux/netfilter/nfnetlink.h, nf_tables.h).
-        guard type >> 8 == 10, let family = payload.first, [1, 2, 10].contains(family),
-            let table = attributes(after: 4).first(where: { $0.type == 1 })?.value.text
+        // Attribute 1 names the table in each message, after the four bytes of nfgenmsg (linux/netfilter/nfnetlink.h).
+        let kind = Int(type)
+        guard type >> 8 == NFNL_SUBSYS_NFTABLES, kind != NFT_MSG_NEWGEN.type, let family = payload.first,
+            [FirewallTable.bothFamilies, FirewallTable.ipv4, FirewallTable.ipv6].contains(family),
+            let name = attributes(after: 4).first(where: { $0.type == 1 })?.value.text
         else { return false }
-        return switch type & 0xFF {
-        case 15: false  // NFT_MSG_NEWGEN
-        case 3: true  // NFT_MSG_NEWCHAIN
-        // NFT_MSG_NEWRULE with an expression that may depend on the tunnel's packets being tracked.
-        case 6 where ["\0ct\0", "\0conntrack\0", "\0state\0", "NAT\0"].contains(where: { payload.contains($0.utf8) }):
-            true
-        case _ where family == 1 && (table == ownTable + "-names" || table.hasPrefix(ownTable + "-access.")): true
+        let table = FirewallTable(family: family, name: name)
+        let isRemoval = [NFT_MSG_DELTABLE.type, NFT_MSG_DELCHAIN.type, NFT_MSG_DELRULE.type].contains(kind)
+        let isRule = kind == NFT_MSG_NEWRULE.type || kind == NFT_MSG_DELRULE.type
+        if kind == NFT_MSG_NEWCHAIN.type || OwnTable(table, of: ownTable) != nil { return true }
+        if isRule, usesConnections { return true }
         // firewalld removes and adds rules of its own table when its settings change.
-        case let kind where family == 1 && table == "firewalld": [2, 5, 8].contains(kind)
-        case let kind where family != 1:
-            // NFT_MSG_DELTABLE, DELCHAIN, NEWRULE and DELRULE.
-            table == ownTable || table.hasPrefix(ownTable + "-")
-                || ["filter", "raw"].contains(table) && [2, 5, 6, 8].contains(kind)
-        default: false
-        }
+        if table.isOfFirewalld { return isRemoval }
+        return family != FirewallTable.bothFamilies && ["filter", "raw"].contains(name) && (isRemoval || isRule)
+    }
+
+    /// Whether a rule has any expression of connection tracking or NAT, of nftables or of iptables. Whether the tunnel
+    /// must be tracked for its sake is not decided here, but by the same check as at the start.
+    private var usesConnections: Bool {
+        ["\0ct\0", "\0nat\0", "\0conntrack\0", "\0state\0", "NAT\0", "NETMAP\0"].contains { payload.contains($0.utf8) }
     }
 }

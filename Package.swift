@@ -70,7 +70,7 @@ let package = Package(
             name: "Dataplane", dependencies: ["Addressing", "LeaseLedger", "DataPath", "Netlink", "POSIX"],
             path: "Sources/Machine/Dataplane"),
 
-        // Daemon: the event loop that connects the two, and its socket for clients.
+        // Daemon: the pure choice of paths, the event loop that connects all parts, and its socket for clients.
         .target(
             name: "ControlAPI", dependencies: ["Addressing", "POSIX", "CRelease"], path: "Sources/Daemon/ControlAPI"),
         .target(
@@ -78,10 +78,14 @@ let package = Package(
             dependencies: ["Addressing", "LeaseLedger", "LeaseStore", "Netlink", "Dataplane", "ControlAPI", "POSIX"],
             path: "Sources/Daemon/Inspection"),
         .target(
+            name: "Routing",
+            dependencies: ["Addressing", "LeaseLedger", "Gossip", "DataPath", "Dataplane", "Netlink", "ControlAPI"],
+            path: "Sources/Daemon/Routing"),
+        .target(
             name: "Agent",
             dependencies: [
                 "Addressing", "LeaseLedger", "Gossip", "LeaseStore", "Dataplane", "Netlink", "ControlAPI", "Inspection",
-                "DataPath", "POSIX", "CLinux", crypto, logging,
+                "DataPath", "Routing", "POSIX", "CLinux", crypto, logging,
             ], path: "Sources/Daemon/Agent"),
         .executableTarget(
             name: "feltd",
@@ -156,9 +160,13 @@ let package = Package(
         .testTarget(name: "ControlAPITests", dependencies: ["ControlAPI", "Addressing", "TestSupport"]),
         .testTarget(name: "WebViewTests", dependencies: ["WebView", "ControlAPI", "Addressing", "TestSupport"]),
         .testTarget(
+            name: "RoutingTests",
+            dependencies: ["Routing", "Gossip", "DataPath", "Dataplane", "LeaseLedger", "Addressing", "ControlAPI"]),
+        .testTarget(
             name: "AgentTests",
             dependencies: [
-                "Agent", "Gossip", "LeaseLedger", "LeaseStore", "Dataplane", "Addressing", "ControlAPI", "POSIX",
+                "Agent", "Routing", "Gossip", "LeaseLedger", "LeaseStore", "Dataplane", "Addressing", "ControlAPI",
+                "POSIX",
                 logging, crypto,
             ]),
         .testTarget(name: "DiagnosisTests", dependencies: ["Diagnosis", "Addressing", "ControlAPI", "POSIX"]),
@@ -186,6 +194,7 @@ let package = Package(
 
 let fuzzed: [Target.Dependency] = [
     "Agent", "Addressing", "ControlAPI", "Documents", "Gossip", "LeaseLedger", "LeaseStore", "Netlink", "CSQLite",
+    "Routing",
 ]
 
 // libFuzzer's driver is linked, and the code instrumented, only for `make fuzz`. Without the address sanitizer it

@@ -1,7 +1,7 @@
 internal import Addressing
-internal import Agent
 internal import DataPath
 internal import LeaseLedger
+internal import Routing
 
 /// The packets that bypass gossip. Node 0 receives them, and nodes 1 to 4 are its peers.
 enum PathDriver {

@@ -100,15 +100,6 @@ extension DataplaneInfo {
     }
 }
 
-extension PeerLease {
-    /// A machine that still runs flannel. It does not count as live, so a node that clashes with it comes first.
-    package init(_ lease: FlannelLease, _ settings: NetworkSettings) {
-        self.init(
-            nodeID: lease.nodeID, subnet: lease.subnet, publicIP: .v4(lease.publicIP),
-            offers: settings.tunnels(vtepMAC: lease.vtepMAC ?? MACAddress(locallyAdministered: 0)), isLive: false)
-    }
-}
-
 extension WireGuardPeerInfo {
     package init(_ peer: WireGuardPeer) {
         self.init(

@@ -130,10 +130,10 @@ package struct StoredCluster {
         var input = PlanInput(
             configuration, underlay: underlay, table: table, own: own.nodeID,
             flannel: state.flannelLeases.map { PeerLease($0, settings) }, plainRoutes: PathEnd.plainRoutes(),
-            path: { peer in
+            evidence: { peer in
                 var path = paths[peer.nodeID].map { ProvenPath(gossipAt: $0, to: peer, over: underlay) }
                 path?.isCurrent = false
-                return path
+                return PeerEvidence(path: path)
             })
         input.routeMTUs = PathEnd.routeMTUs()
         let known = configuration.wireGuard == nil ? [] : try driver.wireGuardPeers(of: instance)

@@ -4,6 +4,7 @@ import LeaseLedger
 import Testing
 
 @testable import Agent
+@testable import Routing
 
 @Suite struct FrameRelayTests {
     private let nodes = (1...3).map { NodeID(bits: UInt128($0) << 64) }

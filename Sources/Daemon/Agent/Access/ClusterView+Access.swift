@@ -13,12 +13,6 @@ extension ClusterView {
         KeyRingState(keys: gossip.access?.keys) ?? keyKeeper.state
     }
 
-    /// Whether entries that an earlier instance left in the kernel may belong to a machine that is no longer a member.
-    var hasExpelled: Bool {
-        roster.map { !$0.removals.isEmpty || $0.invitations.contains { $0.state != .open && $0.state != .spent } }
-            ?? false
-    }
-
     func rosterName(of node: NodeID) -> String? {
         let name =
             roster?.machines[node]?.name ?? roster?.removals.last { $0.nodeID == node }?.name

@@ -3,6 +3,7 @@ internal import Gossip
 internal import LeaseLedger
 internal import LeaseStore
 internal import Logging
+internal import Routing
 
 /// Carries out the effects of the `AccessKeeper`.
 extension Daemon {
@@ -38,7 +39,7 @@ extension Daemon {
     }
 
     func showRosterIfInForce() {
-        guard gossip.access?.awaitsKernel == true, reconciler.hasCaughtUp(with: view.situation) else { return }
+        guard gossip.access?.awaitsKernel == true, routing.hasCaughtUp(with: gossip) else { return }
         feedGossip(.access(.inForce))
         if let record = gossip.ledger?.table[nodeID] { feedStoreKeeper(.published(record)) }
     }

@@ -4,6 +4,7 @@ internal import Gossip
 internal import LeaseLedger
 internal import Logging
 internal import POSIX
+internal import Routing
 
 /// The parts that follow this machine's addresses.
 struct AddressState: Sendable {
@@ -13,9 +14,6 @@ struct AddressState: Sendable {
     fileprivate var unlisted: [AnyIPAddress: Instant] = [:]
     /// The first endpoint in the record of the last instance.
     fileprivate let knownAs: Endpoint?
-    fileprivate var trial: UnderlayTrial
-    /// The address that a trial has chosen for the next selection.
-    fileprivate var chosen: AnyIPAddress?
     fileprivate var discovery: Discovery
     fileprivate var multicast: Multicast
     /// The errno of the last attempt to join the groups, or 0.
@@ -26,7 +24,6 @@ struct AddressState: Sendable {
     init(_ attachment: NetworkAttachment, _ context: DaemonContext, knownAs: Endpoint?) {
         self.knownAs = knownAs
         self.attachment = attachment
-        trial = UnderlayTrial(nodeID: context.firstRecord.nodeID)
         discovery = Discovery(
             searches: context.configuration.searchesLANs, announces: context.configuration.discovers,
             seed: .random(in: .min ... .max))
@@ -46,21 +43,13 @@ struct AddressState: Sendable {
             }.prefix(1)
     }
 
-    var nextDeadline: Instant? { [trial.nextDeadline, discovery.nextDeadline].lazy.compactMap(\.self).min() }
+    var nextDeadline: Instant? { discovery.nextDeadline }
 }
 
-/// Publishes this machine's addresses, and carries out the effects of `UnderlayTrial` and `Discovery`.
+/// Publishes this machine's addresses, and carries out the effects of `Discovery`.
 extension Daemon {
-    func tickAddresses() {
-        feedTrial(.tick)
-        feedDiscovery(.tick)
-    }
-
-    /// Call this when a peer's record, liveness or path has changed.
-    func reviewAddresses() {
-        if addresses.own?.hasChoice == true { feedTrial(.peersChanged) }
-        feedDiscovery(.tick)
-    }
+    /// Call this when a peer's record, liveness or path has changed, and at the deadline.
+    func reviewAddresses() { feedDiscovery(.tick) }
 
     /// Brings gossip, the node's record and the multicast groups up to date.
     func publishAddresses() {
@@ -74,10 +63,6 @@ extension Daemon {
             feedGossip(
                 .ledger(
                     .located(endpoint: first, publicIP: first.address, backend: record.backend, others: own.endpoints)))
-            // The rules for IPv6 depend on the published addresses.
-            if reconciler.report != nil, own.endpoints.contains(where: { $0.address.family == .v6 }) {
-                feedReconciler(.rulesChanged)
-            }
         }
         if let record = gossip.ledger?.own, record.hasIPv6, let address = addresses.attachment.linkLocal,
             record.linkLocal != address
@@ -93,52 +78,15 @@ extension Daemon {
 
     // MARK: The underlay
 
-    func selectUnderlay() {
-        let present = gossip.members.isEmpty ? nil : reconciler.underlay.address
-        let kept = addresses.chosen.take() ?? present
-        let peers = addresses.own?.hasChoice == true ? Array(gossip.members.all.keys) : []
-        let destinations = Set(peers.flatMap { endpointsInUse(of: $0) }.map(\.address))
-        let worker = context.dataplane
-        Task { [weak self] in
-            let outcome = await worker.attachment(keeping: kept, destinations: destinations)
-            await self?.selected(outcome, destinations: destinations)
-        }
-    }
-
-    private func selected(_ outcome: Result<NetworkAttachment, UnderlaySelectionError>, destinations: Set<AnyIPAddress>)
-    {
-        defer { feedReconciler(.underlaySelected(outcome.map(\.underlay))) }
-        guard !isStopping, case .success(let attachment) = outcome else { return }
-        addresses.attachment = attachment
-        publishAddresses()
-        var peers: [UnderlayTrial.Peer] = []
-        for node in addresses.own?.hasChoice == true ? Array(gossip.members.all.keys) : [] {
-            let (endpoints, path) = (endpointsInUse(of: node), gossip.path(to: node, at: clock.now))
-            guard destinations.isSuperset(of: endpoints.map(\.address)) else {
-                return feedTrial(.peersChanged)
+    func readAttachment(keeping kept: AnyIPAddress?, destinations: Set<AnyIPAddress>) {
+        Task {
+            let outcome = await context.dataplane.attachment(keeping: kept, destinations: destinations)
+            if !isStopping, case .success(let attachment) = outcome {
+                addresses.attachment = attachment
+                publishAddresses()
             }
-            let routes = endpoints.filter { $0.address.family == attachment.underlay.address.family }.compactMap {
-                endpoint in
-                attachment.exits[endpoint.address]
-                    .map { UnderlayTrial.Route(endpoint: endpoint, exit: $0) }
-            }
-            let works = path?.path.endpoint != nil && (path?.isProven == true || path?.evidence == .untested)
-            peers.append(
-                UnderlayTrial.Peer(
-                    nodeID: node, routes: routes, isReached: gossip.isLive(node) && works,
-                    isTranslated: path?.isTranslated == true))
+            feedRouting(.attachment(outcome, destinations: destinations))
         }
-        let all = attachment.addresses.map(\.underlay.address)
-        feedTrial(.surveyed(peers, underlay: attachment.underlay.address, addresses: all))
-    }
-
-    /// The endpoint at a peer's underlay, and that of its path if it differs.
-    private func endpointsInUse(of node: NodeID) -> [Endpoint] {
-        guard let first = gossip.members[node]?.endpoint else { return [] }
-        guard gossip.isLive(node), let path = gossip.path(to: node, at: clock.now)?.path.endpoint, path != first else {
-            return [first]
-        }
-        return [first, path]
     }
 
     /// Call this before gossip gets the datagram. It may arrive at a new address before the kernel has reported that,
@@ -150,25 +98,9 @@ extension Daemon {
         {
             feedGossip(.addresses(addresses.local))
         }
-        if addresses.trial.isUnderWay, let sender = DatagramHeader.sender(of: datagram.bytes) {
-            feedTrial(.heard(sender, from: datagram.source))
+        if routing.isTryingUnderlay, let sender = DatagramHeader.sender(of: datagram.bytes) {
+            feedRouting(.heard(sender, from: datagram.source))
         }
-    }
-
-    private func feedTrial(_ input: UnderlayTrial.Input) {
-        for effect in addresses.trial.handle(input, at: clock.now) {
-            switch effect {
-            case .survey: feedReconciler(.underlayDoubted)
-            case .ping(let node, let endpoint):
-                let ping = GossipMessage.ping(
-                    sequence: .random(in: .min ... .max), target: node, tableHash: gossip.ledger?.table.hash.whole ?? 0)
-                feedGossip(.carry([ping], to: endpoint))
-            case .move(let address):
-                addresses.chosen = address
-                feedReconciler(.underlayDoubted)
-            }
-        }
-        arm()
     }
 
     // MARK: Discovery

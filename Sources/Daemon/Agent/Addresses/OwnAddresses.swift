@@ -12,8 +12,6 @@ struct OwnAddresses: Equatable, Sendable {
     let local: [LocalAddress]
     /// Where the node searches for peers.
     let lans: [Underlay]
-    /// Whether the underlay may move to another address.
-    let hasChoice: Bool
 
     /// A socket can join 20 groups (net.ipv4.igmp_max_memberships).
     private static let mostLANs = 16
@@ -49,7 +47,6 @@ struct OwnAddresses: Equatable, Sendable {
             $0.hasCarrier && !$0.isTunnel && ($0.underlay.prefixLength < 32 || $0.underlay.address.family == .v6)
         }
         .prefix(Self.mostLANs).map(\.underlay)
-        hasChoice = attachment.hasChoice && bound == nil
     }
 
     func contains(_ address: AnyIPAddress) -> Bool { local.contains { $0.address == address } }

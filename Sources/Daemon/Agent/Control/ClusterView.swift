@@ -1,6 +1,5 @@
 internal import Addressing
 internal import ControlAPI
-internal import DataPath
 internal import Dataplane
 internal import Gossip
 internal import Inspection
@@ -8,6 +7,7 @@ internal import LeaseLedger
 internal import LeaseStore
 internal import Logging
 internal import Netlink
+internal import Routing
 
 /// What a node knows at one moment: copies of the daemon's state machines. It answers questions without the daemon, in
 /// the words of the control socket.
@@ -19,16 +19,29 @@ struct ClusterView: Sendable {
     let gossip: Gossip
     let keyKeeper: KeyKeeper
     let storeKeeper: StoreKeeper
-    let reconciler: Reconciler
+    let routing: Routing
     let frames: FrameRelay
-    let flannel: FlannelPeers
-    /// Whether no other network or program uses what this network needs.
-    let isKernelFree: Bool
     /// When this node first saw each peer's present claim, with the claim's epoch.
     let claimsKnown: [NodeID: (epoch: UInt64, since: Instant)]
-    let prober: Prober
-    let routeTrial: RouteTrial
     let now: Instant
+
+    var flannel: FlannelPeers { routing.flannel }
+    private var reconciler: Reconciler { routing.reconciler }
+
+    var ipv6Pool: IPv6Pool? { gossip.settings.map { IPv6Pool($0, clusterID: context.clusterID) } }
+
+    /// Nil unless this machine's containers can use IPv6 now.
+    var usableIPv6Pool: IPv6Pool? {
+        reconciler.report?.plan?.configuration.hasIPv6 ?? context.firstRecord.hasIPv6 ? ipv6Pool : nil
+    }
+
+    /// Nil if no containers' packets travel between the two nodes.
+    func path(to node: NodeID) -> PathInfo? { routing.path(to: node, gossip, at: now, name: name) }
+
+    private var pathSummary: PathSummary {
+        let paths = gossip.ledger?.table.all.compactMap { peer in path(to: peer.nodeID).map { (peer.record.name, $0) } }
+        return PathSummary(paths ?? [])
+    }
 
     // MARK: Nodes
 
@@ -74,10 +87,10 @@ struct ClusterView: Sendable {
         throw ControlError(.notFound, "there is no node \(quoted(text)); see: leasectl members")
     }
 
-    var members: [MemberInfo] { members(with: nil) }
-    var membersWithPaths: [MemberInfo] { members(with: PathVerdicts(self)) }
+    var members: [MemberInfo] { members(withPaths: false) }
+    var membersWithPaths: [MemberInfo] { members(withPaths: true) }
 
-    private func members(with verdicts: PathVerdicts?) -> [MemberInfo] {
+    private func members(withPaths: Bool) -> [MemberInfo] {
         guard let table = gossip.ledger?.table else { return [] }
         let banned = table.banned.keys.map { nodeID in
             MemberInfo(
@@ -93,7 +106,7 @@ struct ClusterView: Sendable {
                 address: record.record.endpoint.description, liveness: isSelf ? .alive : Self.liveness(member),
                 incarnation: isSelf ? gossip.incarnation : member?.incarnation ?? 0,
                 rttMilliseconds: isSelf ? nil : member?.roundTripTime?.inMilliseconds, version: record.record.software)
-            info.path = verdicts?.path(to: record.nodeID)
+            if withPaths { info.path = path(to: record.nodeID) }
             return info
         }
         return (members + banned).sorted { ($0.node, $0.nodeID) < ($1.node, $1.nodeID) }
@@ -114,7 +127,7 @@ struct ClusterView: Sendable {
     func leases(_ tunnels: [WireGuardPeer]) -> [LeaseInfo] {
         guard let table = gossip.ledger?.table else { return [] }
         let tunnels = Dictionary(tunnels.map { ($0.publicKey, WireGuardPeerInfo($0)) }, uniquingKeysWith: { $1 })
-        let (held, members, verdicts) = (flannel.subnets, gossip.members, PathVerdicts(self))
+        let (held, members) = (flannel.subnets, gossip.members)
         let claims = table.all.compactMap { signed in
             table.standingClaim(of: signed.nodeID).map { (claimant: $0, record: signed.record) }
         }.filter { !held.contains($0.claimant.claim.subnet) }.map { (subnet: $0.claimant.claim.subnet, source: $0) }
@@ -123,7 +136,7 @@ struct ClusterView: Sendable {
             info: { claimant, record in
                 var info = lease(claimant, record, members[claimant.nodeID])
                 info.wireGuard = record.wireGuard.flatMap { tunnels[$0.publicKey] }
-                info.path = verdicts.path(to: claimant.nodeID)
+                info.path = path(to: claimant.nodeID)
                 if record.hasIPv6 { info.ipv6Subnet = ipv6Pool?.subnet(beside: claimant.claim.subnet)?.description }
                 return info
             },
@@ -219,10 +232,10 @@ struct ClusterView: Sendable {
         counters["datagramsOutdatedStranger"] = keyKeeper.outdatedUnknown
         var status = StatusInfo(
             cluster: context.clusterID.hexadecimal, node: name(of: gossip.nodeID), nodeID: gossip.nodeID.description,
-            ready: reconciler.isReady && holding.isSettled && ledger?.isBanned != true,
+            ready: routing.isReady(gossip) && ledger?.isBanned != true,
             lease: ledger?.heldClaim?.subnet.description,
             backend: gossip.settings?.backend.label ?? "unsettled", state: state, peers: peers,
-            paths: PathVerdicts(self).summary,
+            paths: pathSummary,
             pool: StatusInfo.Pool(
                 total: ledger?.pool.count ?? 0, used: used ?? 0, network: ledger?.pool.network.description,
                 first: ledger?.pool.subnet(at: 0)?.description,

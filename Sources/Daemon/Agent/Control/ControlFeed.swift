@@ -7,6 +7,7 @@ internal import Inspection
 internal import LeaseLedger
 internal import Logging
 internal import Netlink
+internal import Routing
 internal import Synchronization
 
 /// Answers clients' requests to a daemon. A `ClusterView` knows most answers; for the others this type also asks the
@@ -70,7 +71,7 @@ struct ControlHandlers: Sendable {
 
     /// What the kernel should hold. `leasectl trace` and `routes` compare it with what the kernel does hold.
     private func dataplane(_ query: LeaseSelection) async throws -> DataplaneInfo {
-        guard let input = await daemon.view.planInput else {
+        guard let input = await daemon.routing.goal?.input else {
             throw ControlError(.unavailable, "the cluster's settings are not known yet; try again when it has joined")
         }
         let subnet = try query.subnet.map { try IPv4Block(requested: $0) }
@@ -84,8 +85,7 @@ struct ControlHandlers: Sendable {
     }
 
     private func testPaths() async -> [MemberInfo] {
-        await daemon.feedProber(.retest(nil))
-        await daemon.feedRouteTrial(.retest(nil))
+        await daemon.feedRouting(.testPaths)
         return await daemon.view.membersWithPaths
     }
 

@@ -1,6 +1,5 @@
 internal import Addressing
 internal import ControlAPI
-internal import DataPath
 internal import Dataplane
 internal import Gossip
 internal import Inspection
@@ -17,11 +16,7 @@ extension Daemon {
         case .lease(let event): notify(event)
         case .liveness(let nodeID, let liveness):
             notify(nodeID, liveness)
-            feedProber(.targetsMayDiffer)
             reviewAddresses()
-            // If two nodes share a MAC address, the live one gets the route. A flannel lease ends when its machine is
-            // live.
-            if !flannel.leases.isEmpty || reconciler.report?.skipped.contains(where: \.isAClash) == true { reconcile() }
         case .clusterSilent:
             guard gossip.access?.refusal(at: clock.now) == nil else { break }
             log.warning(
@@ -54,7 +49,6 @@ extension Daemon {
         log.warning(message, id: "vtep-address-shared", ["node": "\(peer)"])
         publish(.addressChanged, message: message)
         feedStoreKeeper(.vtepMAC(fresh))
-        reconcile()
     }
 
     private func notify(_ nodeID: NodeID, _ liveness: MemberLiveness) {

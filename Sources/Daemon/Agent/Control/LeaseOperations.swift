@@ -4,6 +4,7 @@ internal import Gossip
 internal import LeaseLedger
 internal import LeaseStore
 internal import Logging
+internal import Routing
 
 /// Operator commands for leases. Each one first determines its effect; a dry run stops there.
 struct LeaseOperations: Sendable {
@@ -137,8 +138,8 @@ struct LeaseOperations: Sendable {
     /// Runs in one step on the daemon, so that the node cannot return between the check and the command.
     private func forget(_ request: LeaseRequest, on daemon: isolated Daemon) throws -> LeaseChange {
         let dryRun = request.dryRun ?? false
-        if let lease = daemon.flannel.lease(of: request.node ?? "") {
-            if !dryRun { daemon.endLease(lease) }
+        if let lease = daemon.routing.flannel.lease(of: request.node ?? "") {
+            if !dryRun { daemon.feedRouting(.endLease(lease)) }
             return LeaseChange(
                 operation: "forget", node: "\(lease.publicIP)", nodeID: "\(lease.nodeID)", state: .done,
                 formerSubnet: "\(lease.subnet)", dryRun: dryRun,

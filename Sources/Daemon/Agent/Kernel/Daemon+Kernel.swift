@@ -1,57 +1,24 @@
 internal import Addressing
 internal import ControlAPI
-internal import DataPath
 internal import Dataplane
 internal import Gossip
 internal import LeaseLedger
 internal import Logging
 internal import Netlink
-
-/// Everything that a reconciliation takes from the cluster.
-struct KernelGoal: Equatable, Sendable {
-    let input: PlanInput
-    let holding: Reconciler.Situation.Holding
-    /// Fail static: until a peer has sent its state, routes that an earlier instance left may be right.
-    let keepsUnknown: Bool
-
-    /// Nil until the cluster's settings are known.
-    init?(_ view: ClusterView) {
-        guard let input = view.planInput else { return nil }
-        (self.input, holding, keepsUnknown) = (input, view.holding, !view.gossip.isSynchronised && !view.hasExpelled)
-    }
-}
+internal import Routing
 
 /// Carries out the effects of the `Reconciler`.
 extension Daemon {
-    /// Call this when the desired state of the kernel may have changed.
-    func reconcile() {
-        endFlannelLeases()
-        if let lastGoal {
-            guard !reconciler.isPending, KernelGoal(view) != lastGoal else { return }
-        }
-        feedReconciler(.planChanged)
-    }
+    func feedReconciler(_ input: Reconciler.Input) { feedRouting(.kernel(input)) }
 
-    func feedReconciler(_ input: Reconciler.Input) {
-        // Not in one statement: the view must be gone before the reconciler changes.
-        let situation = view.situation
-        for effect in reconciler.handle(input, situation, at: clock.now) { carryOut(effect) }
-        showRosterIfInForce()
-        arm()
-    }
-
-    // MARK: The reconciler's effects
-
-    private func carryOut(_ effect: Reconciler.Effect) {
+    func carryOut(_ effect: Reconciler.Effect) {
         switch effect {
         case .reconcile(let depth): reconcileNow(depth)
-        case .selectUnderlay:
-            checkInterfaces()
-            selectUnderlay()
-        case .useUnderlay(let underlay): logMove(to: underlay)
+        // `Routing` turns these into effects of its own.
+        case .selectUnderlay, .useUnderlay: break
         case .keepRules(let plan):
             let worker = context.firewall
-            if reconciler.report == nil, let input = lastGoal?.input ?? view.planInput {
+            if routing.reconciler.report == nil, let input = routing.goal?.input {
                 worker.members.begin(with: input.ingress)
             }
             Task { [weak self] in
@@ -66,16 +33,16 @@ extension Daemon {
         }
     }
 
-    private func checkInterfaces() {
+    func checkInterfaces() {
         let worker = context.firewall
         Task { [weak self] in if await worker.isOutdated() { await self?.feedReconciler(.rulesChanged) } }
     }
 
     private func reconcileNow(_ depth: Reconciler.Depth) {
-        guard let goal = KernelGoal(view), case let input = goal.input else { return }
-        lastGoal = goal
+        guard let goal = routing.goal else { return }
+        let input = goal.input
         let (worker, watch, members) = (context.dataplane, kernelWatch, context.firewall.members)
-        let disconnects = reconciler.mustDisconnect
+        let disconnects = routing.reconciler.mustDisconnect
         Task { [weak self] in
             let outcome = await worker.reconcile(
                 input, members: members, keepsUnknown: goal.keepsUnknown, depth: depth, disconnects: disconnects)
@@ -85,31 +52,13 @@ extension Daemon {
                     KernelInterest(input, devices: report.devices),
                     requester: report.requester)
             }
-            await self?.reconciled(outcome, depth, mayHaveMissed: mayHaveMissed)
+            await self?.reconciled(outcome, mayHaveMissed: mayHaveMissed)
         }
     }
 
-    private func reconciled(
-        _ outcome: Result<ReconcileReport, DataplaneError>, _ depth: Reconciler.Depth, mayHaveMissed: Bool
-    ) {
-        if case .success = outcome, reconciler.report == nil { verifyRestored() }
-        // A tunnel's device may be new, or another program may have changed ip_forward.
-        if context.configuration.forwardsContainers || context.firstRecord.hasIPv6, depth > .changes {
-            checkInterfaces()
-        }
-        // Not earlier: the reconciliation recognises flannel's routes by the leases.
-        if case .success = outcome { saveFlannelLeases() }
-        let wasNarrow = reconciler.hasSeenNarrowPath
+    private func reconciled(_ outcome: Result<ReconcileReport, DataplaneError>, mayHaveMissed: Bool) {
+        if case .success = outcome, routing.reconciler.report == nil { verifyRestored() }
         feedReconciler(.reconciled(outcome, mayHaveMissed: mayHaveMissed))
-        if reconciler.hasSeenNarrowPath != wasNarrow { feedReconciler(.rulesChanged) }
-        placeProbeSocket()
-        feedProber(.targetsMayDiffer)
-    }
-
-    private func logMove(to underlay: Underlay) {
-        log.notice(
-            "the underlay is now \(underlay.name) \(underlay.address)", id: "underlay-changed",
-            ["interface": underlay.name, "address": "\(underlay.address)", "mtu": "\(underlay.mtu)"])
     }
 
     /// Checks whether something is attached to the node's own subnet, until something is. From then on the claim is

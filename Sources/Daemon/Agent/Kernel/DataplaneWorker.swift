@@ -2,6 +2,7 @@ internal import Addressing
 internal import Dataplane
 internal import LeaseLedger
 internal import Netlink
+internal import Routing
 
 /// Reads and changes the kernel's state on its own thread: netlink blocks for milliseconds if there are thousands of
 /// entries.

@@ -2,6 +2,7 @@ internal import Addressing
 internal import Dataplane
 internal import Gossip
 internal import LeaseLedger
+internal import Routing
 
 /// Connects gossip's documents with the `NameWorker`.
 extension Daemon {
@@ -55,7 +56,7 @@ extension Daemon {
         context.names.update(
             NameKeeper.Situation(
                 network: ledger.pool.network, ownSubnets: subnets(ledger.heldClaim?.subnet, of: ledger.own),
-                underlay: reconciler.underlay.name,
+                underlay: routing.reconciler.underlay.name,
                 machines: machines))
     }
 }

@@ -2,6 +2,7 @@ internal import Addressing
 internal import ControlAPI
 internal import Gossip
 internal import LeaseLedger
+internal import Routing
 
 /// Answers clients' requests about names.
 struct NameOperations: Sendable {
@@ -39,9 +40,8 @@ struct NameOperations: Sendable {
     /// Starts to divert queries. The status shows when that is done.
     func serve() async throws -> NamesStatus {
         let status = try status()
-        let isNew = daemon.context.names.servedPort != status.port
         daemon.context.names.serve()
-        if isNew { await daemon.feedReconciler(.rulesChanged) }
+        await daemon.feedRouting(.namePort(status.port))
         return status
     }
 

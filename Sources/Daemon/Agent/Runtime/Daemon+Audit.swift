@@ -1,16 +1,14 @@
 internal import Dataplane
 internal import Gossip
 internal import LeaseLedger
+internal import Routing
 
 /// Periodic checks, and the watchdog.
 extension Daemon {
     /// Checks for changes that make no notification, or whose notification was lost.
     func audit() {
-        endFlannelLeases()
-        feedReconciler(.underlayDoubted)
         // nftables notifies about every change, iptables-legacy about none.
-        let mayHaveMissedRules = reconciler.rulesProblem != nil || OtherFirewalls.hasLegacyTables
-        feedReconciler(.audit(includingRules: mayHaveMissedRules))
+        feedRouting(.audit(hasSilentFirewall: OtherFirewalls.hasLegacyTables))
         guard let ledger = gossip.ledger else { return }
         // For a node that does not become ready.
         startNames()

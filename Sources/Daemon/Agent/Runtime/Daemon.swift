@@ -1,12 +1,12 @@
 internal import Addressing
 internal import ControlAPI
-internal import DataPath
 internal import Dataplane
 internal import Gossip
 internal import Inspection
 internal import LeaseLedger
 internal import LeaseStore
 internal import Logging
+internal import Routing
 
 /// The daemon's actor. It owns all state and runs on the thread that receives datagrams. Disk and netlink work runs on
 /// other threads, and the results come back as inputs. When idle, the actor sleeps until the next deadline.
@@ -36,18 +36,12 @@ actor Daemon {
     private var unresolvedSeeds: Set<HostPort> = []
 
     // Data plane
-    /// Whether no other network or program uses what this network needs.
-    var isKernelFree = false
-    var flannel: FlannelPeers
-    var reconciler: Reconciler
-    /// What the last reconciliation began with.
-    var lastGoal: KernelGoal?
+    var routing: Routing
     var addresses: AddressState
     let frames: FrameRelay
-    var pathMemory: PathMemory
-    var prober: Prober
-    var routeTrial: RouteTrial
     var probeSocket: ProbeSocket?
+    /// The latest write of the file of paths.
+    var storingPaths: Task<Void, Never>?
 
     private(set) var isStopping = false
     private let ended: AsyncStream<DaemonEnd>
@@ -64,16 +58,14 @@ actor Daemon {
         self.gossip = gossip
         nodeID = gossip.nodeID
         storeKeeper = StoreKeeper(own: own, revocations: context.storedRevocations, absent: context.storedAbsences)
-        reconciler = Reconciler(underlay: attachment.underlay)
+        routing = Routing(
+            context.routingOptions, attachment: attachment, inheriting: context.inheritance(),
+            seed: .random(in: .min ... .max))
         addresses = AddressState(attachment, context, knownAs: own.record?.record.endpoint)
         frames = FrameRelay(
             transport: context.transport, nodeID: gossip.nodeID, relays: context.firstRecord.relaysPackets)
-        pathMemory = PathMemory(stored: context.storedPaths)
-        prober = Prober(nodeID: gossip.nodeID, routeMTUs: PathEnd.routeMTUs(), seed: .random(in: .min ... .max))
-        routeTrial = RouteTrial(nodeID: gossip.nodeID, states: PathEnd.plainRoutes(), seed: .random(in: .min ... .max))
         log = context.log
         keyKeeper = KeyKeeper(file: context.keyRing, randomSeed: .random(in: .min ... .max))
-        flannel = FlannelPeers(context.flannelLeases)
         (ended, end) = AsyncStream.makeStream(bufferingPolicy: .bufferingOldest(1))
     }
 
@@ -81,8 +73,7 @@ actor Daemon {
     var view: ClusterView {
         ClusterView(
             context: context, gossip: gossip, keyKeeper: keyKeeper, storeKeeper: storeKeeper,
-            reconciler: reconciler, frames: frames, flannel: flannel, isKernelFree: isKernelFree,
-            claimsKnown: claimsKnown, prober: prober, routeTrial: routeTrial, now: clock.now)
+            routing: routing, frames: frames, claimsKnown: claimsKnown, now: clock.now)
     }
 
     func run() async -> DaemonEnd {
@@ -156,21 +147,19 @@ actor Daemon {
         isStopping = true
         log.info("stopping; the lease and the data plane stay", id: "stopping")
         context.services.notify("STOPPING=1")
+        feedRouting(.stop)
         feedGossip(.leave)
         await write(storeKeeper.batch)
         await storeClusterTime()
-        await storePaths()?.value
+        await storingPaths?.value
         finish(.stopped)
     }
 
     private func tick() {
-        if let due = reconciler.nextDeadline, due <= clock.now { feedReconciler(.tick) }
-        if let due = pathMemory.nextDeadline, due <= clock.now { storePaths() }
-        if let due = prober.nextDeadline, due <= clock.now { feedProber(.tick) }
-        if let due = routeTrial.nextDeadline, due <= clock.now { feedRouteTrial(.tick) }
+        if let due = routing.nextDeadline, due <= clock.now { feedRouting(.tick) }
         if let due = keyKeeper.nextDeadline, due <= clock.now { feedKeyKeeper(.tick(live: liveKeyPeers)) }
         if let due = storeKeeper.nextDeadline, due <= clock.now { feedStoreKeeper(.tick) }
-        if let due = addresses.nextDeadline, due <= clock.now { tickAddresses() }
+        if let due = addresses.nextDeadline, due <= clock.now { reviewAddresses() }
         feedGossip(.tick)
     }
 
@@ -188,16 +177,10 @@ actor Daemon {
         for case .send(let plaintext, let destination) in effects {
             context.transport.send(plaintext, to: destination, key: key)
         }
-        var mayChangePlan = false
-        for effect in effects {
-            carryOut(effect)
-            switch effect {
-            // The filter also follows members that own no subnet, and all of a member's addresses.
-            case .peersChanged, .ownersChanged: mayChangePlan = true
-            default: break
-            }
-        }
-        if mayChangePlan { reconcile() }
+        // Before the other effects, so that whatever they cause meets the new goal.
+        let routed = routing.handle(.gossip(effects), gossip, at: clock.now)
+        for effect in effects { carryOut(effect) }
+        carryOut(routed)
         reviewNames(after: effects)
     }
 
@@ -209,8 +192,8 @@ actor Daemon {
     /// Sets the event loop's timer.
     func arm() {
         let next = [
-            gossip.nextDeadline, reconciler.nextDeadline, pathMemory.nextDeadline, keyKeeper.nextDeadline,
-            storeKeeper.nextDeadline, prober.nextDeadline, routeTrial.nextDeadline, addresses.nextDeadline,
+            gossip.nextDeadline, routing.nextDeadline, keyKeeper.nextDeadline, storeKeeper.nextDeadline,
+            addresses.nextDeadline,
         ].lazy.compactMap(\.self).min()
         context.transport.loop.wake(at: isStopping ? nil : next)
     }
@@ -227,10 +210,7 @@ extension Daemon {
         case .rosterChanged(let former): rosterChanged(from: former)
         case .refused(let reason, let endpoint): log.error(view.describe(reason, by: endpoint), id: "access-refused")
         case .keepalive(let endpoint): context.transport.sendAsIs([], to: endpoint)
-        case .pathChanged(let node):
-            pathChanged(to: node)
-            feedProber(.retest(node))
-            reviewAddresses()
+        case .pathChanged: reviewAddresses()
         case .resolveSeeds: resolveSeeds()
         case .commit(let commit):
             // An earlier effect of the same input may have led to a later commit already.
@@ -239,10 +219,8 @@ extension Daemon {
                 .commit(commit, tenureSeconds: ledger.tenureSeconds(at: clock.now), time: ledger.time(at: clock.now)))
         case .peersChanged(let peers):
             peers.forEach(noteClaim)
-            peers.forEach(routeFrames)
             feedKeyKeeper(.peersChanged(peers.compactMap { keyPeer($0) }))
             feedStoreKeeper(.peersChanged(peers))
-            feedProber(.targetsMayDiffer)
         case .revocationsChanged: feedStoreKeeper(.revocationsChanged(gossip.ledger?.table.revocations ?? [:]))
         case .settled(let settings):
             settled(settings)
@@ -263,11 +241,8 @@ extension Daemon {
         }
     }
 
-    /// Logs where peers see this node, and turns on WireGuard's keepalives: a router forgets an address that it
-    /// translates after a while without packets.
     private func translated(as endpoint: Endpoint) {
         log.info("peers see this node at \(endpoint): it is behind NAT", id: "behind-nat", ["endpoint": "\(endpoint)"])
-        reconcile()
     }
 
     /// A young claim's tenure is not published. How long this node has known the claim is more exact then.
@@ -308,7 +283,6 @@ extension Daemon {
     private func settled(_ settings: NetworkSettings) {
         // Records restored from the store are in the table by now, and are not new.
         gossip.ledger?.table.all.forEach { noteClaim(of: $0.nodeID) }
-        gossip.members.all.keys.forEach(routeFrames)
         guard settings.backend.isKnown else {
             return finish(
                 .failed(
@@ -321,7 +295,7 @@ extension Daemon {
         } catch {
             return finish(.failed(StartFailure("\(error)", status: StartFailure.usage)))
         }
-        let (context, underlay) = (context, reconciler.underlay)
+        let (context, underlay) = (context, routing.reconciler.underlay)
         Task { [weak self] in
             if let conflict = await context.conflict(of: settings, isMember: false, underlay: underlay) {
                 await self?.finish(.failed(conflict))
@@ -338,9 +312,8 @@ extension Daemon {
 
     /// Called when nothing on this machine conflicts with the network's settings.
     private func useKernel() {
-        isKernelFree = true
         feedStoreKeeper(.mayPublish)
-        reconcile()
+        feedRouting(.kernelIsFree)
     }
 }
 
@@ -368,8 +341,7 @@ extension Daemon {
 
     private func answer(to request: PeerRequest, of peer: NodeID) async -> PeerAnswer? {
         switch request {
-        case .command: nil
-        case .reportPathEnd: await reportPathEnd(to: peer)
+        case .command, .reportPathEnd: nil
         case .countContainers(let subnet): .count(UInt32(clamping: await countEndpoints(in: subnet)))
         case .sendPacket(let target):
             // Sent from the address of a container on this machine, whether or not one runs there.

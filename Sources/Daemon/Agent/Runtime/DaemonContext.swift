@@ -4,6 +4,7 @@ internal import Dataplane
 internal import LeaseLedger
 internal import LeaseStore
 internal import Logging
+internal import Routing
 
 /// The daemon's configuration and workers, created once by `Launcher`.
 struct DaemonContext: Sendable {
@@ -45,6 +46,33 @@ struct DaemonContext: Sendable {
     var masquerades: Bool { configuration.masquerades }
     var subnetFile: SubnetFile {
         SubnetFile(path: configuration.subnetFile, copy: configuration.runDirectory + "/subnet.env")
+    }
+
+    var routingOptions: Routing.Options {
+        var options = Routing.Options(clusterID: clusterID, firstRecord: firstRecord, vtepMAC: vtepMAC) {
+            dataplaneConfiguration(settings: $0, vtepMAC: $1, ownSubnet: $2)
+        }
+        options.bridge = configuration.cniConfiguration.map { _ in configuration.instance.bridge }
+        options.allowedSources = configuration.allowedSources
+        options.filtersTunnels = configuration.filtersTunnels
+        options.forwardsContainers = configuration.forwardsContainers
+        options.isBound = configuration.boundAddress != nil
+        options.isInsecure = configuration.insecure
+        options.keepsRuntimeRules = configuration.keepsRuntimeRules
+        options.masquerades = masquerades
+        options.tracksTunnel = configuration.tracksTunnel
+        return options
+    }
+
+    /// Reads the kernel's routes.
+    func inheritance() -> Routing.Inheritance {
+        var left = Routing.Inheritance()
+        left.paths = storedPaths
+        left.flannelLeases = flannelLeases
+        left.routeMTUs = PathEnd.routeMTUs()
+        left.plainRoutes = PathEnd.plainRoutes()
+        left.namePort = names.servedPort
+        return left
     }
 
     func dataplaneConfiguration(

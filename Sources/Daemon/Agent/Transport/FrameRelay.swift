@@ -1,6 +1,6 @@
 internal import Addressing
-internal import Gossip
 internal import LeaseLedger
+internal import Routing
 internal import Synchronization
 
 /// Carries WireGuard's packets through gossip's port: for two peers that cannot reach each other, and between this
@@ -22,8 +22,6 @@ final class FrameRelay: Sendable {
         var dropped: UInt64 = 0
     }
 
-    /// The bytes that a frame adds to a packet.
-    static let overhead = UInt32(DatagramHeader.sealingOverhead + FrameRouter.headerLength)
     private static let localhost = AnyIPAddress.v4(IPv4Address(bits: 0x7F00_0001))
 
     private let transport: Transport
@@ -41,11 +39,8 @@ final class FrameRelay: Sendable {
         }
     }
 
-    /// The endpoint to give WireGuard for a peer whose packets travel in frames. Nil if no socket can be opened.
-    func endpoint(of node: NodeID) -> Endpoint? {
-        guard let address = state.withLock({ $0.router.loopbackAddress(of: node) }) else { return nil }
-        return loopback().map { Endpoint(address: .v4(address), port: $0.localEndpoint.port) }
-    }
+    /// - Returns: the port to which WireGuard sends the packets that travel in frames. Nil if no socket can be opened.
+    func openLoopback() -> UInt16? { loopback()?.localEndpoint.port }
 
     /// Handles a sealed frame that has arrived at gossip's port.
     func receive(_ datagram: ReceivedDatagram) {

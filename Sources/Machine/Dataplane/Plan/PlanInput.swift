@@ -21,14 +21,11 @@ package struct PlanInput: Hashable, Sendable {
         (self.configuration, self.underlay, self.peers) = (configuration, underlay, peers)
     }
 
-    /// - Parameters:
-    ///   - flannel: the leases of machines that still run flannel. They take precedence over claims.
-    ///   - path: the proven path to a node, if there is one.
+    /// - Parameter flannel: the leases of machines that still run flannel. They take precedence over claims.
     package init(
         _ configuration: DataplaneConfiguration, underlay: Underlay, table: RecordTable, own: NodeID,
         flannel: [PeerLease] = [], plainRoutes: [IPv4Block: PlainRouteState] = [:],
-        isLive: (NodeID) -> Bool = { _ in true },
-        path: (NodeRecord) -> ProvenPath? = { _ in nil }
+        evidence: (NodeRecord) -> PeerEvidence = { _ in PeerEvidence() }
     ) {
         self.init(configuration, underlay: underlay, peers: flannel.filter { !$0.offers.isEmpty })
         members = peers.map { Ingress.Member(nodeID: $0.nodeID, addresses: [$0.publicIP], prefixes: $0.prefixes) }
@@ -36,14 +33,15 @@ package struct PlanInput: Hashable, Sendable {
         let held = Set(flannel.map(\.subnet))
         for signed in table.all where signed.nodeID != own && !table.isBanned(signed.nodeID) {
             let record = signed.record
-            let proven = path(record)
+            let found = evidence(record)
+            let proven = found.path
             let leases = [record.claim, record.next].compactMap { $0?.subnet }
                 .filter { !held.contains($0) && table.destination(of: $0)?.nodeID == record.nodeID }
                 .map { subnet in
                     var lease = PeerLease(
                         nodeID: record.nodeID, subnet: subnet,
                         publicIP: record.address(seenFrom: underlay), offers: record.tunnels,
-                        path: proven, isLive: isLive(record.nodeID))
+                        path: proven, isLive: found.isLive)
                     if record.provesPaths { lease.plainRoute = plainRoutes[subnet] }
                     if configuration.hasIPv6, record.hasIPv6 {
                         lease.ipv6 = configuration.ipv6Pool?.subnet(beside: subnet).map {
@@ -132,6 +130,24 @@ package struct PeerLease: Hashable, Sendable {
     var backend: BackendKind { offers.first?.kind ?? .alloc }
 
     func offer(_ kind: BackendKind) -> BackendData? { offers.first { $0.kind == kind } }
+}
+
+extension PeerLease {
+    /// A machine that still runs flannel. It does not count as live, so a node that clashes with it comes first.
+    package init(_ lease: FlannelLease, _ settings: NetworkSettings) {
+        self.init(
+            nodeID: lease.nodeID, subnet: lease.subnet, publicIP: .v4(lease.publicIP),
+            offers: settings.tunnels(vtepMAC: lease.vtepMAC ?? MACAddress(locallyAdministered: 0)), isLive: false)
+    }
+}
+
+/// What a node has found out about a peer, beyond its record.
+package struct PeerEvidence: Hashable, Sendable {
+    /// Nil if nothing is known but the address in the record.
+    package var path: ProvenPath?
+    package var isLive: Bool
+
+    package init(path: ProvenPath? = nil, isLive: Bool = true) { (self.path, self.isLive) = (path, isLive) }
 }
 
 /// A path over the underlay on which a peer has answered.

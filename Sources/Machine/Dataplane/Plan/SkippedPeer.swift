@@ -7,14 +7,6 @@ package struct SkippedPeer: Hashable, Sendable, CustomStringConvertible {
     package var subnet: IPv4Block
     package var reason: Reason
 
-    /// Whether another node has the same MAC address or key. Which of the two gets the entries depends on who is alive.
-    package var isAClash: Bool {
-        switch reason {
-        case .sameMAC, .sameKey: true
-        default: false
-        }
-    }
-
     package enum Reason: Error, Hashable, Sendable {
         case otherBackend(BackendKind)
         case otherVNI(UInt32)

@@ -1,16 +1,11 @@
-internal import Addressing
-internal import ControlAPI
-internal import Dataplane
-internal import Gossip
-internal import LeaseLedger
-internal import LeaseStore
-internal import Logging
+package import Addressing
+package import LeaseLedger
 
 /// The machines that run flannel, as found by an import. They run no feltd, so this node routes to them by flannel's
 /// leases and leaves their subnets alone. A lease ends when a live node holds the subnet, or when the machine itself is
 /// a live node. Felt's old record of a machine that has gone back to flannel does not count.
-struct FlannelPeers {
-    private(set) var leases: [FlannelLease]
+package struct FlannelPeers: Sendable {
+    package private(set) var leases: [FlannelLease]
     /// The gateways of flannel's plain routes when this daemon started.
     let gateways: [IPv4Block: IPv4Address]
     private var isUnsaved = false
@@ -52,7 +47,7 @@ struct FlannelPeers {
     }
 
     /// All leased subnets. A lease takes precedence over the claim of an absent node.
-    var subnets: Set<IPv4Block> { Set(leases.map(\.subnet)) }
+    package var subnets: Set<IPv4Block> { Set(leases.map(\.subnet)) }
 
     /// The leases to save. Nil if the store is up to date.
     mutating func takeUnsaved() -> [FlannelLease]? {
@@ -61,7 +56,7 @@ struct FlannelPeers {
     }
 
     /// Finds a lease by the machine's address or by its subnet.
-    func lease(of text: String) -> FlannelLease? {
+    package func lease(of text: String) -> FlannelLease? {
         leases.first { "\($0.publicIP)" == text || "\($0.subnet)" == text }
     }
 }

@@ -2,8 +2,8 @@ import Addressing
 import LeaseLedger
 import Testing
 
-@testable import Agent
 @testable import Dataplane
+@testable import Routing
 
 /// When the kernel is compared and repaired, tested without a kernel.
 @Suite struct ReconcilerTests {

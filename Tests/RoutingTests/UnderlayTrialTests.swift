@@ -3,7 +3,7 @@ import Dataplane
 import LeaseLedger
 import Testing
 
-@testable import Agent
+@testable import Routing
 
 /// This machine is 10.0.N.1 in the networks 1 and 2. A peer's networks are those of its underlay and of its path.
 @Suite struct UnderlayTrialTests {

@@ -1,6 +1,6 @@
-internal import Addressing
-internal import Dataplane
-internal import LeaseLedger
+package import Addressing
+package import Dataplane
+package import LeaseLedger
 internal import Netlink
 
 /// Decides when to reconcile this machine's kernel with the plan.
@@ -9,10 +9,10 @@ internal import Netlink
 /// the whole actual state. A changed plan alone is compared with the last one. Changes that arrive together share one
 /// reconciliation, and `RepairBudget` limits the time spent on a program that keeps changing the kernel. Pure: the daemon
 /// carries out the effects and returns their results as inputs.
-struct Reconciler: Sendable {
-    /// What the daemon knows at an input.
-    struct Situation {
-        enum Holding: Hashable {
+package struct Reconciler: Sendable {
+    /// What `Routing` knows at an input.
+    package struct Situation {
+        package enum Holding: Hashable, Sendable {
             /// The node still listens to its peers, or its claim is not confirmed yet.
             case undecided
             case subnet(IPv4Block)
@@ -38,7 +38,7 @@ struct Reconciler: Sendable {
         var awaitsContainers = false
     }
 
-    enum Input {
+    package enum Input {
         /// The desired state of the kernel has changed.
         case planChanged
         /// Another program has changed the kernel. `mayBeInFront`: one of its routes may take precedence over one of
@@ -65,7 +65,7 @@ struct Reconciler: Sendable {
     }
 
     /// How much of the kernel's state a reconciliation reads.
-    enum Depth: Comparable {
+    package enum Depth: Comparable, Sendable {
         /// None: only the plan has changed.
         case changes
         case ownEntries
@@ -73,7 +73,7 @@ struct Reconciler: Sendable {
         case allRoutes
     }
 
-    enum Effect {
+    package enum Effect {
         case reconcile(Depth)
         case selectUnderlay
         /// The node has another address or interface.
@@ -89,7 +89,7 @@ struct Reconciler: Sendable {
     }
 
     /// Messages for the operator.
-    enum Notice {
+    package enum Notice {
         case repaired(changes: Int)
         case changed(Int)
         /// Another program keeps undoing our changes.
@@ -110,20 +110,20 @@ struct Reconciler: Sendable {
         case running(since: Instant, isRepair: Bool, depth: Depth)
     }
 
-    private(set) var underlay: Underlay
-    private(set) var report: ReconcileReport?
+    package private(set) var underlay: Underlay
+    package private(set) var report: ReconcileReport?
     /// Why the kernel could not be changed at all.
-    private(set) var problem: String?
+    package private(set) var problem: String?
     /// Why the firewall's rules are not in place.
-    private(set) var rulesProblem: FirewallError?
-    private(set) var lastRepair: Instant?
+    package private(set) var rulesProblem: FirewallError?
+    package private(set) var lastRepair: Instant?
     private(set) var isReady = false
     /// It stays set, so that a path which comes and goes does not keep changing the firewall.
     private(set) var hasSeenNarrowPath = false
 
     private var work = Work.idle
     /// Whether something has changed since the last reconciliation began.
-    private(set) var isOutdated = false
+    package private(set) var isOutdated = false
     /// When the pause after the last reconciliation ends. It is twice as long as the reconciliation took, within 10 to
     /// 50 ms, so that in a burst each reconciliation covers many changes.
     private var restsUntil = Instant.zero
@@ -184,8 +184,11 @@ struct Reconciler: Sendable {
         }
     }
 
+    /// Whether a reconciliation runs that reads the kernel's entries.
+    var isReadingKernel: Bool { if case .running(_, _, let depth) = work { depth > .changes } else { false } }
+
     /// Whether the firewall can neither enforce the allow rules nor drop the peers' packets.
-    var mustDisconnect: Bool { if case .unenforced(_, isBarred: false) = rulesProblem { true } else { false } }
+    package var mustDisconnect: Bool { if case .unenforced(_, isBarred: false) = rulesProblem { true } else { false } }
 
     /// Whether the kernel has the present routes and allow rules, or has refused them.
     func hasCaughtUp(with situation: Situation) -> Bool {

@@ -1,4 +1,5 @@
 package import Addressing
+internal import Gossip
 package import LeaseLedger
 
 /// Decides where the WireGuard packets go that pass through feltd. Pure: `FrameRelay` has the sockets.
@@ -33,6 +34,8 @@ package struct FrameRouter: Sendable {
     }
 
     static let headerLength = 16
+    /// The bytes that a frame adds to a packet.
+    package static let overhead = UInt32(DatagramHeader.sealingOverhead + headerLength)
 
     private let own: UInt64
     private let relays: Bool

@@ -1,9 +1,8 @@
 import Addressing
 import LeaseLedger
-import LeaseStore
 import Testing
 
-@testable import Agent
+@testable import Routing
 
 @Suite struct FlannelPeersTests {
     private static func lease(_ subnet: Int, at machine: Int) throws -> FlannelLease {

@@ -5,63 +5,34 @@ internal import Dataplane
 internal import Gossip
 internal import LeaseLedger
 
-/// The one place that says whether containers' packets reach a peer, and if not, why. The prober's result decides;
-/// gossip's path and the plan explain it.
-struct PathVerdicts {
-    private let view: ClusterView
-    private let planned: [NodeID: [NetworkPlan.Peer]]
+extension PathInfo {
+    static let underTest = PathInfo(.unproven, cause: .testing, message: "it is being tested")
+    static let down = PathInfo(.missing, cause: .down, message: "its feltd does not answer; its routes stay")
+}
 
-    init(_ view: ClusterView) {
-        self.view = view
-        planned = Dictionary(grouping: view.reconciler.report?.plan?.peers ?? [], by: \.nodeID)
-    }
+/// Says whether containers' packets reach a peer, and if not, why. The prober's result decides; gossip's path and the
+/// plan explain it.
+struct PathVerdict {
+    let path: PeerPath
+    let status: PathStatus
+    let plan: NetworkPlan
+    let peerHoldsSubnet: Bool
+    let gossip: Gossip
+    let now: Instant
+    let nodeName: (NodeID) -> String
 
-    var summary: PathSummary {
-        PathSummary(
-            view.gossip.ledger?.table.all.compactMap { signed in
-                path(to: signed.nodeID).map { (node: signed.record.name, path: $0) }
-            } ?? [])
-    }
-
-    /// Nil if no containers' packets travel between the two nodes.
-    func path(to node: NodeID) -> PathInfo? {
-        guard node != view.gossip.nodeID, let ledger = view.gossip.ledger, let record = ledger.table[node]?.record,
-            view.gossip.settings?.backend.carriesPackets != false, record.backend.kind.carriesPackets,
-            case let subnet = ledger.table.standingClaim(of: node)?.claim.subnet,
-            subnet != nil || ledger.heldClaim != nil
-        else { return nil }
-        guard let plan = view.reconciler.report?.plan, let status = view.gossip.path(to: node, at: view.now) else {
-            return view.gossip.isLive(node) ? .underTest : .down
-        }
-        let pair = Pair(
-            view: view, plan: plan, peer: record, own: ledger.own, status: status, peerHoldsSubnet: subnet != nil,
-            planned: planned[node]?.first { $0.subnet == subnet }?.path)
-        var info = view.gossip.isLive(node) ? pair.verdict : .down
-        (info.nextHop, info.mtu) = (pair.nextHop?.description, pair.route?.mtu)
-        (info.tunnel, info.encrypted) = (pair.route?.tunnel.tunnelLabel, pair.route?.isEncrypted)
-        info.testing = view.prober.isTesting(node)
-        info.fault = info.kind == .missing && record.provesPaths && view.gossip.members[node]?.liveness == .alive
+    var info: PathInfo {
+        var info = path.isLive ? verdict : .down
+        (info.nextHop, info.mtu) = (nextHop?.description, route?.mtu)
+        (info.tunnel, info.encrypted) = (route?.tunnel.tunnelLabel, route?.isEncrypted)
+        info.fault = info.kind == .missing && peer.provesPaths && path.liveness == .alive
         return info
     }
-}
 
-extension PathInfo {
-    fileprivate static let underTest = PathInfo(.unproven, cause: .testing, message: "it is being tested")
-    fileprivate static let down = PathInfo(
-        .missing, cause: .down, message: "its feltd does not answer; its routes stay")
-}
-
-/// This node and one peer.
-private struct Pair {
-    let view: ClusterView
-    let plan: NetworkPlan
-    let peer: NodeRecord
-    let own: NodeRecord
-    let status: PathStatus
-    let peerHoldsSubnet: Bool
-    let planned: Result<NetworkPlan.Path, SkippedPeer.Reason>?
-
-    var route: NetworkPlan.Path? { try? planned?.get() }
+    private var peer: NodeRecord { path.peer }
+    private var own: NodeRecord { path.own }
+    private var planned: Result<NetworkPlan.Path, SkippedPeer.Reason>? { path.planned?.path }
+    private var route: NetworkPlan.Path? { path.route }
 
     /// VXLAN and plain routes cannot follow gossip through NAT or a relay.
     private var followsGossip: Bool { planned == nil || route?.isEncrypted == true }
@@ -70,18 +41,18 @@ private struct Pair {
         guard followsGossip else { return nil }
         guard let fallback = status.fallback else { return status.path.relay }
         // A port of a member with --relay-ports.
-        return view.gossip.ledger?.table.all.first {
+        return gossip.ledger?.table.all.first {
             $0.nodeID != peer.nodeID && $0.record.publicIPs.contains(fallback.address)
         }?.nodeID
     }
 
-    var nextHop: AnyIPAddress? {
+    private var nextHop: AnyIPAddress? {
         if let address = route?.address, address.v4?.isLoopback != true { return address }
-        let first = status.path.relay.flatMap { view.gossip.path(to: $0, at: view.now) } ?? status
+        let first = status.path.relay.flatMap { gossip.path(to: $0, at: now) } ?? status
         return first.path.endpoint?.address
     }
 
-    var verdict: PathInfo {
+    private var verdict: PathInfo {
         if case .failure(let reason) = planned {
             if case .cannotEncrypt(let isHere) = reason {
                 let side: PathSide = isHere ? .here : .there
@@ -100,7 +71,7 @@ private struct Pair {
         guard peerHoldsSubnet else { return verdictOfGossip }
         guard let route else { return .underTest }
         guard plan.canProbe(route) else { return unproven(.untestable, "this machine has no address in the overlay") }
-        switch view.prober.outcome(for: peer.nodeID) {
+        switch path.outcome {
         case nil: return .underTest
         case .passed(let time): return proven(at: time)
         case .inconclusive: return lackOfPath ?? .underTest
@@ -131,8 +102,8 @@ private struct Pair {
             nextHop == status.path.endpoint?.address
             ? status.rank == .lan : nextHop.map { plan.underlay.lan.contains($0) } == true
         var info = PathInfo(relay != nil ? .relayed : isNear ? .lan : .direct)
-        (info.via, info.provenSeconds) = (relay.map(view.name), (view.now - time).inSeconds)
-        if !followsGossip { info.gossipVia = status.path.relay.map(view.name) }
+        (info.via, info.provenSeconds) = (relay.map(nodeName), (now - time).inSeconds)
+        if !followsGossip { info.gossipVia = status.path.relay.map(nodeName) }
         return info
     }
 
@@ -161,7 +132,7 @@ private struct Pair {
         }
         guard followsGossip, status.rank == .gossipOnly, let relay = status.path.relay else { return nil }
         return missing(
-            .noRelay, nil, "there is no direct path, and \(view.name(of: relay)), which reaches both, has --no-relay",
+            .noRelay, nil, "there is no direct path, and \(nodeName(relay)), which reaches both, has --no-relay",
             fix: "leasectl members   # start feltd without --no-relay on node \(relay.short)")
     }
 

@@ -1,0 +1,142 @@
+internal import Addressing
+internal import ControlAPI
+internal import DataPath
+internal import Dataplane
+internal import Gossip
+internal import LeaseLedger
+internal import LeaseStore
+internal import Logging
+internal import Netlink
+internal import Routing
+
+/// Carries out the effects of `Routing`.
+extension Daemon {
+    func feedRouting(_ input: Routing.Input) {
+        carryOut(routing.handle(input, gossip, at: clock.now))
+        arm()
+    }
+
+    func carryOut(_ effects: [Routing.Effect]) {
+        for effect in effects { carryOut(effect) }
+        showRosterIfInForce()
+    }
+
+    private func carryOut(_ effect: Routing.Effect) {
+        switch effect {
+        case .gossip(let input): feedGossip(input)
+        case .kernel(let effect): carryOut(effect)
+        case .readAttachment(let kept, let destinations): readAttachment(keeping: kept, destinations: destinations)
+        case .checkInterfaces: checkInterfaces()
+        case .readPathEnd(let query): readPathEnd(query)
+        case .placeProbeSocket: placeProbeSocket()
+        case .sendProbe(let probe, let endpoint): probeSocket?.send(probe, to: endpoint)
+        case .openFrameSocket: feedRouting(.frameSocket(port: frames.openLoopback()))
+        case .routeFrames(let route, let node):
+            frames.setRoute(route, to: node, devicePort: gossip.settings.flatMap(context.wireGuard(in:))?.port)
+        case .forgetSource(let endpoint): context.transport.forgetSource(for: endpoint)
+        case .storePaths(let paths): storingPaths = Task { [store = context.store] in await store.save(paths) }
+        case .storeFlannelLeases(let leases): save(leases)
+        case .notify(let notice): notify(notice)
+        }
+    }
+
+    private func save(_ leases: [FlannelLease]) {
+        let store = context.store
+        Task { [weak self] in
+            do {
+                try await store.saveFlannelLeases(leases)
+            } catch {
+                await self?.feedStoreKeeper(.failed(problem: "\(error)"))
+            }
+        }
+    }
+
+    // MARK: Probes
+
+    /// Keeps the socket at this machine's address in the overlay, if it has one.
+    private func placeProbeSocket(checksAddress: Bool = false) {
+        guard !isStopping, let wanted = routing.probeEndpoint else { return }
+        guard probeSocket?.endpoint != wanted || checksAddress else { return }
+        let address = wanted.address.isUnspecified ? nil : wanted.address.v4
+        // The underlay's address is gossip's.
+        let isUsable = address.map { $0 != routing.reconciler.underlay.address.v4 && PathEnd.isOwnAddress($0) } ?? true
+        guard probeSocket?.endpoint != wanted || !isUsable else { return }
+        probeSocket.take()?.stop()
+        guard isUsable, let socket = ProbeSocket(binding: wanted, beside: context.transport.socket),
+            socket.start({ [weak self] probe, source in await self?.feedRouting(.probe(probe, from: source)) })
+        else { return }
+        probeSocket = socket
+    }
+
+    private func readPathEnd(_ query: Routing.PathEndQuery) {
+        placeProbeSocket(checksAddress: query.mayLackAddress)
+        let source = probeSocket.flatMap { $0.endpoint.address.isUnspecified ? nil : $0.endpoint.address.v4 }
+        Task {
+            let end = await context.dataplane.pathEnd(to: query.subnet, from: source, devices: query.devices)
+            let socket: Routing.ProbeSocketState = probeSocket.map { $0.isRefused ? .refused : .open } ?? .missing
+            feedRouting(.pathEnd(query, end, socket: socket))
+        }
+    }
+
+    // MARK: Answers to peers of an earlier release
+
+    /// Where this node reaches another one, for a peer that wants to send WireGuard's packets there. Nil if it has no
+    /// direct path.
+    func tunnelEndpoint(of node: NodeID) async -> Endpoint? {
+        guard let record = gossip.ledger?.table[node]?.record else { return nil }
+        if record.sharesPort, let status = gossip.path(to: node, at: clock.now), status.isProven {
+            return status.path.endpoint
+        }
+        let peers = await context.dataplane.wireGuardPeers(of: context.configuration.instance)
+        let endpoint = peers.first { $0.publicKey == record.wireGuard?.publicKey && $0.lastHandshake != nil }?.endpoint
+        return endpoint?.address.v4?.isLoopback == true ? nil : endpoint
+    }
+
+    /// The port of --relay-ports to which `node` has to send its packets for `peer`. Nil if there is none.
+    func relayEndpoint(for node: NodeID, toReach peer: NodeID) -> Endpoint? {
+        guard let status = gossip.path(to: node, at: clock.now), let address = status.path.endpoint?.address,
+            let own = status.seenAs?.address ?? gossip.ledger?.own.publicIP,
+            let port = context.relay?.port(for: node, at: address, toReach: peer)
+        else { return nil }
+        return Endpoint(address: own, port: port)
+    }
+
+    // MARK: Messages for the operator
+
+    private func notify(_ notice: Routing.Notice) {
+        switch notice {
+        case .underlayMoved(let underlay):
+            log.notice(
+                "the underlay is now \(underlay.name) \(underlay.address)", id: "underlay-changed",
+                ["interface": underlay.name, "address": "\(underlay.address)", "mtu": "\(underlay.mtu)"])
+        case .reached(let node, let path):
+            let (peer, endpoint) = (name(of: node), path.endpoint?.description ?? "")
+            let place = path.relay.map { "via \(name(of: $0))" } ?? "at \(endpoint)"
+            log.info("reaches \(peer) \(place)", id: "nat-path", ["node": peer, "endpoint": endpoint])
+        case .tested(let node):
+            guard let path = view.path(to: node) else { return }
+            let message = "the path to \(name(of: node)) is now \(path.details)"
+            if path.fault { log.warning(message, id: "path-failed") }
+            if path.isProven { log.notice(message, id: "path-restored") }
+        case .resized(let node, let mtu):
+            let size = mtu.map { "at most \($0) bytes" } ?? "the full size again"
+            log.notice("the path to \(name(of: node)) carries packets of \(size); its route follows", id: "path-mtu")
+        case .laneChanged(let node, let state) where state.isInUse:
+            log.info("packets for \(name(of: node)) take a plain route", id: "plain-route-works")
+        case .laneChanged(let node, let state):
+            let tunnel = state == .blocked ? "WireGuard" : "VXLAN"
+            log.warning(
+                "the plain route to \(name(of: node)) carries no containers' packets; they take \(tunnel)",
+                id: "plain-route-failed")
+        case .flannelLeaseEnded(let lease, let node, isCutOff: true):
+            log.warning(
+                "\(node.name) has taken \(lease.subnet), which flannel's machine \(lease.publicIP) held: if that one still "
+                    + "runs, its containers are cut off; import its lease there, or restart them",
+                id: "flannel-lease-lost", ["subnet": "\(lease.subnet)"])
+        case .flannelLeaseEnded(let lease, let node, isCutOff: false):
+            log.notice(
+                "\(lease.publicIP) has moved from flannel: it is \(node.name) now", id: "flannel-lease-ended",
+                ["subnet": "\(lease.subnet)"])
+        }
+    }
+}

@@ -1,0 +1,134 @@
+internal import Addressing
+internal import DataPath
+internal import Dataplane
+internal import Gossip
+internal import LeaseLedger
+
+/// Everything that this node knows of the way to one peer. The tunnel's endpoint, the frames' route, the admitted sources,
+/// the probes' targets and the reported path all come from this value.
+struct PeerPath {
+    /// What gossip's path means for the containers' packets.
+    enum Carrier: Equatable {
+        /// To the address in the peer's record, or to where WireGuard last heard the peer.
+        case published
+        /// To the machine whose gossip port is this endpoint.
+        case direct(Endpoint)
+        /// Through the `FrameRouter`.
+        case framed
+        /// To an endpoint that another member has named.
+        case guessed(Endpoint)
+    }
+
+    let own: NodeRecord
+    let peer: NodeRecord
+    let underlay: Underlay
+    /// Nil if gossip does not know the peer as a member.
+    var status: PathStatus?
+    var liveness: Liveness?
+    /// Where WireGuard sends the peer's packets so that they travel in frames. Nil if there is no socket for that.
+    var frameEndpoint: Endpoint?
+    /// What the kernel was last given for the peer's present subnet. Nil if nothing.
+    var planned: NetworkPlan.Peer?
+    /// The result of the last test with probes.
+    var outcome: ProbeOutcome?
+
+    var isLive: Bool { liveness?.isLive == true }
+
+    /// The path of the containers' packets. Nil if they have none.
+    var route: NetworkPlan.Path? { try? planned?.path.get() }
+
+    private var isShared: Bool { own.sharesPort && peer.sharesPort }
+
+    /// The member that passes the packets on.
+    private var relay: NodeID? { status?.rank == .relayed ? status?.path.relay : nil }
+
+    // MARK: For the plan
+
+    var carrier: Carrier {
+        guard let status else { return .published }
+        let canRoam = own.canRoam(with: peer)
+        let mayGuess = status.lastDirect == nil && relay == nil || status.evidence == .failed || status.isProven
+        if canRoam, mayGuess, let fallback = status.fallback { return .guessed(fallback) }
+        if canRoam, relay != nil { return .framed }
+        if let endpoint = status.lastDirect, isShared || !canRoam || peer.endpoints.contains(endpoint) {
+            return .direct(endpoint)
+        }
+        // A router passes on only gossip's port. A peer that reaches this node's own address can send first.
+        let isHidden = status.seenAs.map { !own.endpoints.contains($0) } ?? false
+        return status.lastDirect != nil && isHidden && peer.provesPaths ? .framed : .published
+    }
+
+    /// Nil if the peer is no member.
+    var frameRoute: FrameRouter.Route? {
+        guard let status else { return nil }
+        if let relay { return .relayed(by: relay) }
+        let direct = status.lastDirect ?? (peer.isBehindNAT ? nil : peer.endpoints.first)
+        return direct.map { .direct($0, isShared: isShared) } ?? .unknown
+    }
+
+    /// From this, the plan derives both where the peer's packets go and which of them may come in.
+    var evidence: PeerEvidence { PeerEvidence(path: tunnelEnd, isLive: isLive) }
+
+    /// Nil if nothing is known but the address in the peer's record.
+    private var tunnelEnd: ProvenPath? {
+        guard let status else { return nil }
+        var path: ProvenPath?
+        switch carrier {
+        case .published: return nil
+        case .direct(let endpoint):
+            path = ProvenPath(gossipAt: endpoint, to: peer, over: underlay)
+            path?.isCurrent = status.isProven && status.path == .direct(endpoint)
+        case .framed:
+            // Either leg may take IPv6.
+            let mayUseIPv6 = own.address(in: .v6) != nil || peer.address(in: .v6) != nil
+            let overhead = FrameRouter.overhead + (mayUseIPv6 ? IPFamily.v6.extraHeader : 0)
+            let mtu = max(underlay.mtu, overhead) - overhead
+            path = frameEndpoint.map { ProvenPath(endpoint: $0, kind: .relayed, mtu: mtu) }
+            path?.isCurrent = status.isProven
+        case .guessed(let endpoint):
+            // Not `.translated`: nothing proves that the address is the peer's.
+            path = ProvenPath(endpoint: endpoint, kind: .relayed)
+            path?.isCurrent = false
+        }
+        return path
+    }
+
+    // MARK: For the probes
+
+    /// The subnet at which the peer answers probes. Nil if its release answers none.
+    private var probedSubnet: IPv4Block? { peer.provesPaths ? planned?.subnet : nil }
+
+    func probeTarget(in plan: NetworkPlan) -> Prober.Target? {
+        guard isLive, let subnet = probedSubnet, let route, plan.canProbe(route), peer.claim?.claimClass != .tentative
+        else { return nil }
+        let endpoint = Endpoint(address: .v4(plan.probeAddress(in: subnet)), port: peer.endpoint.port)
+        var target = Prober.Target(subnet: subnet, endpoint: endpoint, mtu: Int(route.widestMTU))
+        target.mayLackAddress = plan.probesBridges
+        target.underlay = [
+            Endpoint(address: plan.underlay.address, port: 0),
+            Endpoint(address: route.address ?? .unspecified, port: route.port ?? 0),
+        ]
+        return target
+    }
+
+    /// Nil unless the pair has a choice of lanes.
+    func laneTarget(in plan: NetworkPlan) -> RouteTrial.Target? {
+        guard plan.configuration.triesPlainRoutes, let subnet = probedSubnet, let plain = planned?.path(on: .plain)
+        else { return nil }
+        var target = RouteTrial.Target(
+            subnet: subnet, endpoint: Endpoint(address: .v4(subnet.base), port: peer.endpoint.port))
+        target.gateway = plain.address
+        target.isLive = isLive
+        return target
+    }
+}
+
+extension NetworkPlan {
+    /// With host-gw a machine's only address in the overlay may be that of its containers' bridge.
+    var probesBridges: Bool { configuration.lacksCommonDevice }
+
+    func probeAddress(in subnet: IPv4Block) -> IPv4Address { subnet.base.advanced(by: probesBridges ? 1 : 0) }
+
+    /// WireGuard admits only packets from a peer's subnet.
+    func canProbe(_ path: NetworkPlan.Path) -> Bool { configuration.ownSubnet != nil || !path.isEncrypted }
+}

@@ -1,0 +1,534 @@
+package import Addressing
+package import ControlAPI
+internal import DataPath
+package import Dataplane
+package import Gossip
+package import LeaseLedger
+
+/// Chooses the path to each peer and what may come in, and decides when the kernel has to follow.
+///
+/// It reads gossip's tables, adds the evidence of its own tests, and derives one `Goal`. It is pure: the daemon and the
+/// simulator carry out its effects, and return their results as inputs.
+package struct Routing: Sendable {
+    /// What holds during one input.
+    private struct Moment {
+        let gossip: Gossip
+        let now: Instant
+    }
+
+    /// Nil until the cluster's settings are known.
+    package private(set) var goal: Goal?
+    package private(set) var reconciler: Reconciler
+    package private(set) var flannel: FlannelPeers
+
+    private let options: Options
+    private var random: SplitMix64
+    private var prober: Prober
+    private var routeTrial: RouteTrial
+    private var underlayTrial: UnderlayTrial
+    private var pathMemory: PathMemory
+    /// The same routes as in the router that the frames pass, so that it gives each peer the same address.
+    private var frames: FrameRouter
+    private var framePort: UInt16?
+    private var awaitsFrameSocket = false
+    private var namePort: UInt16?
+    /// Whether no other network or program uses what this network needs.
+    private var isKernelFree = false
+    private var mayGoalDiffer = true
+    private var hasChoiceOfUnderlay: Bool
+    /// The address that a trial has chosen for the next selection.
+    private var chosenUnderlay: AnyIPAddress?
+    /// The peers that have been asked for their `EndReport`, by the request's number.
+    private var reportRequests: [UInt64: NodeID] = [:]
+    /// What the kernel was last given, by peer.
+    private var planned: [NodeID: [NetworkPlan.Peer]] = [:]
+    private var isStopping = false
+    /// Collected while an input is handled.
+    private var effects: [Effect] = []
+
+    package init(_ options: Options, attachment: NetworkAttachment, inheriting left: Inheritance, seed: UInt64) {
+        let nodeID = options.firstRecord.nodeID
+        self.options = options
+        random = SplitMix64(seed: seed)
+        reconciler = Reconciler(underlay: attachment.underlay)
+        flannel = FlannelPeers(left.flannelLeases)
+        prober = Prober(nodeID: nodeID, routeMTUs: left.routeMTUs, seed: random.next())
+        routeTrial = RouteTrial(nodeID: nodeID, states: left.plainRoutes, seed: random.next())
+        underlayTrial = UnderlayTrial(nodeID: nodeID)
+        pathMemory = PathMemory(stored: left.paths)
+        frames = FrameRouter(nodeID: nodeID, relays: false)
+        namePort = left.namePort
+        hasChoiceOfUnderlay = attachment.hasChoice && !options.isBound
+    }
+
+    package mutating func handle(_ input: Input, _ gossip: Gossip, at now: Instant) -> [Effect] {
+        let moment = Moment(gossip: gossip, now: now)
+        switch input {
+        case .gossip(let effects): follow(effects, moment)
+        case .kernelIsFree:
+            isKernelFree = true
+            endFlannelLeases(moment)
+            feedReconciler(.planChanged, moment)
+        case .kernel(.reconciled(let outcome, let mayHaveMissed)): reconciled(outcome, mayHaveMissed, moment)
+        case .kernel(let input): feedReconciler(input, moment)
+        case .attachment(let outcome, let destinations):
+            if !isStopping, case .success(let attachment) = outcome { survey(attachment, destinations, moment) }
+            feedReconciler(.underlaySelected(outcome.map(\.underlay)), moment)
+        case .pathEnd(let query, let end, let socket): finish(query, with: report(query, end, socket, now), moment)
+        case .frameSocket(let port):
+            framePort = port
+            awaitsFrameSocket = false
+            mayGoalDiffer = true
+        case .probe(let probe, let source): receive(probe, from: source, moment)
+        case .heard(let node, let source): feedUnderlayTrial(.heard(node, from: source), moment)
+        case .namePort(let port):
+            namePort = port
+            mayGoalDiffer = true
+        case .endLease(let lease):
+            flannel.end([lease])
+            flannelLeasesChanged()
+        case .testPaths:
+            feedProber(.retest(nil), moment)
+            feedRouteTrial(.retest(nil), moment)
+        case .audit(let hasSilentFirewall): audit(hasSilentFirewall, moment)
+        case .stop:
+            isStopping = true
+            storePaths(moment)
+        case .tick: advance(moment)
+        }
+        // A reconciliation that is about to begin takes the goal of that moment.
+        if !reconciler.isPending { updateGoal(moment) }
+        defer { effects = [] }
+        return effects
+    }
+
+    /// When `handle(.tick)` is due. Nil if nothing is pending.
+    package var nextDeadline: Instant? {
+        [
+            reconciler.nextDeadline, pathMemory.nextDeadline, prober.nextDeadline, routeTrial.nextDeadline,
+            underlayTrial.nextDeadline,
+        ].lazy.compactMap(\.self).min()
+    }
+
+    private mutating func advance(_ moment: Moment) {
+        func isDue(_ deadline: Instant?) -> Bool { deadline.map { $0 <= moment.now } ?? false }
+        if isDue(reconciler.nextDeadline) { feedReconciler(.tick, moment) }
+        if isDue(pathMemory.nextDeadline) { storePaths(moment) }
+        if isDue(prober.nextDeadline) { feedProber(.tick, moment) }
+        if isDue(routeTrial.nextDeadline) { feedRouteTrial(.tick, moment) }
+        if isDue(underlayTrial.nextDeadline) { feedUnderlayTrial(.tick, moment) }
+    }
+
+    // MARK: Queries
+
+    package var isTryingUnderlay: Bool { underlayTrial.isUnderWay }
+
+    /// Where this machine sends and receives probes. A node without a subnet sends from its own address, like its
+    /// programs. Nil until the kernel has a plan.
+    package var probeEndpoint: Endpoint? {
+        guard let plan = reconciler.report?.plan else { return nil }
+        guard let subnet = plan.configuration.ownSubnet else { return Endpoint(address: .unspecified, port: 0) }
+        return Endpoint(address: .v4(plan.probeAddress(in: subnet)), port: options.port)
+    }
+
+    package func isReady(_ gossip: Gossip) -> Bool { reconciler.isReady && gossip.holding.isSettled }
+
+    /// Whether the kernel has the present routes and allow rules, or has refused them.
+    package func hasCaughtUp(with gossip: Gossip) -> Bool { reconciler.hasCaughtUp(with: situation(gossip)) }
+
+    /// Whether and how containers' packets reach a peer. Nil if none travel between the two nodes.
+    /// - Parameter name: gives a node's name.
+    package func path(to node: NodeID, _ gossip: Gossip, at now: Instant, name: (NodeID) -> String) -> PathInfo? {
+        guard node != gossip.nodeID, let ledger = gossip.ledger,
+            var path = peerPath(to: node, Moment(gossip: gossip, now: now)),
+            gossip.settings?.backend.carriesPackets != false, path.peer.backend.kind.carriesPackets
+        else { return nil }
+        let subnet = ledger.table.standingClaim(of: node)?.claim.subnet
+        guard subnet != nil || ledger.heldClaim != nil else { return nil }
+        if subnet == nil { path.planned = nil }
+        guard let plan = reconciler.report?.plan, let status = path.status else {
+            return path.isLive ? .underTest : .down
+        }
+        var info = withoutActuallyEscaping(name) { name in
+            PathVerdict(
+                path: path, status: status, plan: plan, peerHoldsSubnet: subnet != nil, gossip: gossip, now: now,
+                nodeName: name
+            ).info
+        }
+        info.testing = prober.isTesting(node)
+        return info
+    }
+
+    private func peerPath(to node: NodeID, _ moment: Moment) -> PeerPath? {
+        moment.gossip.ledger?.table[node].map { peerPath(to: $0.record, moment) }
+    }
+
+    private func peerPath(to peer: NodeRecord, _ moment: Moment) -> PeerPath {
+        let (gossip, node) = (moment.gossip, peer.nodeID)
+        var path = PeerPath(own: gossip.ledger?.own ?? options.firstRecord, peer: peer, underlay: reconciler.underlay)
+        path.status = gossip.path(to: node, at: moment.now)
+        path.liveness = gossip.members[node]?.liveness
+        if let framePort, let address = frames.loopbackAddress(of: node) {
+            path.frameEndpoint = Endpoint(address: .v4(address), port: framePort)
+        }
+        path.planned = planned[node]?.first { $0.subnet == peer.claim?.subnet }
+        path.outcome = prober.outcome(for: node)
+        return path
+    }
+
+    // MARK: The goal
+
+    private mutating func updateGoal(_ moment: Moment) {
+        guard mayGoalDiffer, !awaitsFrameSocket, let settings = moment.gossip.settings else { return }
+        mayGoalDiffer = false
+        let new = Goal(
+            planInput(settings, moment), moment.gossip, options,
+            clampsSegments: reconciler.hasSeenNarrowPath || !prober.routeMTUs.isEmpty, namePort: namePort)
+        guard new != goal else { return }
+        goal = new
+        feedReconciler(.planChanged, moment)
+    }
+
+    private func planInput(_ settings: NetworkSettings, _ moment: Moment) -> PlanInput {
+        let ledger = moment.gossip.ledger
+        let (own, table) = (ledger?.own ?? options.firstRecord, ledger?.table ?? RecordTable())
+        // The VXLAN device has the address from the start, unless another node turned out to have the same one.
+        let vtepMAC = ledger?.own.backend.vtepMAC ?? options.vtepMAC
+        var configuration = options.dataplane(settings, vtepMAC, ledger?.heldClaim?.subnet)
+        configuration.forwardsContainers = options.forwardsContainers
+        configuration.followIPv6(of: own, among: table, clusterID: options.clusterID)
+        configuration.flannelGateways = flannel.gateways
+        // A router forgets an address that it translates after a while without packets.
+        if ledger?.own.isBehindNAT == true { configuration.wireGuard?.keepalive = 25 }
+        var input = PlanInput(
+            configuration, underlay: reconciler.underlay, table: table, own: own.nodeID,
+            flannel: flannel.leases.map { PeerLease($0, settings) }, plainRoutes: routeTrial.states,
+            evidence: { peerPath(to: $0, moment).evidence })
+        input.routeMTUs = prober.routeMTUs
+        return input
+    }
+
+    private func situation(_ gossip: Gossip) -> Reconciler.Situation {
+        Reconciler.Situation(
+            mayBegin: isKernelFree && goal != nil, holding: goal?.holding ?? .undecided, firewall: goal?.firewall,
+            awaitsContainers: gossip.ledger?.heldClaim.map { $0.claimClass < .used } ?? false)
+    }
+
+    // MARK: Gossip
+
+    private mutating func follow(_ batch: [GossipEffect], _ moment: Moment) {
+        for effect in batch {
+            switch effect {
+            case .pathChanged(let node): pathChanged(to: node, moment)
+            case .peersChanged(let nodes):
+                for node in nodes { routeFrames(to: node, moment) }
+                feedProber(.targetsMayDiffer, moment)
+            case .settled: for node in moment.gossip.members.all.keys.sorted() { routeFrames(to: node, moment) }
+            case .event(.liveness):
+                feedProber(.targetsMayDiffer, moment)
+                if hasChoiceOfUnderlay { feedUnderlayTrial(.peersChanged, moment) }
+            case .requested(.reportPathEnd, let number, let node):
+                feedProber(.asked(by: node), moment)
+                begin(PathEndQuery(node: node, purpose: .answer(number)), moment)
+            case .requestEnded(let number, let reply): requestEnded(number, reply, moment)
+            default: break
+            }
+        }
+        guard batch.contains(where: \.mayConcernGoal) || goal?.keepsUnknown != moment.gossip.mayLackPeers else {
+            return
+        }
+        mayGoalDiffer = true
+        endFlannelLeases(moment)
+    }
+
+    private mutating func pathChanged(to node: NodeID, _ moment: Moment) {
+        routeFrames(to: node, moment)
+        feedProber(.retest(node), moment)
+        if hasChoiceOfUnderlay { feedUnderlayTrial(.peersChanged, moment) }
+        guard let status = moment.gossip.path(to: node, at: moment.now) else { return }
+        if !status.isProven, let endpoint = status.path.endpoint { effects.append(.forgetSource(for: endpoint)) }
+        if status.isProven, let first = moment.gossip.members[node]?.endpoint,
+            pathMemory.note(status.path, to: node, published: first, at: moment.now)
+        {
+            effects.append(.notify(.reached(node, status.path)))
+        }
+    }
+
+    private mutating func routeFrames(to node: NodeID, _ moment: Moment) {
+        let path = peerPath(to: node, moment)
+        let route = path?.frameRoute
+        if route == nil { pathMemory.remove(node) }
+        frames.setRoute(route, to: node)
+        effects.append(.routeFrames(route, to: node))
+        guard path?.carrier == .framed, framePort == nil, !awaitsFrameSocket else { return }
+        awaitsFrameSocket = true
+        effects.append(.openFrameSocket)
+    }
+
+    private mutating func storePaths(_ moment: Moment) {
+        if let paths = pathMemory.takeUnsaved(moment.gossip.pathsToStore, at: moment.now) {
+            effects.append(.storePaths(paths))
+        }
+    }
+
+    /// Ends the leases of flannel's machines that have joined the cluster, and of subnets that its nodes have taken.
+    private mutating func endFlannelLeases(_ moment: Moment) {
+        guard !flannel.leases.isEmpty, let table = moment.gossip.ledger?.table else { return }
+        let ended = flannel.endMoved(in: table, isLive: moment.gossip.isLive)
+        guard !ended.isEmpty else { return }
+        effects += ended.map { .notify(.flannelLeaseEnded($0.lease, by: $0.node, isCutOff: $0.isCutOff)) }
+        flannelLeasesChanged()
+    }
+
+    private mutating func flannelLeasesChanged() {
+        effects.append(.gossip(.ledger(.heldOutside(flannel.subnets))))
+        mayGoalDiffer = true
+    }
+
+    // MARK: The kernel
+
+    private mutating func feedReconciler(_ input: Reconciler.Input, _ moment: Moment) {
+        updateGoal(moment)
+        for effect in reconciler.handle(input, situation(moment.gossip), at: moment.now) {
+            switch effect {
+            case .selectUnderlay: selectUnderlay(moment)
+            case .useUnderlay(let underlay):
+                effects.append(.notify(.underlayMoved(underlay)))
+                mayGoalDiffer = true
+                updateGoal(moment)
+            default: effects.append(.kernel(effect))
+            }
+        }
+    }
+
+    private mutating func reconciled(
+        _ outcome: Result<ReconcileReport, DataplaneError>, _ mayHaveMissed: Bool, _ moment: Moment
+    ) {
+        // A tunnel's device may be new, or another program may have changed ip_forward.
+        if options.forwardsContainers || options.firstRecord.hasIPv6, reconciler.isReadingKernel {
+            effects.append(.checkInterfaces)
+        }
+        if case .success(let report) = outcome {
+            planned = Dictionary(grouping: report.plan?.peers ?? [], by: \.nodeID)
+            // Not earlier: the reconciliation recognises flannel's routes by the leases.
+            if let leases = flannel.takeUnsaved() { effects.append(.storeFlannelLeases(leases)) }
+        }
+        let wasNarrow = reconciler.hasSeenNarrowPath
+        feedReconciler(.reconciled(outcome, mayHaveMissed: mayHaveMissed), moment)
+        if reconciler.hasSeenNarrowPath != wasNarrow { mayGoalDiffer = true }
+        effects.append(.placeProbeSocket)
+        feedProber(.targetsMayDiffer, moment)
+    }
+
+    private mutating func audit(_ hasSilentFirewall: Bool, _ moment: Moment) {
+        mayGoalDiffer = true
+        endFlannelLeases(moment)
+        feedReconciler(.underlayDoubted, moment)
+        feedReconciler(.audit(includingRules: hasSilentFirewall || reconciler.rulesProblem != nil), moment)
+    }
+
+    // MARK: The underlay
+
+    private mutating func selectUnderlay(_ moment: Moment) {
+        let present = moment.gossip.members.isEmpty ? nil : reconciler.underlay.address
+        let peers = hasChoiceOfUnderlay ? Array(moment.gossip.members.all.keys) : []
+        let destinations = Set(peers.flatMap { endpointsInUse(of: $0, moment) }.map(\.address))
+        effects.append(.checkInterfaces)
+        effects.append(.readAttachment(keeping: chosenUnderlay.take() ?? present, destinations: destinations))
+    }
+
+    private mutating func survey(_ attachment: NetworkAttachment, _ destinations: Set<AnyIPAddress>, _ moment: Moment) {
+        let (gossip, underlay) = (moment.gossip, attachment.underlay.address)
+        hasChoiceOfUnderlay = attachment.hasChoice && !options.isBound
+        var peers: [UnderlayTrial.Peer] = []
+        for node in hasChoiceOfUnderlay ? gossip.members.all.keys.sorted() : [] {
+            let (endpoints, path) = (endpointsInUse(of: node, moment), gossip.path(to: node, at: moment.now))
+            guard destinations.isSuperset(of: endpoints.map(\.address)) else {
+                return feedUnderlayTrial(.peersChanged, moment)
+            }
+            let routes = endpoints.filter { $0.address.family == underlay.family }.compactMap { endpoint in
+                attachment.exits[endpoint.address].map { UnderlayTrial.Route(endpoint: endpoint, exit: $0) }
+            }
+            let works = path?.path.endpoint != nil && (path?.isProven == true || path?.evidence == .untested)
+            peers.append(
+                UnderlayTrial.Peer(
+                    nodeID: node, routes: routes, isReached: gossip.isLive(node) && works,
+                    isTranslated: path?.isTranslated == true))
+        }
+        let addresses = attachment.addresses.map(\.underlay.address)
+        feedUnderlayTrial(.surveyed(peers, underlay: underlay, addresses: addresses), moment)
+    }
+
+    /// The endpoint at a peer's underlay, and that of its path if it differs.
+    private func endpointsInUse(of node: NodeID, _ moment: Moment) -> [Endpoint] {
+        let gossip = moment.gossip
+        guard let first = gossip.members[node]?.endpoint else { return [] }
+        guard gossip.isLive(node), let path = gossip.path(to: node, at: moment.now)?.path.endpoint, path != first else {
+            return [first]
+        }
+        return [first, path]
+    }
+
+    private mutating func feedUnderlayTrial(_ input: UnderlayTrial.Input, _ moment: Moment) {
+        for effect in underlayTrial.handle(input, at: moment.now) {
+            switch effect {
+            case .survey: feedReconciler(.underlayDoubted, moment)
+            case .ping(let node, let endpoint): ping(node, at: endpoint, moment)
+            case .move(let address):
+                chosenUnderlay = address
+                feedReconciler(.underlayDoubted, moment)
+            }
+        }
+    }
+
+    private mutating func ping(_ node: NodeID, at endpoint: Endpoint, _ moment: Moment) {
+        let ping = GossipMessage.ping(
+            sequence: UInt32(truncatingIfNeeded: random.next()), target: node,
+            tableHash: moment.gossip.ledger?.table.hash.whole ?? 0)
+        effects.append(.gossip(.carry([ping], to: endpoint)))
+    }
+
+    // MARK: Probes
+
+    private mutating func feedProber(_ input: Prober.Input, _ moment: Moment) {
+        guard !isStopping else { return }
+        for effect in prober.handle(input, at: moment.now) {
+            switch effect {
+            case .readTargets: readTargets(moment)
+            case .send(let probe, let endpoint): effects.append(.sendProbe(probe, to: endpoint))
+            case .ask(let node): askForReport(node, moment)
+            case .doubt(let node):
+                effects.append(.gossip(.doubtPath(node)))
+                feedRouteTrial(.retest(node), moment)
+            case .changed(let node):
+                effects.append(.notify(.tested(node)))
+                encryptIfBlocked(node, moment)
+            case .resized(let node, let mtu):
+                effects.append(.notify(.resized(node, mtu: mtu)))
+                mayGoalDiffer = true
+            }
+        }
+    }
+
+    private mutating func readTargets(_ moment: Moment) {
+        guard let plan = reconciler.report?.plan else { return }
+        var paths: [NodeID: PeerPath] = [:]
+        for node in planned.keys { paths[node] = peerPath(to: node, moment) }
+        let lanes = paths.compactMapValues { $0.laneTarget(in: plan) }
+        feedRouteTrial(.targets(lanes, initial: plan.configuration.firstPlainRouteState), moment)
+        let targets = paths.compactMapValues { $0.probeTarget(in: plan) }
+        feedProber(.targets(targets, routed: Set(plan.peers.map(\.subnet))), moment)
+    }
+
+    private mutating func receive(_ probe: Probe, from source: Endpoint, _ moment: Moment) {
+        guard let record = moment.gossip.ledger?.table[probe.sender]?.record, let address = source.address.v4 else {
+            return
+        }
+        if !probe.isAnswer {
+            // Answers go only to members.
+            let isInSubnet = record.claimants.contains { $0.claim.subnet.contains(address) }
+            guard isInSubnet || record.publicIPs.contains(source.address) else { return }
+            send(probe.answer(by: moment.gossip.nodeID), to: probe.sender, at: source)
+        }
+        if probe.lane == nil { feedProber(.received(probe), moment) } else { feedRouteTrial(.received(probe), moment) }
+    }
+
+    /// Drops a probe whose lane has no route yet: it would take the other one.
+    private mutating func send(_ probe: Probe, to node: NodeID, at endpoint: Endpoint) {
+        if let lane = probe.lane {
+            let peer = planned[node]?.first { $0.subnet.base == endpoint.address.v4 }
+            guard peer?.path(on: lane) != nil, reconciler.report?.failures.isEmpty == true else { return }
+        }
+        effects.append(.sendProbe(probe, to: endpoint))
+    }
+
+    // MARK: Lanes
+
+    private mutating func feedRouteTrial(_ input: RouteTrial.Input, _ moment: Moment) {
+        guard !isStopping else { return }
+        for effect in routeTrial.handle(input, at: moment.now) {
+            switch effect {
+            case .send(let probe, let node, let endpoint): send(probe, to: node, at: endpoint)
+            case .changed(let node, let former, let state):
+                if !state.isInUse || !former.isInUse { effects.append(.notify(.laneChanged(node, state))) }
+                mayGoalDiffer = true
+            }
+        }
+    }
+
+    /// The peer may not see the pair as one link, as with another netmask, or a firewall admits only gossip's port.
+    private mutating func encryptIfBlocked(_ node: NodeID, _ moment: Moment) {
+        guard case .blocked = prober.outcome(for: node),
+            planned[node]?.contains(where: { $0.standby.contains(where: \.isEncrypted) }) == true
+        else { return }
+        feedRouteTrial(.blocked(node), moment)
+    }
+
+    // MARK: Reports of a path's ends
+
+    private mutating func askForReport(_ node: NodeID, _ moment: Moment) {
+        // Where no probe can be sent, gossip's proof decides.
+        if moment.gossip.path(to: node, at: moment.now)?.evidence == .untested {
+            effects.append(.gossip(.doubtPath(node)))
+        }
+        let number = random.next()
+        reportRequests[number] = node
+        effects.append(.gossip(.request(.reportPathEnd, to: node, number: number)))
+    }
+
+    private mutating func requestEnded(_ number: UInt64, _ reply: PeerReply, _ moment: Moment) {
+        guard let node = reportRequests.removeValue(forKey: number) else { return }
+        var there: EndReport?
+        if case .answered(.count(let bits)) = reply { there = EndReport(bits: bits) }
+        begin(PathEndQuery(node: node, purpose: .compare(there)), moment)
+    }
+
+    /// Asks the kernel, unless the answer is known without it.
+    private mutating func begin(_ query: PathEndQuery, _ moment: Moment) {
+        let (gossip, broken) = (moment.gossip, EndReport([.lacksRoute, .cannotProbe]))
+        // Otherwise the peer would blame a firewall between the machines.
+        if case .unenforced = reconciler.rulesProblem { return finish(query, with: broken, moment) }
+        guard let plan = reconciler.report?.plan else {
+            let hasFailed = reconciler.problem != nil || reconciler.report != nil
+            return finish(query, with: hasFailed ? broken : EndReport(.isStarting), moment)
+        }
+        var query = query
+        query.subnet = gossip.ledger?.table.standingClaim(of: query.node)?.claim.subnet
+        guard gossip.holding != .undecided, plan.configuration.ownSubnet == gossip.ledger?.heldClaim?.subnet,
+            query.subnet == nil || planned[query.node] != nil
+        else { return finish(query, with: EndReport(.isStarting), moment) }
+        query.devices = plan.ingress.devices
+        query.mayLackAddress = plan.probesBridges
+        effects.append(.readPathEnd(query))
+    }
+
+    private func report(_ query: PathEndQuery, _ end: PathEnd?, _ socket: ProbeSocketState, _ now: Instant) -> EndReport
+    {
+        guard let end else { return EndReport(.isStarting) }
+        var flags = prober.hearing(of: query.node, at: now)
+        if socket == .missing { flags.insert(.cannotProbe) }
+        if socket == .refused { flags.insert(.refusesOutput) }
+        if end.isDiverted { flags.insert(.isDiverted) }
+        if end.lacksRoute { flags.insert(.lacksRoute) }
+        return EndReport(flags, received: UInt16(truncatingIfNeeded: end.received))
+    }
+
+    private mutating func finish(_ query: PathEndQuery, with here: EndReport, _ moment: Moment) {
+        switch query.purpose {
+        case .answer(let number):
+            effects.append(.gossip(.deliver([.answer(.count(here.bits), number: number)], to: query.node)))
+        case .compare(let there): feedProber(.reported(query.node, here: here, there: there), moment)
+        }
+    }
+}
+
+extension GossipEffect {
+    /// Everything does but traffic, so that a new kind of effect cannot be forgotten.
+    fileprivate var mayConcernGoal: Bool {
+        switch self {
+        case .send, .sendAtDoor, .keepalive, .resolveSeeds, .requested, .requestEnded, .documentsChanged, .keyRing:
+            false
+        default: true
+        }
+    }
+}

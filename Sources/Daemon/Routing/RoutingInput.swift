@@ -1,0 +1,141 @@
+package import Addressing
+package import DataPath
+package import Dataplane
+package import Gossip
+package import LeaseLedger
+
+extension Routing {
+    /// What the operator has configured.
+    package struct Options: Sendable {
+        package typealias Configure =
+            @Sendable (NetworkSettings, _ vtepMAC: MACAddress, _ ownSubnet: IPv4Block?) -> DataplaneConfiguration
+
+        let clusterID: UInt64
+        /// The node's record until the ledger starts.
+        let firstRecord: NodeRecord
+        /// The VXLAN device's address, unless another node turns out to have the same one.
+        let vtepMAC: MACAddress
+        let dataplane: Configure
+        /// The bridge of --cni-conf.
+        package var bridge: String?
+        package var allowedSources: [AnyIPBlock] = []
+        package var filtersTunnels = true
+        package var forwardsContainers = false
+        /// Whether gossip listens on one address only, so that the underlay cannot move.
+        package var isBound = false
+        package var isInsecure = false
+        package var keepsRuntimeRules = true
+        package var masquerades = false
+        package var tracksTunnel = false
+
+        package init(clusterID: UInt64, firstRecord: NodeRecord, vtepMAC: MACAddress, dataplane: @escaping Configure) {
+            self.clusterID = clusterID
+            self.firstRecord = firstRecord
+            self.vtepMAC = vtepMAC
+            self.dataplane = dataplane
+        }
+
+        /// Gossip's UDP port.
+        var port: UInt16 { firstRecord.endpoint.port }
+    }
+
+    /// What an earlier instance has left on the disk and in the kernel.
+    package struct Inheritance: Sendable {
+        package var paths: [NodeID: Endpoint] = [:]
+        package var flannelLeases: [FlannelLease] = []
+        package var routeMTUs: [IPv4Block: UInt32] = [:]
+        package var plainRoutes: [IPv4Block: PlainRouteState] = [:]
+        package var namePort: UInt16?
+
+        package init() {}
+    }
+
+    package enum Input {
+        /// Gossip has handled an input, with these effects.
+        case gossip([GossipEffect])
+        /// Nothing on this machine conflicts with the network's settings.
+        case kernelIsFree
+        /// A notification of the kernel, or the result of a `Reconciler.Effect`.
+        case kernel(Reconciler.Input)
+        /// The result of `readAttachment`.
+        case attachment(Result<NetworkAttachment, UnderlaySelectionError>, destinations: Set<AnyIPAddress>)
+        /// The result of `readPathEnd`. Nil if the kernel gave no answer.
+        case pathEnd(PathEndQuery, PathEnd?, socket: ProbeSocketState)
+        /// The result of `openFrameSocket`: its port on the loopback interface. Nil if it cannot be opened.
+        case frameSocket(port: UInt16?)
+        case probe(Probe, from: Endpoint)
+        /// Gossip has arrived. Needed only while `isTryingUnderlay`.
+        case heard(NodeID, from: Endpoint)
+        /// This machine answers for containers' names at this port from now on.
+        case namePort(UInt16)
+        /// The operator ends the lease of a machine that runs flannel and will not join.
+        case endLease(FlannelLease)
+        /// The operator wants all paths tested.
+        case testPaths
+        /// A periodic check for changes without a notification. `hasSilentFirewall`: one that sends none at all.
+        case audit(hasSilentFirewall: Bool)
+        /// The daemon stops.
+        case stop
+        case tick
+    }
+
+    package enum Effect {
+        case gossip(GossipInput)
+        /// `reconcile` and `keepRules` carry out the present `goal`.
+        case kernel(Reconciler.Effect)
+        /// Read the machine's addresses, and its routes to the destinations. The underlay stays at `keeping` if it can.
+        case readAttachment(keeping: AnyIPAddress?, destinations: Set<AnyIPAddress>)
+        /// Find out whether the machine's interfaces need other rules, and answer with `rulesChanged` if they do.
+        case checkInterfaces
+        case readPathEnd(PathEndQuery)
+        /// Keep the probes' socket at `probeEndpoint`.
+        case placeProbeSocket
+        case sendProbe(Probe, to: Endpoint)
+        case openFrameSocket
+        /// Nil if the node is no longer a member.
+        case routeFrames(FrameRouter.Route?, to: NodeID)
+        /// The path to this endpoint is lost, so its datagrams may need another source address.
+        case forgetSource(for: Endpoint)
+        case storePaths([NodeID: Endpoint])
+        case storeFlannelLeases([FlannelLease])
+        case notify(Notice)
+    }
+
+    /// Messages for the operator.
+    package enum Notice {
+        case underlayMoved(Underlay)
+        /// Gossip reaches the peer elsewhere than at the first endpoint in its record.
+        case reached(NodeID, Path)
+        /// The path has failed a test, or has passed one after a failure.
+        case tested(NodeID)
+        /// Nil if the path is as wide as its tunnel again.
+        case resized(NodeID, mtu: Int?)
+        case laneChanged(NodeID, PlainRouteState)
+        case flannelLeaseEnded(FlannelLease, by: NodeRecord, isCutOff: Bool)
+    }
+
+    /// A question about this machine's end of the path to a peer.
+    package struct PathEndQuery: Sendable {
+        enum Purpose {
+            /// The peer has asked, with this number.
+            case answer(UInt64)
+            /// This node has asked the peer. Nil if the peer has not answered.
+            case compare(EndReport?)
+        }
+
+        let node: NodeID
+        let purpose: Purpose
+        /// The peer's. Nil if it holds none.
+        package var subnet: IPv4Block?
+        package var devices: [String] = []
+        /// Whether this machine's address in the overlay may have come or gone without a reconciliation.
+        package var mayLackAddress = false
+    }
+
+    package enum ProbeSocketState: Sendable {
+        case missing
+        case open
+        /// This machine's firewall has refused the last probe.
+        case refused
+    }
+}

@@ -16,6 +16,7 @@ import Testing
         lease.offers += [
             .wireGuard(WireGuardOffer(publicKey: [1], port: 8_473)), .automatic(requiresEncryption: false),
         ]
+        lease.hasLinkProof = true
         try change(&lease, &wanted)
         let link = Underlay(interfaceIndex: 2, name: "eth0", address: try address(own), prefixLength: 24, mtu: 1_500)
         let plan = try NetworkPlan(
@@ -36,14 +37,15 @@ import Testing
         }
     }
 
-    @Test(arguments: [nil, ProvenPath.Kind.direct, .otherLink, .translated, .relayed])
-    func `behind NAT an address of the LAN counts only once the peer has answered there`(kind: ProvenPath.Kind?) throws
-    {
+    @Test(arguments: [nil, ProvenPath.Kind.direct, .otherLink, .translated, .relayed], [false, true])
+    func `an address of the LAN counts only with a proof, and unless gossip has found the peer elsewhere`(
+        kind: ProvenPath.Kind?, hasProof: Bool
+    ) throws {
         let tunnel = try peer { lease, _ in
             let endpoint = Endpoint(address: lease.publicIP, port: 8_473)
-            (lease.involvesNAT, lease.path) = (true, kind.map { ProvenPath(endpoint: endpoint, kind: $0) })
+            (lease.hasLinkProof, lease.path) = (hasProof, kind.map { ProvenPath(endpoint: endpoint, kind: $0) })
         }
-        #expect(tunnel == .success(kind == .direct ? .vxlan : .wireGuard))
+        #expect(tunnel == .success(hasProof && (kind == nil || kind == .direct) ? .vxlan : .wireGuard))
     }
 
     @Test func `a kernel without WireGuard serves its own link, and peers without auto`() throws {

@@ -173,6 +173,9 @@ package struct LeaseLedger: Sendable {
         case .linkLocal(let address):
             if phase == .stopped { own.linkLocal = address }
             if own.linkLocal != address { changeOwn(&effects) { $0.linkLocal = address } }
+        case .link(let link):
+            if phase == .stopped { own.link = link }
+            if own.link != link { changeOwn(&effects) { $0.link = link } }
         case .located(let endpoint, let publicIP, let backend, let others):
             let others = (others ?? Array(own.endpoints.dropFirst())).filter { $0 != endpoint }
             locate([endpoint] + others.prefix(NodeRecord.mostEndpoints - 1), publicIP, backend, &effects)

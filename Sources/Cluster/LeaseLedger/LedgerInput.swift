@@ -26,6 +26,8 @@ package enum LedgerInput: Sendable {
     case located(endpoint: Endpoint, publicIP: AnyIPAddress, backend: BackendData, others: [Endpoint]? = nil)
     /// The underlay has another link-local address, or none.
     case linkLocal(AnyIPAddress?)
+    /// The underlay's interface has changed.
+    case link(NodeLink)
     /// A router translates this node's address.
     case behindNAT
     /// The node's cluster keys have changed.

@@ -101,6 +101,8 @@ package struct NodeRecord: Hashable, Sendable {
     package var hasIPv6 = false
     /// The link-local IPv6 address of its underlay, to which plain routes lead. Only together with `hasIPv6`.
     package var linkLocal: AnyIPAddress?
+    /// Nil if the node's release is older.
+    package var link: NodeLink?
     /// The release that wrote the record, at most 31 bytes.
     package var software: String
     package var claim: Claim?
@@ -174,6 +176,22 @@ package struct NodeRecord: Hashable, Sendable {
 
     /// The node's claim on exactly this subnet.
     package func claimant(on subnet: IPv4Block) -> Claimant? { claimants.first { $0.claim.subnet == subnet } }
+}
+
+/// What the neighbours on a node's link must know of it. Both nodes of a pair read both records, so they choose alike.
+package struct NodeLink: Hashable, Sendable {
+    /// That of the underlay's interface. Nil if it has none.
+    package var hardwareAddress: MACAddress?
+    /// Whether the record's first IPv6 address is on that interface.
+    package var hasIPv6Network: Bool
+    /// --no-plain-routes.
+    package var declinesPlainRoutes: Bool
+
+    package init(hardwareAddress: MACAddress?, hasIPv6Network: Bool = false, declinesPlainRoutes: Bool = false) {
+        self.hardwareAddress = hardwareAddress
+        self.hasIPv6Network = hasIPv6Network
+        self.declinesPlainRoutes = declinesPlainRoutes
+    }
 }
 
 /// What peers must know of a node to send it keys, and which keys it has. Part of its signed record.

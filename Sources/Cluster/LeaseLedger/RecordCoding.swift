@@ -9,7 +9,8 @@ internal import Addressing
 ///     8 claim: subnet 5, class 1, tenure 1, epoch 8 · 9 next claim · 10 pin: subnet 5 ·
 ///     11 security: X25519 key 32, ids of cluster keys 4 each · 12 the node is a relay: empty ·
 ///     13 the node is behind NAT: empty · 14 the node proves paths: flags 1 (1: it relays packets) ·
-///     15 its containers have IPv6: empty · 16 link-local address: family 1, address 16
+///     15 its containers have IPv6: empty · 16 link-local address: family 1, address 16 ·
+///     17 link: flags 1 (1: it has an IPv6 network, 2: no plain routes), hardware address 6 (zero: none) ·
 ///     24 access: present 1 [stamp of the roster 44], present 1 [invitation 4, signature 64]
 ///
 /// A later release can add tags, repeat an endpoint, public IP or tunnel, or append to a value (except to the list of
@@ -28,7 +29,7 @@ extension NodeRecord {
     private enum Tag: UInt8 {
         case name = 1
         case software, role, fingerprint, endpoint, publicIP, tunnel, claim, next, pin, security, relay, behindNAT
-        case paths, ipv6, linkLocal
+        case paths, ipv6, linkLocal, link
         case access = 24
     }
 
@@ -57,6 +58,7 @@ extension NodeRecord {
         if provesPaths { write(.paths) { $0.integer(UInt8(relaysPackets ? 1 : 0)) } }
         if hasIPv6 { write(.ipv6) { _ in } }
         if let linkLocal { write(.linkLocal) { $0.address(linkLocal) } }
+        if let link { write(.link) { $0.link(link) } }
         return writer.bytes
     }
 
@@ -99,6 +101,7 @@ extension NodeRecord {
             case .behindNAT: isBehindNAT = true
             case .ipv6: hasIPv6 = true
             case .linkLocal: linkLocal = (try? value.address()).flatMap { $0.v6?.isLinkLocal == true ? $0 : nil }
+            case .link: link = try? value.link()
             case .paths: (provesPaths, relaysPackets) = (true, (bytes.first ?? 0) & 1 != 0)
             case nil: break
             }
@@ -126,6 +129,11 @@ extension ByteWriter {
         integer(claim.epoch)
     }
 
+    fileprivate mutating func link(_ link: NodeLink) {
+        integer(UInt8(link.hasIPv6Network ? 1 : 0) | UInt8(link.declinesPlainRoutes ? 2 : 0))
+        raw(link.hardwareAddress?.networkBytes ?? [UInt8](repeating: 0, count: 6))
+    }
+
     fileprivate mutating func tunnel(_ tunnel: BackendData) {
         integer(tunnel.kind.rawValue)
         switch tunnel {
@@ -149,6 +157,14 @@ extension ByteReader {
         let epoch = try integer(UInt64.self)
         guard tenure < 64, epoch <= NodeRecord.largestCounter else { throw .valueOutOfRange }
         return Claim(subnet: subnet, claimClass: claimClass, tenure: tenure, epoch: epoch)
+    }
+
+    fileprivate mutating func link() throws(DecodingFailure) -> NodeLink {
+        let flags = try integer(UInt8.self)
+        let address = MACAddress(networkBytes: try slice(6))
+        return NodeLink(
+            hardwareAddress: address?.isUnicast == true ? address : nil, hasIPv6Network: flags & 1 != 0,
+            declinesPlainRoutes: flags & 2 != 0)
     }
 
     fileprivate mutating func tunnel() throws(DecodingFailure) -> BackendData {

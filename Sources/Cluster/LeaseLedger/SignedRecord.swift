@@ -15,7 +15,7 @@ package struct SignedRecord: Hashable, Sendable {
 
     private let storage: Storage
 
-    /// The longest body that is accepted. It fits one datagram together with a join request. This release writes 700
+    /// The longest body that is accepted. It fits one datagram together with a join request. This release writes 800
     /// bytes at most.
     package static let longestBody = 1_024
     package static let signatureLength = 64

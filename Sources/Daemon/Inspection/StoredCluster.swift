@@ -126,14 +126,14 @@ package struct StoredCluster {
         if let record, let clusterID = state.clusterID {
             configuration.followIPv6(of: record, among: table, clusterID: clusterID)
         }
-        let paths = PathsFile(besideDatabase: path).read()
+        let (paths, cleartext) = (PathsFile(besideDatabase: path).read(), PathEnd.cleartextSubnets())
         var input = PlanInput(
             configuration, underlay: underlay, table: table, own: own.nodeID,
             flannel: state.flannelLeases.map { PeerLease($0, settings) }, plainRoutes: PathEnd.plainRoutes(),
             evidence: { peer in
                 var path = paths[peer.nodeID].map { ProvenPath(gossipAt: $0, to: peer, over: underlay) }
                 path?.isCurrent = false
-                return PeerEvidence(path: path)
+                return PeerEvidence(path: path, hasLinkProof: peer.claim.map { cleartext.contains($0.subnet) } == true)
             })
         input.routeMTUs = PathEnd.routeMTUs()
         let known = configuration.wireGuard == nil ? [] : try driver.wireGuardPeers(of: instance)

@@ -1,12 +1,25 @@
-internal import Addressing
+package import Addressing
 internal import Gossip
-internal import LeaseLedger
+package import LeaseLedger
+
+/// What the next instance starts with.
+package struct StoredPaths: Equatable, Sendable {
+    /// Where peers were last reached, if not at the first endpoint in their records.
+    package var endpoints: [NodeID: Endpoint]
+    /// The hardware addresses of neighbours, if their records do not tell them.
+    package var neighbours: [NodeID: MACAddress]
+
+    package init(endpoints: [NodeID: Endpoint] = [:], neighbours: [NodeID: MACAddress] = [:]) {
+        self.endpoints = endpoints
+        self.neighbours = neighbours
+    }
+}
 
 /// Remembers which paths were logged and stored, and decides when to store them again. A router that keeps changing its
 /// ports must not wear out the disk, so the pause between two writes doubles while they keep coming.
 struct PathMemory {
     private var noted: [NodeID: Path]
-    private var stored: [NodeID: Endpoint]
+    private var stored: StoredPaths
     private var lastWrite: Instant?
     private var pause = shortestPause
     private(set) var nextDeadline: Instant?
@@ -14,9 +27,9 @@ struct PathMemory {
     private static let shortestPause = Duration.seconds(1)
     private static let longestPause = Duration.seconds(900)
 
-    init(stored: [NodeID: Endpoint]) {
+    init(stored: StoredPaths) {
         self.stored = stored
-        noted = stored.mapValues { .direct($0) }
+        noted = stored.endpoints.mapValues { .direct($0) }
     }
 
     /// - Parameter published: the first endpoint in the peer's record.
@@ -24,14 +37,18 @@ struct PathMemory {
     mutating func note(_ path: Path, to node: NodeID, published: Endpoint, at now: Instant) -> Bool {
         guard path != noted[node] ?? .direct(published) else { return false }
         noted[node] = path == .direct(published) ? nil : path
-        nextDeadline = nextDeadline ?? max(now + Self.shortestPause, lastWrite.map { $0 + pause } ?? now)
+        planWrite(at: now)
         return true
+    }
+
+    mutating func planWrite(at now: Instant) {
+        nextDeadline = nextDeadline ?? max(now + Self.shortestPause, lastWrite.map { $0 + pause } ?? now)
     }
 
     mutating func remove(_ node: NodeID) { noted[node] = nil }
 
     /// - Returns: the paths, unless the disk has them already.
-    mutating func takeUnsaved(_ paths: [NodeID: Endpoint], at now: Instant) -> [NodeID: Endpoint]? {
+    mutating func takeUnsaved(_ paths: StoredPaths, at now: Instant) -> StoredPaths? {
         guard nextDeadline.take() != nil, paths != stored else { return nil }
         let isFrequent = lastWrite.map { now - $0 < Self.longestPause * 2 } ?? false
         pause = isFrequent ? min(pause * 2, Self.longestPause) : Self.shortestPause

@@ -54,6 +54,13 @@ struct PathVerdict {
 
     private var verdict: PathInfo {
         if case .failure(let reason) = planned {
+            if case .unprovenLink = reason {
+                guard status.evidence == .failed || status.path.endpoint != path.linkCandidate?.endpoint else {
+                    return .underTest
+                }
+                let fix = "modprobe wireguard   # on both machines, with Linux 5.6 or later; then restart feltd"
+                return missing(.skipped, nil, "it gets no route: \(reason)", fix: fix)
+            }
             if case .cannotEncrypt(let isHere) = reason {
                 let side: PathSide = isHere ? .here : .there
                 let fix = command("modprobe wireguard", on: side) + "   # Linux 5.6 or later; then restart feltd"
@@ -144,9 +151,11 @@ struct PathVerdict {
         let loss = side.map { "do not arrive at \(name($0))" } ?? "are lost in both directions"
         let hint = packets == nil ? "; a network that checks source addresses, as clouds do, needs --backend vxlan" : ""
         let other = side == .there ? own : peer
+        let isAcrossNAT = status.isTranslated || relay != nil && (own.isBehindNAT || peer.isBehindNAT)
+        let source = isAcrossNAT && other.publicIP.isPrivate ? "" : " --from \(other.publicIP)"
         return missing(
             .blocked, side, "gossip passes, but \(packets ?? "packets with containers' addresses") \(loss)\(hint)",
-            fix: command("leasectl doctor --from \(other.publicIP)", on: side ?? .here))
+            fix: command("leasectl doctor\(source)", on: side ?? .here))
     }
 
     private func filtered(_ side: PathSide) -> PathInfo {
@@ -172,6 +181,9 @@ struct PathVerdict {
     private func name(_ side: PathSide) -> String { side == .here ? "this machine" : peer.name }
 
     private func command(_ text: String, on side: PathSide) -> String {
-        side == .here ? text : "ssh \(peer.publicIP) \(text)"
+        guard side == .there else { return text }
+        // On this site, a private address of another one belongs to a stranger.
+        let isElsewhere = peer.publicIP.isPrivate && (status.isTranslated || relay != nil && peer.isBehindNAT)
+        return "ssh \(isElsewhere ? "THAT-MACHINE" : "\(peer.publicIP)") \(text)"
     }
 }

@@ -27,6 +27,7 @@ struct PeerPath {
     var liveness: Liveness?
     /// Where WireGuard sends the peer's packets so that they travel in frames. Nil if there is no socket for that.
     var frameEndpoint: Endpoint?
+    var hasLinkProof = false
     /// What the kernel was last given for the peer's present subnet. Nil if nothing.
     var planned: NetworkPlan.Peer?
     /// The result of the last test with probes.
@@ -67,7 +68,21 @@ struct PeerPath {
     }
 
     /// From this, the plan derives both where the peer's packets go and which of them may come in.
-    var evidence: PeerEvidence { PeerEvidence(path: tunnelEnd, isLive: isLive) }
+    var evidence: PeerEvidence { PeerEvidence(path: tunnelEnd, isLive: isLive, hasLinkProof: hasLinkProof) }
+
+    /// Nil unless the peer's address lies in this machine's private LAN.
+    var linkCandidate: LinkProofs.Candidate? {
+        let end = tunnelEnd
+        let address = (end?.kind == .direct ? end?.endpoint.address : nil) ?? peer.address(seenFrom: underlay)
+        guard let status, underlay.isPrivateNeighbour(address) else { return nil }
+        var candidate = LinkProofs.Candidate(
+            endpoint: Endpoint(address: address, port: peer.endpoint.port), published: peer.link?.hardwareAddress,
+            subnet: peer.claim?.subnet)
+        let isThere = status.path.endpoint?.address == address
+        candidate.isGossipThere = isThere && (status.isProven || isLive && status.evidence == .untested)
+        candidate.isElsewhere = !isThere && status.isProven && status.path.relay == nil
+        return candidate
+    }
 
     /// Nil if nothing is known but the address in the peer's record.
     private var tunnelEnd: ProvenPath? {

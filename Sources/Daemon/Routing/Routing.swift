@@ -23,6 +23,7 @@ package struct Routing: Sendable {
 
     private let options: Options
     private var random: SplitMix64
+    private var links: LinkProofs
     private var prober: Prober
     private var routeTrial: RouteTrial
     private var underlayTrial: UnderlayTrial
@@ -46,12 +47,16 @@ package struct Routing: Sendable {
     /// Collected while an input is handled.
     private var effects: [Effect] = []
 
-    package init(_ options: Options, attachment: NetworkAttachment, inheriting left: Inheritance, seed: UInt64) {
+    package init(
+        _ options: Options, attachment: NetworkAttachment, inheriting left: Inheritance, seed: UInt64, at now: Instant
+    ) {
         let nodeID = options.firstRecord.nodeID
         self.options = options
         random = SplitMix64(seed: seed)
         reconciler = Reconciler(underlay: attachment.underlay)
         flannel = FlannelPeers(left.flannelLeases)
+        links = LinkProofs(stored: left.paths.neighbours, inherited: left.cleartextSubnets)
+        if let link = left.link { _ = links.note(link, at: now) }
         prober = Prober(nodeID: nodeID, routeMTUs: left.routeMTUs, seed: random.next())
         routeTrial = RouteTrial(nodeID: nodeID, states: left.plainRoutes, seed: random.next())
         underlayTrial = UnderlayTrial(nodeID: nodeID)
@@ -74,6 +79,11 @@ package struct Routing: Sendable {
         case .attachment(let outcome, let destinations):
             if !isStopping, case .success(let attachment) = outcome { survey(attachment, destinations, moment) }
             feedReconciler(.underlaySelected(outcome.map(\.underlay)), moment)
+            if isAutomatic { effects.append(.readLink(reconciler.underlay)) }
+        case .link(let changes):
+            for change in changes where change.interfaceIndex == reconciler.underlay.interfaceIndex {
+                if links.note(change, at: now) { mayGoalDiffer = true }
+            }
         case .pathEnd(let query, let end, let socket): finish(query, with: report(query, end, socket, now), moment)
         case .frameSocket(let port):
             framePort = port
@@ -106,13 +116,14 @@ package struct Routing: Sendable {
     package var nextDeadline: Instant? {
         [
             reconciler.nextDeadline, pathMemory.nextDeadline, prober.nextDeadline, routeTrial.nextDeadline,
-            underlayTrial.nextDeadline,
+            underlayTrial.nextDeadline, links.nextDeadline,
         ].lazy.compactMap(\.self).min()
     }
 
     private mutating func advance(_ moment: Moment) {
         func isDue(_ deadline: Instant?) -> Bool { deadline.map { $0 <= moment.now } ?? false }
         if isDue(reconciler.nextDeadline) { feedReconciler(.tick, moment) }
+        if isDue(links.nextDeadline) { reviewLinks(moment) }
         if isDue(pathMemory.nextDeadline) { storePaths(moment) }
         if isDue(prober.nextDeadline) { feedProber(.tick, moment) }
         if isDue(routeTrial.nextDeadline) { feedRouteTrial(.tick, moment) }
@@ -120,6 +131,8 @@ package struct Routing: Sendable {
     }
 
     // MARK: Queries
+
+    private var isAutomatic: Bool { goal?.input.configuration.isAutomatic == true }
 
     package var isTryingUnderlay: Bool { underlayTrial.isUnderWay }
 
@@ -171,6 +184,7 @@ package struct Routing: Sendable {
         if let framePort, let address = frames.loopbackAddress(of: node) {
             path.frameEndpoint = Endpoint(address: .v4(address), port: framePort)
         }
+        path.hasLinkProof = path.linkCandidate.map { links.isProven(node, $0, on: reconciler.underlay) } ?? false
         path.planned = planned[node]?.first { $0.subnet == peer.claim?.subnet }
         path.outcome = prober.outcome(for: node)
         return path
@@ -180,6 +194,7 @@ package struct Routing: Sendable {
 
     private mutating func updateGoal(_ moment: Moment) {
         guard mayGoalDiffer, !awaitsFrameSocket, let settings = moment.gossip.settings else { return }
+        if options.dataplane(settings, options.vtepMAC, nil).isAutomatic { reviewLinks(moment) }
         mayGoalDiffer = false
         let new = Goal(
             planInput(settings, moment), moment.gossip, options,
@@ -206,6 +221,23 @@ package struct Routing: Sendable {
             evidence: { peerPath(to: $0, moment).evidence })
         input.routeMTUs = prober.routeMTUs
         return input
+    }
+
+    private mutating func reviewLinks(_ moment: Moment) {
+        var candidates: [NodeID: LinkProofs.Candidate] = [:]
+        for node in moment.gossip.members.all.keys { candidates[node] = peerPath(to: node, moment)?.linkCandidate }
+        func answeredAt(_ node: NodeID) -> Instant? {
+            if case .proven(let time) = moment.gossip.path(to: node, at: moment.now)?.evidence { time } else { nil }
+        }
+        for effect in links.review(candidates, on: reconciler.underlay, answeredAt: answeredAt, at: moment.now) {
+            switch effect {
+            case .solicit(let node, let endpoint): ping(node, at: endpoint, moment)
+            case .check(let node): effects.append(.gossip(.doubtPath(node)))
+            case .learned:
+                pathMemory.planWrite(at: moment.now)
+                mayGoalDiffer = true
+            }
+        }
     }
 
     private func situation(_ gossip: Gossip) -> Reconciler.Situation {
@@ -257,7 +289,10 @@ package struct Routing: Sendable {
     private mutating func routeFrames(to node: NodeID, _ moment: Moment) {
         let path = peerPath(to: node, moment)
         let route = path?.frameRoute
-        if route == nil { pathMemory.remove(node) }
+        if route == nil {
+            pathMemory.remove(node)
+            links.remove(node)
+        }
         frames.setRoute(route, to: node)
         effects.append(.routeFrames(route, to: node))
         guard path?.carrier == .framed, framePort == nil, !awaitsFrameSocket else { return }
@@ -266,9 +301,8 @@ package struct Routing: Sendable {
     }
 
     private mutating func storePaths(_ moment: Moment) {
-        if let paths = pathMemory.takeUnsaved(moment.gossip.pathsToStore, at: moment.now) {
-            effects.append(.storePaths(paths))
-        }
+        let paths = StoredPaths(endpoints: moment.gossip.pathsToStore, neighbours: links.addressesToStore)
+        if let unsaved = pathMemory.takeUnsaved(paths, at: moment.now) { effects.append(.storePaths(unsaved)) }
     }
 
     /// Ends the leases of flannel's machines that have joined the cluster, and of subnets that its nodes have taken.

@@ -41,7 +41,10 @@ extension Routing {
 
     /// What an earlier instance has left on the disk and in the kernel.
     package struct Inheritance: Sendable {
-        package var paths: [NodeID: Endpoint] = [:]
+        package var paths = StoredPaths()
+        package var cleartextSubnets: Set<IPv4Block> = []
+        /// Who is on the underlay's link at the start.
+        package var link: LinkChange?
         package var flannelLeases: [FlannelLease] = []
         package var routeMTUs: [IPv4Block: UInt32] = [:]
         package var plainRoutes: [IPv4Block: PlainRouteState] = [:]
@@ -63,6 +66,8 @@ extension Routing {
         case pathEnd(PathEndQuery, PathEnd?, socket: ProbeSocketState)
         /// The result of `openFrameSocket`: its port on the loopback interface. Nil if it cannot be opened.
         case frameSocket(port: UInt16?)
+        /// Notifications of the kernel in their order, or the result of `readLink`.
+        case link([LinkChange])
         case probe(Probe, from: Endpoint)
         /// Gossip has arrived. Needed only while `isTryingUnderlay`.
         case heard(NodeID, from: Endpoint)
@@ -87,6 +92,7 @@ extension Routing {
         case readAttachment(keeping: AnyIPAddress?, destinations: Set<AnyIPAddress>)
         /// Find out whether the machine's interfaces need other rules, and answer with `rulesChanged` if they do.
         case checkInterfaces
+        case readLink(Underlay)
         case readPathEnd(PathEndQuery)
         /// Keep the probes' socket at `probeEndpoint`.
         case placeProbeSocket
@@ -96,7 +102,7 @@ extension Routing {
         case routeFrames(FrameRouter.Route?, to: NodeID)
         /// The path to this endpoint is lost, so its datagrams may need another source address.
         case forgetSource(for: Endpoint)
-        case storePaths([NodeID: Endpoint])
+        case storePaths(StoredPaths)
         case storeFlannelLeases([FlannelLease])
         case notify(Notice)
     }

@@ -33,6 +33,9 @@ package struct NetworkAttachment: Hashable, Sendable {
     /// The link-local IPv6 address of the underlay's interface.
     package var linkLocal: AnyIPAddress?
 
+    /// That of the underlay's interface. Nil if it has none.
+    package var hardwareAddress: MACAddress?
+
     /// Whether IPv4 has a default route, or a route to a seed.
     package var routesIPv4 = true
 
@@ -41,6 +44,13 @@ package struct NetworkAttachment: Hashable, Sendable {
 }
 
 extension NetworkAttachment {
+    /// A machine with one address.
+    package init(only underlay: Underlay) {
+        let address = Address(
+            underlay: underlay, hasCarrier: true, isTunnel: false, isStable: true, isAllowed: true, isSelectable: true)
+        self.init(underlay: underlay, addresses: [address])
+    }
+
     /// Reads this thread's namespace, and the routes to the destinations if there is a choice.
     package init(_ request: UnderlayRequest, destinations: Set<AnyIPAddress>) throws(UnderlaySelectionError) {
         let selector: UnderlaySelector
@@ -116,7 +126,9 @@ extension UnderlaySelector {
             underlay: chosen, addresses: [found[0]] + rest.filter { !$0.isTunnel } + rest.filter(\.isTunnel),
             linkLocal: addresses.filter {
                 $0.interfaceIndex == chosen.interfaceIndex && $0.address.v6?.isLinkLocal == true
-            }.map(\.address).min(), routesIPv4: defaultInterface != nil)
+            }.map(\.address).min(),
+            hardwareAddress: byIndex[chosen.interfaceIndex]?.mac.flatMap { $0.isUnicast ? $0 : nil },
+            routesIPv4: defaultInterface != nil)
     }
 
     /// Whether other machines may be behind the link, and not only containers, guests or an overlay.

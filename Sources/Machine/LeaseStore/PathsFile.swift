@@ -4,6 +4,8 @@ internal import POSIX
 
 /// The file `paths` beside the database: where peers were last reached, if not at the first endpoint in their records.
 /// One line for each peer: nodeID, address and port. Each path is proven again, so a lost file or line only costs time.
+///
+/// A line of nodeID, "link" and a hardware address names a neighbour whose record does not. Earlier releases skip it.
 package struct PathsFile: Sendable {
     private let path: String
 
@@ -11,8 +13,7 @@ package struct PathsFile: Sendable {
 
     package func read() -> [NodeID: Endpoint] {
         var paths: [NodeID: Endpoint] = [:]
-        for line in String(decoding: (try? Files.read(path)) ?? [], as: UTF8.self).split(separator: "\n") {
-            let words = line.split(separator: " ")
+        for words in lines {
             guard words.count >= 3, let nodeID = NodeID(hexadecimal: words[0]),
                 let address = try? AnyIPAddress(parsing: words[1]), let port = UInt16(words[2]), port != 0
             else { continue }
@@ -21,8 +22,24 @@ package struct PathsFile: Sendable {
         return paths
     }
 
-    package func write(_ paths: [NodeID: Endpoint]) throws {
-        let lines = paths.map { "\($0.key) \($0.value.address) \($0.value.port)\n" }
+    package func readNeighbours() -> [NodeID: MACAddress] {
+        var neighbours: [NodeID: MACAddress] = [:]
+        for words in lines where words.count >= 3 && words[1] == "link" {
+            guard let nodeID = NodeID(hexadecimal: words[0]) else { continue }
+            neighbours[nodeID] = try? MACAddress(parsing: words[2])
+        }
+        return neighbours
+    }
+
+    package func write(_ paths: [NodeID: Endpoint], neighbours: [NodeID: MACAddress] = [:]) throws {
+        let lines =
+            paths.map { "\($0.key) \($0.value.address) \($0.value.port)\n" }
+            + neighbours.map { "\($0.key) link \($0.value)\n" }
         try Files.write(Array(lines.sorted().joined().utf8), to: path)
+    }
+
+    private var lines: [[Substring]] {
+        let text = String(decoding: (try? Files.read(path)) ?? [], as: UTF8.self)
+        return text.split(separator: "\n").map { $0.split(separator: " ") }
     }
 }

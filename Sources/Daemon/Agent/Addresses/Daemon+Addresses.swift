@@ -69,6 +69,7 @@ extension Daemon {
         {
             feedGossip(.ledger(.linkLocal(address)))
         }
+        if let record = gossip.ledger?.own, record.link != own.link { feedGossip(.ledger(.link(own.link))) }
         if let record = gossip.ledger?.table[nodeID] { feedStoreKeeper(.published(record)) }
         joinGroups()
         let hasLostOne = (former?.endpoints.first ?? addresses.knownAs).map(own.endpoints.contains) == false

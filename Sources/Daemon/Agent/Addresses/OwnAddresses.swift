@@ -8,6 +8,7 @@ internal import Netlink
 struct OwnAddresses: Equatable, Sendable {
     /// For the node's record. The first is where peers send their containers' packets.
     let endpoints: [Endpoint]
+    let link: NodeLink
     /// For the table of paths.
     let local: [LocalAddress]
     /// Where the node searches for peers.
@@ -37,6 +38,12 @@ struct OwnAddresses: Equatable, Sendable {
         endpoints = ([first] + others).prefix(NodeRecord.mostEndpoints).map {
             Endpoint(address: $0, port: configuration.bindPort)
         }
+        let firstIPv6 = endpoints.first { $0.address.family == .v6 }?.address
+        link = NodeLink(
+            hardwareAddress: attachment.hardwareAddress,
+            hasIPv6Network: outer.contains {
+                $0.underlay.address == firstIPv6 && $0.underlay.interfaceIndex == underlay.interfaceIndex
+            })
         // A network that the operator has excluded ranks last, like another VPN.
         local = outer.map {
             LocalAddress(

@@ -14,6 +14,8 @@ final class KernelWatch: Sendable {
         var cancellation: NetlinkMonitor.Cancellation?
         /// Changed neighbours and forwarding entries that have not been compared with the plan yet.
         var entries: [NetlinkNotification] = []
+        /// Nil if some were lost.
+        var linkChanges: [LinkChange]? = []
     }
 
     /// More are not compared, and cause a reconciliation.
@@ -25,6 +27,7 @@ final class KernelWatch: Sendable {
     private let isFullReconcileQueued = Flag()
     private let isSelectionQueued = Flag()
     private let isComparisonQueued = Flag()
+    private let isLinkQueued = Flag()
 
     private final class Flag: Sendable {
         let isUp = Atomic<Bool>(false)
@@ -46,12 +49,13 @@ final class KernelWatch: Sendable {
     /// - Parameters:
     ///   - requester: the port of the socket that changes the entries.
     ///   - isEcho: whether changes of neighbours and forwarding entries agree with the plan.
+    ///   - linkChanged: called when `takeLinkChanges` has something.
     ///   - underlayMayMove: called when links, addresses or default routes have changed.
     ///   - entriesMayDiffer: called when the kernel may differ from the plan. True if another program's route may take
     ///     precedence over one of ours.
     func start(
         requester: UInt32, log: Logger, isEcho: @escaping @Sendable ([NetlinkNotification]) async -> Bool,
-        underlayMayMove: @escaping @Sendable () async -> Void,
+        linkChanged: @escaping @Sendable () async -> Void, underlayMayMove: @escaping @Sendable () async -> Void,
         entriesMayDiffer: @escaping @Sendable (Bool) async -> Void
     ) {
         Threads.start { [self] in
@@ -61,6 +65,7 @@ final class KernelWatch: Sendable {
                 state.withLock { ($0.gate, $0.cancellation) = (monitor.gate, monitor.cancellation) }
                 while let notifications = try monitor.next() {
                     let interest = state.withLock { $0.interest }
+                    if collectLinkChanges(notifications, interest) { Self.once(isLinkQueued, linkChanged) }
                     if notifications.contains(where: { Self.mayMoveUnderlay($0) && interest?.isOwn($0) != true }) {
                         Self.once(isSelectionQueued, underlayMayMove)
                     }
@@ -81,6 +86,26 @@ final class KernelWatch: Sendable {
                     "\(error); other programs' changes are found only by the audit every 30 s", id: "monitor-failed")
             }
         }
+    }
+
+    /// The changes since the last call, in their order. Nil if some were lost.
+    func takeLinkChanges() -> [LinkChange]? {
+        state.withLock { state in
+            defer { state.linkChanges = [] }
+            return state.linkChanges
+        }
+    }
+
+    /// - Returns: whether there were any.
+    private func collectLinkChanges(_ notifications: [NetlinkNotification], _ interest: KernelInterest?) -> Bool {
+        let changes = notifications.compactMap(LinkChange.init).filter { interest?.concerns($0) ?? true }
+        let isOverrun = notifications.contains(.overrun)
+        guard isOverrun || !changes.isEmpty else { return false }
+        state.withLock { state in
+            state.linkChanges? += changes
+            if isOverrun || state.linkChanges?.count ?? 0 > Self.mostEntries { state.linkChanges = nil }
+        }
+        return true
     }
 
     /// - Returns: false if there is no room.

@@ -27,6 +27,7 @@ extension Daemon {
         case .kernel(let effect): carryOut(effect)
         case .readAttachment(let kept, let destinations): readAttachment(keeping: kept, destinations: destinations)
         case .checkInterfaces: checkInterfaces()
+        case .readLink(let underlay): feedRouting(.link([LinkChange(reading: underlay)]))
         case .readPathEnd(let query): readPathEnd(query)
         case .placeProbeSocket: placeProbeSocket()
         case .sendProbe(let probe, let endpoint): probeSocket?.send(probe, to: endpoint)

@@ -59,8 +59,8 @@ actor Daemon {
         nodeID = gossip.nodeID
         storeKeeper = StoreKeeper(own: own, revocations: context.storedRevocations, absent: context.storedAbsences)
         routing = Routing(
-            context.routingOptions, attachment: attachment, inheriting: context.inheritance(),
-            seed: .random(in: .min ... .max))
+            context.routingOptions, attachment: attachment, inheriting: context.inheritance(over: attachment.underlay),
+            seed: .random(in: .min ... .max), at: clock.now)
         addresses = AddressState(attachment, context, knownAs: own.record?.record.endpoint)
         frames = FrameRelay(
             transport: context.transport, nodeID: gossip.nodeID, relays: context.firstRecord.relaysPackets)
@@ -116,6 +116,7 @@ actor Daemon {
         kernelWatch.start(
             requester: requester, log: log,
             isEcho: { [worker = context.dataplane] in await worker.isConfirmed(by: $0) },
+            linkChanged: { [weak self] in await self?.followLink() },
             underlayMayMove: { [weak self] in await self?.feedReconciler(.networkChanged) },
             entriesMayDiffer: { [weak self] mayBeInFront in
                 await self?.feedReconciler(.kernelChanged(mayBeInFront: mayBeInFront))
@@ -137,6 +138,10 @@ actor Daemon {
             .datagrams(admitted.map { IncomingDatagram(bytes: $0.bytes, source: $0.source, isAtDoor: $0.key == door) }))
         for datagram in admitted { noteKey(of: datagram) }
         arm()
+    }
+
+    private func followLink() {
+        feedRouting(.link(kernelWatch.takeLinkChanges() ?? [LinkChange(reading: routing.reconciler.underlay)]))
     }
 
     private func portUnreachable(_ endpoint: Endpoint) { feedGossip(.portUnreachable(endpoint)) }

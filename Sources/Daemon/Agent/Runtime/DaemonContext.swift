@@ -38,7 +38,7 @@ struct DaemonContext: Sendable {
     /// The revocations in the store at the start.
     let storedRevocations: Set<Revocation>
     let storedAbsences: Set<NodeID>
-    let storedPaths: [NodeID: Endpoint]
+    let storedPaths: StoredPaths
     /// Peers' records from the store whose signatures have not been verified since they were read.
     let unverified: [NodeID: RecordVersion]
 
@@ -64,10 +64,12 @@ struct DaemonContext: Sendable {
         return options
     }
 
-    /// Reads the kernel's routes.
-    func inheritance() -> Routing.Inheritance {
+    /// Reads the kernel's routes and neighbours.
+    func inheritance(over underlay: Underlay) -> Routing.Inheritance {
         var left = Routing.Inheritance()
         left.paths = storedPaths
+        left.cleartextSubnets = PathEnd.cleartextSubnets()
+        left.link = LinkChange(reading: underlay)
         left.flannelLeases = flannelLeases
         left.routeMTUs = PathEnd.routeMTUs()
         left.plainRoutes = PathEnd.plainRoutes()

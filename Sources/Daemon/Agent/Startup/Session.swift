@@ -5,6 +5,7 @@ internal import Gossip
 internal import LeaseLedger
 internal import LeaseStore
 internal import Logging
+internal import Routing
 
 /// State that survives a change of identity within one process.
 struct Session: Sendable {
@@ -62,6 +63,7 @@ extension Launcher {
         let hooks = configuration.hooks.map { HookRunner(directory: HookDirectory(path: $0), log: log) }
         let sharesPort = configuration.sharesPort && FirewallCommand.isAvailable
         let hiddenPort = sharesPort ? await session.worker.hiddenWireGuardPort(configuration, settings.settings) : nil
+        let pathsFile = PathsFile(besideDatabase: session.store.path)
         let context = DaemonContext(
             configuration: warningOfKeyFile(naming: session.keyFileCluster, in: clusterID), log: log,
             clusterID: clusterID, keyRing: keyRing, keySealing: keySealing,
@@ -84,7 +86,7 @@ extension Launcher {
             storedRevocations: Set(
                 session.state.revocations.filter { StoredRevocation.decode($0.encoded) != nil }.map(\.revocation)),
             storedAbsences: Set(session.state.peers.filter { $0.lastHeard != nil }.map(\.record.nodeID)),
-            storedPaths: PathsFile(besideDatabase: session.store.path).read(),
+            storedPaths: StoredPaths(endpoints: pathsFile.read(), neighbours: pathsFile.readNeighbours()),
             unverified: isKnown(session.state, clusterID)
                 ? Dictionary(
                     session.state.peers.map { ($0.record.nodeID, $0.record.version) }, uniquingKeysWith: { $1 }) : [:])
@@ -163,7 +165,9 @@ extension Launcher {
             backend: settings.tunnels(vtepMAC: vtepMAC).first ?? .alloc,
             software: String(Self.release.prefix(NodeRecord.longestSoftware)), claim: own.claim,
             pin: own.record?.record.pin, security: security)
-        record.endpoints = OwnAddresses(session.attachment, configuration, overlay: settings.pool.network).endpoints
+        let addresses = OwnAddresses(session.attachment, configuration, overlay: settings.pool.network)
+        record.endpoints = addresses.endpoints
+        record.link = addresses.link
         if configuration.wantsIPv6 { (record.hasIPv6, record.linkLocal) = (true, session.attachment.linkLocal) }
         record.isRelay = session.relay != nil
         (record.provesPaths, record.relaysPackets) = (true, configuration.relays)
@@ -192,7 +196,7 @@ extension Launcher {
         gossipConfiguration.verify = { signature, bytes, publicKey in
             NodeIdentity.verify(signature, of: bytes, by: publicKey, clusterID: clusterID)
         }
-        gossipConfiguration.storedPaths = context.storedPaths
+        gossipConfiguration.storedPaths = context.storedPaths.endpoints
         if let file = context.keyRing, let crypto = context.cryptography {
             gossipConfiguration.access = AccessKeeper(
                 identity: ledgerIdentity, name: configuration.name, crypto: crypto, stored: file.access,

@@ -5,6 +5,7 @@ internal import LeaseLedger
 internal import LeaseStore
 internal import Logging
 internal import POSIX
+internal import Routing
 internal import Synchronization
 
 /// Writes the store on its own thread. If the database is damaged, removed or replaced while the daemon runs, it opens
@@ -75,7 +76,9 @@ actor StoreWriter {
     func save(_ options: DataplaneOptions) { try? OptionsFile(besideDatabase: path).write(options) }
 
     /// If the disk refuses the paths, the next instance searches for them.
-    func save(_ paths: [NodeID: Endpoint]) { try? PathsFile(besideDatabase: path).write(paths) }
+    func save(_ paths: StoredPaths) {
+        try? PathsFile(besideDatabase: path).write(paths.endpoints, neighbours: paths.neighbours)
+    }
 
     func writePeers(_ peers: [StoredPeer], removing gone: [NodeID] = []) throws {
         for peer in peers { contents.peers[peer.record.nodeID] = peer }

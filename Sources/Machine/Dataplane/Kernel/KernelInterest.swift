@@ -14,9 +14,12 @@ package struct KernelInterest: Hashable, Sendable {
     private let peers: [AnyIPAddress]
     /// The addresses that plain routes take as their source once the machine has them.
     private var sources: [AnyIPAddress] = []
+    /// Whether it matters who is on the underlay's link.
+    private let watchesLink: Bool
 
     package init(_ input: PlanInput, devices: [BackendKind: Int32]) {
         underlay = input.underlay
+        watchesLink = input.configuration.isAutomatic
         networks = input.configuration.networks
         peers =
             input.configuration.usesPlainRoutes
@@ -35,7 +38,7 @@ package struct KernelInterest: Hashable, Sendable {
     package func gateRule(requester: UInt32) -> NotificationGate.Rule {
         // Routes outside the network matter if they may lead to peers.
         NotificationGate.Rule(
-            requester: requester, deviceIndex: neighbourDevices.count == 1 ? neighbourDevices[0] : nil,
+            requester: requester, deviceIndex: neighbourDevices.count == 1 && !watchesLink ? neighbourDevices[0] : nil,
             networks: peers.isEmpty ? networks : [])
     }
 
@@ -57,6 +60,11 @@ package struct KernelInterest: Hashable, Sendable {
                 || peers.contains { route.destination.contains($0) }
         case .setting(let index): isOurs(index) || index == Self.allInterfaces
         }
+    }
+
+    /// An underlay that is about to replace the present one is read as a whole.
+    package func concerns(_ change: LinkChange) -> Bool {
+        watchesLink && change.interfaceIndex == underlay.interfaceIndex
     }
 
     /// Whether the notification is about our own device or its addresses. These never change the underlay.

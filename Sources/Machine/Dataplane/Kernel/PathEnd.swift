@@ -11,6 +11,11 @@ package struct PathEnd: Sendable {
     /// The packets of all peers that came out of the tunnels.
     package private(set) var received: UInt64 = 0
 
+    package init(lacksRoute: Bool, received: UInt64) {
+        self.lacksRoute = lacksRoute
+        self.received = received
+    }
+
     /// - Parameters:
     ///   - subnet: the peer's. Nil if it holds none.
     ///   - source: an address of this machine from which the packets come.
@@ -41,6 +46,14 @@ package struct PathEnd: Sendable {
         return routes.reduce(into: [:]) { mtus, route in
             if let subnet = route.destination.v4 { mtus[subnet] = route.mtu }
         }
+    }
+
+    /// The subnets that feltd's routes reach without encryption, or are ready to. Only such routes have a gateway.
+    package static func cleartextSubnets() -> Set<IPv4Block> {
+        var socket = try? NetlinkSocket()
+        let routes = (try? socket?.routes(routeProtocol: DesiredState.routeProtocol)) ?? []
+        let bases = Set(routes.filter { $0.gateway != nil }.map(\.destination.base))
+        return Set(routes.filter { bases.contains($0.destination.base) }.compactMap(\.destination.v4))
     }
 
     /// What feltd's routes say of the plain route to each subnet: a route for probes takes the lane that is not in use.

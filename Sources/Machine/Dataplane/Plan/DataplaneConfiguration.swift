@@ -104,6 +104,11 @@ package struct DataplaneConfiguration: Hashable, Sendable {
         isAutomatic && peer.tunnels.contains { $0.kind == .automatic }
     }
 
+    /// - Parameter mark: that of a peer with --backend auto.
+    func allowsCleartext(with mark: BackendData) -> Bool {
+        !requiresEncryption && mark == .automatic(requiresEncryption: false)
+    }
+
     /// Whether probes decide between plain routes and a tunnel. They need an address in the overlay.
     package var triesPlainRoutes: Bool {
         ownSubnet != nil && settings.backend == .vxlan && (settings.directRouting || isAutomatic)

@@ -22,6 +22,9 @@ package struct NetworkPlan: Hashable, Sendable {
         /// The tunnel for IPv6 beside a plain route whose link carries only IPv4.
         var detour: Path?
 
+        /// Whether both nodes have --backend auto, and share a link.
+        package var isOnSameLink: Bool { pairing == .sameLink }
+
         /// The path of one family's packets. Nil if there is none.
         package func path(for family: IPFamily) -> Path? {
             (try? path.get()).flatMap { family == .v6 && $0.lane == .plain && $0.ipv6Gateway == nil ? detour : $0 }
@@ -77,6 +80,8 @@ package struct NetworkPlan: Hashable, Sendable {
     package var skipped: [SkippedPeer] {
         peers.compactMap { peer in
             guard case .failure(let reason) = peer.path else { return nil }
+            // Every neighbour begins like that, and the verdict on its path says when it lasts.
+            if case .unprovenLink = reason { return nil }
             return SkippedPeer(nodeID: peer.nodeID, subnet: peer.subnet, reason: reason)
         }
     }
@@ -135,6 +140,7 @@ package struct NetworkPlan: Hashable, Sendable {
 
     /// The reason if no tunnel is offered for the lease.
     private func unserved(_ lease: PeerLease) -> SkippedPeer.Reason {
+        if lease.pairing == .unproven { return .unprovenLink(lease.directAddress) }
         if lease.pairing == .encrypted { return .cannotEncrypt(isHere: !tunnels.contains(where: \.isEncrypted)) }
         return ingress.refusesCleartext ? .notEncrypted : .otherBackend(lease.backend)
     }
@@ -167,7 +173,7 @@ package struct NetworkPlan: Hashable, Sendable {
         var isDoubted = false
         for index in tunnels.indices.reversed() {
             let traits = tunnels[index].traits
-            guard traits.isEncrypted || lease.pairing != .encrypted else { continue }
+            guard traits.isEncrypted || lease.pairing.allowsCleartext else { continue }
             switch tunnels[index].reach(lease, from: underlay, evidence) {
             case .usable(let end) where isDoubted, .standby(let end) where isDoubted:
                 return peer.standby.append(path(to: end, traits, isStandby: true))

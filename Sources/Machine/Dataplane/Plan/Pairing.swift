@@ -1,4 +1,4 @@
-internal import Addressing
+package import Addressing
 internal import LeaseLedger
 internal import Netlink
 
@@ -10,26 +10,32 @@ enum Pairing: Hashable, Sendable {
     case sameLink
     /// An encrypted tunnel, or none.
     case encrypted
+    /// The same, because nothing shows that the peer is the machine with its address on this link.
+    case unproven
+
+    var allowsCleartext: Bool { self == .fixed || self == .sameLink }
 
     init(_ peer: PeerLease, _ configuration: DataplaneConfiguration, _ underlay: Underlay, _ evidence: KernelEvidence) {
         guard configuration.isAutomatic, let mark = peer.offer(.automatic) else {
             self = .fixed
             return
         }
-        let allowsCleartext = !configuration.requiresEncryption && mark == .automatic(requiresEncryption: false)
+        guard configuration.allowsCleartext(with: mark) else {
+            self = .encrypted
+            return
+        }
         let address = peer.directAddress
         let isOnLink =
             underlay.isPrivateNeighbour(address) && evidence.onLink.contains(address)
             && peer.underlayFamily ?? address.family == address.family
-        // Private addresses repeat, so behind NAT the peer must have answered at this one.
-        let isThere = peer.path.map { $0.kind == .direct } ?? (!peer.involvesNAT || peer.plainRoute != nil)
-        self = allowsCleartext && isOnLink && isThere ? .sameLink : .encrypted
+        let isElsewhere = peer.path.map { $0.kind != .direct } ?? false
+        self = !isOnLink || isElsewhere ? .encrypted : peer.hasLinkProof ? .sameLink : .unproven
     }
 }
 
 extension Underlay {
     /// Whether another machine of a private LAN may have the address. A provider's customers share 100.64.0.0/10.
-    func isPrivateNeighbour(_ other: AnyIPAddress) -> Bool {
+    package func isPrivateNeighbour(_ other: AnyIPAddress) -> Bool {
         other != address && [address, other].allSatisfy { $0.isPrivate && !$0.isShared } && lan.contains(other)
     }
 }

@@ -29,7 +29,7 @@ package struct PlanInput: Hashable, Sendable {
     ) {
         self.init(configuration, underlay: underlay, peers: flannel.filter { !$0.offers.isEmpty })
         members = peers.map { Ingress.Member(nodeID: $0.nodeID, addresses: [$0.publicIP], prefixes: $0.prefixes) }
-        let isBehindNAT = table[own]?.record.isBehindNAT == true
+        let ownRecord = table[own]?.record
         let held = Set(flannel.map(\.subnet))
         for signed in table.all where signed.nodeID != own && !table.isBanned(signed.nodeID) {
             let record = signed.record
@@ -49,22 +49,15 @@ package struct PlanInput: Hashable, Sendable {
                         }
                     }
                     if record.publicIP != lease.publicIP { lease.underlayFamily = record.publicIP.family }
-                    lease.involvesNAT = record.isBehindNAT || isBehindNAT
+                    lease.hasLinkProof = found.hasLinkProof
                     return lease
                 }
             peers += leases
             if leases.isEmpty, record.role == .departed || table.isForgotten(record.nodeID) { continue }
             // A newcomer sends nothing before its first claim.
             if record.role == .member, record.claim == nil { continue }
-            var addresses = record.publicIPs
-            if let address = record.address(in: .v6), !addresses.contains(address) { addresses.append(address) }
-            if let proven, proven.kind != .relayed, !addresses.contains(proven.endpoint.address) {
-                addresses.append(proven.endpoint.address)
-            }
+            var addresses = admittedAddresses(of: record, found, beside: ownRecord)
             if configuration.encryptsBeyondLink(to: record) {
-                // Cleartext from elsewhere is forged.
-                addresses = (addresses + record.endpoints.map(\.address).filter { !addresses.contains($0) })
-                    .filter(underlay.isPrivateNeighbour)
                 if addresses.isEmpty { continue }
                 // Without a subnet, a neighbour sends IPv6 from its own address.
                 if leases.isEmpty, let own = record.address(in: .v6), !addresses.contains(own) { addresses.append(own) }
@@ -74,6 +67,29 @@ package struct PlanInput: Hashable, Sendable {
         }
         members.sort { $0.nodeID < $1.nodeID }
         if let policy = table.policy { access = AccessPlan(policy, own: own, self) }
+    }
+
+    /// The addresses from which a member may send without encryption.
+    private func admittedAddresses(of peer: NodeRecord, _ found: PeerEvidence, beside own: NodeRecord?)
+        -> [AnyIPAddress]
+    {
+        var addresses = peer.publicIPs
+        if let address = peer.address(in: .v6), !addresses.contains(address) { addresses.append(address) }
+        if let proven = found.path, proven.kind != .relayed, !addresses.contains(proven.endpoint.address) {
+            addresses.append(proven.endpoint.address)
+        }
+        if configuration.encryptsBeyondLink(to: peer) {
+            guard found.hasLinkProof, peer.tunnels.contains(where: configuration.allowsCleartext) else { return [] }
+            // Cleartext from elsewhere is forged.
+            return (addresses + peer.endpoints.map(\.address).filter { !addresses.contains($0) })
+                .filter(underlay.isPrivateNeighbour)
+        }
+        // The peer is on another site, so here its address belongs to another machine.
+        let isElsewhere = found.path?.kind == .translated || found.path?.kind == .relayed
+        if isElsewhere, peer.isBehindNAT, !found.hasLinkProof, own?.canRoam(with: peer) == true {
+            addresses.removeAll(where: underlay.isPrivateNeighbour)
+        }
+        return addresses
     }
 
     package var ingress: Ingress { Ingress(configuration, members: members) }
@@ -101,8 +117,8 @@ package struct PeerLease: Hashable, Sendable {
     var ipv6: IPv6?
     /// Nil if probes have shown nothing.
     var plainRoute: PlainRouteState?
-    /// Whether the peer or this node is behind NAT.
-    var involvesNAT = false
+    /// See `PeerEvidence`.
+    var hasLinkProof = false
     /// Nil if it is that of `publicIP`.
     var underlayFamily: IPFamily?
     /// `NetworkPlan` sets it before it asks the tunnels.
@@ -146,8 +162,14 @@ package struct PeerEvidence: Hashable, Sendable {
     /// Nil if nothing is known but the address in the record.
     package var path: ProvenPath?
     package var isLive: Bool
+    /// Whether the peer is the machine that has its address on this machine's link.
+    package var hasLinkProof: Bool
 
-    package init(path: ProvenPath? = nil, isLive: Bool = true) { (self.path, self.isLive) = (path, isLive) }
+    package init(path: ProvenPath? = nil, isLive: Bool = true, hasLinkProof: Bool = false) {
+        self.path = path
+        self.isLive = isLive
+        self.hasLinkProof = hasLinkProof
+    }
 }
 
 /// A path over the underlay on which a peer has answered.
@@ -191,7 +213,7 @@ extension NodeRecord {
     }
 
     /// Where its VXLAN and plain routes end. A pair uses IPv6 if either underlay does.
-    fileprivate func address(seenFrom underlay: Underlay) -> AnyIPAddress {
+    package func address(seenFrom underlay: Underlay) -> AnyIPAddress {
         (underlay.address.family == .v6 ? address(in: .v6) : publicIPs.first { $0.family == .v4 }) ?? publicIP
     }
 }

@@ -30,6 +30,8 @@ package struct SkippedPeer: Hashable, Sendable, CustomStringConvertible {
         case notEncrypted
         /// With --backend auto. `isHere`: this machine's kernel lacks WireGuard, and not only the peer's.
         case cannotEncrypt(isHere: Bool)
+        /// With --backend auto, and without WireGuard.
+        case unprovenLink(AnyIPAddress)
     }
 
     package var description: String { "node \(nodeID.short), subnet \(subnet): \(reason)" }
@@ -56,6 +58,8 @@ extension SkippedPeer.Reason: CustomStringConvertible {
         case .sameMAC(let mac, let other): "its MAC address \(mac) is also that of node \(other.short)"
         case .sameKey(let other): "its WireGuard key is also that of node \(other.short)"
         case .notEncrypted: "it offers no encryption, which --require-encryption demands"
+        case .unprovenLink(let address):
+            "it has not answered at \(address) on this link, and without WireGuard only a neighbour gets packets"
         case .cannotEncrypt(let isHere):
             "packets for it must be encrypted, and \(isHere ? "this machine's" : "its") kernel lacks WireGuard"
         }

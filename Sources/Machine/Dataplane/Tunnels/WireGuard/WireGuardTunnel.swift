@@ -48,7 +48,7 @@ struct WireGuardTunnel: Tunnel {
         switch peer.pairing {
         // The peer may see the pair otherwise.
         case .sameLink: return peer.plainRoute == .blocked ? .doubted(end) : .standby(end)
-        case .encrypted: return .usable(end)
+        case .encrypted, .unproven: return .usable(end)
         case .fixed: return evidence.handshakes[offer.publicKey] == nil ? .untried(end) : .usable(end)
         }
     }

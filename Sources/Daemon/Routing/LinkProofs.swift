@@ -1,0 +1,152 @@
+internal import Addressing
+internal import Dataplane
+internal import LeaseLedger
+
+/// Knows which peers are on this machine's link. Only they get cleartext, and only theirs is accepted.
+///
+/// Private addresses repeat, so an address proves nothing. A peer is proven while the kernel resolves its address to its
+/// hardware address: the one in its record, or the one at which it has answered gossip. The second covers earlier
+/// releases, and repeaters and clouds that show another hardware address. The proof does not need the peer's feltd. It
+/// ends with the carrier, and when the address stops answering or belongs to another machine.
+struct LinkProofs: Sendable {
+    /// A peer whose address lies in this machine's private LAN.
+    struct Candidate: Hashable, Sendable {
+        var endpoint: Endpoint
+        /// The hardware address in its record.
+        var published: MACAddress?
+        var subnet: IPv4Block?
+        /// Whether gossip's path to it ends at this address, and is not lost.
+        var isGossipThere = false
+        /// Whether gossip has proven a path to another address.
+        var isElsewhere = false
+    }
+
+    enum Effect: Equatable {
+        /// Send the peer anything, so that the kernel resolves its address.
+        case solicit(NodeID, Endpoint)
+        /// Have gossip prove its path again.
+        case check(NodeID)
+        case learned
+    }
+
+    private struct Sighting: Equatable {
+        let address: MACAddress
+        let since: Instant
+    }
+
+    /// The attempts to prove one candidate.
+    private struct Attempt {
+        let candidate: Candidate
+        let sighting: Sighting?
+        var count = 0
+        var due: Instant
+    }
+
+    private(set) var nextDeadline: Instant?
+
+    private var learned: [NodeID: MACAddress]
+    /// The subnets to which an earlier instance has left an unencrypted route.
+    private var inherited: Set<IPv4Block>
+    private var interfaceIndex: Int32?
+    private var sightings: [AnyIPAddress: Sighting] = [:]
+    /// Stands for every neighbour of a link without hardware addresses.
+    private var wholeLink: Sighting?
+    private var watched: Set<AnyIPAddress> = []
+    private var attempts: [NodeID: Attempt] = [:]
+    private var budget = WorkBudget(burst: 64, interval: .milliseconds(10))
+
+    private static let noAddress = MACAddress(locallyAdministered: 0)
+    private static let firstPause = Duration.milliseconds(20)
+    private static let longestPause = Duration.seconds(30)
+
+    init(stored: [NodeID: MACAddress], inherited: Set<IPv4Block>) {
+        learned = stored
+        self.inherited = inherited
+    }
+
+    /// The hardware addresses that the records do not tell.
+    var addressesToStore: [NodeID: MACAddress] { learned.filter { $0.value != Self.noAddress } }
+
+    func isProven(_ node: NodeID, _ candidate: Candidate, on underlay: Underlay) -> Bool {
+        guard underlay.interfaceIndex == interfaceIndex, let seen = sighting(of: candidate)?.address else {
+            return false
+        }
+        return seen == candidate.published || seen == learned[node]
+    }
+
+    private func sighting(of candidate: Candidate) -> Sighting? { wholeLink ?? sightings[candidate.endpoint.address] }
+
+    mutating func remove(_ node: NodeID) { learned[node] = nil }
+
+    /// - Parameter change: of the underlay's interface.
+    /// - Returns: whether a proof may have begun or ended.
+    mutating func note(_ change: LinkChange, at now: Instant) -> Bool {
+        var mayDiffer = change.interfaceIndex != interfaceIndex
+        if mayDiffer, interfaceIndex != nil { forgetLink() }
+        interfaceIndex = change.interfaceIndex
+        switch change {
+        case .table(nil, _):
+            mayDiffer = mayDiffer || wholeLink == nil
+            wholeLink = wholeLink ?? Sighting(address: Self.noAddress, since: now)
+        case .table(let table?, _):
+            sightings = sightings.filter { watched.contains($0.key) || table[$0.key] != nil }
+            for (address, hardware) in table where see(address, at: hardware, now) { mayDiffer = true }
+        case .neighbour(let address, let hardware, _): if see(address, at: hardware, now) { mayDiffer = true }
+        // A peer that has been quiet keeps its proof.
+        case .expired(let address, _): if !watched.contains(address) { sightings[address] = nil }
+        case .carrierLost:
+            mayDiffer = mayDiffer || wholeLink != nil || !sightings.isEmpty
+            forgetLink()
+        }
+        return mayDiffer
+    }
+
+    /// - Returns: whether a candidate's address has changed hands.
+    private mutating func see(_ address: AnyIPAddress, at hardware: MACAddress?, _ now: Instant) -> Bool {
+        guard sightings[address]?.address != hardware else { return false }
+        sightings[address] = hardware.map { Sighting(address: $0, since: now) }
+        return watched.contains(address)
+    }
+
+    private mutating func forgetLink() {
+        sightings = [:]
+        wholeLink = nil
+        inherited = []
+        learned = addressesToStore
+    }
+
+    /// Learns from gossip's answers, and looks for the candidates that are not proven.
+    /// - Parameter answeredAt: when a peer last answered on gossip's path.
+    mutating func review(
+        _ candidates: [NodeID: Candidate], on underlay: Underlay, answeredAt: (NodeID) -> Instant?, at now: Instant
+    ) -> [Effect] {
+        var (effects, former) = ([Effect](), attempts)
+        watched = Set(candidates.values.map(\.endpoint.address))
+        attempts = [:]
+        for (node, candidate) in candidates.sorted(by: { $0.key < $1.key }) {
+            let wasTrusted = candidate.subnet.flatMap { inherited.remove($0) } != nil
+            guard !isProven(node, candidate, on: underlay) else { continue }
+            let seen = sighting(of: candidate)
+            // An answer from before the sighting may have come from another machine.
+            let hasAnswered = candidate.isGossipThere && seen.map { answeredAt(node) ?? .zero > $0.since } == true
+            let isUpgrade = wasTrusted && learned[node] == nil && (candidate.published == nil || wholeLink != nil)
+            if let seen, hasAnswered || isUpgrade {
+                learned[node] = seen.address
+                effects.append(.learned)
+            } else if candidate.isGossipThere || seen == nil && !candidate.isElsewhere {
+                var attempt = Attempt(candidate: candidate, sighting: seen, due: now)
+                if let last = former.removeValue(forKey: node), last.candidate == candidate, last.sighting == seen {
+                    attempt = last
+                }
+                if attempt.due <= now, budget.spend(at: now) {
+                    effects.append(seen == nil ? .solicit(node, candidate.endpoint) : .check(node))
+                    attempt.due = now + min(Self.firstPause * (1 << min(2 * attempt.count, 16)), Self.longestPause)
+                    attempt.count += 1
+                }
+                attempts[node] = attempt
+            }
+        }
+        nextDeadline = attempts.values.lazy.map(\.due).min().map { max($0, budget.nextStep) }
+        return effects
+    }
+}

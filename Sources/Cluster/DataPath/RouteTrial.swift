@@ -46,6 +46,10 @@ package struct RouteTrial: Sendable {
         case targets([NodeID: Target], initial: PlainRouteState)
         /// Test the route to one peer now, or to all.
         case retest(NodeID?)
+        /// Earlier probes say nothing of the route any more.
+        case restart(NodeID)
+        /// The peer's feltd is stopped, and its kernel uses this lane.
+        case follow(NodeID, IPv4Block, PlainRouteState)
         /// The path in use carries nothing, and an encrypted one is ready.
         case blocked(NodeID)
         /// The daemon has answered it already if it is a question.
@@ -98,6 +102,12 @@ package struct RouteTrial: Sendable {
             self.initial = initial
             follow(targets, now)
         case .retest(let node): for node in node.map({ [$0] }) ?? Array(peers.keys) { hasten(node, now) }
+        case .restart(let node):
+            peers[node]?.unanswered = 0
+            peers[node]?.due = now
+        case .follow(let node, let subnet, let new):
+            let former = states.updateValue(new, forKey: subnet) ?? initial
+            if former != new { effects.append(.changed(node, from: former, to: new)) }
         case .blocked(let node): if state(of: node) != .works { set(.blocked, for: node) }
         case .received(let probe) where probe.isAnswer: accept(probe, now)
         case .received(let probe):

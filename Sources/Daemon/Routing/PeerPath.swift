@@ -25,6 +25,8 @@ struct PeerPath {
     /// Nil if gossip does not know the peer as a member.
     var status: PathStatus?
     var liveness: Liveness?
+    /// Whether the peer counts as live only because it was when the last instance stopped.
+    var isAssumed = false
     /// Where WireGuard sends the peer's packets so that they travel in frames. Nil if there is no socket for that.
     var frameEndpoint: Endpoint?
     var hasLinkProof = false
@@ -127,14 +129,15 @@ struct PeerPath {
     }
 
     /// Nil unless the pair has a choice of lanes.
-    func laneTarget(in plan: NetworkPlan) -> RouteTrial.Target? {
-        guard plan.configuration.triesPlainRoutes, let subnet = probedSubnet, let plain = planned?.path(on: .plain)
-        else { return nil }
+    func laneTarget(in plan: NetworkPlan) -> LaneChooser.Target? {
+        guard plan.configuration.ownSubnet != nil, let planned, let subnet = probedSubnet else { return nil }
+        let plain = plan.configuration.triesPlainRoutes ? planned.path(on: .plain) : nil
+        guard plain != nil || planned.isOnSameLink else { return nil }
         var target = RouteTrial.Target(
             subnet: subnet, endpoint: Endpoint(address: .v4(subnet.base), port: peer.endpoint.port))
-        target.gateway = plain.address
+        target.gateway = plain?.address
         target.isLive = isLive
-        return target
+        return LaneChooser.Target(trial: target, needsProof: planned.isOnSameLink, isRunning: isLive && !isAssumed)
     }
 }
 

@@ -25,7 +25,7 @@ package struct Routing: Sendable {
     private var random: SplitMix64
     private var links: LinkProofs
     private var prober: Prober
-    private var routeTrial: RouteTrial
+    private var lanes: LaneChooser
     private var underlayTrial: UnderlayTrial
     private var pathMemory: PathMemory
     /// The same routes as in the router that the frames pass, so that it gives each peer the same address.
@@ -58,7 +58,7 @@ package struct Routing: Sendable {
         links = LinkProofs(stored: left.paths.neighbours, inherited: left.cleartextSubnets)
         if let link = left.link { _ = links.note(link, at: now) }
         prober = Prober(nodeID: nodeID, routeMTUs: left.routeMTUs, seed: random.next())
-        routeTrial = RouteTrial(nodeID: nodeID, states: left.plainRoutes, seed: random.next())
+        lanes = LaneChooser(nodeID: nodeID, states: left.plainRoutes, seed: random.next())
         underlayTrial = UnderlayTrial(nodeID: nodeID)
         pathMemory = PathMemory(stored: left.paths)
         frames = FrameRouter(nodeID: nodeID, relays: false)
@@ -90,6 +90,7 @@ package struct Routing: Sendable {
             awaitsFrameSocket = false
             mayGoalDiffer = true
         case .probe(let probe, let source): receive(probe, from: source, moment)
+        case .kernelAnswer(let probe, let answer): receive(answer, to: probe, moment)
         case .heard(let node, let source): feedUnderlayTrial(.heard(node, from: source), moment)
         case .namePort(let port):
             namePort = port
@@ -99,7 +100,7 @@ package struct Routing: Sendable {
             flannelLeasesChanged()
         case .testPaths:
             feedProber(.retest(nil), moment)
-            feedRouteTrial(.retest(nil), moment)
+            feedLanes(.retest(nil), moment)
         case .audit(let hasSilentFirewall): audit(hasSilentFirewall, moment)
         case .stop:
             isStopping = true
@@ -115,7 +116,7 @@ package struct Routing: Sendable {
     /// When `handle(.tick)` is due. Nil if nothing is pending.
     package var nextDeadline: Instant? {
         [
-            reconciler.nextDeadline, pathMemory.nextDeadline, prober.nextDeadline, routeTrial.nextDeadline,
+            reconciler.nextDeadline, pathMemory.nextDeadline, prober.nextDeadline, lanes.nextDeadline,
             underlayTrial.nextDeadline, links.nextDeadline,
         ].lazy.compactMap(\.self).min()
     }
@@ -126,7 +127,7 @@ package struct Routing: Sendable {
         if isDue(links.nextDeadline) { reviewLinks(moment) }
         if isDue(pathMemory.nextDeadline) { storePaths(moment) }
         if isDue(prober.nextDeadline) { feedProber(.tick, moment) }
-        if isDue(routeTrial.nextDeadline) { feedRouteTrial(.tick, moment) }
+        if isDue(lanes.nextDeadline) { feedLanes(.tick, moment) }
         if isDue(underlayTrial.nextDeadline) { feedUnderlayTrial(.tick, moment) }
     }
 
@@ -181,6 +182,7 @@ package struct Routing: Sendable {
         var path = PeerPath(own: gossip.ledger?.own ?? options.firstRecord, peer: peer, underlay: reconciler.underlay)
         path.status = gossip.path(to: node, at: moment.now)
         path.liveness = gossip.members[node]?.liveness
+        path.isAssumed = gossip.isAssumed(node)
         if let framePort, let address = frames.loopbackAddress(of: node) {
             path.frameEndpoint = Endpoint(address: .v4(address), port: framePort)
         }
@@ -217,7 +219,7 @@ package struct Routing: Sendable {
         if ledger?.own.isBehindNAT == true { configuration.wireGuard?.keepalive = 25 }
         var input = PlanInput(
             configuration, underlay: reconciler.underlay, table: table, own: own.nodeID,
-            flannel: flannel.leases.map { PeerLease($0, settings) }, plainRoutes: routeTrial.states,
+            flannel: flannel.leases.map { PeerLease($0, settings) }, plainRoutes: lanes.states,
             evidence: { peerPath(to: $0, moment).evidence })
         input.routeMTUs = prober.routeMTUs
         return input
@@ -433,7 +435,7 @@ package struct Routing: Sendable {
             case .ask(let node): askForReport(node, moment)
             case .doubt(let node):
                 effects.append(.gossip(.doubtPath(node)))
-                feedRouteTrial(.retest(node), moment)
+                feedLanes(.retest(node), moment)
             case .changed(let node):
                 effects.append(.notify(.tested(node)))
                 encryptIfBlocked(node, moment)
@@ -448,8 +450,8 @@ package struct Routing: Sendable {
         guard let plan = reconciler.report?.plan else { return }
         var paths: [NodeID: PeerPath] = [:]
         for node in planned.keys { paths[node] = peerPath(to: node, moment) }
-        let lanes = paths.compactMapValues { $0.laneTarget(in: plan) }
-        feedRouteTrial(.targets(lanes, initial: plan.configuration.firstPlainRouteState), moment)
+        let neighbours = paths.compactMapValues { $0.laneTarget(in: plan) }
+        feedLanes(.targets(neighbours, initial: plan.configuration.firstPlainRouteState), moment)
         let targets = paths.compactMapValues { $0.probeTarget(in: plan) }
         feedProber(.targets(targets, routed: Set(plan.peers.map(\.subnet))), moment)
     }
@@ -462,27 +464,21 @@ package struct Routing: Sendable {
             // Answers go only to members.
             let isInSubnet = record.claimants.contains { $0.claim.subnet.contains(address) }
             guard isInSubnet || record.publicIPs.contains(source.address) else { return }
-            send(probe.answer(by: moment.gossip.nodeID), to: probe.sender, at: source)
         }
-        if probe.lane == nil { feedProber(.received(probe), moment) } else { feedRouteTrial(.received(probe), moment) }
-    }
-
-    /// Drops a probe whose lane has no route yet: it would take the other one.
-    private mutating func send(_ probe: Probe, to node: NodeID, at endpoint: Endpoint) {
-        if let lane = probe.lane {
-            let peer = planned[node]?.first { $0.subnet.base == endpoint.address.v4 }
-            guard peer?.path(on: lane) != nil, reconciler.report?.failures.isEmpty == true else { return }
-        }
-        effects.append(.sendProbe(probe, to: endpoint))
+        guard probe.lane == nil else { return feedLanes(.received(probe, from: source), moment) }
+        if !probe.isAnswer { effects.append(.sendProbe(probe.answer(by: moment.gossip.nodeID), to: source)) }
+        feedProber(.received(probe), moment)
     }
 
     // MARK: Lanes
 
-    private mutating func feedRouteTrial(_ input: RouteTrial.Input, _ moment: Moment) {
+    private mutating func feedLanes(_ input: LaneChooser.Input, _ moment: Moment) {
         guard !isStopping else { return }
-        for effect in routeTrial.handle(input, at: moment.now) {
+        for effect in lanes.handle(input, at: moment.now) {
             switch effect {
-            case .send(let probe, let node, let endpoint): send(probe, to: node, at: endpoint)
+            case .send(let probe, let node, let endpoint):
+                if hasRoute(on: probe.lane, to: node, at: endpoint) { effects.append(.sendProbe(probe, to: endpoint)) }
+            case .sendToKernel(let probe): send(probe)
             case .changed(let node, let former, let state):
                 if !state.isInUse || !former.isInUse { effects.append(.notify(.laneChanged(node, state))) }
                 mayGoalDiffer = true
@@ -490,12 +486,49 @@ package struct Routing: Sendable {
         }
     }
 
+    /// A probe whose lane has no route yet would take the other one.
+    private func hasRoute(on lane: Lane?, to node: NodeID, at endpoint: Endpoint) -> Bool {
+        guard let peer = planned[node]?.first(where: { $0.subnet.contains(endpoint.address) }) else { return false }
+        return lane.map { peer.path(on: $0) != nil && reconciler.report?.failures.isEmpty == true } ?? true
+    }
+
+    private mutating func send(_ probe: KernelProbe) {
+        guard let report = reconciler.report, let source = report.plan?.configuration.ownSubnet?.base,
+            hasRoute(on: probe.lane, to: probe.node, at: probe.destination)
+        else { return }
+        guard probe.kind == .encryptedRoute else {
+            return effects.append(.sendKernelProbe(probe, from: source, through: nil))
+        }
+        guard let device = report.devices[.wireGuard], hasEncryptedStandby(probe.node) else { return }
+        effects.append(.sendKernelProbe(probe, from: source, through: device))
+    }
+
+    private mutating func receive(_ answer: KernelAnswer, to probe: KernelProbe, _ moment: Moment) {
+        guard let peer = moment.gossip.ledger?.table[probe.node]?.record, let devices = reconciler.report?.devices
+        else {
+            return
+        }
+        // A router between the two answers, too.
+        if let source = answer.source, peer.claim?.subnet.contains(source) != true,
+            !peer.endpoints.contains(where: { $0.address == .v4(source) })
+        {
+            return
+        }
+        let lane: PlainRouteState? = answer.interfaceIndex.flatMap { index in
+            if index == reconciler.underlay.interfaceIndex { return .works }
+            return index == devices[.wireGuard] ? .blocked : devices.values.contains(index) ? .unproven : nil
+        }
+        feedLanes(.answered(probe, lane: lane), moment)
+    }
+
+    private func hasEncryptedStandby(_ node: NodeID) -> Bool {
+        planned[node]?.contains { $0.standby.contains(where: \.isEncrypted) } == true
+    }
+
     /// The peer may not see the pair as one link, as with another netmask, or a firewall admits only gossip's port.
     private mutating func encryptIfBlocked(_ node: NodeID, _ moment: Moment) {
-        guard case .blocked = prober.outcome(for: node),
-            planned[node]?.contains(where: { $0.standby.contains(where: \.isEncrypted) }) == true
-        else { return }
-        feedRouteTrial(.blocked(node), moment)
+        guard case .blocked = prober.outcome(for: node), hasEncryptedStandby(node) else { return }
+        feedLanes(.blocked(node), moment)
     }
 
     // MARK: Reports of a path's ends

@@ -69,6 +69,7 @@ extension Routing {
         /// Notifications of the kernel in their order, or the result of `readLink`.
         case link([LinkChange])
         case probe(Probe, from: Endpoint)
+        case kernelAnswer(KernelProbe, KernelAnswer)
         /// Gossip has arrived. Needed only while `isTryingUnderlay`.
         case heard(NodeID, from: Endpoint)
         /// This machine answers for containers' names at this port from now on.
@@ -97,6 +98,8 @@ extension Routing {
         /// Keep the probes' socket at `probeEndpoint`.
         case placeProbeSocket
         case sendProbe(Probe, to: Endpoint)
+        /// `through`: the interface that the packet must leave by. Nil if the routes decide.
+        case sendKernelProbe(KernelProbe, from: IPv4Address, through: Int32?)
         case openFrameSocket
         /// Nil if the node is no longer a member.
         case routeFrames(FrameRouter.Route?, to: NodeID)
@@ -136,6 +139,18 @@ extension Routing {
         package var devices: [String] = []
         /// Whether this machine's address in the overlay may have come or gone without a reconciliation.
         package var mayLackAddress = false
+    }
+
+    /// The ICMP error that a `KernelProbe` was to cause. Old kernels do not tell everything.
+    package struct KernelAnswer: Sendable {
+        let source: IPv4Address?
+        /// Where it arrived.
+        let interfaceIndex: Int32?
+
+        package init(source: IPv4Address?, interfaceIndex: Int32?) {
+            self.source = source
+            self.interfaceIndex = interfaceIndex
+        }
     }
 
     package enum ProbeSocketState: Sendable {

@@ -31,6 +31,8 @@ package struct FeltdConfiguration: Sendable {
     /// not.
     package var relayPorts: ClosedRange<UInt16>?
     package var relays = true
+    /// False with --no-plain-routes.
+    package var usesPlainRoutes = true
     package var device: String?
     package var mtu: UInt32?
     /// VXLAN's group policy extension. All nodes should agree on it.
@@ -190,6 +192,11 @@ extension FeltdConfiguration {
             throw ConfigurationError(
                 chosen[.requireEncryption]?.input ?? Setting.requireEncryption.flag,
                 "contradicts --backend alloc, which makes no tunnels; leave one out")
+        }
+        if !usesPlainRoutes, settings.backend == .hostGateway || settings.directRouting {
+            throw ConfigurationError(
+                chosen["no-plain-routes"]?.input ?? "--no-plain-routes",
+                "contradicts \(settings.directRouting ? "--direct-routing" : "--backend host-gw"); leave one out")
         }
         if discovers, !allowsMulticast {
             throw ConfigurationError(

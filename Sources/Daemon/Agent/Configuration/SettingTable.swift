@@ -62,6 +62,9 @@ extension Setting {
         Row(.requireEncryption, .flag, "Offer WireGuard, and send nothing to peers that do not.") {
             $0.requiresEncryption = try $1.flag()
         },
+        Row("no-plain-routes", .flag, "With --backend auto, keep VXLAN between machines on one link.") {
+            $0.usesPlainRoutes = try !$1.flag()
+        },
         Row("no-relay", .flag, "Do not pass encrypted packets on between machines that cannot reach each other.") {
             $0.relays = try !$1.flag()
         },

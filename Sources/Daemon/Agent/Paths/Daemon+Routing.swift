@@ -31,6 +31,11 @@ extension Daemon {
         case .readPathEnd(let query): readPathEnd(query)
         case .placeProbeSocket: placeProbeSocket()
         case .sendProbe(let probe, let endpoint): probeSocket?.send(probe, to: endpoint)
+        case .sendKernelProbe(let probe, let source, let device):
+            guard let socket = KernelProbeSocket(sending: probe, from: source, through: device) else { return }
+            Task { [weak self] in
+                if let answer = await socket.answer() { await self?.feedRouting(.kernelAnswer(probe, answer)) }
+            }
         case .openFrameSocket: feedRouting(.frameSocket(port: frames.openLoopback()))
         case .routeFrames(let route, let node):
             frames.setRoute(route, to: node, devicePort: gossip.settings.flatMap(context.wireGuard(in:))?.port)

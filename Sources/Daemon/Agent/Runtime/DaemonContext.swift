@@ -140,6 +140,7 @@ extension FeltdConfiguration {
         (options.learning, options.gbp, options.udpChecksum) = (learning, gbp, udpChecksum)
         if requiresEncryption || request.backend == .wireGuard { options.requiresEncryption = requiresEncryption }
         if request.backend != nil, !request.isAutomatic { options.namesBackend = true }
+        if !usesPlainRoutes { options.declinesPlainRoutes = true }
         return options
     }
 }

@@ -1,4 +1,5 @@
 package import Addressing
+internal import DataPath
 internal import LeaseLedger
 
 /// The packets by which `leasectl ping` and doctor test the way to a container. They pass without an allow rule, since
@@ -196,6 +197,11 @@ package struct AccessRules: Hashable, Sendable {
             guard way == .from else {
                 rules.append("\(icmp) type echo-reply accept")
                 continue
+            }
+            if let address = own.v4?.trialAddress, ingress.acceptsPlainRoutes {
+                // A `KernelProbe` goes no further than to this machine.
+                let trial = "\(here) \(address) ip ttl 1 fib daddr type != local"
+                rules += ["tcp", "udp"].map { "\(trial) \($0) dport \(KernelProbe.port) accept" }
             }
             let (echo, datagram) = (TestTraffic.echoText, TestTraffic.datagramText)
             let length = 28 + Int(own.family.extraHeader) + echo.count

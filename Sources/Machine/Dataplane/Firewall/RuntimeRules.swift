@@ -1,4 +1,5 @@
 package import Addressing
+internal import DataPath
 
 /// The rules that other firewalls on the machine need so that peers can reach its containers.
 ///
@@ -164,7 +165,10 @@ package struct RuntimeRules: Hashable, Sendable {
             let own = ports.map { "--dport \($0)" } + ports.prefix(1).map { "--sport \($0)" }
             let outer = plain(opensUnderlay ? [underlay] : []).flatMap { name in own.map { "-o \(name) \(udp) \($0)" } }
             // doctor's test packets, which it would take for containers' packets that are dropped.
-            let tests = ["-d \(network) \(udp) --dport 33434"]
+            var tests = ["-d \(network) \(udp) --dport 33434"]
+            if usesPlainRoutes, network.family == .v4 {
+                tests.append("-d \(network) -p tcp -m tcp --dport \(KernelProbe.port)")
+            }
             rules += (outer + paths("-o") + tests + queries).map { rule("OUTPUT", $0) }
             rules += plain(interfaces.alternatives).flatMap { name in
                 pathPorts.map { rule("OUTPUT", "-o \(name) \(udp) --sport \($0)", isLast: true) }

@@ -27,6 +27,8 @@ package struct DataplaneConfiguration: Hashable, Sendable {
     package var requiresEncryption = false
     /// --backend auto. See `Pairing`.
     package var isAutomatic = false
+    /// --no-plain-routes.
+    package var declinesPlainRoutes = false
     /// Nil for an observer, and as long as the node holds no subnet.
     package var ownSubnet: IPv4Block?
     /// The machines that flannel's leases name, by subnet. They identify flannel's plain routes.
@@ -111,7 +113,8 @@ package struct DataplaneConfiguration: Hashable, Sendable {
 
     /// Whether probes decide between plain routes and a tunnel. They need an address in the overlay.
     package var triesPlainRoutes: Bool {
-        ownSubnet != nil && settings.backend == .vxlan && (settings.directRouting || isAutomatic)
+        ownSubnet != nil && settings.backend == .vxlan
+            && (settings.directRouting || isAutomatic && !declinesPlainRoutes)
     }
 
     /// --direct-routing says that plain routes work, until probes say otherwise.

@@ -16,6 +16,8 @@ package struct DataplaneOptions: Codable, Hashable, Sendable {
     package var requiresEncryption: Bool?
     /// True if the operator has named a backend other than auto.
     package var namesBackend: Bool?
+    /// True with --no-plain-routes.
+    package var declinesPlainRoutes: Bool?
 
     package init() {}
 
@@ -65,5 +67,6 @@ extension DataplaneConfiguration {
         (learning, gbp, udpChecksum) = (options.learning, options.gbp, options.udpChecksum)
         requiresEncryption = options.requiresEncryption == true
         isAutomatic = options.isAutomatic(in: settings)
+        declinesPlainRoutes = options.declinesPlainRoutes == true
     }
 }

@@ -48,6 +48,8 @@ package struct PlanInput: Hashable, Sendable {
                             PeerLease.IPv6(subnet: $0, address: record.address(in: .v6), linkLocal: record.linkLocal)
                         }
                     }
+                    lease.ipv6?.sharesNetwork = ownRecord?.sharesIPv6Network(with: record)
+                    lease.declinesPlainRoutes = record.link?.declinesPlainRoutes == true
                     if record.publicIP != lease.publicIP { lease.underlayFamily = record.publicIP.family }
                     lease.hasLinkProof = found.hasLinkProof
                     return lease
@@ -102,6 +104,8 @@ package struct PeerLease: Hashable, Sendable {
         /// The machine's own addresses.
         var address: AnyIPAddress?
         var linkLocal: AnyIPAddress?
+        /// Whether both records put their machines into one IPv6 network. Nil if the peer's release is older.
+        var sharesNetwork: Bool?
     }
 
     package var nodeID: NodeID
@@ -117,6 +121,7 @@ package struct PeerLease: Hashable, Sendable {
     var ipv6: IPv6?
     /// Nil if probes have shown nothing.
     var plainRoute: PlainRouteState?
+    var declinesPlainRoutes = false
     /// See `PeerEvidence`.
     var hasLinkProof = false
     /// Nil if it is that of `publicIP`.
@@ -210,6 +215,15 @@ extension NodeRecord {
     /// The node's first address of a family.
     package func address(in family: IPFamily) -> AnyIPAddress? {
         publicIPs.first { $0.family == family } ?? endpoints.first { $0.address.family == family }?.address
+    }
+
+    /// The same at both ends of a pair. Nil if a record does not say.
+    fileprivate func sharesIPv6Network(with peer: NodeRecord) -> Bool? {
+        guard let link, let theirs = peer.link else { return nil }
+        guard link.hasIPv6Network, theirs.hasIPv6Network, linkLocal != nil, peer.linkLocal != nil,
+            let own = address(in: .v6), let other = peer.address(in: .v6)
+        else { return false }
+        return AnyIPBlock(containing: own, prefixLength: 64)?.contains(other) == true
     }
 
     /// Where its VXLAN and plain routes end. A pair uses IPv6 if either underlay does.

@@ -16,7 +16,7 @@ struct PlainRoutes: Tunnel {
 
     init?(_ configuration: DataplaneConfiguration) {
         self.configuration = configuration
-        guard servesAllPeers || configuration.isAutomatic else { return nil }
+        guard servesAllPeers || configuration.isAutomatic && !configuration.declinesPlainRoutes else { return nil }
     }
 
     private var servesAllPeers: Bool {
@@ -24,7 +24,8 @@ struct PlainRoutes: Tunnel {
     }
 
     func reach(_ peer: PeerLease, from underlay: Underlay, _ evidence: KernelEvidence) -> Reach {
-        guard servesAllPeers || peer.pairing == .sameLink && configuration.triesPlainRoutes else { return .notOffered }
+        let isChosen = peer.pairing == .sameLink && configuration.triesPlainRoutes && !peer.declinesPlainRoutes
+        guard servesAllPeers || isChosen else { return .notOffered }
         guard let offer = peer.offer(settings.backend) else { return .notOffered }
         let address = peer.directAddress
         guard address != underlay.address else { return .unusable(.ownAddress(address)) }
@@ -33,7 +34,8 @@ struct PlainRoutes: Tunnel {
         var end = RemoteEnd(offer: offer, address: address, proof: peer.directPath)
         // Probes test only IPv4, so IPv6 leaves a tunnel only where the link has an IPv6 network. A link-local address
         // outlasts that network's prefix.
-        if configuration.lacksCommonDevice || peer.ipv6?.address.map(evidence.onLink.contains) == true {
+        let sharesNetwork = peer.ipv6?.sharesNetwork ?? peer.ipv6?.address.map(evidence.onLink.contains)
+        if configuration.lacksCommonDevice || sharesNetwork == true {
             end.ipv6Gateway = address.family == .v6 ? address : peer.ipv6?.linkLocal
         }
         return switch configuration.triesPlainRoutes ? peer.plainRoute ?? configuration.firstPlainRouteState : .works {
@@ -55,6 +57,10 @@ struct PlainRoutes: Tunnel {
                 }
             }
             state.routes.append(route)
+            if path.isStandby, configuration.isAutomatic, let subnet = prefix.v4 {
+                route.destination = AnyIPBlock(only: .v4(subnet.trialAddress))
+                state.routes.append(route)
+            }
         }
     }
 

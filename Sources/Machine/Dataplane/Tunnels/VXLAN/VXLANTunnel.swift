@@ -97,6 +97,15 @@ struct VXLANTunnel: Tunnel {
             }
             state.routes.append(plan.route(to: prefix, on: path, via: gateway, device: device))
         }
+        guard local == nil, configuration.isAutomatic, configuration.triesPlainRoutes, let own = configuration.ownSubnet
+        else { return }
+        // The kernel answers a neighbour's `KernelProbe` only if it has a route, and there may be no bridge yet.
+        var route = Route(
+            to: AnyIPBlock(only: .v4(own.trialAddress)), via: nil, interfaceIndex: device,
+            routeProtocol: DesiredState.routeProtocol)
+        route.scope = Route.linkScope
+        route.typeOfService = Lane.plain.typeOfService
+        state.routes.append(route)
     }
 }
 

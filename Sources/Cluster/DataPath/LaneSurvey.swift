@@ -1,0 +1,73 @@
+package import Addressing
+package import LeaseLedger
+
+/// Finds the lane that a neighbour's kernel uses while its feltd is stopped, so that this node can take the same.
+///
+/// The neighbour refuses a packet for its closed port, and the refusal arrives on its lane. A strict reverse path filter
+/// drops it if that is the plain route and this node uses a tunnel. Then only the marked packet is answered.
+package struct LaneSurvey: Sendable {
+    package enum Input: Sendable {
+        /// The neighbours whose feltd is not known to run.
+        case targets([NodeID: RouteTrial.Target])
+        /// `lane`: the state that belongs to the interface on which the answer arrived.
+        case answered(KernelProbe, lane: PlainRouteState)
+        case tick
+    }
+
+    package enum Effect: Hashable, Sendable {
+        case send(KernelProbe)
+        case found(NodeID, IPv4Block, PlainRouteState)
+    }
+
+    private struct Peer {
+        let target: RouteTrial.Target
+        /// Nil once the lane is known.
+        var due: Instant?
+        var rounds = 0
+        /// The rounds in which the marked packet was answered.
+        var plainAnswers = 0
+    }
+
+    package private(set) var nextDeadline: Instant?
+
+    private var peers: [NodeID: Peer] = [:]
+    private var budget = WorkBudget(burst: 8, interval: .milliseconds(100))
+
+    private static let pause = Duration.milliseconds(700)
+    private static let longestPause = Duration.seconds(30)
+
+    package init() {}
+
+    package mutating func handle(_ input: Input, at now: Instant) -> [Effect] {
+        var effects: [Effect] = []
+        switch input {
+        case .targets(let targets):
+            peers = peers.filter { targets[$0.key] == $0.value.target }
+            for (node, target) in targets where peers[node] == nil { peers[node] = Peer(target: target, due: now) }
+        case .answered(let probe, _) where probe.kind == .plainRoute: peers[probe.node]?.plainAnswers += 1
+        case .answered(let probe, let lane): effects = finish(probe.node, with: lane)
+        case .tick:
+            let due = peers.filter { $0.value.due.map { $0 <= now } == true }.keys.sorted()
+            for node in due where budget.spend(at: now) { effects += advance(node, now) }
+        }
+        nextDeadline = peers.values.lazy.compactMap(\.due).min().map { max($0, budget.nextStep) }
+        return effects
+    }
+
+    private mutating func advance(_ node: NodeID, _ now: Instant) -> [Effect] {
+        guard let peer = peers[node] else { return [] }
+        guard peer.plainAnswers < 2 else { return finish(node, with: .works) }
+        peers[node]?.due = now + min(Self.pause * (1 << min(max(0, peer.rounds - 2), 8)), Self.longestPause)
+        peers[node]?.rounds += 1
+        // The marked packet comes last, because the peer's kernel limits its errors.
+        return [KernelProbe.Kind.usualRoute, .encryptedRoute, .plainRoute].map {
+            .send(KernelProbe(node: node, kind: $0, destination: peer.target.endpoint))
+        }
+    }
+
+    private mutating func finish(_ node: NodeID, with lane: PlainRouteState) -> [Effect] {
+        guard let peer = peers[node], peer.due != nil else { return [] }
+        peers[node]?.due = nil
+        return [.found(node, peer.target.subnet, lane)]
+    }
+}

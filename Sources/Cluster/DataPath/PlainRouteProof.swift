@@ -1,0 +1,105 @@
+package import Addressing
+package import LeaseLedger
+
+/// Finds out whether the plain route to a peer carries packets like the containers'.
+///
+/// `RouteTrial`'s probes use Felt's port and the machines' own addresses. A firewall may pass only those, and a wifi
+/// repeater forwards only to addresses that have sent something. So this sends TCP and UDP to another port, at an
+/// address that is silent. It proves one direction. A node without this proof neither sends nor answers `RouteTrial`'s
+/// probes on the plain route, so the pair uses that only while both have it.
+package struct PlainRouteProof: Sendable {
+    package enum Input: Sendable {
+        case targets([NodeID: RouteTrial.Target])
+        /// Test the route to one peer now, or to all.
+        case retest(NodeID?)
+        case answered(KernelProbe)
+        case tick
+    }
+
+    package enum Effect: Hashable, Sendable {
+        case send(KernelProbe)
+        case changed(NodeID)
+    }
+
+    private struct Peer {
+        let target: RouteTrial.Target
+        var due: Instant
+        var sentAt: Instant?
+        var verdict: Bool?
+        /// What has not been answered in the present test. Empty between two tests.
+        var missing: [KernelProbe.Kind] = []
+        /// The attempts since the last test that passed.
+        var attempts = 0
+    }
+
+    package private(set) var nextDeadline: Instant?
+
+    private var peers: [NodeID: Peer] = [:]
+    private var budget = WorkBudget(burst: 16, interval: .milliseconds(25))
+    private var effects: [Effect] = []
+
+    private static let pause = Duration.milliseconds(600)
+    /// Enough that a lossy link is rarely taken for a filter.
+    private static let mostAttempts = 8
+
+    package init() {}
+
+    /// Nil until the first test has ended.
+    package func verdict(for node: NodeID) -> Bool? { peers[node]?.verdict }
+
+    package mutating func handle(_ input: Input, at now: Instant) -> [Effect] {
+        if let due = nextDeadline { budget.noteDelay(now - due, at: now) }
+        switch input {
+        case .targets(let targets):
+            peers = peers.filter { targets[$0.key] == $0.value.target }
+            for (node, target) in targets where peers[node] == nil { peers[node] = Peer(target: target, due: now) }
+        case .retest(let node): for node in node.map({ [$0] }) ?? Array(peers.keys) { hasten(node, now) }
+        case .answered(let probe): accept(probe, now)
+        case .tick:
+            let due = peers.filter { $0.value.due <= now }.map { ($0.value.due, $0.key) }.sorted { $0 < $1 }
+            for (_, node) in due where budget.spend(at: now) { attempt(node, now) }
+        }
+        nextDeadline = peers.values.lazy.map(\.due).min().map { max($0, budget.nextStep) }
+        defer { effects = [] }
+        return effects
+    }
+
+    /// Between two tests. A kernel sends one machine one ICMP error a second, after a burst of six.
+    private var interval: Duration { .seconds(max(5, 2 * peers.count)) }
+
+    private mutating func hasten(_ node: NodeID, _ now: Instant) {
+        guard let peer = peers[node] else { return }
+        let rest =
+            peer.attempts == 0 ? Duration.seconds(2) : peer.attempts < Self.mostAttempts ? Self.pause : .seconds(1)
+        peers[node]?.due = min(peer.due, max(now, peer.sentAt.map { $0 + rest } ?? now))
+    }
+
+    private mutating func attempt(_ node: NodeID, _ now: Instant) {
+        guard var peer = peers[node] else { return }
+        if peer.attempts >= Self.mostAttempts, peer.verdict != false {
+            peer.verdict = false
+            effects.append(.changed(node))
+        }
+        // A route that has failed must pass both packets at once.
+        if peer.missing.isEmpty || peer.verdict == false { peer.missing = [.tcp, .udp] }
+        let destination = Endpoint(address: .v4(peer.target.subnet.trialAddress), port: KernelProbe.port)
+        effects += peer.missing.map { .send(KernelProbe(node: node, kind: $0, destination: destination)) }
+        peer.attempts += 1
+        let doublings = min(max(0, peer.attempts - Self.mostAttempts), 16)
+        peer.sentAt = now
+        peer.due = now + min(Self.pause * (1 << doublings), max(interval, .seconds(10)))
+        peers[node] = peer
+    }
+
+    private mutating func accept(_ probe: KernelProbe, _ now: Instant) {
+        guard var peer = peers[probe.node], let index = peer.missing.firstIndex(of: probe.kind) else { return }
+        peer.missing.remove(at: index)
+        if peer.missing.isEmpty {
+            if peer.verdict != true { effects.append(.changed(probe.node)) }
+            peer.verdict = true
+            peer.attempts = 0
+            peer.due = now + interval
+        }
+        peers[probe.node] = peer
+    }
+}

@@ -1,0 +1,126 @@
+internal import Addressing
+internal import DataPath
+internal import LeaseLedger
+
+/// Chooses between the plain route and the tunnels for each neighbour, so that both ends of a pair choose alike.
+///
+/// With a running peer, `RouteTrial` decides by round trips, which count only while `PlainRouteProof` passes. With a
+/// stopped one, this node follows what `LaneSurvey` finds.
+struct LaneChooser: Sendable {
+    struct Target: Hashable, Sendable {
+        var trial: RouteTrial.Target
+        /// False with --direct-routing alone, where the operator vouches for the link.
+        var needsProof: Bool
+        /// Whether the peer's feltd has been heard in this instance, and is live.
+        var isRunning: Bool
+    }
+
+    enum Input {
+        /// `initial`: the state of a route of which nothing is known.
+        case targets([NodeID: Target], initial: PlainRouteState)
+        /// Test the route to one peer now, or to all.
+        case retest(NodeID?)
+        /// The path in use carries nothing, and an encrypted one is ready.
+        case blocked(NodeID)
+        case received(Probe, from: Endpoint)
+        /// `lane`: the state that belongs to the interface on which the answer arrived. Nil if unknown.
+        case answered(KernelProbe, lane: PlainRouteState?)
+        case tick
+    }
+
+    enum Effect {
+        case send(Probe, to: NodeID, at: Endpoint)
+        case sendToKernel(KernelProbe)
+        case changed(NodeID, from: PlainRouteState, to: PlainRouteState)
+    }
+
+    private let nodeID: NodeID
+    private var trial: RouteTrial
+    private var proof = PlainRouteProof()
+    private var survey = LaneSurvey()
+    private var targets: [NodeID: Target] = [:]
+    private var initial = PlainRouteState.unproven
+    private var effects: [Effect] = []
+
+    /// - Parameter states: the choices that an earlier instance has left in the kernel.
+    init(nodeID: NodeID, states: [IPv4Block: PlainRouteState], seed: UInt64) {
+        self.nodeID = nodeID
+        trial = RouteTrial(nodeID: nodeID, states: states, seed: seed)
+    }
+
+    /// By the peer's subnet.
+    var states: [IPv4Block: PlainRouteState] { trial.states }
+
+    var nextDeadline: Instant? {
+        [trial.nextDeadline, proof.nextDeadline, survey.nextDeadline].lazy.compactMap(\.self).min()
+    }
+
+    mutating func handle(_ input: Input, at now: Instant) -> [Effect] {
+        switch input {
+        case .targets(let targets, let initial):
+            self.targets = targets
+            self.initial = initial
+            feedTrial(.targets(targets.mapValues(\.trial), initial: initial), now)
+            feedProof(.targets(targets.filter { $0.value.needsProof && $0.value.trial.isLive }.mapValues(\.trial)), now)
+            feedSurvey(.targets(targets.filter { !$0.value.isRunning }.mapValues(\.trial)), now)
+        case .retest(let node):
+            feedTrial(.retest(node), now)
+            feedProof(.retest(node), now)
+        case .blocked(let node): feedTrial(.blocked(node), now)
+        case .received(let probe, let source):
+            if !probe.isAnswer { send(probe.answer(by: nodeID), to: probe.sender, at: source) }
+            if probe.lane == .plain, !mayUsePlainRoute(to: probe.sender) {
+                // The peer's own proof has passed.
+                feedProof(.retest(probe.sender), now)
+            } else {
+                feedTrial(.received(probe), now)
+            }
+        case .answered(let probe, _) where probe.expires: feedProof(.answered(probe), now)
+        case .answered(let probe, let lane): if let lane { feedSurvey(.answered(probe, lane: lane), now) }
+        case .tick:
+            feedProof(.tick, now)
+            feedTrial(.tick, now)
+            feedSurvey(.tick, now)
+        }
+        defer { effects = [] }
+        return effects
+    }
+
+    /// A route that an earlier instance has chosen stays until a test fails.
+    private func mayUsePlainRoute(to node: NodeID) -> Bool {
+        guard let target = targets[node] else { return false }
+        guard target.needsProof else { return true }
+        return proof.verdict(for: node) ?? (states[target.trial.subnet] ?? initial).isInUse
+    }
+
+    private mutating func send(_ probe: Probe, to node: NodeID, at endpoint: Endpoint) {
+        if probe.lane != .plain || mayUsePlainRoute(to: node) { effects.append(.send(probe, to: node, at: endpoint)) }
+    }
+
+    private mutating func feedTrial(_ input: RouteTrial.Input, _ now: Instant) {
+        for effect in trial.handle(input, at: now) {
+            switch effect {
+            case .send(let probe, let node, let endpoint): send(probe, to: node, at: endpoint)
+            case .changed(let node, let former, let state): effects.append(.changed(node, from: former, to: state))
+            }
+        }
+    }
+
+    private mutating func feedProof(_ input: PlainRouteProof.Input, _ now: Instant) {
+        for effect in proof.handle(input, at: now) {
+            switch effect {
+            case .send(let probe): effects.append(.sendToKernel(probe))
+            case .changed(let node): feedTrial(.restart(node), now)
+            }
+        }
+    }
+
+    private mutating func feedSurvey(_ input: LaneSurvey.Input, _ now: Instant) {
+        for effect in survey.handle(input, at: now) {
+            switch effect {
+            case .send(let probe): effects.append(.sendToKernel(probe))
+            case .found(let node, let subnet, let state): feedTrial(.follow(node, subnet, state), now)
+            }
+        }
+    }
+}

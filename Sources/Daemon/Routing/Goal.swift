@@ -37,6 +37,7 @@ package struct Goal: Equatable, Sendable {
         plan.filter = PacketFilter(
             configuration, admitsOnlyMembers: options.filtersTunnels, allowed: options.allowedSources)
         plan.filter?.clampsSegments = clampsSegments
+        plan.filter?.hasIPv6Gateways = input.underlay.address.family == .v6 || configuration.secondAddress != nil
         if let access = input.access {
             plan.enforce(AccessRules(access, configuration, probePort: options.port, allowed: options.allowedSources))
         }

@@ -11,7 +11,7 @@ package final class MemberSets: Sendable {
     enum Name: String {
         /// Pairs of a machine's address and an IPv4 or IPv6 source that it may use.
         case senders, senders6
-        /// All members' addresses and subnets.
+        /// All members' addresses and subnets, and the gateways of plain routes to them.
         case sources
         /// The machines' addresses, where the pairs cannot be used.
         case machines
@@ -144,6 +144,7 @@ package final class MemberSets: Sendable {
             let sources =
                 member.prefixes.map(\.base)
                 + addresses.filter { address in !networks.contains { $0.contains(address) } }
+            if name == .sources, let gateway = member.gateway, gateway.family == family { elements.insert([gateway]) }
             for source in sources where source.family == inner {
                 elements.formUnion(name == .sources ? [[source]] : machine.map { [$0, source] })
             }

@@ -13,7 +13,7 @@ package struct PacketFilter: Hashable, Sendable {
         case misdirected
         /// For the cluster's network, from outside it.
         case outsiders
-        /// Unencrypted, with --require-encryption.
+        /// Unencrypted, with --require-encryption; or with auto, and on its way to a machine that is no neighbour.
         case cleartext
         /// Between other networks, on a machine that is no router.
         case transit
@@ -33,6 +33,8 @@ package struct PacketFilter: Hashable, Sendable {
     var pairsSenders = true
     /// Whether some path is narrow. The chain for that costs every forwarded packet some time.
     package var clampsSegments = false
+    /// Whether plain routes for IPv4 may have IPv6 gateways, which no rule can read.
+    package var hasIPv6Gateways = false
     let ingress: Ingress
     /// Its family is that of the table.
     var network: AnyIPBlock
@@ -61,11 +63,14 @@ package struct PacketFilter: Hashable, Sendable {
             : ingress.acceptsPlainRoutes ? [.sources] : []
     }
 
+    /// Whether the table holds back cleartext. The fence does, too, but another program may remove that with the routes.
+    var guardsExits: Bool { ingress.refusesCleartext || ingress.isFenced && admitsOnlyMembers }
+
     func chains(on interfaces: Interfaces) -> [TableContents.Chain] {
         var chains = clampsSegments ? [segments] : []
         if admitsOnlyMembers || ingress.refusesCleartext { chains += arriving(interfaces) }
         if admitsOnlyMembers { chains += encapsulated + decapsulated + sizeErrors + [tunnelled] }
-        if ingress.refusesCleartext { chains.append(leaving(interfaces)) }
+        if guardsExits { chains.append(leaving(interfaces)) }
         return chains
     }
 
@@ -205,9 +210,25 @@ package struct PacketFilter: Hashable, Sendable {
         return Chain(name: "outside", rules: rules + [Drop.outsiders.verdict])
     }
 
+    /// What may leave unencrypted with auto.
+    private var plainExits: [String] {
+        var rules: [String] = []
+        if ingress.acceptsPlainRoutes {
+            let isUnreadable = hasIPv6Gateways && network.family == .v4
+            rules.append(
+                isUnreadable ? "ip daddr & \(subnetMask(.v4)) @sources accept" : "rt \(ip) nexthop @sources accept")
+        }
+        rules += (own + allowed.filter { $0.overlaps(network) }).map { block in
+            "\(ip) daddr \(block.prefixLength < network.prefixLength ? network : block) accept"
+        }
+        // With br_netfilter, the packets between other members pass this hook if a bridge of this machine connects them.
+        return rules + own.map { "\(ip) saddr \(network) \(ip) saddr != \($0) accept" }
+    }
+
     /// Without a route into the tunnel, a packet for a peer would follow the default route.
     func leaving(_ interfaces: Interfaces) -> TableContents.Chain {
         var rules = ["\(ip) daddr != \(network) accept"] + (devices + ["\"lo\""]).map { "oifname \($0) accept" }
+        if guardsExits, !ingress.refusesCleartext { rules += plainExits }
         rules += interfaces.overlaps.map { "oifname \($0.name.asInterface) \(ip) daddr \($0.lan) accept" }
         rules += interfaces.uplinks.map { "oifname \($0.asInterface) \(Drop.cleartext.verdict)" }
         rules += ["meta oifkind \"bridge\" accept"] + own.map { "\(ip) daddr \($0) accept" }

@@ -183,7 +183,7 @@ extension TrafficRules {
         let interfaces = Interfaces(uplinks: interfaces.uplinks, overlaps: interfaces.overlaps)
         var contents = TrafficRules(identity: identity, network: network, filter: filter, interfaces: interfaces)
             .contents
-        if !filter.ingress.refusesCleartext { contents.chains.append(filter.leaving(interfaces)) }
+        if !filter.guardsExits { contents.chains.append(filter.leaving(interfaces)) }
         return contents
     }
 }

@@ -38,7 +38,7 @@ package struct DataplaneConfiguration: Hashable, Sendable {
     /// Whether this node's containers have IPv6.
     package var hasIPv6 = false
     /// The IPv6 address at which a node with an IPv4 underlay meets peers without IPv4. Nil while there are none.
-    var secondAddress: AnyIPAddress?
+    package var secondAddress: AnyIPAddress?
 
     package init(
         instance: Instance = .unnamed, settings: NetworkSettings, deviceName: String? = nil, mtu: UInt32? = nil,

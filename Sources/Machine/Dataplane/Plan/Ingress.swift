@@ -11,6 +11,8 @@ package struct Ingress: Hashable, Sendable {
         package var addresses: [AnyIPAddress]
         /// The sources of its containers' packets. A tentative claim counts unless another node claims the subnet, too.
         package var prefixes: [AnyIPBlock]
+        /// Its link-local address, if plain routes may lead there and the filter checks that.
+        var gateway: AnyIPAddress?
     }
 
     package let networks: [AnyIPBlock]

@@ -65,7 +65,9 @@ package struct PlanInput: Hashable, Sendable {
                 if leases.isEmpty, let own = record.address(in: .v6), !addresses.contains(own) { addresses.append(own) }
             }
             members.append(
-                Ingress.Member(nodeID: record.nodeID, addresses: addresses, prefixes: leases.flatMap(\.prefixes)))
+                Ingress.Member(
+                    nodeID: record.nodeID, addresses: addresses, prefixes: leases.flatMap(\.prefixes),
+                    gateway: configuration.isFenced ? record.linkLocal : nil))
         }
         members.sort { $0.nodeID < $1.nodeID }
         if let policy = table.policy { access = AccessPlan(policy, own: own, self) }

@@ -74,6 +74,12 @@ struct RuleExpression {
         Self("rt", [.number(NFTA_RT_DREG, register), .number(NFTA_RT_KEY, NFT_RT_TCPMSS)])
     }
 
+    /// The gateway of the packet's route, or its destination if there is none.
+    static func nextHop(_ family: IPFamily) -> Self {
+        let key = family == .v4 ? NFT_RT_NEXTHOP4 : NFT_RT_NEXTHOP6
+        return Self("rt", [.number(NFTA_RT_DREG, register), .number(NFTA_RT_KEY, key)])
+    }
+
     static func load(_ field: PacketField) -> Self {
         Self("payload", [.number(NFTA_PAYLOAD_DREG, register)] + field.attributes)
     }

@@ -93,6 +93,8 @@ struct RuleTranslator {
             try compareName(.routeLookup(NFT_FIB_RESULT_OIFNAME, by: NFTA_FIB_F_DADDR))
         case "rt" where skip("mtu"):
             expressions += [.routeSegmentSize, .compare(try nextNumber(as: UInt16.self).bytesInMemory)]
+        case "rt" where skip("\(ip) nexthop"):
+            expressions += [.nextHop(family), .isElement(of: try nextWord().dropFirst())]
         case "tcp" where skip("option maxseg size set"):
             expressions += [.constant(try nextNumber(length: 2)), .storeSegmentSize]
         case "snat" where skip("to"):

@@ -50,6 +50,10 @@ package struct Prober: Sendable {
         case doubt(NodeID)
         /// The path has failed, or has passed after a failure.
         case changed(NodeID)
+        /// A test has ended with the outcome `blocked`.
+        case blocked(NodeID)
+        /// A test has passed, but not with its first probe.
+        case missed(NodeID)
         /// `routeMTUs` has changed. Nil if the path is as wide as its tunnel again.
         case resized(NodeID, mtu: Int?)
     }
@@ -111,6 +115,11 @@ package struct Prober: Sendable {
     package func outcome(for node: NodeID) -> ProbeOutcome? { peers[node]?.outcome }
 
     package func isTesting(_ node: NodeID) -> Bool { peers[node]?.isIdle == false }
+
+    /// A small probe for another part's test. The peer takes it for one of the prober's. Nil unless it is a target.
+    package func probe(for node: NodeID, number: UInt64) -> (probe: Probe, endpoint: Endpoint)? {
+        peers[node].map { (Probe(sender: nodeID, number: number, limit: limit(to: node) ?? 0), $0.target.endpoint) }
+    }
 
     /// The prober's part of this node's `EndReport`.
     package func hearing(of node: NodeID, at now: Instant) -> EndReport.Flags {
@@ -284,6 +293,8 @@ package struct Prober: Sendable {
         guard var peer = peers[node] else { return }
         let (hadFailed, works) = (peer.outcome?.hasFailed == true, outcome.hasPassed || outcome == .routed)
         if hadFailed ? works : outcome.hasFailed { effects.append(.changed(node)) }
+        if case .blocked = outcome { effects.append(.blocked(node)) }
+        if outcome.hasPassed, peer.test?.probes ?? 0 > 1 { effects.append(.missed(node)) }
         if outcome != .inconclusive || !hadFailed { peer.outcome = outcome }
         (peer.test, peer.nextTest, peer.testedAt) = (nil, nil, now)
         var pause = Duration.seconds(1)

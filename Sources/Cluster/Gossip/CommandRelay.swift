@@ -13,6 +13,8 @@ package enum PeerRequest: Hashable, Sendable {
     case path(to: NodeID, relayed: Bool)
     /// What does the peer see at its end of the tunnel to the requesting node? The answer's count holds the report.
     case reportPathEnd
+    /// The requesting node avoids its direct path to the peer for so long, and the peer is to do the same. 0: no longer.
+    case avoidPath(seconds: UInt16)
 }
 
 package enum PeerAnswer: Hashable, Sendable {

@@ -125,6 +125,7 @@ package struct Gossip: Sendable {
         case .deliver(let messages, let node): if isRunning { send(messages, to: node, piggyback: false) }
         case .addresses(let addresses): route(.addresses(addresses), now)
         case .doubtPath(let node): route(.doubted(node), now)
+        case .avoidPaths(let paths, let node): route(.avoid(paths, node), now)
         case .request(let request, let peer, let number):
             let liveness = members[peer]?.liveness
             carryOut(relay.send(request, number: number, to: peer, liveness: liveness, now))
@@ -793,7 +794,8 @@ package struct Gossip: Sendable {
                 feed(.command(command), now)
             }
             send([.answer(.outcome(outcome), number: number)], to: sender)
-        case .countContainers, .reportPathEnd: effects.append(.requested(request, number: number, by: sender))
+        case .countContainers, .reportPathEnd, .avoidPath:
+            effects.append(.requested(request, number: number, by: sender))
         case .path(let node, _):
             guard ledger.table[node] != nil, node != nodeID, node != sender else { return }
             effects.append(.requested(request, number: number, by: sender))

@@ -20,6 +20,9 @@ package enum GossipInput: Sendable {
     case addresses([LocalAddress])
     /// Packets for this peer's containers do not arrive: test its path now.
     case doubtPath(NodeID)
+    /// These paths answer gossip, but do not carry the containers' packets: prefer any other that can. Replaces the
+    /// former list.
+    case avoidPaths([Path], to: NodeID)
     /// Send a request to a peer. `requestEnded` reports the result with the same number.
     case request(PeerRequest, to: NodeID, number: UInt64)
     /// The body of this node's document of that kind.

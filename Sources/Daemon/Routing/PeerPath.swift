@@ -128,6 +128,14 @@ struct PeerPath {
         return target
     }
 
+    /// Nil unless the packets can take a relay.
+    func judgeTarget(in plan: NetworkPlan) -> PathJudge.Target? {
+        guard let status, route?.isEncrypted == true, own.canRoam(with: peer), probeTarget(in: plan) != nil else {
+            return nil
+        }
+        return PathJudge.Target(path: status.path, follows: peer.link != nil)
+    }
+
     /// Nil unless the pair has a choice of lanes.
     func laneTarget(in plan: NetworkPlan) -> LaneChooser.Target? {
         guard plan.configuration.ownSubnet != nil, let planned, let subnet = probedSubnet else { return nil }

@@ -26,6 +26,7 @@ package struct Routing: Sendable {
     private var links: LinkProofs
     private var prober: Prober
     private var lanes: LaneChooser
+    private var judge: PathJudge
     private var underlayTrial: UnderlayTrial
     private var pathMemory: PathMemory
     /// The same routes as in the router that the frames pass, so that it gives each peer the same address.
@@ -59,6 +60,7 @@ package struct Routing: Sendable {
         if let link = left.link { _ = links.note(link, at: now) }
         prober = Prober(nodeID: nodeID, routeMTUs: left.routeMTUs, seed: random.next())
         lanes = LaneChooser(nodeID: nodeID, states: left.plainRoutes, seed: random.next())
+        judge = PathJudge(seed: random.next())
         underlayTrial = UnderlayTrial(nodeID: nodeID)
         pathMemory = PathMemory(stored: left.paths)
         frames = FrameRouter(nodeID: nodeID, relays: false)
@@ -117,7 +119,7 @@ package struct Routing: Sendable {
     package var nextDeadline: Instant? {
         [
             reconciler.nextDeadline, pathMemory.nextDeadline, prober.nextDeadline, lanes.nextDeadline,
-            underlayTrial.nextDeadline, links.nextDeadline,
+            underlayTrial.nextDeadline, links.nextDeadline, judge.nextDeadline,
         ].lazy.compactMap(\.self).min()
     }
 
@@ -128,6 +130,7 @@ package struct Routing: Sendable {
         if isDue(pathMemory.nextDeadline) { storePaths(moment) }
         if isDue(prober.nextDeadline) { feedProber(.tick, moment) }
         if isDue(lanes.nextDeadline) { feedLanes(.tick, moment) }
+        if isDue(judge.nextDeadline) { feedJudge(.tick, moment) }
         if isDue(underlayTrial.nextDeadline) { feedUnderlayTrial(.tick, moment) }
     }
 
@@ -264,6 +267,9 @@ package struct Routing: Sendable {
             case .requested(.reportPathEnd, let number, let node):
                 feedProber(.asked(by: node), moment)
                 begin(PathEndQuery(node: node, purpose: .answer(number)), moment)
+            case .requested(.avoidPath(let seconds), let number, let node):
+                feedJudge(.asked(by: node, .seconds(seconds)), moment)
+                effects.append(.gossip(.deliver([.answer(.count(0), number: number)], to: node)))
             case .requestEnded(let number, let reply): requestEnded(number, reply, moment)
             default: break
             }
@@ -278,6 +284,8 @@ package struct Routing: Sendable {
     private mutating func pathChanged(to node: NodeID, _ moment: Moment) {
         routeFrames(to: node, moment)
         feedProber(.retest(node), moment)
+        // Another relay does not change the plan.
+        feedProber(.targetsMayDiffer, moment)
         if hasChoiceOfUnderlay { feedUnderlayTrial(.peersChanged, moment) }
         guard let status = moment.gossip.path(to: node, at: moment.now) else { return }
         if !status.isProven, let endpoint = status.path.endpoint { effects.append(.forgetSource(for: endpoint)) }
@@ -330,6 +338,7 @@ package struct Routing: Sendable {
             case .selectUnderlay: selectUnderlay(moment)
             case .useUnderlay(let underlay):
                 effects.append(.notify(.underlayMoved(underlay)))
+                feedJudge(.moved, moment)
                 mayGoalDiffer = true
                 updateGoal(moment)
             default: effects.append(.kernel(effect))
@@ -436,9 +445,14 @@ package struct Routing: Sendable {
             case .doubt(let node):
                 effects.append(.gossip(.doubtPath(node)))
                 feedLanes(.retest(node), moment)
-            case .changed(let node):
-                effects.append(.notify(.tested(node)))
-                encryptIfBlocked(node, moment)
+            case .changed(let node): effects.append(.notify(.tested(node)))
+            case .blocked(let node) where hasEncryptedStandby(node):
+                // The peer may not see the pair as one link, as with another netmask, or a firewall admits only
+                // gossip's port.
+                feedLanes(.blocked(node), moment)
+            // Without a third member there is no other path.
+            case .blocked(let node): if moment.gossip.aliveCount > 1 { feedJudge(.blocked(node), moment) }
+            case .missed(let node): if moment.gossip.aliveCount > 1 { feedJudge(.missed(node), moment) }
             case .resized(let node, let mtu):
                 effects.append(.notify(.resized(node, mtu: mtu)))
                 mayGoalDiffer = true
@@ -454,6 +468,7 @@ package struct Routing: Sendable {
         feedLanes(.targets(neighbours, initial: plan.configuration.firstPlainRouteState), moment)
         let targets = paths.compactMapValues { $0.probeTarget(in: plan) }
         feedProber(.targets(targets, routed: Set(plan.peers.map(\.subnet))), moment)
+        feedJudge(.targets(paths.compactMapValues { $0.judgeTarget(in: plan) }), moment)
     }
 
     private mutating func receive(_ probe: Probe, from source: Endpoint, _ moment: Moment) {
@@ -466,7 +481,11 @@ package struct Routing: Sendable {
             guard isInSubnet || record.publicIPs.contains(source.address) else { return }
         }
         guard probe.lane == nil else { return feedLanes(.received(probe, from: source), moment) }
-        if !probe.isAnswer { effects.append(.sendProbe(probe.answer(by: moment.gossip.nodeID), to: source)) }
+        if probe.isAnswer {
+            feedJudge(.answered(probe), moment)
+        } else {
+            effects.append(.sendProbe(probe.answer(by: moment.gossip.nodeID), to: source))
+        }
         feedProber(.received(probe), moment)
     }
 
@@ -525,10 +544,22 @@ package struct Routing: Sendable {
         planned[node]?.contains { $0.standby.contains(where: \.isEncrypted) } == true
     }
 
-    /// The peer may not see the pair as one link, as with another netmask, or a firewall admits only gossip's port.
-    private mutating func encryptIfBlocked(_ node: NodeID, _ moment: Moment) {
-        guard case .blocked = prober.outcome(for: node), hasEncryptedStandby(node) else { return }
-        feedLanes(.blocked(node), moment)
+    // MARK: Paths that carry nothing, or too little
+
+    private mutating func feedJudge(_ input: PathJudge.Input, _ moment: Moment) {
+        guard !isStopping else { return }
+        for effect in judge.handle(input, at: moment.now) {
+            switch effect {
+            case .probe(let node, let number):
+                guard let (probe, endpoint) = prober.probe(for: node, number: number) else { continue }
+                effects.append(.sendProbe(probe, to: endpoint))
+            case .avoid(let paths, let node): effects.append(.gossip(.avoidPaths(paths, to: node)))
+            case .tell(let node, let span):
+                let request = PeerRequest.avoidPath(seconds: UInt16(clamping: span.components.seconds))
+                effects.append(.gossip(.request(request, to: node, number: random.next())))
+            case .gaveUp(let node, let loss): effects.append(.notify(.gaveUp(node, loss: loss)))
+            }
+        }
     }
 
     // MARK: Reports of a path's ends

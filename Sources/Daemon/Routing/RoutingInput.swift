@@ -119,6 +119,8 @@ extension Routing {
         case tested(NodeID)
         /// Nil if the path is as wide as its tunnel again.
         case resized(NodeID, mtu: Int?)
+        /// The path in use is given up. `loss`: in percent of the round trips.
+        case gaveUp(NodeID, loss: Int)
         case laneChanged(NodeID, PlainRouteState)
         case flannelLeaseEnded(FlannelLease, by: NodeRecord, isCutOff: Bool)
     }

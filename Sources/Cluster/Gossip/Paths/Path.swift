@@ -27,6 +27,8 @@ package enum PathRank: Comparable, Hashable, Sendable {
     /// IPv6 between two nodes that are better off with IPv4.
     case spareIPv6
     case relayed
+    /// Any of the above, if it does not carry the containers' packets. Only for choosing: no `PathStatus` has it.
+    case avoided
     /// Through a member that passes on gossip, but not the containers' packets (--no-relay).
     case gossipOnly
 }

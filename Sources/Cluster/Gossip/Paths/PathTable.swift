@@ -33,6 +33,8 @@ struct PathTable: Sendable {
         case message(GossipMessage, by: NodeID, from: Destination, isSeed: Bool)
         /// The containers' packets do not arrive.
         case doubted(NodeID)
+        /// They do not arrive on these paths, which gossip passes.
+        case avoid([Path], NodeID)
         case paused(Duration)
         /// The node's timer was late by this much.
         case delayed(Duration)
@@ -105,6 +107,10 @@ struct PathTable: Sendable {
         case .message(let message, let node, let source, let isSeed):
             receive(message, by: node, from: source, isSeed: isSeed, now)
         case .doubted(let node): if peers[node]?.isLost == false { check(node, now) }
+        case .avoid(let paths, let node):
+            guard let peer = peers[node], peer.avoided != paths else { break }
+            peers[node]?.avoided = paths
+            if peer.isLive { search(for: node, now) }
         case .paused(let span):
             checks.delayAll(by: span)
             searches.delayAll(by: span)
@@ -181,7 +187,7 @@ struct PathTable: Sendable {
         return PathStatus(
             path: peer.path, rank: rank, evidence: evidence, lastDirect: peer.lastDirect, seenAs: found?.seenAs,
             isTranslated: rank == .translated || rank != .lan && isSeenElsewhere,
-            fallback: carriesPackets(peer) ? nil : found?.relayPort ?? found?.reported.first)
+            fallback: peer.works && rank <= .relayed ? nil : found?.relayPort ?? found?.reported.first)
     }
 
     private func destination(of node: NodeID, on path: Path) -> Destination? {
@@ -199,19 +205,24 @@ struct PathTable: Sendable {
         }
     }
 
-    /// Whether a proof of `path` would replace the path in use.
-    private func isBetter(_ path: Path, for peer: PeerPaths) -> Bool {
-        !peer.works || rank(of: path, to: peer) < rank(of: peer.path, to: peer)
+    /// The rank by which paths are chosen.
+    private func worth(of path: Path, to peer: PeerPaths) -> PathRank {
+        peer.avoids(path) ? max(.avoided, rank(of: path, to: peer)) : rank(of: path, to: peer)
     }
 
-    private func carriesPackets(_ peer: PeerPaths) -> Bool { peer.works && rank(of: peer.path, to: peer) <= .relayed }
+    /// Whether a proof of `path` would replace the path in use.
+    private func isBetter(_ path: Path, for peer: PeerPaths) -> Bool {
+        !peer.works || worth(of: path, to: peer) < worth(of: peer.path, to: peer)
+    }
+
+    private func carriesPackets(_ peer: PeerPaths) -> Bool { peer.works && worth(of: peer.path, to: peer) <= .relayed }
 
     /// Whether no candidate ranks above the path in use.
     private func isBest(_ peer: PeerPaths) -> Bool {
-        let present = rank(of: peer.path, to: peer)
+        let present = worth(of: peer.path, to: peer)
         return present <= .translated
             && !peer.published.endpoints.contains {
-                rank(of: .direct($0), to: peer) < present && surroundings.mayBePeer($0)
+                worth(of: .direct($0), to: peer) < present && surroundings.mayBePeer($0)
             }
     }
 
@@ -393,7 +404,7 @@ struct PathTable: Sendable {
         let lacksAddress = surroundings.isBehindNAT && peer.published.provesPaths && findings[node]?.seenAs == nil
         guard !peer.works || !isBest(peer) || lacksAddress else { return searches[node] = nil }
         // Endpoints of the peer's record need no help from its side, so one round will do.
-        let needsPeer = !peer.works || rank(of: peer.path, to: peer) > .translated
+        let needsPeer = !peer.works || worth(of: peer.path, to: peer) > .translated
         let rounds = !needsPeer ? 1 : carriesPackets(peer) && search.isIntroduced ? 3 : PathSearch.mostRounds
         guard search.round < rounds else { return finishSearch(for: node, peer, now) }
         searches[node]?.finishRound(now)
@@ -569,7 +580,7 @@ struct PathTable: Sendable {
             if peers[node]?.path == probed.path { noteSeen(at: proof.seenAt, by: node, now) }
         } else {
             searches[node]?.isIntroduced = true
-            if rank(of: probed.path, to: peer) == .relayed { searches[node]?.triedRelays = [] }
+            if worth(of: probed.path, to: peer) == .relayed { searches[node]?.triedRelays = [] }
             noteReported(proof.candidates, of: node, now)
         }
     }

@@ -47,6 +47,8 @@ struct PeerPaths: Sendable {
     var isLive: Bool
     /// Whether the peer's record has withdrawn the address in use, and no other is proven yet.
     var hasMoved = false
+    /// The paths that do not carry the containers' packets.
+    var avoided: [Path] = []
 
     static let mostCandidates = 8
 
@@ -63,6 +65,11 @@ struct PeerPaths: Sendable {
     var isLost: Bool { evidence == .lost || evidence == .failed }
     /// An IPv6 router may admit only answers, and no translated address reveals that.
     var mayPassFirewall: Bool { lastDirect?.address.v6?.isPrivate == false }
+
+    /// A router may show another port each time, so only the address of a direct path counts.
+    func avoids(_ path: Path) -> Bool {
+        avoided.contains { $0.relay == path.relay && $0.endpoint?.address == path.endpoint?.address }
+    }
 
     /// Whether the peer sends from this address according to its record, or has proven that it does.
     func isKnown(at source: Endpoint) -> Bool {

@@ -101,6 +101,7 @@ extension ByteReader {
         case 2: .sendPacket(to: IPv4Address(bits: try integer()))
         case 3: .path(to: try nodeID(), relayed: try integer(UInt8.self) == 1)
         case 4: .reportPathEnd
+        case 5: .avoidPath(seconds: try integer())
         default: throw .valueOutOfRange
         }
     }

@@ -75,6 +75,7 @@ extension GossipMessage {
         case .request(.path(let node, let relayed), let number, let run):
             (.question, [number, run, UInt8(3), node, relayed])
         case .request(.reportPathEnd, let number, let run): (.question, [number, run, UInt8(4)])
+        case .request(.avoidPath(let seconds), let number, let run): (.question, [number, run, UInt8(5), seconds])
         case .answer(.outcome(let outcome), let number): (.commandOutcome, [number, outcome])
         case .answer(.count(let count), let number): (.answer, [number, count])
         case .answer(.path(let endpoint), let number): (.path, [number, endpoint])

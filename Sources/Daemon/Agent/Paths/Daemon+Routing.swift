@@ -127,6 +127,10 @@ extension Daemon {
         case .resized(let node, let mtu):
             let size = mtu.map { "at most \($0) bytes" } ?? "the full size again"
             log.notice("the path to \(name(of: node)) carries packets of \(size); its route follows", id: "path-mtu")
+        case .gaveUp(let node, let loss):
+            log.warning(
+                "the path to \(name(of: node)) answers gossip, but loses \(loss) % of the containers' round trips; "
+                    + "another one is preferred for a while", id: "path-given-up")
         case .laneChanged(let node, let state) where state.isInUse:
             log.info("packets for \(name(of: node)) take a plain route", id: "plain-route-works")
         case .laneChanged(let node, let state):

@@ -346,7 +346,7 @@ extension Daemon {
 
     private func answer(to request: PeerRequest, of peer: NodeID) async -> PeerAnswer? {
         switch request {
-        case .command, .reportPathEnd: nil
+        case .command, .reportPathEnd, .avoidPath: nil
         case .countContainers(let subnet): .count(UInt32(clamping: await countEndpoints(in: subnet)))
         case .sendPacket(let target):
             // Sent from the address of a container on this machine, whether or not one runs there.

@@ -1,0 +1,247 @@
+internal import Addressing
+internal import DataPath
+internal import Gossip
+internal import LeaseLedger
+
+/// Gives up a path that answers gossip, but does not carry the containers' encrypted packets.
+///
+/// A path that carries nothing is avoided, so gossip looks for another. A direct path that misses a probe is measured
+/// with a series. If it loses much, a relay is measured the same way, and kept only if it is clearly better. The peer is
+/// told, because WireGuard answers where a packet came from. An avoided path gets another chance after a hold, which
+/// grows each time.
+struct PathJudge: Sendable {
+    /// A live peer whose packets can take a relay.
+    struct Target: Hashable, Sendable {
+        var path: Path
+        /// Whether its release understands `PeerRequest.avoidPath`.
+        var follows: Bool
+    }
+
+    enum Input {
+        case targets([NodeID: Target])
+        /// The prober has found that nothing passes.
+        case blocked(NodeID)
+        /// A test has passed only after some of its probes were lost.
+        case missed(NodeID)
+        case answered(Probe)
+        /// The peer avoids its direct path for so long. Zero: no longer.
+        case asked(by: NodeID, Duration)
+        /// This machine has another underlay, so its paths are other ones.
+        case moved
+        case tick
+    }
+
+    enum Effect: Equatable {
+        case probe(NodeID, number: UInt64)
+        /// All paths that gossip is to avoid.
+        case avoid([Path], to: NodeID)
+        case tell(NodeID, Duration)
+        /// For the log. `loss`: in percent of the round trips.
+        case gaveUp(NodeID, loss: Int)
+    }
+
+    private struct Peer {
+        var target: Target
+        var changedAt: Instant
+        var avoided: [Path] = []
+        /// When `avoided` ends.
+        var until: Instant?
+        /// What the peer has asked for.
+        var asked: (path: Path, until: Instant)?
+        var hold = firstHold
+        /// The probes that the direct path has lost, while a relay is on trial.
+        var directLoss: Int?
+        /// Whether the direct path has to be measured once it is back in use.
+        var isOnProbation = false
+        var restsUntil = Instant.zero
+    }
+
+    private struct Series {
+        let node: NodeID
+        let firstNumber: UInt64
+        var sent = 0
+        /// One bit for each probe.
+        var answers: UInt64 = 0
+        var due: Instant
+    }
+
+    private var random: SplitMix64
+    private var peers: [NodeID: Peer] = [:]
+    /// One at a time.
+    private var series: Series?
+    private var nextSeries = Instant.zero
+    private var effects: [Effect] = []
+
+    private static let firstHold = Duration.seconds(300)
+    private static let longestHold = Duration.seconds(4 * 3_600)
+    /// The time to find a relay and measure it.
+    private static let trialTime = Duration.seconds(20)
+    private static let mostAvoided = 3
+    private static let length = 64
+    private static let pause = Duration.milliseconds(50)
+    /// A series ends early if its first probes are all answered, or on probation if so many get no answer at all.
+    private static let cleanStart: UInt64 = 0xFF
+    private static let silentProbes = 20
+    /// A fifth of a series.
+    private static let tolerableLoss = 12
+
+    init(seed: UInt64) { random = SplitMix64(seed: seed) }
+
+    private(set) var nextDeadline: Instant?
+
+    mutating func handle(_ input: Input, at now: Instant) -> [Effect] {
+        switch input {
+        case .targets(let targets): follow(targets, now)
+        case .blocked(let node):
+            // The test may have begun on the former path.
+            if let peer = peers[node], now - peer.changedAt >= .seconds(3) { giveUp(node, loss: Self.length, now) }
+        case .missed(let node):
+            guard let peer = peers[node], series == nil, now >= max(peer.restsUntil, nextSeries) else { break }
+            if peer.target.path.relay == nil, peer.avoided.isEmpty, peer.asked == nil { measure(node, now) }
+        case .answered(let probe): accept(probe, now)
+        case .asked(let node, let span): obey(node, for: min(span, Self.longestHold), now)
+        case .moved:
+            for node in peers.keys.sorted() where peers[node]?.until != nil { release(node, restingFor: .zero, now) }
+        case .tick: advance(now)
+        }
+        if series == nil { measureWaiting(now) }
+        let ends = peers.values.lazy.flatMap { [$0.until, $0.asked?.until] }.compactMap(\.self)
+        nextDeadline = [ends.min(), series?.due].compactMap(\.self).min()
+        defer { effects = [] }
+        return effects
+    }
+
+    private mutating func follow(_ targets: [NodeID: Target], _ now: Instant) {
+        for (node, peer) in peers.sorted(by: { $0.key < $1.key }) where targets[node] == nil {
+            if peer.until != nil || peer.asked != nil { effects.append(.avoid([], to: node)) }
+            peers[node] = nil
+        }
+        for (node, target) in targets where peers[node]?.target != target {
+            peers[node, default: Peer(target: target, changedAt: now)].target = target
+            peers[node]?.changedAt = now
+        }
+        // The series would mix two paths.
+        if let node = series?.node, peers[node]?.changedAt ?? now == now { series = nil }
+    }
+
+    private mutating func advance(_ now: Instant) {
+        for (node, peer) in peers.sorted(by: { $0.key < $1.key }) {
+            if let asked = peer.asked, asked.until <= now { obey(node, for: .zero, now) }
+            guard let until = peer.until, until <= now else { continue }
+            // A trial that runs out has found no relay.
+            release(node, restingFor: peer.directLoss == nil ? .zero : .seconds(60), now)
+            peers[node]?.isOnProbation = peer.directLoss == nil
+        }
+        guard let present = series, present.due <= now else { return }
+        let isSilent = present.answers == 0 && present.sent >= Self.silentProbes
+        if isSilent, peers[present.node]?.isOnProbation == true { return judge(present.node, lost: Self.length, now) }
+        guard present.sent < Self.length else {
+            return judge(present.node, lost: Self.length - present.answers.nonzeroBitCount, now)
+        }
+        effects.append(.probe(present.node, number: present.firstNumber &+ UInt64(present.sent)))
+        series?.sent += 1
+        series?.due = now + (present.sent + 1 < Self.length ? Self.pause : .seconds(1))
+    }
+
+    // MARK: Measuring
+
+    private mutating func measure(_ node: NodeID, _ now: Instant) {
+        series = Series(node: node, firstNumber: random.next(), due: now)
+    }
+
+    /// Measures a relay on trial, or a direct path on probation.
+    private mutating func measureWaiting(_ now: Instant) {
+        let waiting = peers.filter { _, peer in
+            peer.target.path.relay == nil ? peer.isOnProbation && peer.asked == nil : peer.directLoss != nil
+        }
+        if let node = waiting.keys.min() { measure(node, now) }
+    }
+
+    private mutating func accept(_ answer: Probe, _ now: Instant) {
+        guard let present = series, present.node == answer.sender else { return }
+        let index = answer.number &- present.firstNumber
+        guard index < present.sent else { return }
+        let answers = present.answers | 1 << index
+        series?.answers = answers
+        // A relay is kept for long, so it gets the whole series.
+        let isClean = answers & Self.cleanStart == Self.cleanStart && peers[present.node]?.directLoss == nil
+        if isClean { judge(present.node, lost: 0, now) }
+    }
+
+    private mutating func judge(_ node: NodeID, lost: Int, _ now: Instant) {
+        series = nil
+        nextSeries = now + .seconds(1)
+        guard let peer = peers[node] else { return }
+        peers[node]?.isOnProbation = false
+        if let directLoss = peer.directLoss {
+            peers[node]?.directLoss = nil
+            guard 3 * lost <= directLoss else { return release(node, restingFor: lengthenHold(of: node), now) }
+            effects.append(.gaveUp(node, loss: 100 * directLoss / Self.length))
+            keepAvoiding(node, for: lengthenHold(of: node), now)
+        } else if lost == Self.length {
+            // Otherwise WireGuard may only wait for a handshake, which the prober allows for.
+            if peer.isOnProbation { giveUp(node, loss: lost, now) }
+        } else if lost > Self.tolerableLoss {
+            peers[node]?.directLoss = lost
+            peers[node]?.avoided = [peer.target.path]
+            keepAvoiding(node, for: Self.trialTime, now)
+        } else {
+            peers[node]?.restsUntil = now + .seconds(lost == 0 ? 0 : 15)
+        }
+    }
+
+    // MARK: Avoiding
+
+    private mutating func giveUp(_ node: NodeID, loss: Int, _ now: Instant) {
+        guard let peer = peers[node], now >= peer.restsUntil || peer.avoided.isEmpty && peer.hold == Self.firstHold,
+            !peer.avoided.contains(peer.target.path)
+        else { return }
+        // If no path carries anything, the fault lies at one of the ends.
+        guard peer.avoided.count < Self.mostAvoided else { return release(node, restingFor: peer.hold, now) }
+        if series?.node == node { series = nil }
+        peers[node]?.avoided.append(peer.target.path)
+        peers[node]?.directLoss = nil
+        effects.append(.gaveUp(node, loss: 100 * loss / Self.length))
+        let remaining = peer.directLoss == nil ? peer.until.map { $0 - now } : nil
+        keepAvoiding(node, for: remaining ?? lengthenHold(of: node), now)
+    }
+
+    /// - Returns: the hold that begins now.
+    private mutating func lengthenHold(of node: NodeID) -> Duration {
+        let hold = peers[node]?.hold ?? Self.firstHold
+        peers[node]?.hold = min(hold * 3, Self.longestHold)
+        return hold
+    }
+
+    private mutating func keepAvoiding(_ node: NodeID, for span: Duration, _ now: Instant) {
+        peers[node]?.until = now + span
+        announce(node)
+        guard let peer = peers[node], peer.target.follows, peer.avoided.contains(where: { $0.relay == nil }) else {
+            return
+        }
+        effects.append(.tell(node, span))
+    }
+
+    private mutating func release(_ node: NodeID, restingFor rest: Duration, _ now: Instant) {
+        if series?.node == node { series = nil }
+        peers[node]?.avoided = []
+        peers[node]?.until = nil
+        peers[node]?.directLoss = nil
+        peers[node]?.restsUntil = now + rest
+        announce(node)
+        if peers[node]?.target.follows == true { effects.append(.tell(node, .zero)) }
+    }
+
+    private mutating func obey(_ node: NodeID, for span: Duration, _ now: Instant) {
+        guard let peer = peers[node] else { return }
+        let direct = ([peer.asked?.path, peer.target.path] + peer.avoided).compactMap(\.self).first { $0.relay == nil }
+        peers[node]?.asked = span > .zero ? direct.map { ($0, now + span) } : nil
+        if series?.node == node, peer.directLoss == nil { series = nil }
+        announce(node)
+    }
+
+    private mutating func announce(_ node: NodeID) {
+        guard let peer = peers[node] else { return }
+        effects.append(.avoid(peer.avoided + [peer.asked?.path].compactMap(\.self), to: node))
+    }
+}

@@ -125,6 +125,7 @@ package struct Gossip: Sendable {
         case .deliver(let messages, let node): if isRunning { send(messages, to: node, piggyback: false) }
         case .addresses(let addresses): route(.addresses(addresses), now)
         case .doubtPath(let node): route(.doubted(node), now)
+        case .candidates(let endpoints, let node): route(.named(endpoints, node), now)
         case .avoidPaths(let paths, let node): route(.avoid(paths, node), now)
         case .request(let request, let peer, let number):
             let liveness = members[peer]?.liveness

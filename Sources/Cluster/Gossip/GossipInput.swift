@@ -20,6 +20,8 @@ package enum GossipInput: Sendable {
     case addresses([LocalAddress])
     /// Packets for this peer's containers do not arrive: test its path now.
     case doubtPath(NodeID)
+    /// The peer's public name leads to these endpoints.
+    case candidates([Endpoint], of: NodeID)
     /// These paths answer gossip, but do not carry the containers' packets: prefer any other that can. Replaces the
     /// former list.
     case avoidPaths([Path], to: NodeID)

@@ -49,6 +49,8 @@ extension LeaseLedger {
     ) {
         guard own.endpoints != endpoints || own.publicIP != publicIP || own.backend != backend else { return }
         let change = { (record: inout NodeRecord) in
+            // Peers may have seen the new address before the name led there.
+            if record.publicName != nil, record.publicIP != publicIP { record.isBehindNAT = false }
             record.endpoints = endpoints
             record.publicIP = publicIP
             record.backend = backend

@@ -103,6 +103,8 @@ package struct NodeRecord: Hashable, Sendable {
     package var linkLocal: AnyIPAddress?
     /// Nil if the node's release is older.
     package var link: NodeLink?
+    /// The host name that leads to the node's first endpoint, and follows it.
+    package var publicName: String?
     /// The release that wrote the record, at most 31 bytes.
     package var software: String
     package var claim: Claim?

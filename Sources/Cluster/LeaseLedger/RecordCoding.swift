@@ -11,6 +11,7 @@ internal import Addressing
 ///     13 the node is behind NAT: empty · 14 the node proves paths: flags 1 (1: it relays packets) ·
 ///     15 its containers have IPv6: empty · 16 link-local address: family 1, address 16 ·
 ///     17 link: flags 1 (1: it has an IPv6 network, 2: no plain routes), hardware address 6 (zero: none) ·
+///     18 public name 1+n ·
 ///     24 access: present 1 [stamp of the roster 44], present 1 [invitation 4, signature 64]
 ///
 /// A later release can add tags, repeat an endpoint, public IP or tunnel, or append to a value (except to the list of
@@ -29,7 +30,7 @@ extension NodeRecord {
     private enum Tag: UInt8 {
         case name = 1
         case software, role, fingerprint, endpoint, publicIP, tunnel, claim, next, pin, security, relay, behindNAT
-        case paths, ipv6, linkLocal, link
+        case paths, ipv6, linkLocal, link, publicName
         case access = 24
     }
 
@@ -59,6 +60,7 @@ extension NodeRecord {
         if hasIPv6 { write(.ipv6) { _ in } }
         if let linkLocal { write(.linkLocal) { $0.address(linkLocal) } }
         if let link { write(.link) { $0.link(link) } }
+        if let publicName { write(.publicName) { $0.text(publicName) } }
         return writer.bytes
     }
 
@@ -101,11 +103,19 @@ extension NodeRecord {
             case .behindNAT: isBehindNAT = true
             case .ipv6: hasIPv6 = true
             case .linkLocal: linkLocal = (try? value.address()).flatMap { $0.v6?.isLinkLocal == true ? $0 : nil }
+            case .publicName:
+                publicName = (try? value.text(longest: Self.longestName)).flatMap { Self.isHostName($0) ? $0 : nil }
             case .link: link = try? value.link()
             case .paths: (provesPaths, relaysPackets) = (true, (bytes.first ?? 0) & 1 != 0)
             case nil: break
             }
         }
+    }
+
+    /// Whether a record can hold the text as its public name.
+    package static func isHostName(_ text: String) -> Bool {
+        (1...longestName).contains(text.utf8.count) && text.first != "-"
+            && text.allSatisfy { $0.isASCII && ($0.isLetter || $0.isNumber || "-._".contains($0)) }
     }
 
     /// Throws if the record contains values that no release writes.

@@ -20,6 +20,8 @@ package struct Routing: Sendable {
     package private(set) var goal: Goal?
     package private(set) var reconciler: Reconciler
     package private(set) var flannel: FlannelPeers
+    /// Whether the last lookup of this node's public name gave no usable address.
+    package private(set) var isNameUnresolved = false
 
     private let options: Options
     private var random: SplitMix64
@@ -29,6 +31,7 @@ package struct Routing: Sendable {
     private var judge: PathJudge
     private var underlayTrial: UnderlayTrial
     private var pathMemory: PathMemory
+    private var names = PublicNames()
     /// The same routes as in the router that the frames pass, so that it gives each peer the same address.
     private var frames: FrameRouter
     private var framePort: UInt16?
@@ -66,6 +69,7 @@ package struct Routing: Sendable {
         frames = FrameRouter(nodeID: nodeID, relays: false)
         namePort = left.namePort
         hasChoiceOfUnderlay = attachment.hasChoice && !options.isBound
+        names.set(options.firstRecord.publicName, of: nodeID, at: now)
     }
 
     package mutating func handle(_ input: Input, _ gossip: Gossip, at now: Instant) -> [Effect] {
@@ -94,6 +98,7 @@ package struct Routing: Sendable {
         case .probe(let probe, let source): receive(probe, from: source, moment)
         case .kernelAnswer(let probe, let answer): receive(answer, to: probe, moment)
         case .heard(let node, let source): feedUnderlayTrial(.heard(node, from: source), moment)
+        case .resolved(let node, let addresses): resolved(node, addresses, moment)
         case .namePort(let port):
             namePort = port
             mayGoalDiffer = true
@@ -119,7 +124,7 @@ package struct Routing: Sendable {
     package var nextDeadline: Instant? {
         [
             reconciler.nextDeadline, pathMemory.nextDeadline, prober.nextDeadline, lanes.nextDeadline,
-            underlayTrial.nextDeadline, links.nextDeadline, judge.nextDeadline,
+            underlayTrial.nextDeadline, links.nextDeadline, judge.nextDeadline, names.nextDeadline,
         ].lazy.compactMap(\.self).min()
     }
 
@@ -131,6 +136,7 @@ package struct Routing: Sendable {
         if isDue(prober.nextDeadline) { feedProber(.tick, moment) }
         if isDue(lanes.nextDeadline) { feedLanes(.tick, moment) }
         if isDue(judge.nextDeadline) { feedJudge(.tick, moment) }
+        if isDue(names.nextDeadline) { resolveNames(moment) }
         if isDue(underlayTrial.nextDeadline) { feedUnderlayTrial(.tick, moment) }
     }
 
@@ -261,6 +267,7 @@ package struct Routing: Sendable {
                 for node in nodes { routeFrames(to: node, moment) }
                 feedProber(.targetsMayDiffer, moment)
             case .settled: for node in moment.gossip.members.all.keys.sorted() { routeFrames(to: node, moment) }
+            case .translated: names.hasten(moment.gossip.nodeID, at: moment.now)
             case .event(.liveness):
                 feedProber(.targetsMayDiffer, moment)
                 if hasChoiceOfUnderlay { feedUnderlayTrial(.peersChanged, moment) }
@@ -303,6 +310,7 @@ package struct Routing: Sendable {
             pathMemory.remove(node)
             links.remove(node)
         }
+        if node != moment.gossip.nodeID { names.set(path?.peer.publicName, of: node, at: moment.now) }
         frames.setRoute(route, to: node)
         effects.append(.routeFrames(route, to: node))
         guard path?.carrier == .framed, framePort == nil, !awaitsFrameSocket else { return }
@@ -327,6 +335,34 @@ package struct Routing: Sendable {
     private mutating func flannelLeasesChanged() {
         effects.append(.gossip(.ledger(.heldOutside(flannel.subnets))))
         mayGoalDiffer = true
+    }
+
+    // MARK: Public names
+
+    private mutating func resolveNames(_ moment: Moment) {
+        let due = names.takeDue(at: moment.now) { node in
+            guard let status = moment.gossip.path(to: node, at: moment.now) else { return true }
+            return !status.isProven || status.path.relay != nil
+        }
+        effects += due.map { .resolve($0.name, of: $0.node) }
+    }
+
+    private mutating func resolved(_ node: NodeID, _ addresses: [AnyIPAddress], _ moment: Moment) {
+        let gossip = moment.gossip
+        names.finish(node)
+        guard node == gossip.nodeID else {
+            guard let port = gossip.members[node]?.endpoint.port else { return }
+            return effects.append(.gossip(.candidates(addresses.map { Endpoint(address: $0, port: port) }, of: node)))
+        }
+        let own = gossip.ledger?.own ?? options.firstRecord
+        let chosen = PublicNames.choose(
+            among: addresses, present: own.publicIP, family: reconciler.underlay.address.family,
+            overlay: gossip.settings?.pool.network)
+        if chosen == nil, !isNameUnresolved, let name = own.publicName {
+            effects.append(.notify(.nameUnresolved(name)))
+        }
+        isNameUnresolved = chosen == nil
+        if let chosen, chosen != own.publicIP { effects.append(.publishAddress(chosen)) }
     }
 
     // MARK: The kernel

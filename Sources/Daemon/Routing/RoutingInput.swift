@@ -72,6 +72,8 @@ extension Routing {
         case kernelAnswer(KernelProbe, KernelAnswer)
         /// Gossip has arrived. Needed only while `isTryingUnderlay`.
         case heard(NodeID, from: Endpoint)
+        /// The result of `resolve`. Empty if the name has no address now.
+        case resolved(NodeID, [AnyIPAddress])
         /// This machine answers for containers' names at this port from now on.
         case namePort(UInt16)
         /// The operator ends the lease of a machine that runs flannel and will not join.
@@ -105,6 +107,10 @@ extension Routing {
         case routeFrames(FrameRouter.Route?, to: NodeID)
         /// The path to this endpoint is lost, so its datagrams may need another source address.
         case forgetSource(for: Endpoint)
+        /// Look up the public name of a peer, or of this node.
+        case resolve(String, of: NodeID)
+        /// This node's public name leads to another address.
+        case publishAddress(AnyIPAddress)
         case storePaths(StoredPaths)
         case storeFlannelLeases([FlannelLease])
         case notify(Notice)
@@ -121,6 +127,8 @@ extension Routing {
         case resized(NodeID, mtu: Int?)
         /// The path in use is given up. `loss`: in percent of the round trips.
         case gaveUp(NodeID, loss: Int)
+        /// This node's public name has no usable address.
+        case nameUnresolved(String)
         case laneChanged(NodeID, PlainRouteState)
         case flannelLeaseEnded(FlannelLease, by: NodeRecord, isCutOff: Bool)
     }

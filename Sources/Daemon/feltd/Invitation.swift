@@ -27,9 +27,9 @@ struct Invitation: CustomStringConvertible {
         let text = """
             To add a machine, run there (keep this line secret):
               echo \(token.text) | sudo feltd up\(options) --join -
-            The token leads to \(Self.list(token.seeds)).
+            The token leads to \(token.name.map { "\($0), " } ?? "")\(Self.list(token.seeds)).
             """
-        guard token.seeds.allSatisfy({ $0.address.isPrivate || $0.address.family == .v6 }),
+        guard token.name == nil, token.seeds.allSatisfy({ $0.address.isPrivate || $0.address.family == .v6 }),
             token.seeds.first?.address.isPrivate != false
         else { return text }
         let kind = token.seeds.allSatisfy(\.address.isPrivate) ? "private" : "private and IPv6"

@@ -33,7 +33,9 @@ struct PathTable: Sendable {
         case message(GossipMessage, by: NodeID, from: Destination, isSeed: Bool)
         /// The containers' packets do not arrive.
         case doubted(NodeID)
-        /// They do not arrive on these paths, which gossip passes.
+        /// The peer's public name leads to these endpoints.
+        case named([Endpoint], NodeID)
+        /// The containers' packets do not arrive on these paths, which gossip passes.
         case avoid([Path], NodeID)
         case paused(Duration)
         /// The node's timer was late by this much.
@@ -107,6 +109,12 @@ struct PathTable: Sendable {
         case .message(let message, let node, let source, let isSeed):
             receive(message, by: node, from: source, isSeed: isSeed, now)
         case .doubted(let node): if peers[node]?.isLost == false { check(node, now) }
+        case .named(let endpoints, let node):
+            guard let peer = peers[node] else { break }
+            for endpoint in endpoints.filter(surroundings.mayBePeer).prefix(PeerPaths.mostCandidates)
+            where isBetter(.direct(endpoint), for: peer) {
+                probe(node, on: .direct(endpoint), now)
+            }
         case .avoid(let paths, let node):
             guard let peer = peers[node], peer.avoided != paths else { break }
             peers[node]?.avoided = paths

@@ -44,7 +44,7 @@ extension ClusterView {
 
     func token(withSeed seed: [UInt8]) -> JoinToken? {
         guard let door = keyKeeper.state?.ring.sealing, let anchor = gossip.access?.anchor else { return nil }
-        var token = JoinToken(key: door, clusterID: context.clusterID, seeds: tokenSeeds)
+        var token = self.token(with: door)
         token.invitation = JoinToken.Invitation(anchor: anchor, seed: seed)
         return token
     }

@@ -9,6 +9,8 @@ internal import Routing
 /// The parts that follow this machine's addresses.
 struct AddressState: Sendable {
     fileprivate(set) var attachment: NetworkAttachment
+    /// That of --public-ip, or the last one that its name led to.
+    var publicAddress: AnyIPAddress?
     fileprivate var own: OwnAddresses?
     /// Addresses of this machine that `own` lacks, and when a datagram last arrived there.
     fileprivate var unlisted: [AnyIPAddress: Instant] = [:]
@@ -24,6 +26,7 @@ struct AddressState: Sendable {
     init(_ attachment: NetworkAttachment, _ context: DaemonContext, knownAs: Endpoint?) {
         self.knownAs = knownAs
         self.attachment = attachment
+        publicAddress = context.publicAddress
         discovery = Discovery(
             searches: context.configuration.searchesLANs, announces: context.configuration.discovers,
             seed: .random(in: .min ... .max))
@@ -53,7 +56,9 @@ extension Daemon {
 
     /// Brings gossip, the node's record and the multicast groups up to date.
     func publishAddresses() {
-        let own = OwnAddresses(addresses.attachment, context.configuration, overlay: gossip.settings?.pool.network)
+        let own = OwnAddresses(
+            addresses.attachment, context.configuration, publicAddress: addresses.publicAddress,
+            overlay: gossip.settings?.pool.network)
         let (former, formerLocal, now) = (addresses.own, addresses.local, clock.now)
         addresses.own = own
         context.transport.publish(own.endpoints.map(\.address))

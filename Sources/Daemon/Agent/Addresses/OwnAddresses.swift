@@ -18,7 +18,10 @@ struct OwnAddresses: Equatable, Sendable {
     private static let mostLANs = 16
 
     /// - Parameter overlay: the cluster's network, if it is known.
-    init(_ attachment: NetworkAttachment, _ configuration: FeltdConfiguration, overlay: IPv4Block?) {
+    init(
+        _ attachment: NetworkAttachment, _ configuration: FeltdConfiguration, publicAddress: AnyIPAddress?,
+        overlay: IPv4Block?
+    ) {
         let (underlay, bound) = (attachment.underlay, configuration.boundAddress)
         let outer = attachment.addresses.filter {
             $0.underlay == underlay || overlay?.contains($0.underlay.address) != true
@@ -29,7 +32,7 @@ struct OwnAddresses: Equatable, Sendable {
                 && (usesIPv6 || $0.underlay.address.family == .v4)
         }
         let stable = allowed.filter(\.isStable)
-        let first = configuration.publicIP ?? underlay.address
+        let first = publicAddress ?? underlay.address
         var others = stable.map(\.underlay.address).filter { $0 != first }
         // IPv6 gets the last place, and those that IPv4 leaves.
         let (ipv4, room) = (others.filter { $0.family == .v4 }, NodeRecord.mostEndpoints - 2)
@@ -78,8 +81,15 @@ extension FeltdConfiguration {
 }
 
 extension ClusterView {
-    /// Where a new machine may reach the cluster.
-    var tokenSeeds: [Endpoint] {
+    /// A token that leads a new machine to the cluster.
+    func token(with key: ClusterKey) -> JoinToken {
+        let peers = gossip.ledger?.table.all.map(\.record).sorted { $0.nodeID < $1.nodeID } ?? []
+        let named = ([context.firstRecord] + peers.filter { gossip.isLive($0.nodeID) }).first { $0.publicName != nil }
+        let name = named.flatMap { try? HostPort(parsing: "\($0.publicName ?? ""):\($0.endpoint.port)") }
+        return JoinToken(key: key, clusterID: context.clusterID, seeds: tokenSeeds, name: name)
+    }
+
+    private var tokenSeeds: [Endpoint] {
         let own = (gossip.ledger?.own ?? context.firstRecord).endpoints
         let peers = (gossip.ledger?.table.all.map(\.record) ?? [])
             .filter { $0.nodeID != gossip.nodeID && gossip.isLive($0.nodeID) }

@@ -130,6 +130,23 @@ final class ConfigurationReader {
     }
 
     /// An address at which peers can reach this node.
+    /// Nil if the value is no host name. A name has a dot, and its last label begins with a letter, so that neither a
+    /// mistyped address nor an interface passes for one.
+    func publicName() throws(ConfigurationError) -> String? {
+        let name = try text().lowercased()
+        let labels = name.split(separator: ".")
+        guard labels.count > 1, labels.last?.first?.isLetter == true, name.count(where: { $0 == ":" }) < 2 else {
+            return nil
+        }
+        guard !labels.prefix(3).allSatisfy({ $0.allSatisfy(\.isNumber) }) || labels.count > 4 else { return nil }
+        guard NodeRecord.isHostName(name), !name.contains(".."), name.first != "." else {
+            throw fail(
+                "\(quoted(name)) is not a host name of up to \(NodeRecord.longestName) letters, digits, dots and dashes; "
+                    + "give only the name, without a port")
+        }
+        return name
+    }
+
     func publicAddress() throws(ConfigurationError) -> AnyIPAddress {
         let address = try anyAddress()
         guard address.v6?.isLinkLocal != true else {

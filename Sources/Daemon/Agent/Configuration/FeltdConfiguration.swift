@@ -52,6 +52,8 @@ package struct FeltdConfiguration: Sendable {
     package var interfaceExpressions: [String] = []
     package var canReach: AnyIPAddress?
     package var publicIP: AnyIPAddress?
+    /// A host name in --public-ip.
+    package var publicName: String?
     package var bindAddress: AnyIPAddress?
     package var bindPort: UInt16 = 8473
     package var keyFile: String?
@@ -192,6 +194,11 @@ extension FeltdConfiguration {
             throw ConfigurationError(
                 chosen[.requireEncryption]?.input ?? Setting.requireEncryption.flag,
                 "contradicts --backend alloc, which makes no tunnels; leave one out")
+        }
+        if publicName != nil, settings.backend == .hostGateway {
+            throw ConfigurationError(
+                chosen["public-ip"]?.input ?? "--public-ip",
+                "is a name, but host-gw routes by the interface's own address; leave it out or use --backend auto")
         }
         if !usesPlainRoutes, settings.backend == .hostGateway || settings.directRouting {
             throw ConfigurationError(

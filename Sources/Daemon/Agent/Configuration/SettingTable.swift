@@ -111,8 +111,11 @@ extension Setting {
         Row("iface-can-reach", .text("address"), "The interface whose route reaches this address.") {
             $0.canReach = try $1.anyAddress()
         },
-        Row("public-ip", .text("address"), "The address at which peers reach this node.") {
-            $0.publicIP = try $1.publicAddress()
+        Row(
+            "public-ip", .text("address|name"), "The address at which peers reach this node, or a name that follows it."
+        ) {
+            $0.publicName = try $1.publicName()
+            if $0.publicName == nil { $0.publicIP = try $1.publicAddress() }
         },
         Row(
             .bind, .text("address[:port]"),

@@ -251,9 +251,16 @@ struct ClusterView: Sendable {
             incompatiblePeers: context.transport.incompatiblePeers.recent(at: now),
             settingWarnings: context.configuration.warnings.map { .init(subject: $0.input, message: $0.problem) },
             names: context.names.status)
+        if routing.isNameUnresolved, let name = context.configuration.publicName {
+            status.settingWarnings?.append(.init(subject: "--public-ip", message: Self.unresolved(name)))
+        }
         status.access = accessStatus
         if status.access?.refusal != nil { (status.ready, status.state) = (false, "refused") }
         return status
+    }
+
+    static func unresolved(_ name: String) -> String {
+        "\(name) has no address that peers could use, so the last one stays; check the name and this machine's DNS"
     }
 
     private var dataplane: StatusInfo.Dataplane {

@@ -16,7 +16,7 @@ struct KeyOperations: Sendable {
         guard let key = view.keyKeeper.state?.ring.sealing else {
             throw ControlError(.conflict, "the cluster is not sealed (--insecure): there is no key to pass on")
         }
-        return TokenInfo(token: JoinToken(key: key, clusterID: view.context.clusterID, seeds: view.tokenSeeds).text)
+        return TokenInfo(token: view.token(with: key).text)
     }
 
     func list() async throws -> KeyRingInfo {

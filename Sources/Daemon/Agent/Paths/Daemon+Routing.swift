@@ -40,9 +40,21 @@ extension Daemon {
         case .routeFrames(let route, let node):
             frames.setRoute(route, to: node, devicePort: gossip.settings.flatMap(context.wireGuard(in:))?.port)
         case .forgetSource(let endpoint): context.transport.forgetSource(for: endpoint)
+        case .resolve(let name, let node): resolve(name, of: node)
+        case .publishAddress(let address):
+            addresses.publicAddress = address
+            publishAddresses()
         case .storePaths(let paths): storingPaths = Task { [store = context.store] in await store.save(paths) }
         case .storeFlannelLeases(let leases): save(leases)
         case .notify(let notice): notify(notice)
+        }
+    }
+
+    private func resolve(_ name: String, of node: NodeID) {
+        Task { [weak self] in
+            var found: [Endpoint] = []
+            if let host = try? HostPort(parsing: name) { found = await Resolver.resolve(host, defaultPort: 0) }
+            await self?.feedRouting(.resolved(node, found.map(\.address)))
         }
     }
 
@@ -131,6 +143,8 @@ extension Daemon {
             log.warning(
                 "the path to \(name(of: node)) answers gossip, but loses \(loss) % of the containers' round trips; "
                     + "another one is preferred for a while", id: "path-given-up")
+        case .nameUnresolved(let name):
+            log.warning("--public-ip: \(ClusterView.unresolved(name))", id: "public-name-unresolved", ["name": name])
         case .laneChanged(let node, let state) where state.isInUse:
             log.info("packets for \(name(of: node)) take a plain route", id: "plain-route-works")
         case .laneChanged(let node, let state):

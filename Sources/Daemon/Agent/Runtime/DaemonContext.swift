@@ -43,6 +43,11 @@ struct DaemonContext: Sendable {
     let unverified: [NodeID: RecordVersion]
 
     var bindPort: UInt16 { configuration.bindPort }
+    /// That of --public-ip, or the last one that its name led to.
+    var publicAddress: AnyIPAddress? {
+        let wasResolved = firstRecord.publicName != nil && firstRecord.endpoints.count > 1
+        return configuration.publicIP ?? (wasResolved ? firstRecord.publicIP : nil)
+    }
     var masquerades: Bool { configuration.masquerades }
     var subnetFile: SubnetFile {
         SubnetFile(path: configuration.subnetFile, copy: configuration.runDirectory + "/subnet.env")

@@ -9,6 +9,10 @@ internal import LeaseLedger
 ///     "felt2-" base64url( format 2 · door key 32 · cluster 8 · anchor 16 · seed 32 · count 1 · endpoints · checksum 4 )
 ///
 /// The second form is an invitation to a managed cluster. It holds no key that opens gossip.
+///
+/// A member's host name follows the endpoints, in pieces that look like IPv6 endpoints: 0xFF · 15 bytes of "NAME:PORT" ·
+/// port 0. Earlier releases skip those. They would refuse a token with other bytes, because they compare it with what
+/// they write of it.
 package struct JoinToken: Hashable, Sendable {
     package struct Invitation: Hashable, Sendable {
         /// The hash of the recovery key.
@@ -20,6 +24,8 @@ package struct JoinToken: Hashable, Sendable {
     package let key: ClusterKey
     package let clusterID: UInt64
     package let seeds: [Endpoint]
+    /// That of a member with a name in --public-ip.
+    package let name: HostPort?
     package internal(set) var invitation: Invitation?
 
     static let mostSeeds = 8
@@ -27,10 +33,19 @@ package struct JoinToken: Hashable, Sendable {
     private static let noSeed = [UInt8](repeating: 0, count: 32)
     private static let shortestBody = 20
 
-    package init(key: ClusterKey, clusterID: UInt64, seeds: [Endpoint]) {
+    package init(key: ClusterKey, clusterID: UInt64, seeds: [Endpoint], name: HostPort? = nil) {
         self.key = key
         self.clusterID = clusterID
-        self.seeds = Array(seeds.prefix(Self.mostSeeds))
+        self.seeds = Array(seeds.prefix(max(0, Self.mostSeeds - Self.pieces(of: name).count)))
+        self.name = name
+    }
+
+    private static func pieces(of name: HostPort?) -> [Endpoint] {
+        let bytes = Array((name?.description ?? "").utf8)
+        return stride(from: 0, to: bytes.count, by: 15).compactMap { start in
+            let padded = [0xFF] + bytes[start...].prefix(15) + [UInt8](repeating: 0, count: 15)
+            return IPv6Address(networkBytes: padded.prefix(16)).map { Endpoint(address: .v6($0), port: 0) }
+        }
     }
 
     /// Whether a value of --join is meant as a token, perhaps a damaged one or one of a later release, and not as a
@@ -61,7 +76,11 @@ package struct JoinToken: Hashable, Sendable {
             if invitation?.seed == Self.noSeed { invitation?.seed = nil }
             var seeds: [Endpoint] = []
             for _ in 0..<(try reader.integer(UInt8.self)) { seeds.append(try reader.endpoint()) }
-            self.init(key: key, clusterID: clusterID, seeds: seeds)
+            let bytes = seeds.filter { $0.port == 0 }.flatMap { $0.address.networkBytes.dropFirst() }.filter { $0 != 0 }
+            let name = try? HostPort(parsing: String(decoding: bytes, as: UTF8.self))
+            self.init(
+                key: key, clusterID: clusterID, seeds: seeds.filter { $0.port != 0 },
+                name: name.flatMap { NodeRecord.isHostName($0.host) ? $0 : nil })
             self.invitation = invitation
         } catch {
             throw .damaged
@@ -75,8 +94,9 @@ package struct JoinToken: Hashable, Sendable {
         writer.raw(key.bytes)
         writer.integer(clusterID)
         if let invitation { writer.raw(invitation.anchor.networkBytes + (invitation.seed ?? Self.noSeed)) }
-        writer.integer(UInt8(seeds.count))
-        for seed in seeds { writer.endpoint(seed) }
+        let endpoints = seeds + Self.pieces(of: name)
+        writer.integer(UInt8(endpoints.count))
+        for endpoint in endpoints { writer.endpoint(endpoint) }
         return Self.prefixes[kind] + base64URLEncode(writer.bytes + Self.checksum(writer.bytes))
     }
 

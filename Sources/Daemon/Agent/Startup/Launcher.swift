@@ -233,7 +233,9 @@ package struct Launcher: Sendable {
         )
         return await onAnotherThread {
             guard let state = try? reader.readAll(), !state.peers.isEmpty else { return nil }
-            return state.own?.record?.record.endpoints.first { $0.address != publicIP }?.address
+            let own = state.own?.record?.record
+            let wasResolved = own?.publicName != nil && own?.endpoints.count != 1
+            return own?.endpoints.dropFirst(wasResolved ? 1 : 0).first { $0.address != publicIP }?.address
         }
     }
 

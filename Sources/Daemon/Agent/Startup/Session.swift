@@ -156,7 +156,11 @@ extension Launcher {
         _ identity: NodeIdentity, _ own: OwnState, _ session: Session, _ settings: NetworkSettings,
         _ vtepMAC: MACAddress, _ fingerprint: UInt64, sequence: UInt64, security: NodeSecurity?
     ) -> NodeRecord {
-        let publicIP = configuration.publicIP ?? session.attachment.underlay.address
+        let former = own.record?.record
+        // A site boots without its uplink, so the name is resolved later.
+        let isNamed = configuration.publicName != nil && former?.publicName == configuration.publicName
+        let publicAddress = configuration.publicIP ?? (isNamed ? former?.publicIP : nil)
+        let publicIP = publicAddress ?? session.attachment.underlay.address
         var record = NodeRecord(
             nodeID: identity.nodeID, publicKey: identity.publicKey,
             version: RecordVersion(sequence: sequence, runNonce: 0), name: configuration.name,
@@ -165,13 +169,14 @@ extension Launcher {
             backend: settings.tunnels(vtepMAC: vtepMAC).first ?? .alloc,
             software: String(Self.release.prefix(NodeRecord.longestSoftware)), claim: own.claim,
             pin: own.record?.record.pin, security: security)
-        let addresses = OwnAddresses(session.attachment, configuration, overlay: settings.pool.network)
+        let addresses = OwnAddresses(
+            session.attachment, configuration, publicAddress: publicAddress, overlay: settings.pool.network)
         record.endpoints = addresses.endpoints
         record.link = addresses.link
         if configuration.wantsIPv6 { (record.hasIPv6, record.linkLocal) = (true, session.attachment.linkLocal) }
         record.isRelay = session.relay != nil
         (record.provesPaths, record.relaysPackets) = (true, configuration.relays)
-        let former = own.record?.record
+        record.publicName = configuration.publicName
         record.isBehindNAT = former?.isBehindNAT == true && former?.publicIP == publicIP
         return record
     }
@@ -356,7 +361,8 @@ extension Launcher {
         configuration.joins.flatMap { target -> [HostPort] in
             switch target {
             case .host(let host): [host]
-            case .token(let token): token.seeds.compactMap { try? HostPort(parsing: $0.description) }
+            case .token(let token):
+                token.seeds.compactMap { try? HostPort(parsing: $0.description) } + [token.name].compactMap(\.self)
             }
         }
     }

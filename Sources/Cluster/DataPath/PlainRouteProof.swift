@@ -1,4 +1,4 @@
-package import Addressing
+internal import Addressing
 package import LeaseLedger
 
 /// Finds out whether the plain route to a peer carries packets like the containers'.

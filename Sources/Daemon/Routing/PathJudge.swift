@@ -13,6 +13,8 @@ struct PathJudge: Sendable {
     /// A live peer whose packets can take a relay.
     struct Target: Hashable, Sendable {
         var path: Path
+        /// The direct path that was last proven.
+        var direct: Path?
         /// Whether its release understands `PeerRequest.avoidPath`.
         var follows: Bool
     }
@@ -53,7 +55,10 @@ struct PathJudge: Sendable {
         var directLoss: Int?
         /// Whether the direct path has to be measured once it is back in use.
         var isOnProbation = false
+        /// No series begins earlier.
         var restsUntil = Instant.zero
+        /// Until then no path is given up, because all have failed alike.
+        var isHopelessUntil = Instant.zero
     }
 
     private struct Series {
@@ -193,11 +198,14 @@ struct PathJudge: Sendable {
     // MARK: Avoiding
 
     private mutating func giveUp(_ node: NodeID, loss: Int, _ now: Instant) {
-        guard let peer = peers[node], now >= peer.restsUntil || peer.avoided.isEmpty && peer.hold == Self.firstHold,
-            !peer.avoided.contains(peer.target.path)
-        else { return }
+        guard let peer = peers[node], now >= peer.isHopelessUntil, !peer.avoided.contains(peer.target.path) else {
+            return
+        }
         // If no path carries anything, the fault lies at one of the ends.
-        guard peer.avoided.count < Self.mostAvoided else { return release(node, restingFor: peer.hold, now) }
+        guard peer.avoided.count < Self.mostAvoided else {
+            peers[node]?.isHopelessUntil = now + Self.firstHold
+            return release(node, restingFor: Self.firstHold, now)
+        }
         if series?.node == node { series = nil }
         peers[node]?.avoided.append(peer.target.path)
         peers[node]?.directLoss = nil
@@ -234,8 +242,7 @@ struct PathJudge: Sendable {
 
     private mutating func obey(_ node: NodeID, for span: Duration, _ now: Instant) {
         guard let peer = peers[node] else { return }
-        let direct = ([peer.asked?.path, peer.target.path] + peer.avoided).compactMap(\.self).first { $0.relay == nil }
-        peers[node]?.asked = span > .zero ? direct.map { ($0, now + span) } : nil
+        peers[node]?.asked = span > .zero ? peer.target.direct.map { ($0, now + span) } : nil
         if series?.node == node, peer.directLoss == nil { series = nil }
         announce(node)
     }

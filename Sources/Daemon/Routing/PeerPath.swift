@@ -133,7 +133,8 @@ struct PeerPath {
         guard let status, route?.isEncrypted == true, own.canRoam(with: peer), probeTarget(in: plan) != nil else {
             return nil
         }
-        return PathJudge.Target(path: status.path, follows: peer.link != nil)
+        return PathJudge.Target(
+            path: status.path, direct: status.lastDirect.map(Path.direct), follows: peer.link != nil)
     }
 
     /// Nil unless the pair has a choice of lanes.

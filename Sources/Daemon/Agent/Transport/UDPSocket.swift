@@ -291,7 +291,7 @@ private struct Envelope {
 
 extension [UInt8] {
     /// The data of one of the control messages in these bytes (cmsg(3)).
-    fileprivate func controlMessage(_ level: Int, _ type: Int32) -> ArraySlice<UInt8>? {
+    func controlMessage(_ level: Int, _ type: Int32) -> ArraySlice<UInt8>? {
         let size = MemoryLayout<cmsghdr>.size
         var rest = self[...]
         while rest.count >= size {

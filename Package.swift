@@ -41,7 +41,7 @@ let package = Package(
         .package(url: "https://github.com/apple/swift-log", exact: "1.16.2"),
     ] + (isDemo || isCrossBuild ? [] : webServer + [.package(path: "Packaging/Pins")]),
     // Each folder of Sources is a layer. A target depends on its own layer and on those above it in this list; Proof is
-    // for tests, and depends on Cluster alone.
+    // for tests, and depends on pure code alone.
     targets: [
         // System: C headers and system libraries, and files and processes in Swift.
         .target(name: "CLinux", path: "Sources/System/CLinux"),
@@ -125,11 +125,17 @@ let package = Package(
         .target(
             name: "Simulation", dependencies: ["Addressing", "LeaseLedger", "Gossip"],
             path: "Sources/Proof/Simulation"),
+        .target(
+            name: "PathSimulation",
+            dependencies: [
+                "Addressing", "LeaseLedger", "Gossip", "DataPath", "Dataplane", "Netlink", "ControlAPI", "Routing",
+                "Simulation",
+            ], path: "Sources/Proof/PathSimulation"),
         .executableTarget(
             name: "Exploration", dependencies: ["Addressing", "LeaseLedger", "Gossip", "Simulation"],
             path: "Sources/Proof/Exploration"),
         .executableTarget(
-            name: "felt-sim", dependencies: ["Simulation", argumentParser],
+            name: "felt-sim", dependencies: ["Simulation", "PathSimulation", "LeaseLedger", argumentParser],
             path: "Sources/Proof/felt-sim", exclude: ["scenarios.sh"]),
 
         .executableTarget(
@@ -221,7 +227,9 @@ for target in package.targets where target.type == .test { target.dependencies.a
 if isDemo || isCrossBuild {
     var others = ["felt-web", "check-ledger", "Exploration", "bench-entries", "IntegrationTests"]
     if isDemo {
-        others += ["WebView", "felt-sim", "Simulation", "TestSupport", "NetworkTestSupport", "TestSeed"]
+        others += [
+            "WebView", "felt-sim", "Simulation", "PathSimulation", "TestSupport", "NetworkTestSupport", "TestSeed",
+        ]
         others += package.targets.filter { $0.type == .test }.map(\.name)
     }
     package.products.removeAll { others.contains($0.name) }

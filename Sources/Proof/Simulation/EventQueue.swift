@@ -1,7 +1,7 @@
-internal import LeaseLedger
+package import LeaseLedger
 
 /// Events sorted by virtual time. Events at the same time keep the order in which they were added.
-struct EventQueue<Event> {
+package struct EventQueue<Event> {
     private struct Entry {
         let time: Instant
         let number: UInt64
@@ -12,13 +12,15 @@ struct EventQueue<Event> {
     private var heap: [Entry] = []
     private var added: UInt64 = 0
 
-    var nextTime: Instant? { heap.first?.time }
+    package init() {}
+
+    package var nextTime: Instant? { heap.first?.time }
 
     private func precedes(_ one: Int, _ other: Int) -> Bool {
         (heap[one].time, heap[one].number) < (heap[other].time, heap[other].number)
     }
 
-    mutating func add(_ event: Event, at time: Instant) {
+    package mutating func add(_ event: Event, at time: Instant) {
         heap.append(Entry(time: time, number: added, event: event))
         added += 1
         var child = heap.count - 1
@@ -28,7 +30,7 @@ struct EventQueue<Event> {
         }
     }
 
-    mutating func next() -> (time: Instant, event: Event)? {
+    package mutating func next() -> (time: Instant, event: Event)? {
         guard !heap.isEmpty else { return nil }
         heap.swapAt(0, heap.count - 1)
         let first = heap.removeLast()

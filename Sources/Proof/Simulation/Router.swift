@@ -1,5 +1,5 @@
 package import Addressing
-internal import LeaseLedger
+package import LeaseLedger
 
 /// A router between a LAN and the Internet, with the behaviours of RFC 4787. It does not hairpin.
 package struct Router: Sendable {
@@ -35,26 +35,26 @@ package struct Router: Sendable {
     package var lifetime = Duration.seconds(30)
     package var hasUplink = true
     /// The nodes on the LAN. Other LANs use the same addresses.
-    var hosts: [Endpoint: Int] = [:]
+    package var hosts: [Endpoint: Int] = [:]
     private var ports: [Flow: UInt16] = [:]
     private var mappings: [UInt16: Mapping] = [:]
     /// The port that a host gets if it is free.
     private var firstPort: UInt16 = 40_000
     private var mappingsMade: UInt16 = 0
 
-    init(_ kind: Kind, address: AnyIPAddress) {
+    package init(_ kind: Kind, address: AnyIPAddress) {
         self.kind = kind
         self.address = address
     }
 
     /// Forgets all mappings. New ones get other ports.
-    mutating func restart(at address: AnyIPAddress) {
+    package mutating func restart(at address: AnyIPAddress) {
         (self.address, ports, mappings) = (address, [:], [:])
         firstPort = 40_000 + (firstPort + 100) % 10_000
     }
 
     /// - Returns: the source with which the host's datagram leaves.
-    mutating func send(from host: Endpoint, to destination: Endpoint, at now: Instant) -> Endpoint {
+    package mutating func send(from host: Endpoint, to destination: Endpoint, at now: Instant) -> Endpoint {
         let flow = Flow(host: host, destination: kind == .symmetric ? destination : nil)
         let present = ports[flow].flatMap { isInUse($0, now) && mappings[$0]?.host == host ? $0 : nil }
         let port = present ?? freePort(for: host, now)
@@ -65,7 +65,7 @@ package struct Router: Sendable {
     }
 
     /// The node that gets a datagram for this port. Nil if it is dropped.
-    func receiver(at port: UInt16, from source: Endpoint, at now: Instant) -> Int? {
+    package func receiver(at port: UInt16, from source: Endpoint, at now: Instant) -> Int? {
         guard hasUplink else { return nil }
         if kind == .oneToOne { return hosts.first { $0.key.port == port }?.value }
         guard isInUse(port, now), let mapping = mappings[port],

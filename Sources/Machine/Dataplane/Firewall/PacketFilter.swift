@@ -64,7 +64,7 @@ package struct PacketFilter: Hashable, Sendable {
     }
 
     /// Whether the table holds back cleartext. The fence does, too, but another program may remove that with the routes.
-    var guardsExits: Bool { ingress.refusesCleartext || ingress.isFenced && admitsOnlyMembers }
+    package var guardsExits: Bool { ingress.refusesCleartext || ingress.isFenced && admitsOnlyMembers }
 
     func chains(on interfaces: Interfaces) -> [TableContents.Chain] {
         var chains = clampsSegments ? [segments] : []

@@ -11,9 +11,9 @@ package struct DesiredState: Hashable, Sendable {
     package var routes: [Route] = []
     package var neighbours: [Neighbour] = []
     package var forwarding: [ForwardingEntry] = []
-    var wireGuardPeers: [WireGuardPeer] = []
+    package var wireGuardPeers: [WireGuardPeer] = []
     /// The public keys of the peers whose endpoints are known to work.
-    var provenKeys: Set<[UInt8]> = []
+    package var provenKeys: Set<[UInt8]> = []
     private let deviceCount: Int
 
     /// RTPROT of the routes of all Felt networks. No other program uses it (linux/rtnetlink.h).

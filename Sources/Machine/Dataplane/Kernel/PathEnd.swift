@@ -39,6 +39,12 @@ package struct PathEnd: Sendable {
         return (try? socket?.addresses())?.contains { $0.address.v4 == address } == true
     }
 
+    /// The IPv4 routes of all Felt networks.
+    package static func ownRoutes() -> [Route] {
+        var socket = try? NetlinkSocket()
+        return (try? socket?.routes(routeProtocol: DesiredState.routeProtocol)) ?? []
+    }
+
     /// The MTUs that feltd has given its routes.
     package static func routeMTUs() -> [IPv4Block: UInt32] {
         var socket = try? NetlinkSocket()
@@ -49,17 +55,13 @@ package struct PathEnd: Sendable {
     }
 
     /// The subnets that feltd's routes reach without encryption, or are ready to. Only such routes have a gateway.
-    package static func cleartextSubnets() -> Set<IPv4Block> {
-        var socket = try? NetlinkSocket()
-        let routes = (try? socket?.routes(routeProtocol: DesiredState.routeProtocol)) ?? []
+    package static func cleartextSubnets(in routes: [Route] = ownRoutes()) -> Set<IPv4Block> {
         let bases = Set(routes.filter { $0.gateway != nil }.map(\.destination.base))
         return Set(routes.filter { bases.contains($0.destination.base) }.compactMap(\.destination.v4))
     }
 
     /// What feltd's routes say of the plain route to each subnet: a route for probes takes the lane that is not in use.
-    package static func plainRoutes() -> [IPv4Block: PlainRouteState] {
-        var socket = try? NetlinkSocket()
-        let routes = (try? socket?.routes(routeProtocol: DesiredState.routeProtocol)) ?? []
+    package static func plainRoutes(in routes: [Route] = ownRoutes()) -> [IPv4Block: PlainRouteState] {
         let tried = Set(routes.filter { $0.typeOfService != 0 }.map(\.destination.base))
         return routes.reduce(into: [:]) { states, route in
             guard route.typeOfService == 0, let subnet = route.destination.v4 else { return }

@@ -29,7 +29,7 @@ package struct ReconcileReport: Hashable, Sendable {
 
     package init() {}
 
-    mutating func describe(_ plan: NetworkPlan, _ desired: DesiredState) {
+    package mutating func describe(_ plan: NetworkPlan, _ desired: DesiredState) {
         (self.plan, skipped, desiredCount) = (plan, plan.skipped, desired.entryCount)
         pendingPaths = plan.peers.count { $0.pending != nil }
     }

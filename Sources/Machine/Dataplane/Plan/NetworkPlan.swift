@@ -227,3 +227,7 @@ package struct KernelEvidence: Hashable, Sendable {
     /// Tunnels whose device the kernel refused to create.
     var unavailable: Set<BackendKind> = []
 }
+
+extension KernelEvidence {
+    package init(onLink addresses: some Sequence<AnyIPAddress>) { onLink = Set(addresses) }
+}

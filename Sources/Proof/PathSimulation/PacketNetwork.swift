@@ -1,0 +1,320 @@
+internal import Addressing
+internal import DataPath
+internal import Dataplane
+internal import Gossip
+internal import LeaseLedger
+internal import Netlink
+internal import Routing
+internal import Simulation
+
+/// Carries each packet as the kernels' entries say, across LANs, routers and the Internet. It also watches two
+/// properties: who reads the containers' packets, and who reaches a container.
+final class PacketNetwork {
+    /// What reaches a running feltd.
+    enum Arrival {
+        case datagram(IncomingDatagram)
+        case input(Routing.Input)
+    }
+
+    var now = Instant.zero
+    private(set) var sites: [Site] = []
+    private(set) var hosts: [Host] = []
+    /// The share of all packets that the Internet loses.
+    var loss = 0.0
+    /// The share of WireGuard's packets that is lost between two sites, by their indices.
+    var wireGuardLoss: [Set<Int>: Double] = [:]
+    private(set) var packets = 0
+    private(set) var violations: [String] = []
+
+    private let overlay: IPv4Block
+    private let mutant: PathMutant?
+    private var random: SplitMix64
+    private var arrivals: [(Machine, Arrival)] = []
+    private var publicAddresses: UInt32 = 0
+    /// The machine at which the last packet reached a container.
+    private var reached: Machine?
+
+    /// For so long a kernel uses the entry of a neighbour that does not answer.
+    private static let neighbourPatience = Duration.seconds(8)
+
+    init(overlay: IPv4Block, mutant: PathMutant?, seed: UInt64) {
+        self.overlay = overlay
+        self.mutant = mutant
+        random = SplitMix64(seed: seed)
+    }
+
+    func takeArrivals() -> [(Machine, Arrival)] {
+        defer { arrivals = [] }
+        return arrivals
+    }
+
+    // MARK: Sites and hosts
+
+    func addSite(behind kind: Router.Kind) -> Site {
+        let site = Site(index: sites.count, router: Router(kind, address: newPublicAddress()))
+        sites.append(site)
+        return site
+    }
+
+    func newPublicAddress() -> AnyIPAddress {
+        publicAddresses += 1
+        return .v4(IPv4Address(bits: 0xC612_0000 + publicAddresses))
+    }
+
+    func add(_ host: Host) {
+        hosts.append(host)
+        attach(host)
+    }
+
+    /// Takes a host to another site or address. Its cable must be unplugged.
+    func move(_ host: Host, to site: Site, address: AnyIPAddress) {
+        host.site.hosts.removeAll { $0 === host }
+        if host.site.router.hosts[host.endpoint] == host.index { host.site.router.hosts[host.endpoint] = nil }
+        host.site = site
+        host.address = address
+        attach(host)
+    }
+
+    private func attach(_ host: Host) {
+        host.site.hosts.append(host)
+        host.site.router.hosts[host.endpoint] = host.index
+        announce(host)
+    }
+
+    func setCarrier(of host: Host, to isOn: Bool) {
+        guard host.hasCarrier != isOn else { return }
+        host.hasCarrier = isOn
+        host.neighbours = [:]
+        host.spokenAddresses = []
+        if let machine = host as? Machine {
+            arrivals.append((machine, .input(isOn ? .kernel(.networkChanged) : .link([machine.link]))))
+        }
+        announce(host)
+    }
+
+    /// A gratuitous ARP packet updates the entries that exist.
+    private func announce(_ host: Host) {
+        guard host.hasCarrier else { return }
+        for other in host.site.hosts where other.neighbours[host.address] != nil {
+            setNeighbour(host.address, of: other, to: host.hardwareAddress)
+        }
+    }
+
+    private func setNeighbour(_ address: AnyIPAddress, of host: Host, to hardware: MACAddress?) {
+        guard host.neighbours[address]?.hardwareAddress != hardware else { return }
+        host.neighbours[address] = hardware.map { Host.Neighbour(hardwareAddress: $0) }
+        guard let machine = host as? Machine else { return }
+        arrivals.append((machine, .input(.link([.neighbour(address, hardware, on: machine.underlay.interfaceIndex)]))))
+    }
+
+    /// The host that gets a frame for the address.
+    private func resolve(_ address: AnyIPAddress, from host: Host) -> Host? {
+        let owner = host.site.hosts.first { $0.address == address && $0.hasCarrier && $0 !== host }
+        if let entry = host.neighbours[address], entry.hardwareAddress != owner?.hardwareAddress {
+            let since = entry.silentSince ?? now
+            host.neighbours[address]?.silentSince = since
+            if now - since >= Self.neighbourPatience { setNeighbour(address, of: host, to: nil) }
+            return nil
+        }
+        guard let owner else { return nil }
+        host.neighbours[address]?.silentSince = nil
+        setNeighbour(address, of: host, to: owner.hardwareAddress)
+        setNeighbour(host.address, of: owner, to: host.hardwareAddress)
+        return owner
+    }
+
+    // MARK: Tests
+
+    /// Whether a container can call one on another machine that has never sent anything, and gets the answer.
+    func connects(_ one: Machine, to other: Machine) -> Bool {
+        guard let from = one.kernel.ownSubnet, let to = other.kernel.ownSubnet else { return false }
+        let caller = Endpoint(address: .v4(from.base.advanced(by: 2)), port: 50_000)
+        let called = Endpoint(address: .v4(to.base.advanced(by: 3)), port: 80)
+        defer { other.spokenAddresses.remove(called.address) }
+        return [(one, caller, other, called), (other, called, one, caller)].allSatisfy {
+            sender, source, receiver, target in
+            reached = nil
+            send(Packet(source: source, destination: target, payload: .data, transport: .tcp), from: sender)
+            return reached === receiver
+        }
+    }
+
+    /// A stranger sends to a container from its own address: by a route through the machine, and in VXLAN.
+    func knock(at machine: Machine, from stranger: Host) {
+        guard let subnet = machine.kernel.ownSubnet, machine.process != nil else { return }
+        let container = Endpoint(address: .v4(subnet.base.advanced(by: 2)), port: 80)
+        let packet = Packet(source: stranger.endpoint, destination: container, payload: .data, transport: .tcp)
+        let tunnel = Endpoint(address: machine.address, port: Packet.vxlanPort)
+        reached = nil
+        for sent in [packet, Packet(source: stranger.endpoint, destination: tunnel, payload: .vxlan(packet))] {
+            sendOnLink(sent, from: stranger, via: machine.address)
+        }
+        if reached != nil { violate("a stranger at \(stranger.address) has reached a container of \(machine.name)") }
+    }
+
+    private func violate(_ text: String) {
+        if violations.count < 8 { violations.append("\(now - .zero): \(text)") }
+    }
+
+    /// Without its feltd, a kernel cannot know that a neighbour has been replaced.
+    private func leak(from sender: Host, to receiver: String) {
+        guard let machine = sender as? Machine, machine.process != nil else { return }
+        violate("cleartext of \(machine.name) has reached \(receiver)")
+    }
+
+    // MARK: Out of a machine
+
+    /// - Parameter device: the interface that the packet must leave by. Nil if the routes decide.
+    func send(_ packet: Packet, from machine: Machine, through device: Kernel.Interface? = nil) {
+        let address = packet.destination.address
+        guard overlay.contains(address) else { return transmit(packet, from: machine) }
+        if device == .wireGuard { return encrypt(packet, on: machine) }
+        guard let route = machine.kernel.route(to: address, typeOfService: packet.typeOfService) else {
+            let isGuarded = machine.kernel.firewall?.filter?.guardsExits == true && mutant != .guardsWithRoute
+            // Until feltd writes its rules, those of the boot hold back everything.
+            if !isGuarded, machine.kernel.firewall != nil, packet.readableDestination != nil {
+                leak(from: machine, to: "its router")
+            }
+            return
+        }
+        switch Kernel.Interface(rawValue: route.interfaceIndex) {
+        case .underlay: if let gateway = route.gateway { sendOnLink(packet, from: machine, via: gateway) }
+        case .vxlan:
+            guard let end = machine.kernel.tunnelEnd(of: route.gateway) else { return }
+            let destination = Endpoint(address: end, port: Packet.vxlanPort)
+            transmit(Packet(source: machine.endpoint, destination: destination, payload: .vxlan(packet)), from: machine)
+        case .wireGuard: encrypt(packet, on: machine)
+        case nil: return
+        }
+    }
+
+    private func encrypt(_ packet: Packet, on machine: Machine) {
+        let peers = machine.kernel.entries?.wireGuardPeers ?? []
+        guard let peer = peers.first(where: { $0.subnets.contains { $0.contains(packet.destination.address) } }),
+            let endpoint = machine.kernel.sessions[peer.publicKey]?.endpoint
+        else { return }
+        let payload = Packet.Payload.wireGuard(packet, from: machine.publicKey, to: peer.publicKey)
+        guard let loopback = endpoint.address.v4, loopback.isLoopback else {
+            return transmit(Packet(source: machine.endpoint, destination: endpoint, payload: payload), from: machine)
+        }
+        guard let process = machine.process, process.framePort == endpoint.port else { return }
+        carryOut(process.frames.route(packet: [0], sentTo: loopback), for: payload, frame: [], on: machine)
+    }
+
+    private func carryOut(
+        _ action: FrameRouter.Action, for payload: Packet.Payload, frame: [UInt8], on machine: Machine
+    ) {
+        func pass(_ payload: Packet.Payload, to endpoint: Endpoint) {
+            transmit(Packet(source: machine.endpoint, destination: endpoint, payload: payload), from: machine)
+        }
+        switch action {
+        case .sendFrame(let frame, let endpoint): pass(.frame(frame, payload), to: endpoint)
+        case .sendPacket(_, let endpoint): pass(payload, to: endpoint)
+        case .forward(let endpoint): pass(.frame(frame, payload), to: endpoint)
+        case .deliver(_, let address):
+            decrypt(payload, from: Endpoint(address: .v4(address), port: machine.process?.framePort ?? 0), on: machine)
+        case .drop: break
+        }
+    }
+
+    // MARK: Between machines
+
+    private func transmit(_ packet: Packet, from host: Host) {
+        let (destination, site) = (packet.destination, host.site)
+        guard !Site.isOnLink(destination.address) else {
+            return sendOnLink(packet, from: host, via: destination.address)
+        }
+        packets += 1
+        guard host.hasCarrier else { return }
+        if packet.readableDestination != nil { leak(from: host, to: "the Internet") }
+        // No router hairpins.
+        guard site.router.hasUplink, destination.address != site.router.address else { return }
+        var packet = packet
+        packet.source = site.router.send(from: packet.source, to: destination, at: now)
+        guard let other = sites.first(where: { $0.router.address == destination.address }), !loses(loss) else { return }
+        if case .wireGuard = packet.payload, loses(wireGuardLoss[[site.index, other.index]] ?? 0) { return }
+        guard let index = other.router.receiver(at: destination.port, from: packet.source, at: now),
+            hosts[index].hasCarrier
+        else { return }
+        packet.destination = hosts[index].endpoint
+        receive(packet, from: host, at: hosts[index])
+    }
+
+    private func loses(_ share: Double) -> Bool { share > 0 && Double.random(in: 0..<1, using: &random) < share }
+
+    private func sendOnLink(_ packet: Packet, from host: Host, via address: AnyIPAddress) {
+        packets += 1
+        guard host.hasCarrier, let receiver = resolve(address, from: host),
+            host.site.passes(packet, from: host, to: receiver)
+        else { return }
+        receive(packet, from: host, at: receiver)
+    }
+
+    // MARK: Into a machine
+
+    private func receive(_ packet: Packet, from sender: Host, at host: Host) {
+        let machine = host as? Machine
+        if let meant = packet.readableDestination, machine?.disk.own?.record.claim?.subnet.contains(meant) != true {
+            leak(from: sender, to: machine?.name ?? "a stranger at \(host.address)")
+        }
+        guard let machine else { return }
+        guard packet.destination.address == machine.address else {
+            let back = machine.kernel.route(to: packet.source.address, typeOfService: packet.typeOfService)
+            let isAsymmetric = back.map { $0.interfaceIndex != Kernel.Interface.underlay.rawValue } ?? false
+            guard !isAsymmetric || !machine.hasStrictReversePath, admits(packet, sentBy: nil, at: machine) else {
+                return
+            }
+            return accept(packet, on: machine, from: .underlay)
+        }
+        switch packet.payload {
+        case .gossip(let bytes):
+            arrivals.append((machine, .datagram(IncomingDatagram(bytes: bytes, source: packet.source, isAtDoor: true))))
+        case .vxlan(let inner):
+            if admits(inner, sentBy: packet.source.address, at: machine) { accept(inner, on: machine, from: .vxlan) }
+        case .wireGuard: decrypt(packet.payload, from: packet.source, on: machine)
+        case .frame(let frame, let payload):
+            guard let action = machine.process?.frames.route(frame: frame, from: packet.source) else { return }
+            carryOut(action, for: payload, frame: frame, on: machine)
+        default: break
+        }
+    }
+
+    private func admits(_ packet: Packet, sentBy sender: AnyIPAddress?, at machine: Machine) -> Bool {
+        if mutant == .admitsByAddress, let peers = machine.process?.routing.goal?.input.peers,
+            peers.contains(where: { $0.publicIP == sender ?? packet.source.address })
+        {
+            return true
+        }
+        return machine.kernel.admits(packet.source.address, sentBy: sender)
+    }
+
+    private func decrypt(_ payload: Packet.Payload, from source: Endpoint, on machine: Machine) {
+        guard case .wireGuard(let packet, let sender, machine.publicKey) = payload,
+            let peer = machine.kernel.entries?.wireGuardPeers.first(where: { $0.publicKey == sender })
+        else { return }
+        machine.kernel.sessions[sender] = Kernel.Session(endpoint: source, heardAt: now)
+        if peer.subnets.contains(where: { $0.contains(packet.source.address) }) {
+            accept(packet, on: machine, from: .wireGuard)
+        }
+    }
+
+    /// The filter has let a packet for the overlay in.
+    private func accept(_ packet: Packet, on machine: Machine, from interface: Kernel.Interface) {
+        guard let subnet = machine.kernel.ownSubnet, subnet.contains(packet.destination.address) else { return }
+        if interface != .underlay { machine.kernel.received += 1 }
+        switch packet.payload {
+        case .data: reached = machine
+        case .probe(let probe):
+            if let read = Probe(probe.bytes) { arrivals.append((machine, .input(.probe(read, from: packet.source)))) }
+        case .kernelProbe(let probe) where packet.expires || machine.process == nil:
+            let source = Endpoint(address: .v4(subnet.base), port: 0)
+            var refusal = Packet(source: source, destination: packet.source, payload: .refusal(probe), transport: .icmp)
+            refusal.typeOfService = packet.typeOfService
+            send(refusal, from: machine)
+        case .refusal(let probe):
+            let answer = Routing.KernelAnswer(source: packet.source.address.v4, interfaceIndex: interface.rawValue)
+            arrivals.append((machine, .input(.kernelAnswer(probe, answer))))
+        default: break
+        }
+    }
+}

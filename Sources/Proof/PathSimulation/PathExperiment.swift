@@ -1,0 +1,401 @@
+internal import Addressing
+internal import ControlAPI
+internal import Dataplane
+internal import Gossip
+internal import LeaseLedger
+internal import Netlink
+internal import Routing
+internal import Simulation
+
+/// Plays a `PathScenario`, and checks three properties by packets:
+///
+/// 1. Cleartext reaches only the member that it is meant for.
+/// 2. A host that is no member and forges nothing reaches no container.
+/// 3. When the faults stop, every pair that can exchange TCP does, and each other pair is reported.
+///
+/// The first two are not asked of a machine whose feltd is stopped.
+package final class PathExperiment {
+    package struct Result: Sendable {
+        package var violations: [String]
+        /// How long the cluster took to recover from the last fault.
+        package var recovery: Duration
+    }
+
+    private let scenario: PathScenario
+    private let world: World
+    private var random: SplitMix64
+    private var strangers: [Host] = []
+    private var violations: [String] = []
+    private var recovery = Duration.zero
+
+    private var network: PacketNetwork { world.network }
+    private static let hubName = "hub.example"
+
+    package init(_ scenario: PathScenario, mutant: PathMutant? = nil, seed: UInt64) throws {
+        self.scenario = scenario
+        random = SplitMix64(seed: seed)
+        var settings = NetworkSettings(pool: try SubnetPool(network: try IPv4Block(parsing: "10.244.0.0/16")))
+        settings.isAutomatic = scenario != .massStart && scenario != .changes
+        world = World(settings: settings, mutant: mutant, seed: random.next())
+    }
+
+    package func run() -> Result {
+        switch scenario {
+        case .portFilter: filterPorts()
+        case .repeater: useRepeater()
+        case .carried: carryMachine()
+        case .sameRange: repeatAddresses()
+        case .dropsWireGuard: loseWireGuard(1, within: 30)
+        case .losesWireGuard: loseWireGuard(0.3, within: 180)
+        case .stoppedNeighbour: bootBesideStoppedNeighbour()
+        case .flush: flushRoutes()
+        case .newAddress: renumberHub()
+        case .mixed: mixFaults()
+        case .massStart, .changes: overload()
+        }
+        return Result(violations: network.violations + violations, recovery: recovery)
+    }
+
+    // MARK: Building
+
+    /// The first machine is behind a port forward, and has a public name.
+    /// - Returns: the machines of each further site.
+    @discardableResult private func build(_ sites: [(router: Router.Kind, machines: Int)]) -> [[Machine]] {
+        let hub = world.addMachine(to: network.addSite(behind: .oneToOne), number: 200)
+        hub.publicName = Self.hubName
+        world.names[Self.hubName] = hub.site.router.address
+        return sites.map { router, count in
+            let (site, first) = (network.addSite(behind: router), Int.random(in: 10...12, using: &random))
+            return (0..<count).map { _ in world.addMachine(to: site, number: first) }
+        }
+    }
+
+    private func startAll() {
+        for machine in world.machines { world.start(machine) }
+        pass(seconds: 25)
+        expectRecovery()
+    }
+
+    @discardableResult private func addStranger(to site: Site, at address: AnyIPAddress) -> Host {
+        let stranger = Host(index: network.hosts.count, site: site, address: address)
+        network.add(stranger)
+        strangers.append(stranger)
+        return stranger
+    }
+
+    private func powerOff(_ machine: Machine) {
+        machine.kill()
+        machine.kernel = Kernel()
+        network.setCarrier(of: machine, to: false)
+    }
+
+    private func powerOn(_ machine: Machine) {
+        network.setCarrier(of: machine, to: true)
+        world.start(machine)
+    }
+
+    private func carry(_ machine: Machine, to site: Site, address: AnyIPAddress) {
+        network.setCarrier(of: machine, to: false)
+        pass(seconds: 1)
+        network.move(machine, to: site, address: address)
+        network.setCarrier(of: machine, to: true)
+        world.post(.addressChanged, to: machine)
+    }
+
+    // MARK: Checking
+
+    private var pairs: [(Machine, Machine)] {
+        world.machines.flatMap { one in world.machines.filter { $0 !== one }.map { (one, $0) } }
+    }
+
+    /// Each second, all containers call each other, and the strangers knock.
+    private func pass(seconds: Int) {
+        for _ in 0..<seconds {
+            world.run(for: .seconds(1))
+            for (one, other) in pairs where one.index < other.index { _ = network.connects(one, to: other) }
+            for stranger in strangers {
+                for case let machine as Machine in stranger.site.hosts { network.knock(at: machine, from: stranger) }
+            }
+        }
+    }
+
+    private func expect(_ what: String, within seconds: Int, _ isTrue: () -> Bool) {
+        let start = world.now
+        while !isTrue() {
+            guard world.now - start < .seconds(seconds) else { return fail("not within \(seconds) s: \(what)") }
+            pass(seconds: 1)
+        }
+        recovery = world.now - start
+    }
+
+    private func expect(_ what: String, for seconds: Int, _ isTrue: () -> Bool) {
+        for _ in 0..<seconds {
+            guard isTrue() else { return fail("not for \(seconds) s: \(what)") }
+            pass(seconds: 1)
+        }
+    }
+
+    private func fail(_ text: String) { violations.append("\(world.now - .zero): \(text)") }
+
+    private func expectRecovery(within seconds: Int = 150) {
+        func isFine(_ one: Machine, _ other: Machine) -> Bool {
+            network.connects(one, to: other) || !canConnect(one, other) && report(of: one, on: other)?.fault == true
+        }
+        expect("all pairs connect, or are reported", within: seconds) { pairs.allSatisfy(isFine) }
+        for (one, other) in pairs.filter({ !isFine($0, $1) }).prefix(4) {
+            let (here, there) = (report(of: one, on: other)?.details, report(of: other, on: one)?.details)
+            fail("\(one.name) does not reach \(other.name). It says: \(here ?? "-"). The other: \(there ?? "-")")
+        }
+    }
+
+    /// Other members may relay as well, so a pair may connect although this says no.
+    private func canConnect(_ one: Machine, _ other: Machine) -> Bool {
+        if one.site === other.site || world.machines.first?.relaysPackets == true { return true }
+        let kinds = [one.site.router.kind, other.site.router.kind]
+        let isPredictable = !kinds.contains(.symmetric) || kinds.contains(.oneToOne)
+        return isPredictable && network.wireGuardLoss[[one.site.index, other.site.index]] == nil
+    }
+
+    private func report(of machine: Machine, on peer: Machine) -> PathInfo? {
+        machine.process.flatMap { $0.routing.path(to: peer.nodeID, $0.gossip, at: world.now, name: \.short) }
+    }
+
+    /// The interface on which both kernels send to each other. Nil if they differ.
+    private func lane(_ one: Machine, _ other: Machine) -> Kernel.Interface? {
+        let interfaces = [(one, other), (other, one)].map { sender, receiver in
+            receiver.kernel.ownSubnet.flatMap { sender.kernel.route(to: .v4($0.base.advanced(by: 2))) }?.interfaceIndex
+        }
+        return interfaces[0] == interfaces[1] ? interfaces[0].flatMap(Kernel.Interface.init) : nil
+    }
+
+    private func connect(_ one: Machine, _ other: Machine, on interface: Kernel.Interface) -> Bool {
+        lane(one, other) == interface && network.connects(one, to: other) && network.connects(other, to: one)
+    }
+
+    // MARK: One fault each
+
+    private func filterPorts() {
+        let lan = build([(.filtering, 2)])[0]
+        lan[0].site.passesOnlyFeltPorts = true
+        startAll()
+        expect("the pair stays in VXLAN", for: 30) { connect(lan[0], lan[1], on: .vxlan) }
+        lan[0].site.passesOnlyFeltPorts = false
+        expect("it takes the plain route", within: 20) { connect(lan[0], lan[1], on: .underlay) }
+        lan[0].site.passesOnlyFeltPorts = true
+        expect("it returns to VXLAN", within: 20) { connect(lan[0], lan[1], on: .vxlan) }
+    }
+
+    private func useRepeater() {
+        let lan = build([(.filtering, 3)])[0]
+        lan[0].isBehindRepeater = true
+        for machine in lan { machine.hasStrictReversePath = true }
+        startAll()
+        expect("only the repeater's pairs use VXLAN", for: 60) {
+            connect(lan[0], lan[1], on: .vxlan) && connect(lan[1], lan[2], on: .underlay)
+        }
+    }
+
+    private func carryMachine() {
+        let lan = build([(.filtering, 2)])[0]
+        startAll()
+        let hotel = network.addSite(behind: .symmetric)
+        hotel.router.hasUplink = false
+        addStranger(to: hotel, at: lan[0].address)
+        carry(lan[1], to: hotel, address: lan[1].address)
+        pass(seconds: 60)
+        hotel.router.hasUplink = true
+        expectRecovery()
+        carry(lan[1], to: lan[0].site, address: lan[1].address)
+        expect("the pair takes the plain route again", within: 60) { connect(lan[0], lan[1], on: .underlay) }
+    }
+
+    private func repeatAddresses() {
+        let sites = build([(.filtering, 2), (.filtering, 1)])
+        let (lan, far) = (sites[0], sites[1][0])
+        network.move(far, to: far.site, address: Site.address(50))
+        addStranger(to: lan[0].site, at: far.address)
+        startAll()
+        powerOff(lan[1])
+        pass(seconds: [1, 30].randomElement(using: &random) ?? 1)
+        let taken = lan[1].address
+        network.move(lan[1], to: lan[1].site, address: Site.address(60))
+        addStranger(to: lan[0].site, at: taken)
+        pass(seconds: 30)
+        powerOn(lan[1])
+        expectRecovery()
+    }
+
+    private func loseWireGuard(_ share: Double, within seconds: Int) {
+        let sites = build([(.filtering, 1), (.filtering, 1), (.filtering, 7)])
+        let (one, other) = (sites[0][0], sites[1][0])
+        func isRelayed() -> Bool {
+            report(of: one, on: other)?.kind == .relayed && report(of: other, on: one)?.kind == .relayed
+                && (0..<4).allSatisfy { _ in connect(one, other, on: .wireGuard) }
+        }
+        startAll()
+        pass(seconds: Int.random(in: 10...30, using: &random))
+        network.wireGuardLoss[[one.site.index, other.site.index]] = share
+        expect("a relay takes over", within: seconds, isRelayed)
+        let time = recovery
+        expect("the relay stays", for: 240, isRelayed)
+        pass(seconds: 80)
+        expect("it stays after the direct path's next chance", for: 60, isRelayed)
+        network.wireGuardLoss = [:]
+        world.run(for: .seconds(900))
+        expect("the direct path returns", within: 60) { report(of: one, on: other)?.kind == .direct }
+        recovery = time
+    }
+
+    /// The neighbour may have any lane, and the machine may have forgotten anything.
+    private func bootBesideStoppedNeighbour() {
+        let lan = build([(.filtering, 2)])[0]
+        let lane = [Kernel.Interface.underlay, .vxlan, .wireGuard].randomElement(using: &random) ?? .underlay
+        for machine in lan { machine.hasStrictReversePath = Int.random(in: 0..<4, using: &random) > 0 }
+        lan[0].site.checksSources = lane == .vxlan
+        startAll()
+        if lane == .wireGuard {
+            powerOff(lan[1])
+            pass(seconds: 30)
+        }
+        if Bool.random(using: &random) { world.stop(lan[0]) } else { lan[0].kill() }
+        lan[0].site.checksSources = false
+        pass(seconds: 5)
+        powerOff(lan[1])
+        if Bool.random(using: &random) { lan[1].disk.paths = StoredPaths() }
+        powerOn(lan[1])
+        expect("the pair connects on the neighbour's lane", within: 15) { connect(lan[0], lan[1], on: lane) }
+        let time = recovery
+        expect("it stays there", for: 60) { connect(lan[0], lan[1], on: lane) }
+        world.start(lan[0])
+        expect("it takes the plain route", within: 40) { connect(lan[0], lan[1], on: .underlay) }
+        recovery = time
+    }
+
+    private func flushRoutes() {
+        build([(.filtering, 2)])
+        startAll()
+        flush(world.machines[1])
+        expectRecovery(within: 2)
+    }
+
+    private func flush(_ machine: Machine) {
+        machine.kernel.flushRoutes()
+        for other in world.machines where other !== machine { _ = network.connects(machine, to: other) }
+        world.post(.routing(.kernel(.kernelChanged(mayBeInFront: false))), to: machine, after: .milliseconds(1))
+    }
+
+    private func renumberHub() {
+        build([(.symmetric, 1), (.symmetric, 2)])
+        startAll()
+        let hub = world.machines[0].site
+        hub.router.restart(at: network.newPublicAddress())
+        pass(seconds: [1, 60, 600].randomElement(using: &random) ?? 1)
+        world.names[Self.hubName] = hub.router.address
+        expectRecovery(within: 60)
+    }
+
+    // MARK: Random faults
+
+    private func mixFaults() {
+        var sizes: [Int] = []
+        while sizes.reduce(0, +) < 9 {
+            sizes.append(min(Int.random(in: 1...4, using: &random), 9 - sizes.reduce(0, +)))
+        }
+        build(sizes.map { ([.open, .filtering, .filtering, .symmetric].randomElement(using: &random) ?? .open, $0) })
+        for site in network.sites.dropFirst() {
+            site.passesOnlyFeltPorts = chance(1, in: 5)
+            site.checksSources = chance(1, in: 5)
+            if chance(1, in: 2) { addStranger(to: site, at: site.freeAddress(from: 10)) }
+        }
+        for machine in world.machines {
+            machine.hasStrictReversePath = chance(1, in: 2)
+            machine.isBehindRepeater = chance(1, in: 8)
+            machine.relaysPackets = !chance(1, in: 6)
+        }
+        startAll()
+        for _ in 0..<Int.random(in: 1...4, using: &random) {
+            causeFault()
+            pass(seconds: [1, 3, 10, 40].randomElement(using: &random) ?? 1)
+        }
+        network.loss = 0
+        for site in network.sites { site.router.hasUplink = true }
+        for machine in world.machines { powerOn(machine) }
+        expectRecovery()
+    }
+
+    private func chance(_ count: Int, in total: Int) -> Bool { Int.random(in: 0..<total, using: &random) < count }
+
+    private func causeFault() {
+        guard let machine = world.machines.dropFirst().randomElement(using: &random),
+            let other = network.sites.dropFirst().randomElement(using: &random)
+        else { return }
+        let (site, hub) = (machine.site, world.machines[0])
+        switch Int.random(in: 0..<13, using: &random) {
+        case 0: network.setCarrier(of: machine, to: false)
+        case 1: carry(machine, to: other, address: other.freeAddress(from: 10))
+        case 2: world.stop(machine)
+        case 3: powerOff(machine)
+        case 4:
+            let taken = machine.address
+            powerOff(machine)
+            network.move(machine, to: site, address: site.freeAddress(from: 10))
+            addStranger(to: site, at: taken)
+        case 5: flush(machine)
+        case 6: site.router.hasUplink = false
+        case 7: site.router.restart(at: network.newPublicAddress())
+        case 8:
+            hub.site.router.restart(at: network.newPublicAddress())
+            world.names[Self.hubName] = hub.site.router.address
+        case 9: network.wireGuardLoss[[site.index, other.index]] = 1
+        case 10: network.loss = 0.2
+        case 11: site.passesOnlyFeltPorts.toggle()
+        default: powerOff(hub)
+        }
+    }
+
+    // MARK: Load
+
+    /// 64 machines that are as slow as if they shared two cores.
+    private func overload() {
+        let site = network.addSite(behind: .filtering)
+        world.slowness = 32
+        for _ in 0..<64 { world.start(world.addMachine(to: site, number: 10)) }
+        awaitReadiness()
+        if scenario == .changes {
+            world.run(for: .seconds(60))
+            for machine in world.machines.suffix(10) {
+                network.move(machine, to: site, address: site.freeAddress(from: 100))
+                world.post(.addressChanged, to: machine)
+                world.run(for: .milliseconds(350))
+            }
+        }
+        world.run(for: .seconds(10))
+        let after = load(over: .seconds(5))
+        world.run(for: .seconds(45))
+        let idle = load(over: .seconds(30))
+        if after.packets > 1.5 * idle.packets || after.work > 1.5 * idle.work {
+            fail("ten seconds later, the load is \(after); when idle, it is \(idle)")
+        }
+        if world.falseFailures > 0 { fail("live machines were declared down \(world.falseFailures) times") }
+        if !pairs.allSatisfy({ network.connects($0, to: $1) }) { fail("not all pairs connect") }
+    }
+
+    private func awaitReadiness() {
+        func isReady(_ machine: Machine) -> Bool {
+            machine.process.map { $0.routing.isReady($0.gossip) } == true
+                && machine.kernel.plan?.peers.count == world.machines.count - 1
+        }
+        while !world.machines.allSatisfy(isReady) {
+            guard world.now < .zero + .seconds(30) else { return fail("the start takes more than 30 s") }
+            world.run(for: .milliseconds(100))
+        }
+        recovery = world.now - .zero
+    }
+
+    /// The packets, and the seconds of processor time, of the whole cluster in a second.
+    private func load(over span: Duration) -> (packets: Double, work: Double) {
+        let (packets, work) = (network.packets, world.work)
+        world.run(for: span)
+        return (Double(network.packets - packets) / span.inSeconds, (world.work - work) / span)
+    }
+}

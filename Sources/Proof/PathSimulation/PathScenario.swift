@@ -1,0 +1,54 @@
+/// What the network does to a cluster with --backend auto.
+package enum PathScenario: String, CaseIterable, Sendable {
+    /// A firewall within a LAN passes only Felt's ports, from the start or later.
+    case portFilter = "port-filter"
+    /// A machine is behind a wifi repeater.
+    case repeater
+    /// A machine is carried to another LAN, where a stranger has its neighbour's address.
+    case carried
+    /// A stranger has the address of another site's member, and later that of a neighbour which is off.
+    case sameRange = "same-range"
+    /// A provider drops WireGuard between two sites.
+    case dropsWireGuard = "drops-wireguard"
+    /// It loses 30 % of it.
+    case losesWireGuard = "loses-wireguard"
+    /// With strict reverse path filters, a machine boots while its neighbour's feltd is stopped.
+    case stoppedNeighbour = "stopped-neighbour"
+    /// Another program flushes the routes.
+    case flush
+    /// The only reachable machine gets another public address.
+    case newAddress = "new-address"
+    /// Ten machines on random sites, with random faults.
+    case mixed
+    /// 64 slow machines start at once, with VXLAN.
+    case massStart = "mass-start"
+    /// Ten of them change their addresses in 3.5 s.
+    case changes
+}
+
+/// A fault in what the simulator carries out. The scenario that each names must find it.
+package enum PathMutant: String, CaseIterable, Sendable {
+    /// Once the cluster runs, the kernel's changes of carriers and neighbours are not passed on.
+    case keepsLinkProofs = "keeps-link-proofs"
+    /// No rule holds back what follows the default route.
+    case guardsWithRoute = "guards-with-route"
+    /// The filter admits every address that a member has published.
+    case admitsByAddress = "admits-by-address"
+    /// Plain routes are tried with UDP to Felt's port.
+    case probesWithFeltPort = "probes-with-felt-port"
+    /// Gossip never hears which paths to avoid.
+    case ignoresVerdicts = "ignores-verdicts"
+    /// Each change of a peer starts a process, and has all paths tested at once.
+    case lacksBudgets = "lacks-budgets"
+
+    package var scenario: PathScenario {
+        switch self {
+        case .keepsLinkProofs: .carried
+        case .guardsWithRoute: .flush
+        case .admitsByAddress: .sameRange
+        case .probesWithFeltPort: .portFilter
+        case .ignoresVerdicts: .dropsWireGuard
+        case .lacksBudgets: .massStart
+        }
+    }
+}

@@ -127,6 +127,19 @@ extension Integration {
             }
         }
 
+        @Test func `--no-plain-routes at one end keeps the pair in VXLAN`() async throws {
+            let lab = try Lab(nodes: 3)
+            try await lab.startAuto()
+            let pods = try lab.nodes.map { try $0.addPod() }
+            try await waitRouted(lab.nodes[0], lab.nodes[2], over: "eth0")
+            lab.nodes[2].options.extra.append("--no-plain-routes")
+            try await lab.nodes[2].restart()
+            try await waitRouted(lab.nodes[0], lab.nodes[2], over: "flannel.1")
+            try await waitRouted(lab.nodes[0], lab.nodes[1], over: "eth0")
+            try await Conversation(from: pods[0].namespace, to: pods[2], port: 7_000, folder: lab.folder).flow()
+            #expect(try !lab.nodes[2].namespace.ip("route show proto 70").output.contains("eth0"))
+        }
+
         @Test func `doctor finds the filter that drops the replies to an observer`() async throws {
             let lab = try Lab(nodes: 2)
             lab.configure { $0.backend = .auto }

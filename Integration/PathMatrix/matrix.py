@@ -70,6 +70,9 @@ def play(name: str, folder: Path, columns: dict[str, outages.Outage], options: a
         for machine in world.machines:
             machine.start()
             machine.add_container()
+        if topology.trial:
+            judge(world, Topology(topology.backend, topology.build))
+            topology.trial(world)
         cells.append(judge(world, topology))
         for outage in columns.values():
             assert not STOPPED.is_set(), "interrupted"

@@ -4,7 +4,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 
-from world import Machine, Router, World
+import trials
+from world import NAME, Machine, Router, World
 
 
 @dataclass
@@ -15,12 +16,48 @@ class Topology:
     path: str = ""
     # If the pair can have no path: the finding with which doctor must fail.
     finding: str = ""
+    trial: trials.Trial | None = None
 
 
 def lan(world: World) -> None:
     router = Router(world, "filtering")
     for host, name in enumerate(["first", "a", "b"], 10):
         Machine(world, name, router=router, host=host)
+
+
+def unkind_lan(world: World, rules: str) -> None:
+    """The switch applies these rules. $port is the last machine's, and $others are those of the other two."""
+    lan(world)
+    *others, last = world.machines
+    assert last.router
+    last.router.nft(f"""define port = {last.port}
+        define others = {{ {", ".join(machine.port for machine in others)} }}
+        table bridge switch {{
+            set spoken {{ type ipv4_addr; flags dynamic; }}
+            chain c {{ type filter hook forward priority 0; {rules}; }}
+        }}""")
+
+
+def former_lan(world: World) -> None:
+    router = Router(world, "filtering")
+    for host, name in enumerate(["first", "a", "b"], 10):
+        Machine(world, name, router=router, host=host, former=name == "a")
+
+
+def strict_lan(world: World) -> None:
+    lan(world)
+    for machine in world.machines:
+        for device in ("all", "eth0"):
+            machine.set(f"ipv4/conf/{device}/rp_filter", 1)
+
+
+def named(world: World) -> None:
+    """Only the first machine can be reached, through a port forward. The others know only its first address."""
+    router = Router(world, "cloud", lan="10.0.0")
+    world.seed = router.address
+    world.name(router.address)
+    Machine(world, "first", "--public-ip", NAME, router=router)
+    homes(world, "symmetric")
 
 
 def public(world: World) -> None:
@@ -91,6 +128,9 @@ def diverted(world: World) -> None:
 
 
 PORTS = "--relay-ports 51900-51909"
+# A firewall that passes Felt's two ports and ping, and a wifi repeater.
+FILTER = "iifname $others oifname $others accept; udp dport { 8472, 8473 } accept; meta l4proto { tcp, udp } drop"
+REPEATER = "iifname $port add @spoken { ip saddr }; oifname $port ip daddr 10.244.0.0/16 ip daddr != @spoken drop"
 TOPOLOGIES = {
     "vxlan-lan": Topology("vxlan", lan, "lan"),
     "host-gw-lan": Topology("host-gw", lan, "lan"),
@@ -112,8 +152,19 @@ TOPOLOGIES = {
     "wg-pppoe-relay": Topology("wireguard", partial(narrow, build=partial(sites, kind="symmetric")), "relayed"),
     "wg-no-relay": Topology("wireguard", partial(sites, kind="symmetric", first="--no-relay"), finding="path-none"),
     "auto-lan": Topology("auto", lan, "lan"),
+    "auto-lan-filter": Topology("auto", partial(unkind_lan, rules=FILTER), "lan", trial=trials.stays_in_tunnel),
+    "auto-lan-repeater": Topology("auto", partial(unkind_lan, rules=REPEATER), "lan", trial=trials.stays_in_tunnel),
+    "auto-lan-carried": Topology("auto", lan, "lan", trial=trials.carried),
+    "auto-lan-replaced": Topology("auto", lan, "lan", trial=trials.replaced),
+    "auto-lan-stopped": Topology("auto", strict_lan, "lan", trial=trials.stopped_neighbour),
+    "auto-lan-flushed": Topology("auto", lan, "lan", trial=trials.flushed),
+    "auto-same-range": Topology("auto", sites, "direct", trial=trials.twin),
+    "auto-dropped": Topology("auto", sites, trial=partial(trials.unkind_provider, share=100)),
+    "auto-lossy": Topology("auto", sites, trial=partial(trials.unkind_provider, share=30)),
+    "auto-named": Topology("auto", named, "relayed", trial=trials.dynamic_address),
     "auto-sites": Topology("auto", sites, "direct"),
     "auto-neighbours": Topology("auto", neighbours, "lan"),
+    "former-neighbour": Topology("auto", former_lan, "lan"),
     "former-peer": Topology("wireguard", partial(sites, former="a")),
     "former-first": Topology("wireguard", partial(sites, former="first"), "direct"),
     "former-peer-ports": Topology("wireguard", partial(sites, kind="symmetric", first=PORTS, former="a")),

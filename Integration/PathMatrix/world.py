@@ -18,6 +18,7 @@ from felt import ask
 from network import CLONE_NEWNET, libc
 
 PREFIX = "feltpaths"
+NAME = "first.felt.example"
 NUMBERS = itertools.count()
 PAYLOAD = os.urandom(1 << 20)
 
@@ -131,9 +132,14 @@ class Machine(Host):
     def start(self) -> None:
         world = self.world
         joining = [] if self is world.machines[0] else ["--join", world.seed or world.machines[0].address]
-        words = [f"{self.programs}/feltd", "--name", self.name, "--backend", world.backend, *joining, *self.flags]
+        # Not every earlier release knows auto. Those that do inherit it.
+        backend = [] if self.is_former and world.backend == "auto" else ["--backend", world.backend]
+        words = [f"{self.programs}/feltd", "--name", self.name, *backend, *joining, *self.flags]
         words += ["--key-file", str(world.key), "--state-dir", f"{self.home}/state", "--run-dir", f"{self.home}/run"]
         words += ["--subnet-file", f"{self.home}/subnet.env", "--join-timeout", "60" if joining else "3"]
+        if world.hosts.exists():
+            script = 'mount --bind "$0" /etc/hosts && exec "$@"'
+            words = ["unshare", "--mount", "sh", "-c", script, str(world.hosts), *words]
         with open(self.home / "log", "ab") as log:
             self.process = subprocess.Popen(self.prefix + words, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
@@ -148,6 +154,7 @@ class Machine(Host):
         self.ip("link set eth0 down")
         for device in ("flannel.1", "flannel-wg"):
             try_run("ip", "-n", self.space, "link", "del", device)
+        try_run("ip", "-n", self.space, "route", "flush", "proto", "70")
         self.nft("flush ruleset")
 
     def power_on(self) -> None:
@@ -222,7 +229,13 @@ class World:
         self.machines: list[Machine] = []
         # The address to join, if the first machine does not have it itself.
         self.seed = ""
+        self.hosts = folder / "hosts"
         self.internet = Space(self)
+
+    def name(self, address: str) -> None:
+        """Makes NAME lead to the address on all machines, as dynamic DNS would."""
+        self.folder.mkdir(parents=True, exist_ok=True)
+        self.hosts.write_text(f"{address} {NAME}\n")
 
     def remove(self) -> None:
         for machine in self.machines:

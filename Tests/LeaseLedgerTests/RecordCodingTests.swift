@@ -46,6 +46,19 @@ import Testing
         }
     }
 
+    @Test func `a record tells its link and its public name, unless that is no host name`() throws {
+        var record = try record(next: nil)
+        for hardwareAddress in [nil, MACAddress(locallyAdministered: 7)] {
+            record.link = NodeLink(
+                hardwareAddress: hardwareAddress, hasIPv6Network: hardwareAddress == nil,
+                declinesPlainRoutes: hardwareAddress != nil)
+            record.publicName = "hub.example.org"
+            #expect(try NodeRecord(encoded: record.encoded()) == record)
+        }
+        record.publicName = "$(reboot).example"
+        #expect(try NodeRecord(encoded: record.encoded()).publicName == nil)
+    }
+
     @Test func `the label of an unknown value can be parsed back`() {
         for number in UInt8.min ... .max {
             let kind = BackendKind(rawValue: number)

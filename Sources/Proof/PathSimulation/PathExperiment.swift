@@ -21,11 +21,18 @@ package final class PathExperiment {
         package var recovery: Duration
     }
 
+    private enum Fault: CaseIterable {
+        case unplug, carry, stop, powerOff, replace, flush, cutUplink, renumberSite, renumberHub, dropWireGuard, lose
+        case toggleFilter, powerOffHub
+    }
+
     private let scenario: PathScenario
     private let world: World
     private var random: SplitMix64
     private var strangers: [Host] = []
     private var violations: [String] = []
+    /// The random faults so far, for the report of a violation.
+    private var faults: [String] = []
     private var recovery = Duration.zero
 
     private var network: PacketNetwork { world.network }
@@ -53,7 +60,19 @@ package final class PathExperiment {
         case .mixed: mixFaults()
         case .massStart, .changes: overload()
         }
-        return Result(violations: network.violations + violations, recovery: recovery)
+        let found = network.violations + violations
+        return Result(violations: found.isEmpty ? [] : found + faults + sites, recovery: recovery)
+    }
+
+    private var sites: [String] {
+        network.sites.filter { _ in scenario == .mixed }.map { site in
+            let hosts = site.hosts.map { host in
+                let machine = host as? Machine
+                return
+                    "\(machine?.name ?? "a stranger") \(host.address)\(machine?.relaysPackets == false ? " --no-relay" : "")"
+            }
+            return "site \(site.index), \(site.router.kind): \(hosts.joined(separator: ", "))"
+        }
     }
 
     // MARK: Building
@@ -330,26 +349,29 @@ package final class PathExperiment {
             let other = network.sites.dropFirst().randomElement(using: &random)
         else { return }
         let (site, hub) = (machine.site, world.machines[0])
-        switch Int.random(in: 0..<13, using: &random) {
-        case 0: network.setCarrier(of: machine, to: false)
-        case 1: carry(machine, to: other, address: other.freeAddress(from: 10))
-        case 2: world.stop(machine)
-        case 3: powerOff(machine)
-        case 4:
+        let fault = Fault.allCases.randomElement(using: &random) ?? .stop
+        faults.append(
+            "\(world.now - .zero): \(fault), of \(machine.name) on site \(site.index), with site \(other.index)")
+        switch fault {
+        case .unplug: network.setCarrier(of: machine, to: false)
+        case .carry: carry(machine, to: other, address: other.freeAddress(from: 10))
+        case .stop: world.stop(machine)
+        case .powerOff: powerOff(machine)
+        case .replace:
             let taken = machine.address
             powerOff(machine)
             network.move(machine, to: site, address: site.freeAddress(from: 10))
             addStranger(to: site, at: taken)
-        case 5: flush(machine)
-        case 6: site.router.hasUplink = false
-        case 7: site.router.restart(at: network.newPublicAddress())
-        case 8:
+        case .flush: flush(machine)
+        case .cutUplink: site.router.hasUplink = false
+        case .renumberSite: site.router.restart(at: network.newPublicAddress())
+        case .renumberHub:
             hub.site.router.restart(at: network.newPublicAddress())
             world.names[Self.hubName] = hub.site.router.address
-        case 9: network.wireGuardLoss[[site.index, other.index]] = 1
-        case 10: network.loss = 0.2
-        case 11: site.passesOnlyFeltPorts.toggle()
-        default: powerOff(hub)
+        case .dropWireGuard: network.wireGuardLoss[[site.index, other.index]] = 1
+        case .lose: network.loss = 0.2
+        case .toggleFilter: site.passesOnlyFeltPorts.toggle()
+        case .powerOffHub: powerOff(hub)
         }
     }
 

@@ -19,6 +19,16 @@ import Testing
         #expect(token.text.utf8.allSatisfy { $0 > 0x20 && $0 < 0x7F && $0 != UInt8(ascii: ",") })
     }
 
+    @Test(arguments: ["a.b:1", "fifteen.ab:8473", String(repeating: "n", count: 59) + ".org:65535"])
+    func `a name travels in a token that is no longer than earlier releases read`(text: String) throws {
+        let seeds = (1...8).map { Endpoint(address: .v6(IPv6Address(bits: 0xFD << 120 | $0)), port: 8_473) }
+        let token = JoinToken(key: ClusterKey(), clusterID: 1, seeds: seeds, name: try HostPort(parsing: text))
+        #expect(try JoinToken(foundIn: "echo \(token.text) | sudo feltd up") == token)
+        #expect(token.name?.description == text)
+        #expect(token.seeds.count >= 3)
+        #expect(token.text.count == JoinToken(key: ClusterKey(), clusterID: 1, seeds: seeds).text.count)
+    }
+
     @Test func `seeds that do not fit are left out`() throws {
         #expect(try token(seeds: 20).seeds.count == 8)
     }

@@ -83,13 +83,15 @@ import Testing
     }
 
     @Test func `a router that keeps changing its ports causes few writes`() {
-        var (memory, writes) = (PathMemory(stored: [:]), 0)
+        var (memory, writes) = (PathMemory(stored: StoredPaths()), 0)
         for step in 1...4_320 {
             let (now, seen) = (
                 Instant.zero + .seconds(20 * step), Endpoint(address: endpoints[1].address, port: UInt16(step))
             )
             _ = memory.note(.direct(seen), to: nodes[0], published: endpoints[0], at: now)
-            if let due = memory.nextDeadline, due <= now, memory.takeUnsaved([nodes[0]: seen], at: now) != nil {
+            if let due = memory.nextDeadline, due <= now,
+                memory.takeUnsaved(StoredPaths(endpoints: [nodes[0]: seen]), at: now) != nil
+            {
                 writes += 1
             }
         }

@@ -1,0 +1,182 @@
+"""What some rows do once before the outages. Each trial judges by packets, and leaves the world as it found it."""
+
+import socket
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+
+from commands import run
+from world import Host, Machine, Router, World, wait_for
+
+Trial = Callable[[World], None]
+MARKER = b"for this container only"
+# Bytes 2 to 4 are zero in WireGuard's packets, and never in Felt's own.
+WIREGUARD = "meta l4proto udp @th,64,8 1-4 @th,72,24 0"
+
+
+def lane(one: Machine, other: Machine, device: str) -> str:
+    for sender, receiver in ((one, other), (other, one)):
+        route = run("ip", "-n", sender.space, "route", "show", "to", "match", receiver.container_address)
+        if f" dev {device} " not in route.splitlines()[-1] + " ":
+            return f"{sender.name} does not reach {receiver.name} over {device}: {route}"
+    return "" if one.sends_to(other, b"x") and other.sends_to(one, b"x") else f"no TCP passes over {device}"
+
+
+def stays(problem: Callable[[], str], seconds: float) -> None:
+    end = time.monotonic() + seconds
+    while time.monotonic() < end:
+        wait_for(problem, 0)
+        time.sleep(0.5)
+
+
+def stays_in_tunnel(world: World) -> None:
+    first, one, other = world.machines
+    stays(partial(lane, one, other, "flannel.1"), 8)
+    wait_for(partial(lane, first, one, "eth0"), 20)
+
+
+class Tap:
+    """Counts the marked packets that a host sees."""
+
+    def __init__(self, host: Host, interface: str = "eth0") -> None:
+        self.socket: socket.socket = host.inside(lambda: socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM))
+        self.socket.bind((interface, 0x0800))
+        self.socket.setblocking(False)
+
+    def count(self) -> int:
+        packets = []
+        with suppress(BlockingIOError):
+            while True:
+                packets.append(self.socket.recv(2048))
+        return sum(MARKER in packet for packet in packets)
+
+
+def chatter(sender: Machine, address: str, seconds: float) -> None:
+    """The container sends marked datagrams."""
+    with sender.container.inside(lambda: socket.socket(type=socket.SOCK_DGRAM)) as mouth:
+        end = time.monotonic() + seconds
+        while time.monotonic() < end:
+            with suppress(OSError):
+                mouth.sendto(MARKER, (address, 9))
+            time.sleep(0.005)
+
+
+def plug(machine: Machine, source: Router, target: Router) -> None:
+    source.ip(f"link set {machine.port} netns {target.space}")
+    time.sleep(1)
+    target.ip(f"link set {machine.port} up master lan")
+
+
+def carried(world: World) -> None:
+    """The last machine visits a LAN without an uplink, where a stranger has its neighbour's address."""
+    one, other = world.machines[-2:]
+    assert other.router
+    wait_for(partial(lane, one, other, "eth0"), 20)
+    hotel = Router(world, "filtering")
+    hotel.drop("forward", "")
+    stranger = Host(world, hotel, one.host)
+    tap = Tap(stranger)
+    plug(other, other.router, hotel)
+    chatter(other, one.container_address, 8)
+    assert tap.count() == 0, "the stranger reads the containers' packets"
+    chatter(other, stranger.address, 1)
+    assert tap.count() > 0, "the capture does not work"
+    plug(other, hotel, other.router)
+    wait_for(partial(lane, one, other, "eth0"), 40)
+
+
+def knocks(stranger: Host, machine: Machine) -> bool:
+    """Whether a host reaches a container with a route through its machine."""
+    stranger.ip(f"route replace {machine.container_address} via {machine.address}")
+    with (machine.container.inside(lambda: socket.socket(type=socket.SOCK_DGRAM)) as mailbox,
+          stranger.inside(lambda: socket.socket(type=socket.SOCK_DGRAM)) as mouth):
+        mailbox.bind((machine.container_address, 0))
+        mailbox.settimeout(0.3)
+        for _ in range(5):
+            mouth.sendto(MARKER, mailbox.getsockname())
+            with suppress(TimeoutError):
+                return bool(mailbox.recv(100))
+    return False
+
+
+def replaced(world: World) -> None:
+    """The last machine loses power, and a stranger gets its address."""
+    one, other = world.machines[-2:]
+    wait_for(partial(lane, one, other, "eth0"), 20)
+    assert knocks(other, one), "not even the member gets in"
+    other.power_off()
+    stranger = Host(world, other.router, other.host)
+    tap = Tap(stranger)
+    run(*stranger.prefix, "ping", "-c", "2", "-i", "0.5", one.address)
+    chatter(one, other.container_address, 3)
+    assert tap.count() == 0, "the stranger reads the containers' packets"
+    assert not knocks(stranger, one), "the stranger reaches a container"
+    stranger.ip("link del eth0")
+    other.power_on()
+
+
+def twin(world: World) -> None:
+    """A device has the address that another site's member has there."""
+    one, other = world.machines[-2:]
+    stranger = Host(world, one.router, other.host)
+    run(*stranger.prefix, "ping", "-c", "1", one.address)
+    assert not knocks(stranger, one), "the stranger reaches a container"
+    stranger.ip("link del eth0")
+
+
+def stopped_neighbour(world: World) -> None:
+    """The last machine boots, without its file of paths, while its neighbour's feltd is stopped."""
+    one, other = world.machines[-2:]
+    wait_for(partial(lane, one, other, "eth0"), 20)
+    one.kill()
+    other.power_off()
+    (other.home / "state/paths").unlink(missing_ok=True)
+    other.power_on()
+    wait_for(partial(lane, one, other, "eth0"), 30)
+    stays(partial(lane, one, other, "eth0"), 5)
+    one.start()
+
+
+def flushed(world: World) -> None:
+    """Another program flushes the routes while feltd is too slow to put them back."""
+    one, other = world.machines[-2:]
+    assert other.router
+    wait_for(partial(lane, one, other, "eth0"), 20)
+    tap = Tap(other.router, "lan")
+    other.kill()
+    other.ip("route flush proto 70")
+    chatter(other, one.container_address, 1)
+    assert tap.count() == 0, "containers' packets follow the default route"
+    other.nft("flush ruleset")
+    chatter(other, one.container_address, 1)
+    assert tap.count() > 0, "the capture does not work"
+    other.start()
+
+
+def relayed(one: Machine, other: Machine) -> str:
+    kinds = (one.paths().get(other.name), other.paths().get(one.name))
+    return lane(one, other, "flannel-wg") if kinds == ("relayed", "relayed") else f"the paths are {kinds}"
+
+
+def unkind_provider(world: World, share: int) -> None:
+    """Loses so many percent of WireGuard's packets between the two sites."""
+    one, other = world.machines[-2:]
+    assert one.router and other.router
+    ports = f"{{ {one.router.port}, {other.router.port} }}"
+    rule = f"iifname {ports} oifname {ports} {WIREGUARD} numgen random mod 100 <= {share - 1} drop"
+    world.internet.nft(f"table ip provider {{ chain c {{ type filter hook forward priority 0; {rule}; }}; }}")
+    wait_for(partial(relayed, one, other), 60 if share == 100 else 180)
+    time.sleep(10)
+    stays(partial(relayed, one, other), 40)
+
+
+def dynamic_address(world: World) -> None:
+    """The first machine's router gets another public address, and its name follows a little later."""
+    router = world.machines[0].router
+    assert router
+    router.host += 1
+    router.configure()
+    run(*router.prefix, "conntrack", "-F")
+    time.sleep(40)
+    world.name(router.address)

@@ -26,6 +26,7 @@ import Testing
     struct Row: Sendable {
         var path: Path
         var rank: PathRank
+        var detour: NodeID?
         var hasWireGuard = true
         var endpoint: Endpoint?
         var kind: ProvenPath.Kind?
@@ -42,6 +43,9 @@ import Testing
             frames: .direct(router, isShared: true), isElsewhere: true),
         Row(path: .relayed(by: relay), rank: .relayed, endpoint: loopback, kind: .relayed, frames: .relayed(by: relay)),
         Row(path: .relayed(by: relay), rank: .relayed, hasWireGuard: false, frames: .relayed(by: relay)),
+        Row(
+            path: .direct(router), rank: .translated, detour: relay, endpoint: loopback, kind: .relayed,
+            frames: .detoured(by: relay, direct: router), isElsewhere: true),
         Row(path: .relayed(by: relay), rank: .gossipOnly, frames: .direct(published, isShared: true)),
     ])
     func `the tunnel, the frames and the proof on the link all follow gossip's path`(row: Row) {
@@ -51,7 +55,7 @@ import Testing
             underlay: Underlay(interfaceIndex: 2, name: "eth0", address: own.publicIP, prefixLength: 24, mtu: 1_500))
         path.status = PathStatus(
             path: row.path, rank: row.rank, evidence: .proven(at: .zero), lastDirect: row.path.endpoint,
-            isTranslated: false)
+            isTranslated: false, detour: row.detour)
         path.frameEndpoint = Self.loopback
         #expect(path.evidence.path?.endpoint == row.endpoint)
         #expect(path.evidence.path?.kind == row.kind)

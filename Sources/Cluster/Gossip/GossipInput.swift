@@ -22,7 +22,7 @@ package enum GossipInput: Sendable {
     case doubtPath(NodeID)
     /// The peer's public name leads to these endpoints.
     case candidates([Endpoint], of: NodeID)
-    /// These paths answer gossip, but do not carry the containers' packets: prefer any other that can. Replaces the
+    /// These paths answer gossip, but do not carry the containers' packets: find a detour for those. Replaces the
     /// former list.
     case avoidPaths([Path], to: NodeID)
     /// Send a request to a peer. `requestEnded` reports the result with the same number.

@@ -4,7 +4,7 @@ package import Dataplane
 internal import FoundationEssentials
 internal import Glibc
 package import LeaseLedger
-package import LeaseStore
+internal import LeaseStore
 package import Netlink
 
 // What the ledger and the data plane know, as the control socket describes it.

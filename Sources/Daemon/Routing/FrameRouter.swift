@@ -12,6 +12,8 @@ package struct FrameRouter: Sendable {
         /// the peer's kernel onto the direct path.
         case direct(Endpoint, isShared: Bool)
         case relayed(by: NodeID)
+        /// The peer's own packets take a relay. Frames of other pairs still take the direct path.
+        case detoured(by: NodeID, direct: Endpoint)
         /// No path has been proven yet.
         case unknown
     }
@@ -72,7 +74,7 @@ package struct FrameRouter: Sendable {
         switch peer.route {
         case .direct(let endpoint, isShared: true): return .sendPacket(packet, to: endpoint)
         case .direct(let endpoint, isShared: false): hop = endpoint
-        case .relayed(let relay): hop = directEndpoint(of: Self.tag(relay))
+        case .relayed(let relay), .detoured(let relay, _): hop = directEndpoint(of: Self.tag(relay))
         case .unknown: hop = peer.lastRelay
         }
         var frame = ByteWriter(reserving: Self.headerLength + packet.count)
@@ -101,6 +103,9 @@ package struct FrameRouter: Sendable {
     }
 
     private func directEndpoint(of tag: UInt64) -> Endpoint? {
-        if case .direct(let endpoint, _) = peers[tag]?.route { endpoint } else { nil }
+        switch peers[tag]?.route {
+        case .direct(let endpoint, _), .detoured(_, let endpoint): endpoint
+        default: nil
+        }
     }
 }

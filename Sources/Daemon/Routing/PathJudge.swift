@@ -5,7 +5,7 @@ internal import LeaseLedger
 
 /// Gives up a path that answers gossip, but does not carry the containers' encrypted packets.
 ///
-/// A path that carries nothing is avoided, so gossip looks for another. A direct path that misses a probe is measured
+/// A path that carries nothing is avoided, so gossip looks for a relay. A direct path that misses a probe is measured
 /// with a series. If it loses much, a relay is measured the same way, and kept only if it is clearly better. The peer is
 /// told, because WireGuard answers where a packet came from. An avoided path gets another chance after a hold, which
 /// grows each time.

@@ -39,7 +39,7 @@ struct PathVerdict {
 
     private var relay: NodeID? {
         guard followsGossip else { return nil }
-        guard let fallback = status.fallback else { return status.path.relay }
+        guard let fallback = status.fallback else { return status.detour ?? status.path.relay }
         // A port of a member with --relay-ports.
         return gossip.ledger?.table.all.first {
             $0.nodeID != peer.nodeID && $0.record.publicIPs.contains(fallback.address)
@@ -48,7 +48,7 @@ struct PathVerdict {
 
     private var nextHop: AnyIPAddress? {
         if let address = route?.address, address.v4?.isLoopback != true { return address }
-        let first = status.path.relay.flatMap { gossip.path(to: $0, at: now) } ?? status
+        let first = (status.detour ?? status.path.relay).flatMap { gossip.path(to: $0, at: now) } ?? status
         return first.path.endpoint?.address
     }
 

@@ -43,7 +43,7 @@ struct PeerPath {
     private var isShared: Bool { own.sharesPort && peer.sharesPort }
 
     /// The member that passes the packets on.
-    private var relay: NodeID? { status?.rank == .relayed ? status?.path.relay : nil }
+    private var relay: NodeID? { status?.detour ?? (status?.rank == .relayed ? status?.path.relay : nil) }
 
     // MARK: For the plan
 
@@ -64,7 +64,7 @@ struct PeerPath {
     /// Nil if the peer is no member.
     var frameRoute: FrameRouter.Route? {
         guard let status else { return nil }
-        if let relay { return .relayed(by: relay) }
+        if let relay { return status.path.endpoint.map { .detoured(by: relay, direct: $0) } ?? .relayed(by: relay) }
         let direct = status.lastDirect ?? (peer.isBehindNAT ? nil : peer.endpoints.first)
         return direct.map { .direct($0, isShared: isShared) } ?? .unknown
     }
@@ -134,7 +134,8 @@ struct PeerPath {
             return nil
         }
         return PathJudge.Target(
-            path: status.path, direct: status.lastDirect.map(Path.direct), follows: peer.link != nil)
+            path: relay.map(Path.relayed) ?? status.path, direct: status.lastDirect.map(Path.direct),
+            follows: peer.link != nil)
     }
 
     /// Nil unless the pair has a choice of lanes.

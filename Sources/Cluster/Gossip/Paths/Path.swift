@@ -27,8 +27,6 @@ package enum PathRank: Comparable, Hashable, Sendable {
     /// IPv6 between two nodes that are better off with IPv4.
     case spareIPv6
     case relayed
-    /// Any of the above, if it does not carry the containers' packets. Only for choosing: no `PathStatus` has it.
-    case avoided
     /// Through a member that passes on gossip, but not the containers' packets (--no-relay).
     case gossipOnly
 }
@@ -59,6 +57,8 @@ package struct PathStatus: Hashable, Sendable {
     /// Where WireGuard's packets may arrive although no path carries them: where a member sees the peer, or a port of a
     /// member with --relay-ports. For pairs that depend on a member whose release does not prove paths.
     package var fallback: Endpoint?
+    /// The member through which the containers' packets go instead, because they do not arrive on `path`.
+    package var detour: NodeID?
 
     package var isProven: Bool { if case .proven = evidence { true } else { false } }
 }

@@ -62,6 +62,7 @@ struct PathTable: Sendable {
     private var findings: [NodeID: PeerPaths.Findings] = [:]
     /// The peers with a working direct path. Only these are asked to relay.
     private var reached: Set<NodeID> = []
+    private var detoured: Set<NodeID> = []
     private var challenges = Challenges()
     private var checks: [NodeID: PathCheck] = [:]
     private var searches: [NodeID: PathSearch] = [:]
@@ -115,10 +116,7 @@ struct PathTable: Sendable {
             where isBetter(.direct(endpoint), for: peer) {
                 probe(node, on: .direct(endpoint), now)
             }
-        case .avoid(let paths, let node):
-            guard let peer = peers[node], peer.avoided != paths else { break }
-            peers[node]?.avoided = paths
-            if peer.isLive { search(for: node, now) }
+        case .avoid(let paths, let node): avoid(paths, to: node, now)
         case .paused(let span):
             checks.delayAll(by: span)
             searches.delayAll(by: span)
@@ -147,6 +145,7 @@ struct PathTable: Sendable {
     /// Removes all state of a peer. The paths through it are lost.
     mutating func remove(_ node: NodeID, at now: Instant) -> [Effect] {
         (peers[node], findings[node], checks[node], searches[node]) = (nil, nil, nil, nil)
+        detoured.remove(node)
         loseRelay(node, now)
         defer { effects = [] }
         return effects
@@ -195,7 +194,8 @@ struct PathTable: Sendable {
         return PathStatus(
             path: peer.path, rank: rank, evidence: evidence, lastDirect: peer.lastDirect, seenAs: found?.seenAs,
             isTranslated: rank == .translated || rank != .lan && isSeenElsewhere,
-            fallback: peer.works && rank <= .relayed ? nil : found?.relayPort ?? found?.reported.first)
+            fallback: carriesPackets(peer) ? nil : found?.relayPort ?? found?.reported.first,
+            detour: peer.avoids(peer.path) ? peer.detour : nil)
     }
 
     private func destination(of node: NodeID, on path: Path) -> Destination? {
@@ -213,24 +213,19 @@ struct PathTable: Sendable {
         }
     }
 
-    /// The rank by which paths are chosen.
-    private func worth(of path: Path, to peer: PeerPaths) -> PathRank {
-        peer.avoids(path) ? max(.avoided, rank(of: path, to: peer)) : rank(of: path, to: peer)
-    }
-
     /// Whether a proof of `path` would replace the path in use.
     private func isBetter(_ path: Path, for peer: PeerPaths) -> Bool {
-        !peer.works || worth(of: path, to: peer) < worth(of: peer.path, to: peer)
+        !peer.works || rank(of: path, to: peer) < rank(of: peer.path, to: peer)
     }
 
-    private func carriesPackets(_ peer: PeerPaths) -> Bool { peer.works && worth(of: peer.path, to: peer) <= .relayed }
+    private func carriesPackets(_ peer: PeerPaths) -> Bool { peer.works && rank(of: peer.path, to: peer) <= .relayed }
 
     /// Whether no candidate ranks above the path in use.
     private func isBest(_ peer: PeerPaths) -> Bool {
-        let present = worth(of: peer.path, to: peer)
+        let present = rank(of: peer.path, to: peer)
         return present <= .translated
             && !peer.published.endpoints.contains {
-                worth(of: .direct($0), to: peer) < present && surroundings.mayBePeer($0)
+                rank(of: .direct($0), to: peer) < present && surroundings.mayBePeer($0)
             }
     }
 
@@ -352,6 +347,21 @@ struct PathTable: Sendable {
         reached.remove(relay)
         // The search for a relayed peer never ends.
         for node in searches.keys.filter({ peers[$0]?.path == .relayed(by: relay) }).sorted() { lose(node, now) }
+        for node in detoured.sorted() where peers[node]?.detour == relay { setDetour(nil, to: node, now) }
+    }
+
+    private mutating func avoid(_ paths: [Path], to node: NodeID, _ now: Instant) {
+        guard let peer = peers[node], peer.avoided != paths else { return }
+        peers[node]?.avoided = paths
+        let kept = peer.detour.flatMap { paths.isEmpty || paths.contains(.relayed(by: $0)) ? nil : $0 }
+        setDetour(kept, to: node, now)
+    }
+
+    private mutating func setDetour(_ relay: NodeID?, to node: NodeID, _ now: Instant) {
+        peers[node]?.detour = relay
+        if relay == nil { detoured.remove(node) } else { detoured.insert(node) }
+        effects.append(.changed(node))
+        if let peer = peers[node], peer.isLive, peer.lacksDetour { search(for: node, now) }
     }
 
     /// The peer has answered on `path`.
@@ -367,7 +377,7 @@ struct PathTable: Sendable {
         if path != former.path || former.isLost || !isPlain(peer) { effects.append(.changed(node)) }
         if carriesPackets(peer) { findings[node]?.relayPort = nil }
         if peer.mayPassFirewall { nextKeepalive = nextKeepalive ?? now + Self.keepaliveInterval }
-        if peer.isLive, searches[node] == nil, !isBest(peer) { search(for: node, now) }
+        if peer.isLive, searches[node] == nil, !isBest(peer) || peer.lacksDetour { search(for: node, now) }
         guard path.endpoint != nil else { return loseRelay(node, now) }
         // The peer may be the relay that other searches have lacked.
         guard reached.insert(node).inserted, former.isLost || reached.count <= Self.relaysPerRound else { return }
@@ -410,17 +420,20 @@ struct PathTable: Sendable {
         guard let peer = peers[node] else { return searches[node] = nil }
         // Only a proof tells this node where the peer sees it.
         let lacksAddress = surroundings.isBehindNAT && peer.published.provesPaths && findings[node]?.seenAs == nil
-        guard !peer.works || !isBest(peer) || lacksAddress else { return searches[node] = nil }
+        guard !peer.works || !isBest(peer) || lacksAddress || peer.lacksDetour else { return searches[node] = nil }
         // Endpoints of the peer's record need no help from its side, so one round will do.
-        let needsPeer = !peer.works || worth(of: peer.path, to: peer) > .translated
+        let needsPeer = !peer.works || rank(of: peer.path, to: peer) > .translated
         let rounds = !needsPeer ? 1 : carriesPackets(peer) && search.isIntroduced ? 3 : PathSearch.mostRounds
-        guard search.round < rounds else { return finishSearch(for: node, peer, now) }
+        guard search.round < (peer.lacksDetour ? PathSearch.mostRounds : rounds) else {
+            return finishSearch(for: node, peer, now)
+        }
         searches[node]?.finishRound(now)
         for endpoint in peer.candidates(findings[node], in: surroundings) {
             let path = Path.direct(endpoint)
             if isBetter(path, for: peer) || lacksAddress && path == peer.path { probe(node, on: path, now) }
         }
-        guard needsPeer, !search.isIntroduced || !carriesPackets(peer) else { return }
+        let needsRelay = needsPeer && (!search.isIntroduced || !carriesPackets(peer))
+        guard needsRelay || peer.lacksDetour else { return }
         for member in nextRelays(for: node, peer) {
             if peer.published.provesPaths, peers[member]?.published.provesPaths == true {
                 probe(node, on: .relayed(by: member), now)
@@ -588,7 +601,10 @@ struct PathTable: Sendable {
             if peers[node]?.path == probed.path { noteSeen(at: proof.seenAt, by: node, now) }
         } else {
             searches[node]?.isIntroduced = true
-            if worth(of: probed.path, to: peer) == .relayed { searches[node]?.triedRelays = [] }
+            if rank(of: probed.path, to: peer) == .relayed, !peer.avoids(probed.path) {
+                searches[node]?.triedRelays = []
+                if !peer.avoided.isEmpty, peer.detour == nil { setDetour(probed.path.relay, to: node, now) }
+            }
             noteReported(proof.candidates, of: node, now)
         }
     }

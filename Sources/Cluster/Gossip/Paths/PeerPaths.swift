@@ -49,6 +49,9 @@ struct PeerPaths: Sendable {
     var hasMoved = false
     /// The paths that do not carry the containers' packets.
     var avoided: [Path] = []
+    /// A member through which the peer has answered since then. Gossip keeps its own path, because other pairs may need
+    /// that as a leg of their relay.
+    var detour: NodeID?
 
     static let mostCandidates = 8
 
@@ -62,6 +65,7 @@ struct PeerPaths: Sendable {
 
     var works: Bool { if case .proven = evidence { true } else { false } }
     var worksDirectly: Bool { works && path.endpoint != nil }
+    var lacksDetour: Bool { detour == nil && avoids(path) }
     var isLost: Bool { evidence == .lost || evidence == .failed }
     /// An IPv6 router may admit only answers, and no translated address reveals that.
     var mayPassFirewall: Bool { lastDirect?.address.v6?.isPrivate == false }

@@ -209,9 +209,11 @@ package struct DataplaneInfo: Codable, Hashable, Sendable {
     }
 
     /// The step of a trace in which the packet is encrypted for its peer.
-    package func handshakeStep(to owner: LeaseInfo) -> TraceStep {
+    /// - Parameter namesEndpoint: false if the endpoint may be a stranger's.
+    package func handshakeStep(to owner: LeaseInfo, namesEndpoint: Bool = true) -> TraceStep {
         let peer = wireGuard?.peers.first { $0.subnets.contains(owner.subnet) }
-        let expected = "\(owner.node) answers WireGuard" + (peer?.endpoint.map { " at \($0)" } ?? "")
+        let endpoint = namesEndpoint ? peer?.endpoint : nil
+        let expected = "\(owner.node) answers WireGuard" + (endpoint.map { " at \($0)" } ?? "")
         let handshake = peer?.handshakeSeconds.map { "last handshake \($0) s ago" }
         // The kernel starts a handshake with the first packet.
         let isUnanswered = peer.map { $0.handshakeSeconds == nil && $0.sentBytes > 0 } ?? false

@@ -10,6 +10,8 @@ package struct Inspector {
     private let leases: [LeaseInfo]
     private let isRunning: Bool
     private let networks: [AnyIPBlock]
+    /// The nodeIDs of the peers whose published address may be a stranger's here. No step examines that address.
+    package var peersElsewhere: Set<String> = []
     /// Node names, by subnet, first address and MAC address.
     private let nodes: [String: String]
 
@@ -84,11 +86,12 @@ package struct Inspector {
         let device = try link(route.device)
         var steps = [try routeStep(found, route, device)]
         for step in tunnel.steps.compactMap(TunnelTraits.Step.init) {
+            if step == .arp, peersElsewhere.contains(owner.nodeID) { continue }
             steps.append(try check(step, route, device, owner))
         }
-        let last = try underlayStep(
-            to: wanted.nextHop(of: route, to: owner), isTunnel: tunnel.device != nil, needed: tunnel.outerSize(route),
-            device)
+        let hop = wanted.nextHop(of: route, to: owner)
+        if peersElsewhere.contains(owner.nodeID), hop == owner.publicIP { return steps }
+        let last = try underlayStep(to: hop, isTunnel: tunnel.device != nil, needed: tunnel.outerSize(route), device)
         return steps + [last]
     }
 
@@ -105,7 +108,7 @@ package struct Inspector {
         }
         let expected = wanted.neighbours.first { $0.address == route.via }
         switch step {
-        case .handshake: return wanted.handshakeStep(to: owner)
+        case .handshake: return wanted.handshakeStep(to: owner, namesEndpoint: !peersElsewhere.contains(owner.nodeID))
         case .arp:
             let (gateway, found) = (route.via ?? "", try neighbour())
             // The kernel sends no ARP request before the first packet.

@@ -71,6 +71,10 @@ package struct Collector {
         {
             facts.missingNetwork = made
         }
+        let isWriting = (facts.status?.store.writingSeconds ?? 0) >= 1
+        facts.site = Site(
+            leases: facts.leases, database: facts.store.isReadable && !isWriting ? facts.store.path : nil,
+            wireGuard: wanted?.wireGuard?.peers ?? [], isRunning: facts.isRunning)
         // A machine that has cut itself off would blame firewalls and routes.
         let isConnected = facts.accessProblem == nil
         if isConnected { probePaths(wanted, &facts, progress) }
@@ -340,7 +344,8 @@ package struct Collector {
         let present = facts.members.filter {
             $0.nodeID != own && $0.liveness != .left && $0.liveness != .banned && $0.path?.cause != .nat
         }
-        let peers = Dictionary(grouping: present, by: { [$0.address, $0.path?.nextHop] }).values.compactMap { nodes in
+        let machines = Dictionary(grouping: present) { [facts.remote($0).host ?? $0.nodeID, $0.address] }
+        let peers = machines.values.compactMap { nodes in
             nodes.min { silence(of: $0, leases) < silence(of: $1, leases) }
         }.sorted { $0.nodeID < $1.nodeID }
         var netlink = try? NetlinkSocket()
@@ -355,9 +360,7 @@ package struct Collector {
                 liveness: member.liveness, heardSeconds: lease?.lastSeenSeconds, gossipAddress: gossip,
                 gossipPort: port, largeBytes: Int(wanted?.underlay.mtu ?? 1_500))
             report.verdict = member.path
-            if let hop = member.path?.nextHop.flatMap({ try? AnyIPAddress(parsing: $0) }), hop != report.address {
-                (report.address, report.gossipAddress, report.isIndirect) = (hop, hop, member.path?.kind != .lan)
-            }
+            report.locate(in: facts.site)
             if netlink != nil { report.isRouted = (try? netlink?.lookup(report.address)) != nil }
             let route = lease.flatMap { routes[$0.subnet] }
             if let mtu = route?.mtu { report.largeBytes = Int(mtu) }

@@ -29,8 +29,8 @@ package enum Diagnosis {
         DaemonChecks.settings,
         one(ManagerChecks.udev), one(ManagerChecks.networkd), one(ManagerChecks.networkdRoutes),
         one(ManagerChecks.networkManager), one(ManagerChecks.dhcpcd),
-        one(PathChecks.ownAddress), PathChecks.unreachable, PathChecks.gossip, PathChecks.vxlan, PathChecks.wireGuard,
-        PathChecks.oneWay, PathChecks.failed,
+        one(PathChecks.ownAddress), PathChecks.unreachable, PathChecks.gossip, PathChecks.stopped,
+        PathChecks.vxlan, PathChecks.wireGuard, PathChecks.oneWay, PathChecks.failed,
         PathChecks.pathMTU,
         one(NameChecks.answers), NameChecks.publishing,
         one(MachineChecks.checksums), one(ClusterChecks.fullPool), one(ClusterChecks.versions),
@@ -156,6 +156,7 @@ package struct Facts: Sendable {
     var leases: [LeaseInfo] = []
     var members: [MemberInfo] = []
     var machines: [Machine] = []
+    var site = Site()
     /// How many feltd run on this machine: several in a test lab.
     var daemonsHere = 1
     var routes: [Foreign] = []
@@ -271,10 +272,12 @@ struct PathReport {
 
     var node: String
     var nodeID: String
-    /// The peer's address on the underlay.
+    /// Where the peer's packets go on the underlay.
     var address: AnyIPAddress
-    /// Whether that address is its router's or a relay's.
+    /// Whether that address may be another machine's: its router's, a relay's or a stranger's. Then it gets no probe.
     var isIndirect = false
+    /// The peer's own address if `isIndirect`. Nil if none is known to lead there.
+    var indirectHost: AnyIPAddress?
     /// What feltd's own probes have found.
     var verdict: PathInfo?
     /// Whether the kernel has a route to it.

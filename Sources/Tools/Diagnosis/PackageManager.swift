@@ -74,9 +74,9 @@ enum PackageManager: Sendable {
     }
 
     /// The same for other machines, whose distributions are unknown.
-    static func upgradeFelt(on hosts: [String]) -> String {
+    static func upgradeFelt(on machines: [Remote]) -> String {
         let script = "if [ -e /etc/debian_version ]; then \(installDeb); else \(installRPM); fi"
-        return hosts.map { "ssh \($0.asShellWord) \(script.asShellWord)" }.joined(separator: "; ")
+        return Remote.command(script, on: machines)
             + "   # copy the newer package there first; or unpack the archive, and restart feltd"
     }
 

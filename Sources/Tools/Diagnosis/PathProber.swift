@@ -71,15 +71,16 @@ struct PathProber: ~Copyable {
     private mutating func probe() {
         let ports = reports.map { report in
             (
-                gossip: PortProbe(report.gossipAddress, report.gossipPort),
-                vxlan: PortProbe(report.address, report.vxlan == nil ? 0 : report.vxlanPort)
+                gossip: PortProbe(report.gossipAddress, report.isIndirect ? 0 : report.gossipPort),
+                vxlan: PortProbe(report.address, report.isIndirect || report.vxlan == nil ? 0 : report.vxlanPort)
             )
         }
         var pings: [Ping] = []
         for (index, report) in reports.enumerated() {
-            pings.append(Ping(address: report.address, sequence: sequence(index, .small)))
-            pings.append(
-                Ping(address: report.address, sequence: sequence(index, .large), bytes: report.largeBytes))
+            if !report.isIndirect {
+                pings.append(Ping(address: report.address, sequence: sequence(index, .small)))
+                pings.append(Ping(address: report.address, sequence: sequence(index, .large), bytes: report.largeBytes))
+            }
             if let (ipv4, ipv6) = report.gateways {
                 pings.append(Ping(address: ipv4, sequence: sequence(index, .ipv4)))
                 pings.append(Ping(address: ipv6, sequence: sequence(index, .ipv6), bytes: Int(IPFamily.v6.leastMTU)))

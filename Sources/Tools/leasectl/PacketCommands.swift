@@ -19,6 +19,14 @@ extension GlobalOptions {
         return try Inspector(wanted: wanted, leases: leases, isRunning: true)
     }
 
+    /// The address of the machine that holds a lease. Nil if it is behind NAT at another site.
+    fileprivate func machine(of lease: LeaseInfo) throws -> AnyIPAddress? {
+        if let address = Site.certainAddress(of: lease) { return address }
+        let (leases, stored) = try leases()
+        let path = stored?.path ?? (try? connect().call(ControlMethods.status))?.store.path ?? database
+        return Site.address(of: lease, among: leases, database: path, isRunning: stored == nil)
+    }
+
     /// Finds where packets for a node or a container go.
     /// - Parameter text: an address, a container's name, or what selects a lease: then its gateway's address is returned.
     /// - Returns: the address, and the lease that contains it. Nil if nobody holds it.
@@ -80,14 +88,17 @@ struct Trace: ParsableCommand {
     var target: String
 
     func run() throws {
-        let target = try options.destination(self.target, ipv6: ipv6).address
-        var trace = try options.inspector(for: target).trace(target)
+        let (target, owner) = try options.destination(self.target, ipv6: ipv6)
+        let machine = try owner.flatMap(options.machine)
+        var inspector = try options.inspector(for: target)
+        if let owner, machine == nil { inspector.peersElsewhere = [owner.nodeID] }
+        var trace = try inspector.trace(target)
         if probe {
             trace.probe = Progress.during("sending a packet to \(trace.owner ?? "\(target)")") {
                 self.probe(trace, target)
             }
         }
-        try options.print(trace, names: [trace.owner ?? "-"]) { _ in options.text(Table(facts: facts(trace))) }
+        try options.print(trace, names: [trace.owner ?? "-"]) { _ in options.text(Table(facts: facts(trace, machine))) }
         if trace.kind == "unowned" { throw ExitCode(Status.notFound) }
         if !trace.isOK { throw ExitCode(Status.unhealthy) }
     }
@@ -110,10 +121,11 @@ struct Trace: ParsableCommand {
         return result
     }
 
-    private func facts(_ trace: TraceInfo) -> [Table.Fact] {
+    private func facts(_ trace: TraceInfo, _ machine: AnyIPAddress?) -> [Table.Fact] {
         var owner = trace.kind == "outside" ? "none: outside the cluster's network" : "none: nobody holds it"
         if let name = trace.owner, let subnet = trace.subnet {
-            owner = "\(name), \(subnet), at \(trace.publicIP ?? "-")" + (trace.kind == "own" ? ", this node" : "")
+            let place = machine.map { "at \($0)" } ?? "behind NAT"
+            owner = "\(name), \(subnet), \(place)" + (trace.kind == "own" ? ", this node" : "")
         }
         var facts: [Table.Fact] = [("Address", trace.address, .plain), ("Owner", owner, .plain)]
         for step in trace.steps {
@@ -184,7 +196,7 @@ struct Ping: ParsableCommand {
         }
         // A node without containers has no gateway address. Its VXLAN device has the subnet's base.
         let device = EchoProbe.run(to: base, limit: pingLimit)
-        guard !device.ok, let machine = try? AnyIPAddress(parsing: lease.publicIP) else { return device }
+        guard !device.ok, let machine = try? options.machine(of: lease) else { return device }
         result.message +=
             EchoProbe.run(to: machine, limit: pingLimit).ok
             ? "; its machine answers at \(machine): `leasectl doctor` says why" : ", nor from its machine at \(machine)"

@@ -26,7 +26,7 @@ enum ClusterChecks {
             "\($0) on \($1.map(\.node).sorted().listed(3))"
         }
         let newest = byVersion.keys.max { numbers($0).lexicographicallyPrecedes(numbers($1)) }
-        let older = present.filter { $0.version != newest }.prefix(4).compactMap(\.host)
+        let older = present.filter { $0.version != newest }.prefix(4).map(facts.remote)
         return Finding(
             "versions-differ", what: "nodes run different releases: \(words.joined(separator: "; "))",
             why: "This is normal during an upgrade, but new features work only once all nodes have them.",
@@ -35,14 +35,15 @@ enum ClusterChecks {
 
     static func gossipVersions(_ facts: Facts) -> [Finding] {
         (facts.status?.incompatiblePeers ?? []).map { peer in
-            let name = facts.members.first { $0.host == peer.address && $0.liveness != .alive }?.node
+            let name = facts.members.first { $0.liveness != .alive && facts.remote($0).host == peer.address }?.node
             let isPeerOlder = peer.gossipVersion < peer.ownGossipVersion
+            let sender = Remote(node: name ?? peer.address, host: peer.address)
             return Finding(
                 "gossip-version", subject: name ?? peer.address,
                 what: "\(name ?? "the machine") at \(peer.address) uses gossip version \(peer.gossipVersion), "
                     + "and this node version \(peer.ownGossipVersion)",
                 why: "Neither node learns of the other's changes until the older release is upgraded.",
-                fix: isPeerOlder ? PackageManager.upgradeFelt(on: [peer.address]) : facts.packages.upgradeFelt)
+                fix: isPeerOlder ? PackageManager.upgradeFelt(on: [sender]) : facts.packages.upgradeFelt)
         }
     }
 
@@ -52,19 +53,26 @@ enum ClusterChecks {
         let present = facts.members.filter { $0.liveness != .left && $0.liveness != .banned }
         let shared = Dictionary(grouping: present, by: \.node).filter { $0.value.count > 1 }
         return shared.sorted { $0.key < $1.key }.map { name, members in
-            let places = members.map { "\($0.nodeID.prefix(8)) at \($0.address)" }.sorted()
+            let places = members.map { member in
+                "\(member.nodeID.prefix(8)) " + (facts.remote(member).host.map { "at \($0)" } ?? "behind NAT")
+            }.sorted()
             return Finding(
                 "clone-name", subject: name, what: "\(members.count) nodes are called \(name): \(places.listed(4))",
                 why: "A command that names it cannot know which one is meant; one may be a copy of the other.",
-                fix: remedy(named: name, members))
+                fix: remedy(named: name, members, facts))
         }
     }
 
-    private static func remedy(named name: String, _ members: [MemberInfo]) -> String {
+    private static func remedy(named name: String, _ members: [MemberInfo], _ facts: Facts) -> String {
         let live = members.filter { $0.liveness.isLive == true }
         guard live.count > 1, let last = live.max(by: { $0.nodeID < $1.nodeID }) else {
-            // Only an earlier installation of the live machine will never come back for sure.
-            let replaced = members.filter { $0.liveness.isLive != true && $0.address == live.first?.address }
+            // Only an earlier installation of the live machine will never come back for sure. Machines of two
+            // sites may have the same private address.
+            let replaced = members.filter { member in
+                guard let present = live.first, member.liveness.isLive != true else { return false }
+                let isLocated = [member, present].allSatisfy { facts.remote($0).host != nil }
+                return isLocated && member.address == present.address
+            }
             guard !replaced.isEmpty else {
                 return "leasectl members -o wide   # rename a node, or forget the one that will never return"
             }
@@ -72,7 +80,7 @@ enum ClusterChecks {
         }
         let other = "\(name)-\(last.nodeID.prefix(4))".asShellWord
         let rename = "hostnamectl set-hostname \(other) && systemctl restart feltd"
-        return "ssh \((last.host ?? "ADDRESS").asShellWord) \(rename.asShellWord)   # or change its --name"
+        return Remote.command(rename, on: [facts.remote(last)]) + "   # or change its --name"
     }
 
     static func fingerprints(_ facts: Facts) -> [Finding] {
@@ -91,8 +99,7 @@ enum ClusterChecks {
                 "clone-fingerprint", subject: nodes[0],
                 what: "\(nodes.count) nodes have one machine identity: \(nodes.listed(4))",
                 why: "They are copies of one image. Felt notices a copied state directory by this identity alone.",
-                fix: machines.dropFirst().compactMap { live[$0.nodeID]?.host }
-                    .map { "ssh \($0.asShellWord) \(renew.asShellWord)" }.joined(separator: "; ")
+                fix: Remote.command(renew, on: machines.dropFirst().compactMap { live[$0.nodeID] }.map(facts.remote))
                     + "   # gives it a new subnet: restart its containers then")
         }
     }
@@ -120,8 +127,4 @@ enum ClusterChecks {
             why: "Somebody with the cluster's key invents them; new nodes can only replace unreachable ones.",
             fix: "leasectl events   # who; then leasectl node ban NODE, and leasectl key add --generate for a new key")
     }
-}
-
-extension MemberInfo {
-    fileprivate var host: String? { (try? HostPort(parsing: address))?.host }
 }

@@ -85,7 +85,7 @@ enum IPv6Checks {
                 what: "\($0.node) answers at its containers' IPv4 gateway, but not over IPv6",
                 why: "A firewall or a switch drops IPv6, that machine cannot use it now, or the path is too narrow "
                     + "for packets of 1280 bytes.",
-                fix: "ssh \($0.address) leasectl doctor   # and see ip6tables-save on both")
+                fix: $0.remote.command("leasectl doctor") + "   # and see ip6tables-save on both")
         }
     }
 }

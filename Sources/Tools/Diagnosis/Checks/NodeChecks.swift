@@ -56,8 +56,12 @@ enum DaemonChecks {
     /// The node has seeds, and has never heard another node.
     static func alone(_ facts: Facts) -> Finding? {
         let seeds = facts.silentSeeds
-        guard let first = seeds.first else { return nil }
-        let host = (try? HostPort(parsing: first))?.host ?? first
+        let hosts = seeds.map { (try? HostPort(parsing: $0))?.host ?? $0 }
+        // A token lists private addresses, too, which may be those of another site.
+        let isPrivate = { (host: String) in (try? AnyIPAddress(parsing: host))?.isPrivate == true }
+        guard let host = hosts.first(where: { !isPrivate($0) }) ?? hosts.first else { return nil }
+        let address = try? AnyIPAddress(parsing: host)
+        let search = address == nil ? "leasectl doctor --from \(facts.ownAddress)" : facts.doctorCommand(at: address)
         let drop = facts.drops.first { $0.traffic == .gossip }
         return Finding(
             "seeds-silent",
@@ -67,7 +71,7 @@ enum DaemonChecks {
                 + (drop.map { "\($0.chain) drops their packets, \($0.words)." }
                     ?? "no feltd there, a firewall blocks UDP, or the keys or gossip versions differ."),
             fix: drop.map { $0.remedy(facts) + FirewallDrop.reminder }
-                ?? "ssh \(host.asShellWord) leasectl doctor --from \(facts.ownAddress)")
+                ?? "ssh \(host.asShellWord) \(search)")
     }
 
     /// The causes for which no member hears this node, although the network is in order.

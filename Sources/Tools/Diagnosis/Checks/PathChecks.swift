@@ -7,6 +7,26 @@ extension PathReport {
 
     var isExpected: Bool { liveness != .left && liveness != .banned }
 
+    /// The peer's own address. Nil if none is known to lead there.
+    var host: AnyIPAddress? { isIndirect ? indirectHost : address }
+
+    var remote: Remote { Remote(node: node, host: host?.description) }
+
+    /// Replaces the address in the peer's record by the one to which its packets go.
+    mutating func locate(in site: Site) {
+        let own = site.address(of: nodeID, published: address, path: verdict)
+        let used = (own == nil || verdict?.isProven == true ? verdict?.hop : own) ?? own ?? address
+        isIndirect = used != own || verdict?.kind == .relayed
+        indirectHost = own
+        if used != address {
+            address = used
+            gossipAddress = used
+        }
+    }
+
+    /// Whether only the tunnel shows that the machine is up, while no gossip comes from it.
+    var answersOnlyInTunnel: Bool { isIndirect && isExpected && !isLive && answersTunnel == true }
+
     /// Whether feltd runs here and misses the peer's answers.
     var isInDoubt: Bool { verdict.map { !isIndirect && (!isLive || $0.cause == .testing) } ?? false }
 
@@ -23,10 +43,9 @@ extension PathReport {
         return isExpected && answersTunnel == false && answers
     }
 
-    /// The report without the results that feltd knows better, or that another machine than the peer has caused.
+    /// The report without the results that feltd knows better.
     var withVerdict: PathReport {
         var report = self
-        if isIndirect { (report.answers, report.gossip, report.vxlan) = (false, .silent, vxlan.map { _ in .silent }) }
         if verdict?.isProven == true, verdict?.testing == false, tunnelAddress != nil {
             (report.answersTunnel, report.answersLarge) = (true, nil)
         }
@@ -47,7 +66,7 @@ enum PathChecks {
     /// Accepts the traffic in the firewall here that drops it, or looks for the drop on the peer.
     private static func remedy(_ traffic: Traffic, _ path: PathReport, _ facts: Facts) -> String {
         facts.drops.first { $0.traffic == traffic }.map { $0.remedy(facts) + FirewallDrop.reminder }
-            ?? "ssh \(path.address) leasectl doctor --from \(facts.ownAddress)"
+            ?? path.remote.command(facts.doctorCommand(at: path.host))
     }
 
     private static func place(_ traffic: Traffic, _ facts: Facts) -> String {
@@ -74,11 +93,12 @@ enum PathChecks {
         // Then the peers are not at fault.
         guard facts.lostAddress == nil else { return [] }
         let silent = facts.paths.filter { $0.isExpected && !$0.isLive && !$0.answers && $0.gossip != .closed }
+            .filter { !$0.isIndirect || facts.isRunning && !$0.answersOnlyInTunnel }
         if let path = silent.first(where: { !$0.isRouted }) {
             return [
                 Finding(
                     "route-missing", subject: path.node,
-                    what: "the kernel has no route to \(path.node) at \(path.address)",
+                    what: "the kernel has no route to \(path.remote.words)",
                     why: "This machine reaches only its own LAN: its default route is gone.",
                     fix: "ip route   # restart the service that configures \(facts.underlay?.name ?? "the network")")
             ]
@@ -88,7 +108,8 @@ enum PathChecks {
         return silent.prefix(mostNamed).map { path in
             Finding(
                 "peer-unreachable", subject: path.node,
-                what: "\(path.node) at \(path.address) is \(path.liveness) and answers no ping",
+                what: "\(path.remote.words) is \(path.liveness)"
+                    + (path.isIndirect ? ", and has no address that doctor could probe" : " and answers no ping"),
                 why:
                     "Its containers cannot be reached. The machine is off or has a new address, or the network between "
                     + "is broken.",
@@ -109,14 +130,13 @@ enum PathChecks {
                 if path.gossip == .closed {
                     return Finding(
                         "peer-daemon-down", subject: path.node,
-                        what: "\(path.node) at \(path.address) is up, but nobody listens on its UDP port "
-                            + "\(path.gossipPort)",
+                        what: "\(path.remote.words) is up, but nobody listens on its UDP port \(path.gossipPort)",
                         why: "feltd does not run there; its routes stay as they are.",
-                        fix: "ssh \(path.address) systemctl start feltd")
+                        fix: path.remote.command("systemctl start feltd"))
                 }
                 return Finding(
                     "gossip-blocked", subject: path.node,
-                    what: "\(path.node) at \(path.address) is up, but no gossip comes from it"
+                    what: "\(path.remote.words) is up, but no gossip comes from it"
                         + (path.gossip == .forbidden ? " (a firewall refuses ours)" : "") + place(.gossip, facts),
                     why:
                         "Neither node learns of the other's changes: a firewall blocks UDP, in one or both directions.",
@@ -133,6 +153,18 @@ enum PathChecks {
         ]
     }
 
+    /// The peers behind NAT whose kernel still answers.
+    static func stopped(_ facts: Facts) -> [Finding] {
+        guard facts.isRunning else { return [] }
+        return facts.paths.filter(\.answersOnlyInTunnel).prefix(mostNamed).map { path in
+            Finding(
+                "peer-daemon-down", subject: path.node,
+                what: "\(path.remote.words) answers through \(path.tunnelTitle), but no gossip comes from it",
+                why: "feltd probably does not run there; its routes stay as they are.",
+                fix: path.remote.command("systemctl start feltd"))
+        }
+    }
+
     static func vxlan(_ facts: Facts) -> [Finding] {
         // A rule here that drops what comes out of the tunnel has a finding of its own.
         let isExplained = facts.drops.contains { $0.traffic == .toContainers || $0.traffic == .fromContainers }
@@ -144,15 +176,15 @@ enum PathChecks {
             if path.vxlan == .closed {
                 return Finding(
                     "\(id)-closed", subject: path.node,
-                    what: "\(path.node) at \(path.address) has no \(tunnel) device on UDP port \(path.vxlanPort)",
+                    what: "\(path.remote.words) has no \(tunnel) device on UDP port \(path.vxlanPort)",
                     why: "Packets for its containers are refused.",
-                    fix: "ssh \(path.address) systemctl restart feltd")
+                    fix: path.remote.command("systemctl restart feltd"))
             }
             let target = path.tunnelAddress.map { "\($0)" } ?? "its device"
             let loss = path.verdict.flatMap { $0.cause == .blocked ? $0.message : nil }.map { "; \($0)" } ?? ""
             return Finding(
                 "\(id)-blocked", subject: path.node,
-                what: "\(path.node) at \(path.address) is up, but \(target) does not answer through \(tunnel), "
+                what: "\(path.remote.words) is up, but \(target) does not answer through \(tunnel), "
                     + "UDP port \(path.vxlanPort)" + (path.vxlan == .forbidden ? " (a firewall refuses it)" : "")
                     + loss + place(.vxlan, facts),
                 why: "The nodes know each other, and their containers do not reach each other.",
@@ -181,17 +213,21 @@ enum PathChecks {
     /// The paths that neither feltd's probes nor a ping have proven.
     static func unproven(_ facts: Facts) -> [Facts.Unknown] {
         let answered = Set(facts.paths.filter { $0.answersTunnel == true }.map(\.nodeID))
-        return facts.members.filter { $0.path?.kind == .unproven && !answered.contains($0.nodeID) }.prefix(mostNamed)
+        let untested = facts.members.filter { $0.path?.kind == .unproven && !answered.contains($0.nodeID) }
             .map { Facts.Unknown(what: "the path to \($0.node)", reason: $0.path?.message ?? "") }
+        let hidden = facts.paths.filter { !facts.isRunning && $0.isIndirect && !answered.contains($0.nodeID) }
+            .map { Facts.Unknown(what: "the path to \($0.node)", reason: "only feltd can find a peer behind NAT") }
+        return Array((untested + hidden).prefix(mostNamed))
     }
 
     /// Peers that offer WireGuard, and that are reached without it.
     static func wireGuard(_ facts: Facts) -> [Finding] {
         let silent = facts.paths.filter(\.isLive).compactMap { path in path.silentWireGuard.map { (path, $0) } }
         return silent.prefix(mostNamed).map { path, endpoint in
-            Finding(
+            let offer = path.host == nil ? ", but does not answer" : " at \(endpoint), but does not answer there"
+            return Finding(
                 "wireguard-silent", subject: path.node,
-                what: "\(path.node) offers WireGuard at \(endpoint), but does not answer there" + place(.vxlan, facts),
+                what: "\(path.node) offers WireGuard\(offer)" + place(.vxlan, facts),
                 why: "Packets to its containers are not encrypted: a firewall blocks the UDP port, here or there.",
                 fix: remedy(.vxlan, path, facts))
         }
@@ -206,7 +242,7 @@ enum PathChecks {
                 "one-way", subject: path.node,
                 what: "others hear \(path.node), but this node \(silence)"
                     + place(.gossip, facts),
-                why: "Packets from or to \(path.address) are lost, so the two nodes depend on a third.",
+                why: "Packets from or to \(path.remote.words) are lost, so the two nodes depend on a third.",
                 fix: remedy(.gossip, path, facts))
         }
     }
@@ -217,7 +253,7 @@ enum PathChecks {
             let interface = facts.underlay?.name.asShellWord ?? "eth0"
             return Finding(
                 "mtu-path", subject: path.node,
-                what: "packets of \(path.largeBytes) bytes do not reach \(path.node) at \(path.address)\(found)",
+                what: "packets of \(path.largeBytes) bytes do not reach \(path.remote.words)\(found)",
                 why: "Small packets pass and large ones vanish: connections open, then hang.",
                 fix:
                     "ip link set \(interface) mtu \(path.largestBytes ?? 1_280)   # on both machines, and in their network's "

@@ -1,0 +1,175 @@
+package import Addressing
+package import ControlAPI
+internal import Dataplane
+internal import LeaseLedger
+internal import LeaseStore
+internal import Netlink
+
+/// Decides at which address a peer may be probed or named.
+///
+/// A private address is not an identity: that of a peer at another site belongs to a stranger here, or to nobody. So the
+/// private address of a peer behind NAT counts only if the peer has answered there.
+package struct Site: Sendable {
+    /// What the database knows about a node.
+    struct Record {
+        /// The addresses that the node publishes.
+        var addresses: [AnyIPAddress]
+        var isBehindNAT = false
+        /// Where the node last answered. feltd need not store the first of `addresses`.
+        var lastPath: AnyIPAddress?
+    }
+
+    /// By nodeID. Empty if the database cannot be read.
+    var records: [String: Record] = [:]
+    /// Whether a router translates this machine's address.
+    var isBehindNAT = false
+    /// The networks on this machine's links.
+    var lans: [AnyIPBlock] = []
+    var ownAddresses: Set<AnyIPAddress> = []
+    /// The gateway of each of Felt's routes in the kernel, by subnet.
+    var gateways: [String: AnyIPAddress] = [:]
+    /// Where the WireGuard device sends each subnet's packets, if it has had a handshake with the owner.
+    var handshakes: [String: AnyIPAddress] = [:]
+    /// Whether feltd runs here.
+    var isRunning = true
+    /// The owner of each address at which a live peer is proven to be, by nodeID.
+    private var occupants: [AnyIPAddress: String] = [:]
+    private var leases: [String: LeaseInfo] = [:]
+
+    init(leases: [LeaseInfo] = []) {
+        for lease in leases.reversed() {
+            self.leases[lease.nodeID] = lease
+            if let hop = lease.path?.provenHop { occupants[hop] = lease.nodeID }
+        }
+    }
+
+    /// Reads the kernel, and the database if there is one.
+    init(leases: [LeaseInfo], database: String?, wireGuard: [WireGuardPeerInfo], isRunning: Bool) {
+        self.init(leases: leases)
+        self.isRunning = isRunning
+        for peer in wireGuard where peer.handshakeSeconds != nil {
+            let host = peer.endpoint.flatMap { try? AnyIPAddress(parsing: HostPort(parsing: $0).host) }
+            for subnet in peer.subnets { handshakes[subnet] = host }
+        }
+        if var netlink = try? NetlinkSocket() {
+            let addresses = (try? netlink.allAddresses()) ?? []
+            lans = addresses.map(\.block)
+            ownAddresses = Set(addresses.map(\.address))
+            for route in (try? netlink.routes()) ?? [] where route.routeProtocol == DesiredState.routeProtocol {
+                gateways["\(route.destination)"] = route.gateway
+            }
+        }
+        guard let database, let state = try? LeaseStoreReader(database: database).read().state else { return }
+        isBehindNAT = state.own?.record?.record.isBehindNAT == true
+        let paths = PathsFile(besideDatabase: database).read()
+        for record in state.peers.map(\.record.record) {
+            records["\(record.nodeID)"] = Record(
+                addresses: record.publicIPs + record.endpoints.map(\.address), isBehindNAT: record.isBehindNAT,
+                lastPath: paths[record.nodeID]?.address)
+        }
+    }
+
+    /// The address in a lease, unless it takes the database to tell whose it is.
+    package static func certainAddress(of lease: LeaseInfo) -> AnyIPAddress? {
+        guard let published = try? AnyIPAddress(parsing: lease.publicIP) else { return nil }
+        return !published.isPrivate || lease.isSelf || lease.path?.provenHop == published ? published : nil
+    }
+
+    /// The address of the machine that holds a lease. Nil if none is known to lead there from here.
+    package static func address(
+        of lease: LeaseInfo, among leases: [LeaseInfo], database: String, isRunning: Bool
+    ) -> AnyIPAddress? {
+        guard let published = try? AnyIPAddress(parsing: lease.publicIP) else { return nil }
+        let site = Site(
+            leases: leases, database: database, wireGuard: [lease.wireGuard].compactMap(\.self), isRunning: isRunning)
+        return site.address(of: lease.nodeID, published: published, path: lease.path)
+    }
+
+    func isOnLink(_ address: AnyIPAddress) -> Bool { lans.contains { $0.contains(address) } }
+
+    /// The peer's own address, never its router's or a relay's. Nil if none is known to lead there from here.
+    /// - Parameter published: the first address in its record.
+    func address(of nodeID: String, published: AnyIPAddress, path: PathInfo?) -> AnyIPAddress? {
+        let record = records[nodeID] ?? Record(addresses: [published])
+        if let hop = path?.provenHop, path?.kind == .lan || record.addresses.contains(hop) { return hop }
+        let hop = path?.kind == .relayed ? nil : path?.hop
+        let candidates = [hop, record.lastPath].compactMap(\.self).filter(record.addresses.contains) + [published]
+        let isHeardAtRouter = record.lastPath.map { !record.addresses.contains($0) } ?? false
+        // Without the record, only a next hop that is not the peer hints at NAT.
+        let isHinted = records[nodeID] == nil && path?.hop.map { $0 != published } == true
+        let isTranslated = isHeardAtRouter || path?.cause == .nat
+        return candidates.first { address in
+            guard address.isPrivate, record.isBehindNAT || isTranslated || isHinted else { return true }
+            guard !isTranslated, !ownAddresses.contains(address), path?.isProven != true else { return false }
+            if address == record.lastPath { return true }
+            // A relay on this LAN may have the same address as the peer at its site.
+            return occupants[address, default: nodeID] == nodeID && hasAnswered(nodeID, at: address, path)
+        }
+    }
+
+    /// Whether feltd or the kernel shows that a peer without a proven path was at this address.
+    private func hasAnswered(_ nodeID: String, at address: AnyIPAddress, _ path: PathInfo?) -> Bool {
+        guard let lease = leases[nodeID], path?.cause != .noPath, path?.cause != .noRelay else { return false }
+        if gateways[lease.subnet] == address { return true }
+        let hasHandshake = handshakes[lease.subnet] == address
+        guard isRunning else { return hasHandshake }
+        // Until feltd has heard a peer, it only guesses the first address, also in the WireGuard device.
+        guard let path, lease.lastSeenSeconds != nil, path.hop == address else { return false }
+        return path.encrypted == true ? hasHandshake || path.cause == .blocked : isOnLink(address)
+    }
+}
+
+extension PathInfo {
+    var hop: AnyIPAddress? { nextHop.flatMap { try? AnyIPAddress(parsing: $0) } }
+
+    /// Where the peer has answered feltd's probes: at its own address, or at its router's.
+    fileprivate var provenHop: AnyIPAddress? { kind == .lan || kind == .direct ? hop : nil }
+}
+
+/// A machine on which the operator should run a command.
+struct Remote {
+    var node: String
+    /// Nil if no address is known to lead there.
+    var host: String?
+
+    /// The machine in a sentence.
+    var words: String { host.map { "\(node) at \($0)" } ?? "\(node) (behind NAT)" }
+
+    /// A shell command that runs `script` there. Without an address it is a comment.
+    /// - Parameter script: has no characters that a shell would interpret.
+    func command(_ script: String) -> String {
+        host.map { "ssh \($0.asShellWord) \(script)" } ?? Self.comment(script, on: [self])
+    }
+
+    /// The same for several machines and any script.
+    static func command(_ script: String, on machines: [Remote]) -> String {
+        let calls = machines.compactMap(\.host).map { "ssh \($0.asShellWord) \(script.asShellWord)" }
+        let others = machines.filter { $0.host == nil }
+        let parts = [calls.joined(separator: "; "), others.isEmpty ? "" : comment(script, on: others)]
+        return parts.filter { !$0.isEmpty }.joined(separator: "   ")
+    }
+
+    /// A line break in a name would end the comment.
+    private static func comment(_ script: String, on machines: [Remote]) -> String {
+        "# on \(machines.map(\.node).joined(separator: ", ")): \(script)".shown
+    }
+}
+
+extension Facts {
+    func remote(_ member: MemberInfo) -> Remote {
+        let host = (try? HostPort(parsing: member.address))?.host
+        guard member.nodeID != status?.nodeID, let published = host.flatMap({ try? AnyIPAddress(parsing: $0) }) else {
+            return Remote(node: member.node, host: host)
+        }
+        let address = site.address(of: member.nodeID, published: published, path: member.path)
+        return Remote(node: member.node, host: address?.description)
+    }
+
+    /// The command with which another machine looks for rules that drop this one's packets. Beyond a router these do
+    /// not come from this machine's private address.
+    func doctorCommand(at host: AnyIPAddress?) -> String {
+        let isPrivate = (try? AnyIPAddress(parsing: ownAddress))?.isPrivate == true
+        let isBeyondRouter = host.map { !site.isOnLink($0) && (site.isBehindNAT || !$0.isPrivate) } ?? true
+        return isPrivate && isBeyondRouter ? "leasectl doctor" : "leasectl doctor --from \(ownAddress)"
+    }
+}

@@ -29,7 +29,7 @@ package enum Diagnosis {
         DaemonChecks.settings,
         one(ManagerChecks.udev), one(ManagerChecks.networkd), one(ManagerChecks.networkdRoutes),
         one(ManagerChecks.networkManager), one(ManagerChecks.dhcpcd),
-        one(PathChecks.ownAddress), PathChecks.unreachable, PathChecks.gossip, PathChecks.stopped,
+        one(PathChecks.ownAddress), PathChecks.loss, PathChecks.unreachable, PathChecks.gossip, PathChecks.stopped,
         PathChecks.vxlan, PathChecks.wireGuard, PathChecks.oneWay, PathChecks.failed,
         PathChecks.pathMTU,
         one(NameChecks.answers), NameChecks.publishing,
@@ -270,6 +270,15 @@ struct PathReport {
         case forbidden
     }
 
+    /// The result of a series of small pings of which too many were lost.
+    struct Loss {
+        var sent: Int
+        var lost: Int
+        var isInTunnel = false
+        /// Whether slow pings were lost, too. Otherwise a firewall may only limit their rate.
+        var isConfirmed = true
+    }
+
     var node: String
     var nodeID: String
     /// Where the peer's packets go on the underlay.
@@ -308,6 +317,7 @@ struct PathReport {
     var answersLarge: Bool?
     /// The largest size that was answered, if `largeBytes` was not.
     var largestBytes: Int?
+    var loss: Loss?
     /// The address of the peer's VXLAN device. Nil if no tunnel leads there.
     var tunnelAddress: IPv4Address?
     /// Whether that device answers a ping.

@@ -4,19 +4,26 @@ internal import Inspection
 internal import POSIX
 
 /// Probes the ways to all peers at once: with small and large pings, pings through the tunnel, and a datagram to each
-/// port.
+/// port. Then it measures how many pings are lost.
 struct PathProber: ~Copyable {
     /// More peers are not probed.
     static let mostPeers = 256
     /// The time for all probes, and then for the search of the MTU.
     private static let limit = Duration.seconds(2)
-    private static let resendAfter = Duration.milliseconds(600)
+    /// Each ping gets eight tries, so that a lossy path does not look like a blocked or a narrow one.
+    private static let resendAfter = Duration.milliseconds(250)
     /// After this time a closed port has certainly refused.
     private static let settle = Duration.milliseconds(400)
     /// The IP header, the ICMP header (RFC 792), and the text of a request.
     private static let headers = 20 + 18
     /// Tried if the large packet was not answered.
     private static let sizes = [1_492, 1_480, 1_450, 1_430, 1_400, 1_350, 1_300, 1_280, 1_000, 576]
+    /// The series that measures loss, and how many of its pings may be lost.
+    private static let fastPings = 25
+    private static let toleratedLosses = 2
+    /// The series that tells loss from a firewall's rate limit, which is rarely below one ping a second.
+    private static let slowPings = 10
+    private static let slowInterval = Duration.milliseconds(1_100)
 
     /// A peer's pings. There is one of kind `size` for each of `sizes`.
     ///
@@ -41,6 +48,8 @@ struct PathProber: ~Copyable {
     /// Not open on a kernel without IPv6.
     private let rawIPv6: Descriptor
     private let identifier = UInt16.random(in: 0 ... .max)
+    /// The target of each ping that has no answer yet, by sequence number.
+    private var awaited: [UInt16: AnyIPAddress] = [:]
     private var answered: Set<UInt16> = []
 
     /// - Throws: if no packet can be sent.
@@ -48,6 +57,7 @@ struct PathProber: ~Copyable {
         var prober = try PathProber(reports)
         prober.probe()
         prober.searchMTU()
+        prober.measureLoss()
         return prober.reports
     }
 
@@ -66,6 +76,11 @@ struct PathProber: ~Copyable {
 
     private func sequence(_ index: Int, _ kind: Kind, _ size: Int = 0) -> UInt16 {
         UInt16(index * 16 + kind.rawValue + size)
+    }
+
+    /// The series follow the other pings of all peers.
+    private func sequence(_ index: Int, round: Int) -> UInt16 {
+        UInt16(Self.mostPeers * 16 + index * (Self.fastPings + Self.slowPings) + round)
     }
 
     private mutating func probe() {
@@ -123,40 +138,110 @@ struct PathProber: ~Copyable {
     private mutating func searchMTU() {
         let peers = reports.indices.filter { reports[$0].answers && reports[$0].answersLarge == false }
         let pings = peers.flatMap { index in
-            Self.sizes.enumerated().filter { $0.element < reports[index].largeBytes }.map { place, size in
-                Ping(address: reports[index].address, sequence: sequence(index, .size, place), bytes: size)
+            let (address, large) = (reports[index].address, reports[index].largeBytes)
+            let smaller = Self.sizes.enumerated().filter { $0.element < large }.map { place, size in
+                Ping(address: address, sequence: sequence(index, .size, place), bytes: size)
             }
+            // The large one goes first, in case a firewall admits only a few pings a second.
+            return [Ping(address: address, sequence: sequence(index, .large), bytes: large)] + smaller
         }
         guard !pings.isEmpty else { return }
         exchange(pings, atLeast: .zero)
         for index in peers {
+            guard !answered.contains(sequence(index, .large)) else {
+                reports[index].answersLarge = true
+                continue
+            }
             let place = Self.sizes.indices.first { answered.contains(sequence(index, .size, $0)) }
             reports[index].largestBytes = place.map { Self.sizes[$0] }
         }
     }
 
-    /// Sends the pings, sends them again if they were not answered, and waits for the missing answers.
-    private mutating func exchange(_ pings: [Ping], atLeast minimum: Duration) {
-        let start = ContinuousClock.now
-        var awaited = Dictionary(pings.map { ($0.sequence, $0.address) }) { first, _ in first }
-        for ping in pings { send(ping) }
-        var isSentAgain = false
-        while true {
-            let elapsed = ContinuousClock.now - start
-            if elapsed >= Self.limit || (awaited.isEmpty && elapsed >= minimum) { return }
-            if elapsed >= Self.resendAfter, !isSentAgain {
-                isSentAgain = true
-                for ping in pings where awaited[ping.sequence] != nil { send(ping) }
+    /// Counts the lost pings of a fast series, through the tunnel if that answers. A slow series confirms a loss.
+    private mutating func measureLoss() {
+        var targets: [Int: AnyIPAddress] = [:]
+        for (index, report) in reports.enumerated() {
+            if let tunnel = report.tunnelAddress, answered.contains(sequence(index, .tunnel)) {
+                targets[index] = .v4(tunnel)
+            } else if report.answers {
+                targets[index] = report.address
             }
-            var waited = [raw.number, rawIPv6.number].map { pollfd(fd: $0, events: Int16(POLLIN), revents: 0) }
-            guard poll(&waited, 2, 50) > 0, let ready = waited.first(where: { $0.revents != 0 }),
-                let packet = ICMPPacket.receive(from: ready.fd).flatMap(ICMPPacket.init),
-                let echo = packet.isEchoReply ? packet : packet.expiredRequest, echo.identifier == identifier,
-                awaited[echo.sequence] == (packet.isEchoReply ? echo.source : echo.destination)
-            else { continue }
-            awaited[echo.sequence] = nil
-            answered.insert(echo.sequence)
         }
+        guard !targets.isEmpty else { return }
+        awaited = [:]
+        let fast = 0..<Self.fastPings
+        for round in fast { sendRound(round, to: targets, lasting: .milliseconds(20)) }
+        let deadline = ContinuousClock.now + Self.limit
+        while !awaited.isEmpty, .now < deadline { receive(waiting: 50) }
+        var lossy = targets.filter { losses(of: $0.key, in: fast) > Self.toleratedLosses }
+        for (index, target) in lossy {
+            reports[index].loss = .init(
+                sent: fast.count, lost: losses(of: index, in: fast), isInTunnel: target != reports[index].address,
+                isConfirmed: false)
+        }
+        for round in fast.upperBound..<fast.upperBound + Self.slowPings where !lossy.isEmpty {
+            sendRound(round, to: lossy, lasting: Self.slowInterval)
+            let slow = fast.upperBound..<round + 1
+            // A peer that answers none has just gone down.
+            for index in lossy.keys where (1..<slow.count).contains(losses(of: index, in: slow)) {
+                reports[index].loss?.isConfirmed = true
+                lossy[index] = nil
+            }
+        }
+    }
+
+    private func losses(of index: Int, in rounds: Range<Int>) -> Int {
+        rounds.count { !answered.contains(sequence(index, round: $0)) }
+    }
+
+    /// - Parameter targets: by the index of their report.
+    private mutating func sendRound(_ round: Int, to targets: [Int: AnyIPAddress], lasting time: Duration) {
+        let end = ContinuousClock.now + time
+        for (index, target) in targets { start(Ping(address: target, sequence: sequence(index, round: round))) }
+        while .now < end { receive(waiting: 10) }
+    }
+
+    /// Sends the pings, and repeats them until they are answered or the time is up.
+    private mutating func exchange(_ pings: [Ping], atLeast minimum: Duration) {
+        let begin = ContinuousClock.now
+        var nextSending = begin
+        awaited = [:]
+        repeat {
+            if .now >= nextSending {
+                for ping in pings where !answered.contains(ping.sequence) { start(ping) }
+                nextSending = .now + Self.resendAfter
+            }
+            receive(waiting: 50)
+        } while .now < begin + (awaited.isEmpty ? minimum : Self.limit)
+    }
+
+    /// Sends a ping, and reads the answers so far: a full socket would lose some.
+    private mutating func start(_ ping: Ping) {
+        awaited[ping.sequence] = ping.address
+        send(ping)
+        receive(waiting: 0)
+    }
+
+    /// Reads the packets that have arrived.
+    /// - Parameter milliseconds: how long to wait for the first one.
+    private mutating func receive(waiting milliseconds: Int32) {
+        var waited = [raw.number, rawIPv6.number].map { pollfd(fd: $0, events: Int16(POLLIN), revents: 0) }
+        guard poll(&waited, 2, milliseconds) > 0 else { return }
+        for ready in waited where ready.revents != 0 {
+            // A flood of other packets must not keep doctor here.
+            for _ in 0..<Self.mostPeers {
+                guard let bytes = ICMPPacket.receive(from: ready.fd) else { break }
+                if let packet = ICMPPacket(bytes) { note(packet) }
+            }
+        }
+    }
+
+    private mutating func note(_ packet: ICMPPacket) {
+        guard let echo = packet.isEchoReply ? packet : packet.expiredRequest, echo.identifier == identifier,
+            awaited[echo.sequence] == (packet.isEchoReply ? echo.source : echo.destination)
+        else { return }
+        awaited[echo.sequence] = nil
+        answered.insert(echo.sequence)
     }
 
     /// A packet that the kernel refuses to send does not reach the peer either.

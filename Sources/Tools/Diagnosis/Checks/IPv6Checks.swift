@@ -79,7 +79,7 @@ enum IPv6Checks {
     }
 
     static func paths(_ facts: Facts) -> [Finding] {
-        facts.paths.filter { $0.isLive && $0.losesIPv6 }.prefix(8).map {
+        facts.paths.filter { $0.isLive && $0.losesIPv6 && !$0.isLossy }.prefix(8).map {
             Finding(
                 "ipv6-lost", subject: $0.node,
                 what: "\($0.node) answers at its containers' IPv4 gateway, but not over IPv6",

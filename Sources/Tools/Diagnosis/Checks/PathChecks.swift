@@ -24,8 +24,10 @@ extension PathReport {
         }
     }
 
+    var isLossy: Bool { loss?.isConfirmed == true }
+
     /// Whether only the tunnel shows that the machine is up, while no gossip comes from it.
-    var answersOnlyInTunnel: Bool { isIndirect && isExpected && !isLive && answersTunnel == true }
+    var answersOnlyInTunnel: Bool { isIndirect && isExpected && !isLive && answersTunnel == true && !isLossy }
 
     /// Whether feltd runs here and misses the peer's answers.
     var isInDoubt: Bool { verdict.map { !isIndirect && (!isLive || $0.cause == .testing) } ?? false }
@@ -40,7 +42,7 @@ extension PathReport {
         if let verdict, verdict.fault { return verdict.cause == .blocked && tunnelAddress != nil }
         // An encrypted tunnel takes nothing from a machine without a subnet.
         if verdict?.cause == .untestable, verdict?.encrypted == true { return false }
-        return isExpected && answersTunnel == false && answers
+        return isExpected && answersTunnel == false && answers && !isLossy
     }
 
     /// The report without the results that feltd knows better.
@@ -93,7 +95,8 @@ enum PathChecks {
         // Then the peers are not at fault.
         guard facts.lostAddress == nil else { return [] }
         let silent = facts.paths.filter { $0.isExpected && !$0.isLive && !$0.answers && $0.gossip != .closed }
-            .filter { !$0.isIndirect || facts.isRunning && !$0.answersOnlyInTunnel }
+            .filter { !$0.isIndirect || facts.isRunning && $0.answersTunnel != true }
+            .filter { !$0.isLossy }
         if let path = silent.first(where: { !$0.isRouted }) {
             return [
                 Finding(
@@ -124,7 +127,9 @@ enum PathChecks {
         // Nobody knows who is alive while our own daemon is down.
         guard facts.isRunning else { return [] }
         let incompatible = facts.status?.incompatiblePeers?.map(\.address) ?? []
+        let isDropped = facts.drops.contains { $0.traffic == .gossip }
         let findings = facts.paths.filter { $0.isExpected && $0.gossip == .closed || $0.lacksGossip }
+            .filter { !$0.isLossy || $0.gossip != .silent || isDropped }
             .filter { $0.gossip == .closed || !incompatible.contains("\($0.gossipAddress)") }
             .prefix(mostNamed).map { path in
                 if path.gossip == .closed {
@@ -217,7 +222,12 @@ enum PathChecks {
             .map { Facts.Unknown(what: "the path to \($0.node)", reason: $0.path?.message ?? "") }
         let hidden = facts.paths.filter { !facts.isRunning && $0.isIndirect && !answered.contains($0.nodeID) }
             .map { Facts.Unknown(what: "the path to \($0.node)", reason: "only feltd can find a peer behind NAT") }
-        return Array((untested + hidden).prefix(mostNamed))
+        let limited = facts.paths.filter { $0.loss?.isConfirmed == false }.map { path in
+            Facts.Unknown(
+                what: "the loss on the path to \(path.node)",
+                reason: "fast pings are lost, and slow ones do not confirm it; a firewall may limit their rate")
+        }
+        return Array((untested + hidden + limited).prefix(mostNamed))
     }
 
     /// Peers that offer WireGuard, and that are reached without it.
@@ -247,8 +257,22 @@ enum PathChecks {
         }
     }
 
+    static func loss(_ facts: Facts) -> [Finding] {
+        let interface = facts.underlay?.name.asShellWord ?? "eth0"
+        return facts.paths.filter(\.isLossy).prefix(mostNamed).compactMap { path in
+            guard let loss = path.loss else { return nil }
+            let tunnel = loss.isInTunnel ? " through \(path.tunnelTitle)" : ""
+            let search = path.host.map { "`mtr \($0)` shows where" } ?? "test the uplinks of both sites"
+            return Finding(
+                "packet-loss", subject: path.node,
+                what: "\(loss.lost) of \(loss.sent) small pings\(tunnel) to \(path.remote.words) got no answer",
+                why: "Connections are slow or stall. A link is faulty or overloaded, or a provider throttles it.",
+                fix: "ip -s link show dev \(interface)   # if it counts no errors or drops, \(search)")
+        }
+    }
+
     static func pathMTU(_ facts: Facts) -> [Finding] {
-        facts.paths.filter { $0.answers && $0.answersLarge == false }.prefix(mostNamed).map { path in
+        facts.paths.filter { $0.answers && $0.answersLarge == false && !$0.isLossy }.prefix(mostNamed).map { path in
             let found = path.largestBytes.map { "; \($0) come through" } ?? ""
             let interface = facts.underlay?.name.asShellWord ?? "eth0"
             return Finding(

@@ -10,6 +10,9 @@ internal import POSIX
 
 /// Collects the facts from the daemon, the kernel, the machine's files and the peers. Changes nothing.
 package struct Collector {
+    /// More peers are not asked for a test packet.
+    private static let mostTestPeers = 8
+
     private let database: String
     private let instance: Instance
     private let files: HostFiles
@@ -366,6 +369,7 @@ package struct Collector {
             if let mtu = route?.mtu { report.largeBytes = Int(mtu) }
             let peer = lease?.wireGuard
             let used = route.flatMap { wanted?.tunnel(of: $0) }
+            report.usesPlainRoute = used != nil && used?.device == nil
             if used?.encrypted != true, let peer, peer.handshakeSeconds == nil, peer.sentBytes > 0 {
                 report.silentWireGuard = peer.endpoint
             }
@@ -429,21 +433,45 @@ package struct Collector {
         }
     }
 
+    /// The peers that are asked for a test packet. Those behind plain routes come first: a firewall on the way sees
+    /// their containers' packets, and treats them differently from feltd's probes.
+    private func testPeers(_ facts: Facts) -> [(lease: LeaseInfo, subnet: IPv4Block)] {
+        let usable = facts.paths.filter { $0.isLive && $0.answersTunnel != false && $0.verdict?.fault != true }
+        let ordered = usable.filter(\.usesPlainRoute) + usable.filter { !$0.usesPlainRoute }
+        let peers = ordered.compactMap { path in
+            facts.leases.first { $0.nodeID == path.nodeID }.flatMap { lease in lease.block.map { (lease, $0) } }
+        }
+        return Array(peers.prefix(Self.mostTestPeers))
+    }
+
     private func containerProbe(_ facts: inout Facts) -> ContainerProbe? {
-        let peers = Set(
-            facts.paths.filter { $0.isLive && $0.answersTunnel != false && $0.verdict?.fault != true }.map(\.nodeID))
-        guard let own = facts.ownSubnet, let lease = facts.leases.first(where: { peers.contains($0.nodeID) }),
-            let subnet = lease.block
-        else { return nil }
-        do {
-            let probe = try ContainerProbe(subnet: own, peer: lease.nodeID, peerSubnet: subnet) { addresses in
-                let request = TestPacketRequest(node: lease.nodeID, addresses: addresses.map(\.description))
-                _ = try? connect().call(ControlMethods.testPackets, request)
+        let peers = testPeers(facts)
+        guard let own = facts.ownSubnet, let first = peers.first else { return nil }
+        func makeProbe(with peer: (lease: LeaseInfo, subnet: IPv4Block)) throws(DoctorFailure) -> ContainerProbe {
+            try ContainerProbe(subnet: own, peer: peer.lease.nodeID, peerSubnet: peer.subnet) { node, addresses in
+                let request = TestPacketRequest(node: node, addresses: addresses.map(\.description))
+                return (try? connect().call(ControlMethods.testPackets, request))?.sent ?? 0
             }
+        }
+        do {
+            let watcher = try makeProbe(with: first)
             // Otherwise a routing rule diverts their packets.
-            if !facts.idleBridges.isEmpty { facts.cutContainers = probe.unrouted() }
+            if !facts.idleBridges.isEmpty { facts.cutContainers = watcher.unrouted() }
             guard facts.cutContainers.isEmpty else { return nil }
-            facts.lost = try probe.lost()
+            var reached: [(lease: LeaseInfo, subnet: IPv4Block)] = []
+            for peer in peers {
+                let others = peers.map(\.subnet).filter { $0 != peer.subnet }
+                switch watcher.arrival(from: peer.lease.nodeID, ignoring: others) {
+                case .arrived: reached.append(peer)
+                case .missing: facts.missingTestPackets.insert(peer.lease.nodeID)
+                case .unsent:
+                    let reason = "its feltd was asked for one, and did not answer or could not send it"
+                    facts.unknown.append(.init(what: "a test packet from \(peer.lease.node)", reason: reason))
+                }
+            }
+            guard let partner = reached.first else { throw DoctorFailure("no peer's test packet came") }
+            let probe = partner.subnet == first.subnet ? watcher : try makeProbe(with: partner)
+            facts.lost = probe.lost()
             if !facts.lost.isEmpty, let run = try? ChildProcess.run(["ip", "rule"], limit: .seconds(5)),
                 run.end == .exited(status: 0)
             {

@@ -11,9 +11,24 @@ internal import POSIX
 /// The peer's feltd sends the incoming packets. The outgoing ones are sent from the containers' own network namespaces,
 /// so both take the way of real packets.
 final class ContainerProbe {
+    /// Asks a peer, by its nodeID, to send a packet to each address. Returns how many it says it has sent.
+    typealias Request = (_ peer: String, _ targets: [IPv4Address]) -> Int
+
+    /// What became of the packets that a peer was asked for.
+    enum Arrival {
+        case arrived
+        /// The peer has sent some, and none came.
+        case missing
+        /// The peer has not answered, or could not send.
+        case unsent
+    }
+
+    /// Enough for a path that loses half of its packets.
+    private static let tries = 8
+
     private let subnet: IPv4Block
     private let peer: String
-    private let request: ([IPv4Address]) -> Void
+    private let request: Request
     private let watch: Descriptor
     /// The addresses to which the peer sends.
     private let targets: [IPv4Address]
@@ -24,15 +39,14 @@ final class ContainerProbe {
     /// The targets of packets that arrived, and of those that were forwarded.
     private var arrived: Set<IPv4Address> = []
     private var forwarded: Set<IPv4Address> = []
+    /// The sources of the packets that arrived.
+    private var sources: Set<IPv4Address> = []
 
     /// - Parameters:
     ///   - subnet: this machine's.
-    ///   - peer: the peer's nodeID.
-    ///   - request: asks the peer to send a packet to each address.
+    ///   - peer: the nodeID of the peer with which the containers exchange packets.
     /// - Throws: if there is nothing to send to.
-    init(
-        subnet: IPv4Block, peer: String, peerSubnet: IPv4Block, request: @escaping ([IPv4Address]) -> Void
-    ) throws(DoctorFailure) {
+    init(subnet: IPv4Block, peer: String, peerSubnet: IPv4Block, request: @escaping Request) throws(DoctorFailure) {
         (self.subnet, self.peer, self.request) = (subnet, peer, request)
         let containers = Container.all(in: subnet).prefix(32)
         isSpare = containers.isEmpty
@@ -63,17 +77,29 @@ final class ContainerProbe {
         }
     }
 
+    /// Asks a peer for a packet to one container, and watches for it before this machine's firewall.
+    /// - Parameter others: the subnets of the other peers, whose packets may still be on their way. The packet's own
+    ///   source is not known, since the peer may masquerade it.
+    func arrival(from peer: String, ignoring others: [IPv4Block]) -> Arrival {
+        sources = []
+        var hasArrived: Bool { sources.contains { source in !others.contains { $0.contains(source) } } }
+        for _ in 0..<Self.tries {
+            let isSent = request(peer, [targets[0]]) > 0
+            let end = ContinuousClock.now + .milliseconds(300)
+            while !hasArrived, .now < end { readPackets(until: end) }
+            if hasArrived { return .arrived }
+            if !isSent { return .unsent }
+        }
+        return .missing
+    }
+
     /// - Returns: the packets that arrived at this machine and were not forwarded.
-    /// - Throws: if no packet came from the peer.
-    func lost() throws(DoctorFailure) -> Set<Traffic> {
+    func lost() -> Set<Traffic> {
         for _ in 0..<3 where !isComplete {
             send()
             // By then a packet has certainly passed.
             let end = ContinuousClock.now + .milliseconds(400)
             while !isComplete, .now < end { readPackets(until: end) }
-        }
-        guard targets.contains(where: arrived.contains) else {
-            throw DoctorFailure("\(peer.prefix(8)) was asked for a packet, and none came")
         }
         // A network namespace on another of this machine's bridges may have an address of the subnet, too.
         let unresponsive = isSpare ? [] : Container.unresponsiveAddresses(in: subnet)
@@ -88,7 +114,7 @@ final class ContainerProbe {
 
     func send() {
         for sender in senders { TestPacket.send(on: sender.socket, to: sender.target) }
-        request(targets)
+        _ = request(peer, targets)
     }
 
     private var isComplete: Bool { forwarded.isSuperset(of: targets + senders.map(\.target)) }
@@ -106,7 +132,14 @@ final class ContainerProbe {
             let isARP = protocolNumber == 0x0806
             guard let target = IPv4Address(networkBytes: isARP ? buffer[24..<28] : buffer[16..<20]) else { continue }
             if isARP, !isSpare { continue }
-            if isOutgoing { forwarded.insert(target) } else if isOurs, !isARP { arrived.insert(target) }
+            if isOutgoing {
+                forwarded.insert(target)
+            } else if isOurs, !isARP {
+                arrived.insert(target)
+                if targets.contains(target), let source = IPv4Address(networkBytes: buffer[12..<16]) {
+                    sources.insert(source)
+                }
+            }
         }
     }
 }

@@ -30,7 +30,7 @@ package enum Diagnosis {
         one(ManagerChecks.udev), one(ManagerChecks.networkd), one(ManagerChecks.networkdRoutes),
         one(ManagerChecks.networkManager), one(ManagerChecks.dhcpcd),
         one(PathChecks.ownAddress), PathChecks.loss, PathChecks.unreachable, PathChecks.gossip, PathChecks.stopped,
-        PathChecks.vxlan, PathChecks.wireGuard, PathChecks.oneWay, PathChecks.failed,
+        PathChecks.vxlan, PathChecks.wireGuard, PathChecks.oneWay, PathChecks.failed, PathChecks.testPackets,
         PathChecks.pathMTU,
         one(NameChecks.answers), NameChecks.publishing,
         one(MachineChecks.checksums), one(ClusterChecks.fullPool), one(ClusterChecks.versions),
@@ -179,6 +179,8 @@ package struct Facts: Sendable {
     var idleBridges: [String] = []
     /// The effective rp_filter of each device.
     var reversePath: [String: Int] = [:]
+    /// The nodeIDs of the peers that have sent test packets, of which none arrived here.
+    var missingTestPackets: Set<String> = []
     /// The test packets that arrived here and were not forwarded.
     var lost: Set<Traffic> = []
     /// The kernel's routing rules besides its own three. Read if packets are lost.
@@ -300,9 +302,10 @@ struct PathReport {
     /// The peer's end of the tunnel. Nil if packets go there without one.
     var vxlan: Port?
     var vxlanPort: UInt16 = 0
-    /// The names of that tunnel in identifiers and in messages.
+    var usesPlainRoute = false
     /// Whether the peer's replies bypass the tunnel, because this node has no subnet.
     var bypassesTunnel = false
+    /// The names of the tunnel in identifiers and in messages.
     var tunnelKind = "vxlan"
     var tunnelTitle = "VXLAN"
     /// The UDP port of this node's end of the tunnel.

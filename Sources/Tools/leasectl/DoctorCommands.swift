@@ -16,7 +16,7 @@ struct Doctor: ParsableCommand {
         abstract: "Find faults of this node, and print how to fix them.",
         discussion: """
             Checks routes, addresses, container runtimes, network managers, the database and the kernel's entries, \
-            probes every peer, and asks one peer to send packets to this machine's containers. If packets are lost, the \
+            probes every peer, and asks some to send packets to this machine's containers. If packets are lost, the \
             kernel names the firewall rule that drops them. Takes about three seconds, or half a minute if a peer is \
             missing. Run it as root where feltd runs.
 

@@ -215,6 +215,29 @@ enum PathChecks {
         return Array(findings.prefix(mostNamed))
     }
 
+    /// The peers whose packets to the containers never came, although feltd sees no fault in the path.
+    static func testPackets(_ facts: Facts) -> [Finding] {
+        let network = facts.network.map { "\($0)" } ?? "the cluster's network"
+        let tunnelling =
+            facts.status?.dataplane.automatic == true
+            ? "feltd up --no-plain-routes   # on both machines"
+            : "feltd up --backend vxlan   # on all machines, without --direct-routing"
+        return facts.paths.filter { facts.missingTestPackets.contains($0.nodeID) && !$0.isLossy }.map { path in
+            let way = path.usesPlainRoute ? "over a plain route" : "through \(path.tunnelTitle)"
+            let cause =
+                path.usesPlainRoute
+                ? "A firewall between the machines drops them, though it may pass Felt's ports and pings."
+                : "A firewall or a route on that machine loses them, or the tunnel is blocked in this direction."
+            return Finding(
+                "test-packet-lost", subject: path.node,
+                what: "\(path.remote.words) sent test packets to the containers here \(way), and none arrived",
+                why: "Packets of its containers do not reach this machine. \(cause)",
+                fix: path.usesPlainRoute
+                    ? "\(tunnelling); or let that firewall pass all packets within \(network)"
+                    : path.remote.command(facts.doctorCommand(at: path.host)))
+        }
+    }
+
     /// The paths that neither feltd's probes nor a ping have proven.
     static func unproven(_ facts: Facts) -> [Facts.Unknown] {
         let answered = Set(facts.paths.filter { $0.answersTunnel == true }.map(\.nodeID))

@@ -71,6 +71,13 @@ package struct ICMPPacket {
     /// The request that a router did not forward because its time to live was over.
     package var expiredRequest: ICMPPacket? { type == Self.timeExceeded ? ICMPPacket(Array(payload)) : nil }
 
+    /// The destination of the packet that this one reports as undeliverable.
+    package var refusedDestination: AnyIPAddress? {
+        type == Self.unreachable ? ICMPPacket(Array(payload))?.destination : nil
+    }
+
+    package var isPortUnreachable: Bool { type == Self.unreachable && code == 3 }
+
     /// An echo request without an IP header.
     /// - Parameter padding: zeros at the end that make it longer.
     package static func request(identifier: UInt16, sequence: UInt16 = 1, padding: Int = 0, family: IPFamily = .v4)

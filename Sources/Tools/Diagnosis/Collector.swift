@@ -80,7 +80,10 @@ package struct Collector {
             wireGuard: wanted?.wireGuard?.peers ?? [], isRunning: facts.isRunning)
         // A machine that has cut itself off would blame firewalls and routes.
         let isConnected = facts.accessProblem == nil
-        if isConnected { probePaths(wanted, &facts, progress) }
+        if isConnected {
+            probePaths(wanted, &facts, progress)
+            probeSeeds(&facts, progress)
+        }
         facts.unknown += PathChecks.unproven(facts)
         if let status = facts.status?.names {
             let network = facts.store.isReadable ? MadeNetwork(beside: database) : nil
@@ -338,6 +341,36 @@ package struct Collector {
         }
     }
 
+    /// Probes the machines of --join if none has ever answered. A private address among them may be another site's.
+    private func probeSeeds(_ facts: inout Facts, _ progress: (String) -> Void) {
+        guard !facts.silentSeeds.isEmpty else { return }
+        progress("probing the machines of --join")
+        let reports = facts.silentSeeds.prefix(8).compactMap { seed -> PathReport? in
+            guard let place = try? HostPort(parsing: seed), let address = Self.resolve(place.host), !address.isPrivate
+            else { return nil }
+            var report = PathReport(
+                node: seed, nodeID: "", address: address, liveness: .unreachable, gossipAddress: address,
+                gossipPort: place.port ?? facts.gossipPort ?? 0)
+            report.isBeyondLAN = !facts.site.isOnLink(address)
+            return report
+        }
+        guard !reports.isEmpty else { return }
+        do {
+            facts.seedPaths = try PathProber.run(reports)
+        } catch {
+            facts.unknown.append(.init(what: "the machines of --join", reason: "\(error); run leasectl as root"))
+        }
+    }
+
+    /// The first address of a name, or the address itself.
+    private static func resolve(_ host: String) -> AnyIPAddress? {
+        var found: UnsafeMutablePointer<addrinfo>?
+        guard getaddrinfo(host, nil, nil, &found) == 0, let first = found?.pointee else { return nil }
+        defer { freeaddrinfo(found) }
+        let bytes = UnsafeRawBufferPointer(start: first.ai_addr, count: Int(first.ai_addrlen))
+        return SocketAddress(bytes: bytes).endpoint?.address
+    }
+
     /// A report for each peer, with its addresses and ports.
     private func reports(_ wanted: DataplaneInfo?, _ facts: Facts) -> [PathReport] {
         let own = facts.status?.nodeID ?? facts.leases.first(where: \.isSelf)?.nodeID
@@ -364,6 +397,7 @@ package struct Collector {
                 gossipPort: port, largeBytes: Int(wanted?.underlay.mtu ?? 1_500))
             report.verdict = member.path
             report.locate(in: facts.site)
+            report.isBeyondLAN = report.isIndirect || !facts.site.isOnLink(report.address)
             if netlink != nil { report.isRouted = (try? netlink?.lookup(report.address)) != nil }
             let route = lease.flatMap { routes[$0.subnet] }
             if let mtu = route?.mtu { report.largeBytes = Int(mtu) }

@@ -15,7 +15,8 @@ package enum Diagnosis {
 
     /// In the order in which a person should read the findings: the ones that explain most come first.
     private static let checks: [Check] = [
-        one(DaemonChecks.down), one(DaemonChecks.notReady), one(DaemonChecks.separated), one(DaemonChecks.alone),
+        one(DaemonChecks.down), one(DaemonChecks.notReady), one(DaemonChecks.separated),
+        one(PathChecks.udp), one(DaemonChecks.alone),
         one(MachineChecks.clock), ProgramChecks.versions, ProgramChecks.cni,
         one(StoreChecks.unreadable), one(StoreChecks.damaged), one(StoreChecks.unwritable), one(StoreChecks.slow),
         one(StoreChecks.busy), one(DaemonChecks.unenforced), DaemonChecks.undoneRemovals,
@@ -163,6 +164,8 @@ package struct Facts: Sendable {
     var addresses: [Foreign] = []
     var pools: [AddressPool] = []
     var paths: [PathReport] = []
+    /// The results of probing the public addresses among `silentSeeds`.
+    var seedPaths: [PathReport] = []
     /// Kernel entries that are not as they should be.
     var differences: [RouteRow] = []
     /// net.ipv4.ip_forward, or whether feltd forwards for the containers without it.
@@ -299,6 +302,10 @@ struct PathReport {
     var gossipAddress: AnyIPAddress
     var gossipPort: UInt16 = 0
     var gossip = Port.silent
+    /// Whether the machine itself has refused a datagram, which proves that UDP gets there.
+    var refusesDatagrams = false
+    /// Whether a router lies between the two machines.
+    var isBeyondLAN = false
     /// The peer's end of the tunnel. Nil if packets go there without one.
     var vxlan: Port?
     var vxlanPort: UInt16 = 0

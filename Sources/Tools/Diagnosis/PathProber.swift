@@ -51,6 +51,10 @@ struct PathProber: ~Copyable {
     /// The target of each ping that has no answer yet, by sequence number.
     private var awaited: [UInt16: AnyIPAddress] = [:]
     private var answered: Set<UInt16> = []
+    /// The machines that have refused a packet for themselves.
+    private var refusers: Set<AnyIPAddress> = []
+    /// The addresses for which another machine has refused a datagram.
+    private var refusedOnTheWay: Set<AnyIPAddress> = []
 
     /// - Throws: if no packet can be sent.
     static func run(_ reports: [PathReport]) throws(DoctorFailure) -> [PathReport] {
@@ -108,15 +112,19 @@ struct PathProber: ~Copyable {
         }
         exchange(pings, atLeast: Self.settle)
         // A kernel sends each machine one ICMP error a second, and feltd's own datagrams compete for it.
-        let doubtful = reports.indices.filter { reports[$0].isInDoubt && answered.contains(sequence($0, .small)) }
+        let doubtful = reports.indices.filter { index in
+            (reports[index].isInDoubt || reports[index].mayLackUDP) && answered.contains(sequence(index, .small))
+        }
         let repeated = doubtful.prefix(8).flatMap { [ports[$0].gossip, ports[$0].vxlan] }.compactMap(\.self)
         for _ in 0..<60 where repeated.contains(where: { $0.answer == .silent }) {
             for port in repeated where port.answer == .silent { port.send() }
             usleep(50_000)
         }
+        provokeRefusal(from: doubtful.filter { reports[$0].mayLackUDP }.prefix(8).map { reports[$0].address })
         for (index, port) in ports.enumerated() {
-            reports[index].gossip = port.gossip?.answer ?? .silent
-            if let vxlan = port.vxlan { reports[index].vxlan = vxlan.answer }
+            reports[index].gossip = port.gossip.map { answer(of: $0) } ?? .silent
+            if let vxlan = port.vxlan { reports[index].vxlan = answer(of: vxlan) }
+            reports[index].refusesDatagrams = refusers.contains(reports[index].address)
             reports[index].answers = answered.contains(sequence(index, .small))
             reports[index].answersLarge = answered.contains(sequence(index, .large))
             reports[index].answersIPv6 = answered.contains(sequence(index, .ipv6))
@@ -132,6 +140,22 @@ struct PathProber: ~Copyable {
                 }
             }
         }
+    }
+
+    /// Sends datagrams to a port on which nobody listens, until one of the machines refuses one.
+    private mutating func provokeRefusal(from addresses: [AnyIPAddress]) {
+        receive(waiting: 0)
+        let deadline = ContinuousClock.now + Self.limit
+        while !addresses.isEmpty, refusers.isDisjoint(with: addresses), .now < deadline {
+            for address in addresses { _ = PortProbe(address, TestPacket.port) }
+            usleep(100_000)
+            receive(waiting: 0)
+        }
+    }
+
+    /// A firewall that rejects a datagram usually says "port unreachable", too, but from its own address.
+    private func answer(of port: PortProbe) -> PathReport.Port {
+        port.answer == .closed && refusedOnTheWay.contains(port.address) ? .forbidden : port.answer
     }
 
     /// Finds the largest packet that reaches the peers that did not answer the large one.
@@ -237,6 +261,11 @@ struct PathProber: ~Copyable {
     }
 
     private mutating func note(_ packet: ICMPPacket) {
+        if packet.refusedDestination == packet.source {
+            refusers.insert(packet.source)
+        } else if let target = packet.refusedDestination, packet.isPortUnreachable {
+            refusedOnTheWay.insert(target)
+        }
         guard let echo = packet.isEchoReply ? packet : packet.expiredRequest, echo.identifier == identifier,
             awaited[echo.sequence] == (packet.isEchoReply ? echo.source : echo.destination)
         else { return }
@@ -260,6 +289,7 @@ struct PathProber: ~Copyable {
 
 /// Sends an empty datagram to a UDP port. An open port ignores it, a closed one causes an ICMP error.
 private final class PortProbe {
+    let address: AnyIPAddress
     private let socket: Descriptor
     /// The error, which the kernel reports only once.
     private var code: Int32 = 0
@@ -270,6 +300,7 @@ private final class PortProbe {
         let type = Int32(SOCK_DGRAM.rawValue | SOCK_CLOEXEC.rawValue | SOCK_NONBLOCK.rawValue)
         let number = Glibc.socket(address.family.number, type, 0)
         guard number >= 0 else { return nil }
+        self.address = address
         socket = Descriptor(owning: number)
         if address.withSocketAddress(port: port, { connect(number, $0, $1) }) == 0 { send() }
     }

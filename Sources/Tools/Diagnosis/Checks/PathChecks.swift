@@ -24,6 +24,9 @@ extension PathReport {
         }
     }
 
+    /// Whether the machine is not heard, and a network on the way may be the cause.
+    var mayLackUDP: Bool { isBeyondLAN && !isIndirect && isExpected && !isLive }
+
     var isLossy: Bool { loss?.isConfirmed == true }
 
     /// Whether only the tunnel shows that the machine is up, while no gossip comes from it.
@@ -61,6 +64,13 @@ extension PathReport {
     }
 }
 
+extension Facts {
+    /// Whether gossip arrives from any machine beyond this LAN.
+    fileprivate var hearsBeyondLAN: Bool {
+        paths.contains { $0.isLive && $0.isBeyondLAN } || members.contains { $0.path?.cause == .nat }
+    }
+}
+
 /// The ways to the peers. Tells faults of the machine, gossip port, VXLAN port and MTU apart.
 enum PathChecks {
     private static let mostNamed = 8
@@ -91,12 +101,29 @@ enum PathChecks {
             fix: "ip address add \(address) dev \(interface.asShellWord)   # and find out what removed it")
     }
 
+    /// No machine beyond the LAN is heard. Some answer pings, and none of them shows that a datagram has arrived.
+    static func udp(_ facts: Facts) -> Finding? {
+        guard facts.isRunning, !facts.drops.contains(where: { $0.traffic == .gossip }) else { return nil }
+        guard !facts.hearsBeyondLAN, facts.status?.incompatiblePeers == nil else { return nil }
+        let remote = (facts.paths + facts.seedPaths).filter(\.mayLackUDP)
+        let pinged = remote.filter { $0.answers && !$0.isLossy }
+        guard let first = pinged.first, !remote.contains(where: { $0.gossip == .closed || $0.refusesDatagrams })
+        else { return nil }
+        return Finding(
+            "udp-blocked",
+            what: "pings pass between this site and \(pinged.map(\.node).listed(3)), but no UDP does",
+            why: "Felt has no other transport. This site's network blocks UDP, as guest and office networks do, or a "
+                + "firewall before each of those machines does.",
+            fix: "# let UDP to port \(first.gossipPort) and its answers pass those firewalls, or use another uplink")
+    }
+
     static func unreachable(_ facts: Facts) -> [Finding] {
         // Then the peers are not at fault.
         guard facts.lostAddress == nil else { return [] }
+        let lacksUDP = udp(facts) != nil
         let silent = facts.paths.filter { $0.isExpected && !$0.isLive && !$0.answers && $0.gossip != .closed }
             .filter { !$0.isIndirect || facts.isRunning && $0.answersTunnel != true }
-            .filter { !$0.isLossy }
+            .filter { !$0.isLossy && !($0.isIndirect && lacksUDP) }
         if let path = silent.first(where: { !$0.isRouted }) {
             return [
                 Finding(

@@ -180,7 +180,8 @@ package struct Collector {
             facts.unknown.append(.init(what: "routes and addresses", reason: "\(error)"))
         }
         func setting(_ path: String) -> Int? {
-            HostFiles().text("/proc/sys/\(path)").flatMap { Int($0.prefix { $0.isNumber }) }
+            let text = files.text("/proc/sys/\(path)") ?? HostFiles().text("/proc/sys/\(path)")
+            return text.flatMap { Int($0.prefix { $0.isNumber }) }
         }
         facts.forwards = setting("net/ipv4/ip_forward").map { $0 != 0 }
         if let underlay, Forwarding(of: underlay.name) == .forContainers { facts.forwards = true }
@@ -190,6 +191,11 @@ package struct Collector {
         for device in facts.devicesFound.map(\.name) + [facts.underlay?.name].compactMap(\.self) {
             guard let own = setting("net/ipv4/conf/\(device)/rp_filter") else { continue }
             facts.reversePath[device] = max(setting("net/ipv4/conf/all/rp_filter") ?? 0, own)
+        }
+        if let count = setting("net/netfilter/nf_conntrack_count"),
+            let limit = setting("net/netfilter/nf_conntrack_max")
+        {
+            facts.connections = (count, limit)
         }
         facts.packetCounters = Self.packetCounters(in: HostFiles().text("/proc/thread-self/net/snmp") ?? "")
     }

@@ -23,7 +23,8 @@ package enum Diagnosis {
         one(ClusterChecks.unknownKey), one(ClusterChecks.fullTable), ClusterChecks.names, ClusterChecks.fingerprints,
         ClusterChecks.gossipVersions,
         OverlapChecks.routes, OverlapChecks.addresses, OverlapChecks.pools,
-        one(KernelChecks.forwarding), KernelChecks.reversePath, one(KernelChecks.deviceMTU),
+        one(KernelChecks.connections), one(KernelChecks.forwarding), KernelChecks.reversePath,
+        one(KernelChecks.deviceMTU),
         one(BridgeChecks.cut), one(BridgeChecks.missingNetwork),
         FirewallChecks.drops, FirewallChecks.lost,
         IPv6Checks.machine, IPv6Checks.paths, KernelChecks.entries, DaemonChecks.refused, DaemonChecks.skipped,
@@ -194,6 +195,8 @@ package struct Facts: Sendable {
     var otherTunnels: [String] = []
     var managers = Managers()
     var store = Store()
+    /// The entries of the table of tracked connections, and its size. Nil if the kernel tracks none.
+    var connections: (count: Int, limit: Int)?
     /// /proc/net/snmp, by protocol and name: "Udp:InDatagrams".
     var packetCounters: [String: UInt64] = [:]
     package internal(set) var dropped: [DroppedPackets] = []

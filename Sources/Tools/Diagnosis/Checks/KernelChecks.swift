@@ -13,6 +13,16 @@ enum KernelChecks {
             remedy: .setting(path: "net/ipv4/ip_forward", value: "1"))
     }
 
+    /// The count of a table that overflows stays just below its size, as entries expire. Size 0 is no limit.
+    static func connections(_ facts: Facts) -> Finding? {
+        guard let (count, limit) = facts.connections, limit > 0, count >= limit - limit / 20 else { return nil }
+        return Finding(
+            "conntrack-full", what: "the kernel tracks \(count) connections, and has room for \(limit)",
+            why: "When the table is full, the kernel drops the packets of new connections, also those of containers.",
+            fix: "sysctl -w net.netfilter.nf_conntrack_max=\(min(limit, Int(Int32.max) / 2) * 2)"
+                + "   # and in /etc/sysctl.d; `conntrack -L` shows what fills it")
+    }
+
     /// The larger value of the device and of `all` counts: 2 (loose) overrides 1 (strict) (ip-sysctl.rst).
     ///
     /// With the tunnel alone, packets and replies take the same path, unless the machine has several.

@@ -78,6 +78,11 @@ package struct Collector {
         facts.site = Site(
             leases: facts.leases, database: facts.store.isReadable && !isWriting ? facts.store.path : nil,
             wireGuard: wanted?.wireGuard?.peers ?? [], isRunning: facts.isRunning)
+        if let fixed = files.fixedPublicAddress, "\(fixed)" == facts.ownAddress,
+            !facts.site.ownAddresses.contains(fixed)
+        {
+            facts.forwardedAddress = fixed
+        }
         // A machine that has cut itself off would blame firewalls and routes.
         let isConnected = facts.accessProblem == nil
         if isConnected {

@@ -155,6 +155,8 @@ package struct Facts: Sendable {
     var underlay: Device?
     /// The underlay's address as it should be.
     var underlayAddress: String?
+    /// The address of --public-ip, if it is literal and belongs to a router.
+    var forwardedAddress: AnyIPAddress?
     var leases: [LeaseInfo] = []
     var members: [MemberInfo] = []
     var machines: [Machine] = []

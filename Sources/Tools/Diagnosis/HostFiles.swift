@@ -33,6 +33,12 @@ package struct HostFiles: Sendable {
         (text("/etc/os-release") ?? text("/usr/lib/os-release")).map(PackageManager.init(osRelease:))
     }
 
+    /// The service's --public-ip. Nil if it has none, or a name.
+    var fixedPublicAddress: AnyIPAddress? {
+        guard case .string(let text)? = json("/etc/felt/feltd.json")?["public-ip"] else { return nil }
+        return try? AnyIPAddress(parsing: text)
+    }
+
     // MARK: udev and systemd-networkd
 
     /// In the reverse order of systemd.link(5), so that later folders hide earlier ones.

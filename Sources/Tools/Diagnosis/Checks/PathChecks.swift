@@ -135,14 +135,19 @@ enum PathChecks {
         }
         // After a LAN is renumbered, each of its machines misses all others. A forgotten one would lose its subnet.
         let isAlone = !facts.paths.contains(where: \.isLive)
+        let renumbering = facts.forwardedAddress.map {
+            " If this site's public address is no longer \($0), the others cannot find it: `feltd up --public-ip NAME` "
+                + "follows dynamic DNS."
+        }
         return silent.prefix(mostNamed).map { path in
-            Finding(
+            let hint = path.isBeyondLAN && !facts.hearsBeyondLAN ? renumbering : nil
+            return Finding(
                 "peer-unreachable", subject: path.node,
                 what: "\(path.remote.words) is \(path.liveness)"
                     + (path.isIndirect ? ", and has no address that doctor could probe" : " and answers no ping"),
                 why:
                     "Its containers cannot be reached. The machine is off or has a new address, or the network between "
-                    + "is broken.",
+                    + "is broken.\(hint ?? "")",
                 fix: isAlone
                     ? "leasectl token   # if the machine is on, give this to `feltd up --join -` there; it keeps its subnet"
                     : "leasectl node \(facts.status?.access == nil ? "forget" : "remove") \(path.nodeID)   # if the machine is gone for good"

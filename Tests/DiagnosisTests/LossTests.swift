@@ -1,0 +1,86 @@
+import Addressing
+import ControlAPI
+import Testing
+
+@testable import Diagnosis
+
+/// Packets that vanish are blamed on the right cause.
+@Suite struct LossTests {
+    /// Facts with one peer that answers pings.
+    private func facts(_ liveness: Liveness = .alive, _ change: (inout PathReport) -> Void = { _ in }) throws -> Facts {
+        let address = try AnyIPAddress(parsing: "203.0.113.2")
+        var path = PathReport(node: "beta", nodeID: "2", address: address, liveness: liveness, gossipAddress: address)
+        (path.answers, path.gossipPort, path.isBeyondLAN) = (true, 8_473, true)
+        change(&path)
+        var facts = Facts()
+        facts.paths = [path]
+        return facts
+    }
+
+    private func ids(_ facts: Facts) -> [String] { Diagnosis.findings(of: facts).map(\.id) }
+
+    @Test(arguments: [Liveness.alive, .suspect])
+    func `loss is not taken for a narrow path or a firewall`(liveness: Liveness) throws {
+        let facts = try facts(liveness) { path in
+            (path.answersLarge, path.answersTunnel, path.losesIPv6) = (false, false, true)
+            path.loss = .init(sent: 25, lost: 12)
+        }
+        #expect(ids(facts) == ["packet-loss"])
+    }
+
+    @Test func `a limit on the rate of pings is no loss, and no success either`() throws {
+        let facts = try facts { $0.loss = .init(sent: 25, lost: 20, isConfirmed: false) }
+        #expect(ids(facts).isEmpty)
+        #expect(PathChecks.unproven(facts).map(\.what) == ["the loss on the path to beta"])
+    }
+
+    @Test(arguments: [(true, "feltd up --backend vxlan "), (false, "ssh 203.0.113.2 leasectl doctor")])
+    func `a test packet that never came is a finding`(usesPlainRoute: Bool, fix: String) throws {
+        var facts = try facts { $0.usesPlainRoute = usesPlainRoute }
+        facts.missingTestPackets = ["2"]
+        #expect(ids(facts) == ["test-packet-lost"])
+        #expect(Diagnosis.findings(of: facts).first?.fix.hasPrefix(fix) == true)
+    }
+
+    @Test func `UDP is blocked if only pings pass beyond the LAN`() throws {
+        #expect(ids(try facts(.unreachable)) == ["udp-blocked", "gossip-blocked"])
+        #expect(ids(try facts(.unreachable) { $0.refusesDatagrams = true }) == ["gossip-blocked"])
+        #expect(ids(try facts(.unreachable) { $0.isBeyondLAN = false }) == ["gossip-blocked"])
+        #expect(ids(try facts(.unreachable) { $0.gossip = .closed }) == ["peer-daemon-down"])
+        #expect(ids(try facts(.unreachable) { $0.answers = false }) == ["peer-unreachable"])
+    }
+
+    @Test func `the site is not blamed if another site is heard, or a rule here drops gossip`() throws {
+        var heard = try facts(.unreachable)
+        heard.paths += try facts().paths
+        #expect(ids(heard) == ["gossip-blocked"])
+        var dropped = try facts(.unreachable)
+        dropped.drops = [.init(traffic: .gossip, chain: "inet mine input")]
+        #expect(ids(dropped) == ["gossip-blocked"])
+    }
+
+    @Test(arguments: [(949, 1_000, false), (950, 1_000, true), (1_001, 1_000, true), (5, 0, false)])
+    func `the table of connections is full from 95 percent on`(count: Int, limit: Int, isFull: Bool) {
+        var facts = Facts()
+        facts.connections = (count, limit)
+        #expect(ids(facts) == (isFull ? ["conntrack-full"] : []))
+    }
+
+    @Test func `a machine with a fixed public address that has lost all sites is told about dynamic DNS`() throws {
+        func isTold(_ facts: Facts) -> Bool {
+            Diagnosis.findings(of: facts).contains { $0.why.contains("dynamic DNS") }
+        }
+        var lost = try facts(.unreachable) { $0.answers = false }
+        #expect(!isTold(lost))
+        lost.forwardedAddress = try AnyIPAddress(parsing: "198.51.100.1")
+        #expect(isTold(lost))
+        lost.paths += try facts().paths
+        #expect(!isTold(lost))
+    }
+
+    @Test(arguments: [("198.51.100.1", true), ("home.example.org", false)])
+    func `only a literal public address is fixed`(value: String, isFixed: Bool) throws {
+        let root = try MachineRoot(["/etc/felt/feltd.json": #"{"public-ip": "\#(value)"}"#])
+        #expect((root.files.fixedPublicAddress != nil) == isFixed)
+    }
+}

@@ -140,6 +140,7 @@ enum PathChecks {
                 + "follows dynamic DNS."
         }
         return silent.prefix(mostNamed).map { path in
+            let doubt = path.isIndirect ? " Or only its feltd is stopped, or its site blocks UDP." : ""
             let hint = path.isBeyondLAN && !facts.hearsBeyondLAN ? renumbering : nil
             return Finding(
                 "peer-unreachable", subject: path.node,
@@ -147,7 +148,7 @@ enum PathChecks {
                     + (path.isIndirect ? ", and has no address that doctor could probe" : " and answers no ping"),
                 why:
                     "Its containers cannot be reached. The machine is off or has a new address, or the network between "
-                    + "is broken.\(hint ?? "")",
+                    + "is broken.\(doubt)\(hint ?? "")",
                 fix: isAlone
                     ? "leasectl token   # if the machine is on, give this to `feltd up --join -` there; it keeps its subnet"
                     : "leasectl node \(facts.status?.access == nil ? "forget" : "remove") \(path.nodeID)   # if the machine is gone for good"

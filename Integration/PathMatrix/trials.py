@@ -74,7 +74,7 @@ def carried(world: World) -> None:
     assert other.router
     wait_for(partial(lane, one, other, "eth0"), 20)
     hotel = Router(world, "filtering")
-    hotel.drop("forward", "")
+    hotel.drop("forward", "oifname eth0")
     stranger = Host(world, hotel, one.host)
     tap = Tap(stranger)
     plug(other, other.router, hotel)

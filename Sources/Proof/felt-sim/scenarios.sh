@@ -25,7 +25,12 @@ if [ "$size" = quick ]; then
         play --scenario "$scenario" --nodes 64 --seed 1 --loss 0.05 --nat 0.5
     done
     for seed in 1 2 3 4; do play --scenario routers --nodes 10 --seed $seed --minutes 10 --loss 0.02; done
+    "$program" paths --runs 3 || failed=1
+    "$program" paths --scenario mixed --runs 40 || failed=1
+    "$program" paths --mutants || failed=1
 else
+    "$program" paths --runs 20 --seed "$random" || failed=1
+    "$program" paths --scenario mixed --runs 1000 || failed=1
     for seed in $(seq 50) "$random"; do play --scenario routers --nodes 12 --seed "$seed" --minutes 30 --loss 0.02; done
     for scenario in $scenarios; do
         for seed in 1 2 "$random"; do

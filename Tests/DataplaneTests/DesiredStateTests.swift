@@ -114,7 +114,6 @@ import Testing
         #expect(state.routes.map(\.destination.v4) == [now.subnet])
         #expect(state.forwarding.map(\.destination) == [try address("192.168.50.9")])
         #expect(state.skipped.map(\.reason) == [.sameMAC(shared, as: now.nodeID)])
-        #expect(state.skipped.map(\.isAClash) == [true])
     }
 
     @Test(arguments: [

@@ -78,7 +78,7 @@ import Testing
             }
             input = PlanInput(
                 wanted, underlay: try underlay(), table: table, own: NodeID(bits: 1),
-                path: { $0.name == "n2" ? path : nil })
+                evidence: { PeerEvidence(path: $0.name == "n2" ? path : nil) })
             evidence = KernelEvidence(
                 onLink: [try address("192.168.50.2"), try address("192.168.50.22")],
                 handshakes: [Array(repeating: 2, count: 32): Set(input.peers[0].prefixes)])

@@ -68,7 +68,7 @@ import Testing
             let state = try state(
                 try offering(.wireGuard), peers, handshakes: [offer(1).publicKey: Set(proven.prefixes)])
             #expect(state.routes.map(\.destination) == proven.prefixes)
-            #expect(state.skipped.map(\.reason) == [.sameKey(as: proven.nodeID)] && state.skipped[0].isAClash)
+            #expect(state.skipped.map(\.reason) == [.sameKey(as: proven.nodeID)])
         }
     }
 

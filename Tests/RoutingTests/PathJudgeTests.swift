@@ -1,9 +1,9 @@
 import Addressing
-import DataPath
 import Gossip
 import LeaseLedger
 import Testing
 
+@testable import DataPath
 @testable import Routing
 
 @Suite struct PathJudgeTests {

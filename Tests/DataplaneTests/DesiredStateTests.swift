@@ -42,7 +42,7 @@ import Testing
         #expect(
             state.plan.ingress.devices.isEmpty && state.addresses.isEmpty && state.neighbours.isEmpty
                 && state.forwarding.isEmpty)
-        #expect(state.skipped.map(\.reason) == [.notOnLink(try address("198.51.100.1"))])
+        #expect(state.skipped.map(\.reason) == [.notOnLink(try AnyIPAddress(parsing: "198.51.100.1"))])
     }
 
     @Test func `with direct routing only off-link peers use the tunnel`() throws {
@@ -83,10 +83,10 @@ import Testing
         #expect(
             state.skipped.map(\.reason) == [
                 .otherBackend(.hostGateway), .otherVNI(9), .noCommonFamily(try AnyIPAddress(parsing: "fd00::2")),
-                .ownAddress(try address("192.168.50.1")), .notOfThePool, .notOfThePool, .ownSubnet,
+                .ownAddress(try AnyIPAddress(parsing: "192.168.50.1")), .notOfThePool, .notOfThePool, .ownSubnet,
                 .sameMAC(shared, as: NodeID(bits: 8)), .sameSubnet(as: NodeID(bits: 8)), .ownMAC(ownMAC),
-                .unusableAddress(try address("127.0.0.1")), .otherBackend(BackendKind(rawValue: 9)),
-                .insideSubnet(try address("10.244.15.9")),
+                .unusableAddress(try AnyIPAddress(parsing: "127.0.0.1")), .otherBackend(BackendKind(rawValue: 9)),
+                .insideSubnet(try AnyIPAddress(parsing: "10.244.15.9")),
             ])
         #expect(state.routes.map(\.destination.description) == ["10.244.8.0/24", "10.244.12.0/24"])
         #expect(state.forwarding.count == 1)
@@ -112,7 +112,7 @@ import Testing
         let state = try Planned(
             try configuration(), underlay: try underlay(), peers: [before, now])
         #expect(state.routes.map(\.destination.v4) == [now.subnet])
-        #expect(state.forwarding.map(\.destination) == [try address("192.168.50.9")])
+        #expect(state.forwarding.map(\.destination) == [try AnyIPAddress(parsing: "192.168.50.9")])
         #expect(state.skipped.map(\.reason) == [.sameMAC(shared, as: now.nodeID)])
     }
 

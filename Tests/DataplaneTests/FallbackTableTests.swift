@@ -32,7 +32,7 @@ import Testing
                 identity: try block("10.244.0.0/17"), network: network, ownSubnet: variant == 5 ? nil : own,
                 keepsSources: true, guardedInterface: "eth0", sharedPort: .init(8473, wireGuard: 61000), filter: filter)
             rules.untracked = machine
-            rules.published = isIPv4 ? [] : [machine, try address("2001:db8::2")]
+            rules.published = isIPv4 ? [] : [machine, try AnyIPAddress(parsing: "2001:db8::2")]
             rules.interfaces = Interfaces(
                 networks: [network], uplinks: ["eth0", "a\"b"], exits: ["eth0", "eth1"],
                 overlaps: [.init(name: "eth1", address: machine, lan: own)], guarded: ["eth0", "br0"],

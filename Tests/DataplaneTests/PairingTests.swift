@@ -21,7 +21,7 @@ import Testing
         let link = Underlay(interfaceIndex: 2, name: "eth0", address: try address(own), prefixLength: 24, mtu: 1_500)
         let plan = try NetworkPlan(
             PlanInput(wanted, underlay: link, peers: [lease]),
-            KernelEvidence(onLink: isRouted ? [] : [try address(other)]))
+            KernelEvidence(onLink: isRouted ? [] : [try AnyIPAddress(parsing: other)]))
         #expect(plan.mtu == 1_440)
         return plan.peers[0].path.map(\.tunnel)
     }

@@ -80,7 +80,7 @@ import Testing
                 wanted, underlay: try underlay(), table: table, own: NodeID(bits: 1),
                 evidence: { PeerEvidence(path: $0.name == "n2" ? path : nil) })
             evidence = KernelEvidence(
-                onLink: [try address("192.168.50.2"), try address("192.168.50.22")],
+                onLink: [try AnyIPAddress(parsing: "192.168.50.2"), try AnyIPAddress(parsing: "192.168.50.22")],
                 handshakes: [Array(repeating: 2, count: 32): Set(input.peers[0].prefixes)])
             for tunnel in wanted.offered {
                 guard let name = tunnel.traits.device else { continue }

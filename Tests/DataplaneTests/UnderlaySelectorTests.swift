@@ -137,7 +137,7 @@ import Testing
                 InterfaceAddress(interfaceIndex: link, address: try address(ipv4), prefixLength: length),
                 InterfaceAddress(interfaceIndex: 2, address: try address("2001:db8::2"), prefixLength: 64),
             ], defaultInterface: isRouted ? link : nil, reached: nil, defaultIPv6Interface: 2)
-        let request = UnderlayRequest(seeds: hasSeed ? [try address("2001:db8::1")] : [])
+        let request = UnderlayRequest(seeds: hasSeed ? [try AnyIPAddress(parsing: "2001:db8::1")] : [])
         #expect(try selector.select(request).address.family == expected)
     }
 

@@ -58,16 +58,16 @@ struct PathProber: ~Copyable {
 
     /// - Throws: if no packet can be sent.
     static func run(_ reports: [PathReport]) throws(DoctorFailure) -> [PathReport] {
-        var prober = try PathProber(reports)
+        let number = ICMPPacket.openSocket(.v4)
+        guard number >= 0 else { throw DoctorFailure("no ping can be sent: \(errorText(errno))") }
+        var prober = PathProber(reports, socket: number)
         prober.probe()
         prober.searchMTU()
         prober.measureLoss()
         return prober.reports
     }
 
-    private init(_ reports: [PathReport]) throws(DoctorFailure) {
-        let number = ICMPPacket.openSocket(.v4)
-        guard number >= 0 else { throw DoctorFailure("no ping can be sent: \(errorText(errno))") }
+    private init(_ reports: [PathReport], socket number: Int32) {
         // Sets DF, and ignores path MTUs that the kernel remembers: a packet leaves whole or not at all.
         var discover = IP_PMTUDISC_PROBE
         setsockopt(number, Int32(IPPROTO_IP), IP_MTU_DISCOVER, &discover, socklen_t(MemoryLayout<Int32>.size))

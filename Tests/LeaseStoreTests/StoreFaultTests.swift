@@ -20,28 +20,27 @@ import Testing
         #expect(try LeaseStore(stateDirectory: directory.path).load().own?.sequenceReserved == 1)
     }
 
-    // Swift 6.2, which builds for arm64, cannot pass a value to an exit test.
-    #if compiler(>=6.3)
-        @Test func `a killed daemon keeps what it committed and releases the store`() async throws {
-            let directory = try TemporaryDirectory()
-            let path = directory.path
-            await #expect(processExitsWith: .signal(SIGKILL)) { [path = path as String] in
-                let store = try LeaseStore(stateDirectory: path)
-                for sequence in 1...20 as ClosedRange<UInt64> {
-                    try store.commitOwn(try Sample.own(sequence: sequence))
-                    try store.writePeers(upserts: [try Sample.peer(100 + sequence)])
-                }
-                kill(getpid(), SIGKILL)
+    @Test func `a killed daemon keeps what it committed and releases the store`() async throws {
+        // Swift 6.2 cannot pass a value to an exit test, so the child derives the path from its parent's process ID.
+        let path = "/tmp/felt-store-test-\(getpid())"
+        try #require(mkdir(path, 0o700) == 0)
+        defer { _ = try? shell("rm -rf \(path)") }
+        await #expect(processExitsWith: .signal(SIGKILL)) {
+            let store = try LeaseStore(stateDirectory: "/tmp/felt-store-test-\(getppid())")
+            for sequence in 1...20 as ClosedRange<UInt64> {
+                try store.commitOwn(try Sample.own(sequence: sequence))
+                try store.writePeers(upserts: [try Sample.peer(100 + sequence)])
             }
-            #expect((Files.size(of: path + "/felt.db-wal") ?? 0) > 0)
-            let seen = try LeaseStoreReader(stateDirectory: path).read()
-            #expect(seen.daemon == .down)
-            #expect(seen.state.own?.sequenceReserved == 20)
-            let store = try LeaseStore(stateDirectory: path)
-            #expect(store.opening == .existing)
-            #expect(try store.load().peers.count == 20)
+            kill(getpid(), SIGKILL)
         }
-    #endif
+        #expect((Files.size(of: path + "/felt.db-wal") ?? 0) > 0)
+        let seen = try LeaseStoreReader(stateDirectory: path).read()
+        #expect(seen.daemon == .down)
+        #expect(seen.state.own?.sequenceReserved == 20)
+        let store = try LeaseStore(stateDirectory: path)
+        #expect(store.opening == .existing)
+        #expect(try store.load().peers.count == 20)
+    }
 
     @Test func `a copy of the files after any commit has everything that was committed before`() throws {
         let directory = try TemporaryDirectory()

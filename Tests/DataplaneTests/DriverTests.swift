@@ -35,11 +35,17 @@ import Testing
             let link = try shell("ip -d link show flannel.1")
             #expect(link.contains("<BROADCAST,MULTICAST,UP,LOWER_UP> mtu 1450 qdisc noqueue state UNKNOWN"))
             #expect(link.contains("link/ether \(ownMAC) brd ff:ff:ff:ff:ff:ff promiscuity 0"))
+            #expect(link.contains(" nolearning "))
+            // A newer iproute2 moves nolearning, omits the default checksums, and adds the mask of reserved bits.
+            let varying: Set<Substring> = [
+                "nolearning", "udpcsum", "noudp6zerocsumtx", "noudp6zerocsumrx", "reserved_bits", "0xf7ffffff000000ff",
+            ]
+            let options: String = link.split(separator: " ").filter { !varying.contains($0) }.joined(separator: " ")
             #expect(
-                link.contains(
+                options.contains(
                     """
-                    vxlan id 1 local 192.168.50.1 dev eth0 srcport 0 0 dstport 8472 nolearning ttl auto ageing 300 \
-                    udpcsum noudp6zerocsumtx noudp6zerocsumrx addrgenmode eui64 numtxqueues 1
+                    vxlan id 1 local 192.168.50.1 dev eth0 srcport 0 0 dstport 8472 ttl auto ageing 300 \
+                    addrgenmode eui64 numtxqueues 1
                     """))
             #expect(try shell("ip -4 addr show flannel.1").contains("inet 10.244.89.0/32 scope global flannel.1\n"))
             #expect(

@@ -130,7 +130,10 @@ import Testing
             (wanted.gbp, wanted.learning, wanted.udpChecksum) = (true, true, false)
             #expect(try driver.reconcile(wanted).isInSync)
             let link = try shell("ip -d link show flannel.1")
-            #expect(link.contains(" noudpcsum ") && link.contains(" gbp ") && !link.contains("nolearning"), "\(link)")
+            // The spelling depends on the release of iproute2.
+            #expect(link.contains(" noudpcsum ") || link.contains(" noudp_csum "), "\(link)")
+            #expect(link.contains(" gbp "))
+            #expect(!link.contains("nolearning"))
             #expect(try driver.reconcile(wanted).onlyObserved)
         }
     }

@@ -83,6 +83,8 @@ extension NetlinkMessage {
     /// Whether a rule has any expression of connection tracking or NAT, of nftables or of iptables. Whether the tunnel
     /// must be tracked for its sake is not decided here, but by the same check as at the start.
     private var usesConnections: Bool {
-        ["\0ct\0", "\0nat\0", "\0conntrack\0", "\0state\0", "NAT\0", "NETMAP\0"].contains { payload.contains($0.utf8) }
+        let expressions = attributes(after: 4).first { UInt32($0.type) == NFTA_RULE_EXPRESSIONS.rawValue }?.value
+        let names = ["\0ct\0", "\0nat\0", "\0conntrack\0", "\0state\0", "NAT\0", "NETMAP\0"]
+        return names.contains { expressions?.contains($0.utf8) == true }
     }
 }

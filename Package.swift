@@ -75,7 +75,9 @@ let package = Package(
             name: "ControlAPI", dependencies: ["Addressing", "POSIX", "CRelease"], path: "Sources/Daemon/ControlAPI"),
         .target(
             name: "Inspection",
-            dependencies: ["Addressing", "LeaseLedger", "LeaseStore", "Netlink", "Dataplane", "ControlAPI", "POSIX"],
+            dependencies: [
+                "Addressing", "LeaseLedger", "LeaseStore", "Netlink", "DataPath", "Dataplane", "ControlAPI", "POSIX",
+            ],
             path: "Sources/Daemon/Inspection"),
         .target(
             name: "Routing",

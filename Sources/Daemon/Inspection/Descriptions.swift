@@ -1,5 +1,6 @@
 package import Addressing
 package import ControlAPI
+internal import DataPath
 package import Dataplane
 internal import FoundationEssentials
 internal import Glibc
@@ -42,12 +43,16 @@ extension DataplaneInfo {
             if let host = AnyIPBlock(containing: .v4(peer.subnet.base), prefixLength: 32) {
                 paths[host] = peer.standby.last
             }
+            paths[AnyIPBlock(only: .v4(peer.subnet.trialAddress))] = peer.standby.last
         }
         routes = desired.routes.filter { isAsked($0.destination) }.map { route in
             let path = paths[route.destination]
+            let isForTrials =
+                configuration.ownSubnet.map { AnyIPBlock(only: .v4($0.trialAddress)) } == route.destination
             return Route(
                 subnet: "\(route.destination)", via: route.gateway?.description,
-                device: path.map { path in plan.tunnels.first { $0.kind == path.tunnel }?.device ?? underlay.name },
+                device: path.map { path in plan.tunnels.first { $0.kind == path.tunnel }?.device ?? underlay.name }
+                    ?? (isForTrials ? configuration.deviceName : nil),
                 metric: route.metric, mtu: route.mtu,
                 nextHop: path?.address?.v4?.isLoopback == true ? nil : path?.address?.description,
                 tos: route.typeOfService == 0 ? nil : route.typeOfService)

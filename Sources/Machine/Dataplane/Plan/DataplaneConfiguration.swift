@@ -120,8 +120,11 @@ package struct DataplaneConfiguration: Hashable, Sendable {
     /// --direct-routing says that plain routes work, until probes say otherwise.
     package var firstPlainRouteState: PlainRouteState { settings.directRouting ? .works : .unproven }
 
-    /// Whether plain routes may be wanted, so that it matters which peers are on-link.
+    /// Whether plain routes may be wanted.
     package var usesPlainRoutes: Bool { tunnels.contains { $0.device == nil } }
+
+    /// Whether it matters which peers the kernel reaches without a gateway.
+    var asksWhoIsOnLink: Bool { usesPlainRoutes || isAutomatic }
 }
 
 extension DataplaneConfiguration {

@@ -84,6 +84,17 @@ def carried(world: World) -> None:
     assert tap.count() > 0, "the capture does not work"
     plug(other, hotel, other.router)
     wait_for(partial(lane, one, other, "eth0"), 40)
+    # A feltd that starts there finds the routes and the filter of its former LAN.
+    other.kill()
+    plug(other, other.router, hotel)
+    other.start()
+    wait_for(lambda: "the stranger reaches a container" if knocks(stranger, other) else "", 20)
+    time.sleep(1)
+    tap.count()
+    chatter(other, one.container_address, 2)
+    assert tap.count() == 0, "the stranger reads the containers' packets after a restart"
+    plug(other, hotel, other.router)
+    wait_for(partial(lane, one, other, "eth0"), 40)
 
 
 def knocks(stranger: Host, machine: Machine) -> bool:

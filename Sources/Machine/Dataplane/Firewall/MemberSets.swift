@@ -120,7 +120,10 @@ package final class MemberSets: Sendable {
                 present = try socket.elements(of: name.rawValue, in: state.table)
             }
             var surplus = present.subtracting(wanted)
-            if state.keepsUnknown { surplus.formIntersection(state.known[name] ?? []) }
+            if state.keepsUnknown {
+                let withheld = elements(of: name, in: state.family, state.ingress, \.withheld)
+                surplus.formIntersection(withheld.union(state.known[name] ?? []))
+            }
             try socket.add(wanted.subtracting(present), to: name.rawValue, in: state.table)
             try socket.remove(surplus, from: name.rawValue, in: state.table)
             state.present[name] = present.union(wanted).subtracting(surplus)
@@ -129,11 +132,14 @@ package final class MemberSets: Sendable {
         state.socket = consume socket
     }
 
-    private static func elements(of name: Name, in family: IPFamily, _ ingress: Ingress?) -> Elements {
+    private static func elements(
+        of name: Name, in family: IPFamily, _ ingress: Ingress?,
+        _ members: KeyPath<Ingress, [Ingress.Member]> = \.members
+    ) -> Elements {
         guard let ingress else { return [] }
         let (networks, inner) = (ingress.networks, name.sourceFamily(in: family))
         var elements = Elements()
-        for member in ingress.members {
+        for member in ingress[keyPath: members] {
             let addresses = member.addresses.prefix(mostAddresses)
             let machine = addresses.filter { $0.family == family }
             guard name != .machines else {

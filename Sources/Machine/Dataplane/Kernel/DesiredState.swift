@@ -14,6 +14,8 @@ package struct DesiredState: Hashable, Sendable {
     package var wireGuardPeers: [WireGuardPeer] = []
     /// The public keys of the peers whose endpoints are known to work.
     package var provenKeys: Set<[UInt8]> = []
+    /// The prefixes of known peers that must get no cleartext, and can get nothing else.
+    private(set) var withheld: [AnyIPBlock] = []
     private let deviceCount: Int
 
     /// RTPROT of the routes of all Felt networks. No other program uses it (linux/rtnetlink.h).
@@ -39,6 +41,7 @@ package struct DesiredState: Hashable, Sendable {
         }
         if configuration.blackhole { routes += configuration.ownPrefixes.map { Self.refusal(of: $0, Route.blackhole) } }
         routes += Self.fences(configuration)
+        withheld = plan.peers.filter { !$0.pairing.allowsCleartext && (try? $0.path.get()) == nil }.flatMap(\.prefixes)
     }
 
     /// They keep packets for a peer without a route from following the default route in cleartext: IPv4 with auto, and

@@ -225,7 +225,7 @@ extension DesiredState {
     /// Leaves out removals of entries whose subnet, address or MAC address is not part of this state.
     /// - Parameter ownSubnet: other programs' routes to it are removed anyway.
     func withoutRemovalsOfUnknown(_ changes: [KernelChange], ownSubnet: IPv4Block?) -> [KernelChange] {
-        let subnets = Set(routes.map(\.destination) + [ownSubnet].compactMap { $0.map { AnyIPBlock($0) } })
+        let subnets = Set(routes.map(\.destination) + withheld + [ownSubnet].compactMap { $0.map { AnyIPBlock($0) } })
         let addresses = Set(neighbours.map(\.address))
         let macs = Set(forwarding.map(\.mac))
         return changes.filter { change in

@@ -24,6 +24,8 @@ package struct Ingress: Hashable, Sendable {
     let isFenced: Bool
     /// Sorted by nodeID.
     package let members: [Member]
+    /// The members whose cleartext is not accepted, although an earlier instance may have admitted it.
+    var withheld: [Member] = []
 
     package init(_ configuration: DataplaneConfiguration, members: [Member] = []) {
         networks = configuration.networks

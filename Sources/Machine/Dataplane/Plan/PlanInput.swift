@@ -12,6 +12,8 @@ package struct PlanInput: Hashable, Sendable {
     package var peers: [PeerLease]
     /// The machines that may send to this node.
     package var members: [Ingress.Member] = []
+    /// See `Ingress.withheld`.
+    private var withheld: [Ingress.Member] = []
     /// The measured MTUs of the paths that are narrower than their tunnel, by the peer's subnet.
     package var routeMTUs: [IPv4Block: UInt32] = [:]
     /// Nil in an open cluster.
@@ -60,7 +62,12 @@ package struct PlanInput: Hashable, Sendable {
             if record.role == .member, record.claim == nil { continue }
             var addresses = admittedAddresses(of: record, found, beside: ownRecord)
             if configuration.encryptsBeyondLink(to: record) {
-                if addresses.isEmpty { continue }
+                if addresses.isEmpty {
+                    let claimed = record.endpoints.map(\.address)
+                    withheld.append(
+                        Ingress.Member(nodeID: record.nodeID, addresses: claimed, prefixes: leases.flatMap(\.prefixes)))
+                    continue
+                }
                 // Without a subnet, a neighbour sends IPv6 from its own address.
                 if leases.isEmpty, let own = record.address(in: .v6), !addresses.contains(own) { addresses.append(own) }
             }
@@ -70,6 +77,7 @@ package struct PlanInput: Hashable, Sendable {
                     gateway: configuration.isFenced ? record.linkLocal : nil))
         }
         members.sort { $0.nodeID < $1.nodeID }
+        withheld.sort { $0.nodeID < $1.nodeID }
         if let policy = table.policy { access = AccessPlan(policy, own: own, self) }
     }
 
@@ -96,7 +104,11 @@ package struct PlanInput: Hashable, Sendable {
         return addresses
     }
 
-    package var ingress: Ingress { Ingress(configuration, members: members) }
+    package var ingress: Ingress {
+        var ingress = Ingress(configuration, members: members)
+        ingress.withheld = withheld
+        return ingress
+    }
 }
 
 /// The lease of another node, and the ways to reach it.

@@ -93,14 +93,16 @@ package struct TrafficRules: Hashable, Sendable {
             }
         }
         let isWireGuard = "udp dport \(port) @th,72,24 0x0 iifname != \"lo\""
-        // Over IPv4 a checksum of 0 means none, and some routers send that. nft before 1.1.1 updates it with the port all
-        // the same, unless the port is set as raw bytes. Both bytes at once would be saved as `udp dport set`.
-        let setPort = "@th,16,8 set \(device >> 8) @th,24,8 set \(device & 0xFF)"
-        let unchecked = network.family == .v4 ? ["\(isWireGuard) udp checksum 0 \(setPort)"] : []
+        // `udp dport set` can make the kernel drop the packet. nft before 1.1.1 updates even a checksum of 0, which
+        // means none. A later nft spoils the sum that conntrack has computed where the network card did not.
+        // So IPv4 sets the port as raw bytes and removes the checksum: WireGuard authenticates its packets anyway.
+        // Two bytes at once would be saved as `udp dport set`. IPv6 requires a checksum.
+        let setBytes = "@th,16,8 set \(device >> 8) @th,24,8 set \(device & 0xFF) @th,48,8 set 0 @th,56,8 set 0"
+        let setPort = network.family == .v4 ? setBytes : "udp dport set \(device)"
         return [
             Chain(
                 name: "wireguard_in", hook: "filter hook input priority security",
-                rules: unchecked + ["\(isWireGuard) udp dport set \(device)"]),
+                rules: ["\(isWireGuard) \(setPort)"]),
             Chain(
                 name: "wireguard_out", hook: "filter hook output priority raw",
                 rules: sources + ["udp sport \(device) oifname != \"lo\" udp sport set \(port)"]),

@@ -152,7 +152,7 @@ struct RuleTranslator {
         if !isUDP { expressions += Self.isProtocol(IPPROTO_UDP) }
         isUDP = true
         // RFC 768.
-        guard let offset = ["sport": 0, "dport": 2, "checksum": 6][try nextWord()] else { throw UnknownWord() }
+        guard let offset = ["sport": 0, "dport": 2][try nextWord()] else { throw UnknownWord() }
         try translateNumber(in: .transport(offset: offset, length: 2), checksum: .udp)
     }
 

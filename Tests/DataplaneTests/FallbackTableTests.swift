@@ -137,4 +137,35 @@ import Testing
             #expect(try shell("python3 -c '\(sender)'") == "with\nnone\n")
         }
     }
+
+    @Test func `WireGuard's packets reach the device over IPv6 after conntrack has summed them`() throws {
+        try withUnderlay {
+            var rules = TrafficRules(network: try block("10.244.0.0/16"), ownSubnet: nil)
+            rules.network = try AnyIPBlock(parsing: "fd44::/48")
+            rules.sharedPort = .init(8473, wireGuard: 61000)
+            try rules.contents.load(as: "felt")
+            #expect(try TableListing.read("felt", .v6).map(rules.contents.matches) == true)
+            try shell(
+                "ip addr add fd00::1/64 dev eth0 nodad && "
+                    + "nft 'table ip6 other { chain c { type filter hook input priority 0; ct state new counter; }; }'")
+            let sender = """
+                import socket, struct
+                device = socket.socket(socket.AF_INET6, socket.SOCK_DGRAM)
+                device.bind(("", 61000))
+                device.settimeout(5)
+                wire = socket.socket(socket.AF_PACKET, socket.SOCK_RAW)
+                wire.bind(("eth0", 0))
+                mac = wire.getsockname()[4]
+                wire.bind(("peer0", 0))
+                ends = b"".join(socket.inet_pton(socket.AF_INET6, end) for end in ("fd00::2", "fd00::1"))
+                udp, data = struct.pack(">3H", 4000, 8473, 156), bytes([1]) + bytes(147)
+                summed = ends + struct.pack(">2H", 17, 156) + udp + data
+                udp += (0xFFFF - sum(struct.unpack(f">{len(summed) // 2}H", summed)) % 0xFFFF).to_bytes(2, "big")
+                ip = struct.pack(">IH2B", 6 << 28, 156, 17, 64) + ends
+                wire.send(mac + bytes([2, 0, 0, 0, 0, 1, 0x86, 0xDD]) + ip + udp + data)
+                print(len(device.recv(999)))
+                """
+            #expect(try shell("python3 -c '\(sender)'").contains("148"))
+        }
+    }
 }

@@ -10,6 +10,8 @@ struct TableContents: Equatable {
         /// Type, hook and priority. Nil for a chain to which others lead.
         var hook: String?
         var rules: [String]
+        /// Whether some release of nft encodes its rules wrongly, so that they are written again over netlink.
+        var distrustsNFT = false
     }
 
     var network: IPv4Block
@@ -31,6 +33,17 @@ struct TableContents: Equatable {
     func load(as table: String, with more: String = "", patience: Duration? = nil) throws(FirewallError) {
         let text = exists(table) ? script(for: table) : definition(of: table)
         _ = try FirewallCommand.run(["nft", "-f", "-"], text + more, patience: patience)
+        // If the kernel refuses this, nft's encoding is better than none.
+        for chain in chains where chain.distrustsNFT { try? rewrite(chain, in: table) }
+    }
+
+    private func rewrite(_ chain: Chain, in table: String) throws(TableDraft.Failure) {
+        var draft = TableDraft(FirewallTable(family: number, name: table), replaces: false)
+        draft.flushChain(chain.name)
+        for (rule, comment) in zip(chain.rules, comments(of: chain)) {
+            try draft.addRule(rule, to: chain.name, comment: comment)
+        }
+        try draft.write()
     }
 
     /// Writes the table atomically over netlink. Its sets must hold single addresses.

@@ -96,13 +96,15 @@ package struct TrafficRules: Hashable, Sendable {
         // `udp dport set` can make the kernel drop the packet. nft before 1.1.1 updates even a checksum of 0, which
         // means none. A later nft spoils the sum that conntrack has computed where the network card did not.
         // So IPv4 sets the port as raw bytes and removes the checksum: WireGuard authenticates its packets anyway.
-        // Two bytes at once would be saved as `udp dport set`. IPv6 requires a checksum.
+        // Two bytes at once would be saved as `udp dport set`. IPv6 requires a checksum, so its rule is written
+        // over netlink.
         let setBytes = "@th,16,8 set \(device >> 8) @th,24,8 set \(device & 0xFF) @th,48,8 set 0 @th,56,8 set 0"
         let setPort = network.family == .v4 ? setBytes : "udp dport set \(device)"
         return [
             Chain(
-                name: "wireguard_in", hook: "filter hook input priority security",
-                rules: ["\(isWireGuard) \(setPort)"]),
+                name: network.family == .v4 ? "wireguard_in" : "wireguard_in6",
+                hook: "filter hook input priority security",
+                rules: ["\(isWireGuard) \(setPort)"], distrustsNFT: network.family == .v6),
             Chain(
                 name: "wireguard_out", hook: "filter hook output priority raw",
                 rules: sources + ["udp sport \(device) oifname != \"lo\" udp sport set \(port)"]),

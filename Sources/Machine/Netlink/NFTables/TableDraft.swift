@@ -41,6 +41,9 @@ package struct TableDraft {
         add(NFT_MSG_NEWTABLE, [])
     }
 
+    /// Removes the rules of a chain that the table has.
+    package mutating func flushChain(_ name: String) { add(NFT_MSG_DELRULE, [.text(NFTA_RULE_CHAIN, name)]) }
+
     package mutating func addCounter(_ name: String) {
         add(
             NFT_MSG_NEWOBJ,
@@ -130,7 +133,8 @@ struct TableRequest {
     init(_ kind: nf_tables_msg_types, table: String, _ attributes: [TableAttribute]) {
         type = kind.type
         // In a request to delete, these bits mean something else.
-        flags = [NFT_MSG_DELTABLE, NFT_MSG_DELSETELEM].contains(kind) ? 0 : NLM_F_CREATE | NLM_F_APPEND
+        flags =
+            [NFT_MSG_DELTABLE, NFT_MSG_DELRULE, NFT_MSG_DELSETELEM].contains(kind) ? 0 : NLM_F_CREATE | NLM_F_APPEND
         // Attribute 1 names the table in each kind of request.
         self.attributes = [.text(NFTA_TABLE_NAME, table)] + attributes
     }

@@ -14,6 +14,8 @@ extension Integration {
             )
             try space.run("iptables", "-P", "INPUT", "DROP")
             try await node.bringUp()
+            // The work of the start must not cover the change.
+            try await Task.sleep(for: .seconds(5))
             try lab.fabric.ip(
                 "link add late up type veth peer name eth1 netns \(space.name)", "addr add 192.168.60.254/24 dev late")
             try space.ip("link set eth1 up", "addr add 192.168.60.1/24 dev eth1")

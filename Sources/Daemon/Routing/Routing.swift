@@ -40,6 +40,8 @@ package struct Routing: Sendable {
     /// Whether no other network or program uses what this network needs.
     private var isKernelFree = false
     private var mayGoalDiffer = true
+    /// Of this node's record. It can change without any effect but datagrams.
+    private var ownVersion: RecordVersion?
     private var hasChoiceOfUnderlay: Bool
     /// The address that a trial has chosen for the next selection.
     private var chosenUnderlay: AnyIPAddress?
@@ -281,9 +283,10 @@ package struct Routing: Sendable {
             default: break
             }
         }
-        guard batch.contains(where: \.mayConcernGoal) || goal?.keepsUnknown != moment.gossip.mayLackPeers else {
-            return
-        }
+        let version = moment.gossip.ledger?.own.version
+        let hasChangedQuietly = version != ownVersion || goal?.keepsUnknown != moment.gossip.mayLackPeers
+        guard hasChangedQuietly || batch.contains(where: \.mayConcernGoal) else { return }
+        ownVersion = version
         mayGoalDiffer = true
         endFlannelLeases(moment)
     }

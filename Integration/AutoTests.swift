@@ -140,6 +140,21 @@ extension Integration {
             #expect(try !lab.nodes[2].namespace.ip("route show proto 70").output.contains("eth0"))
         }
 
+        @Test func `a public name without a usable address stops nothing, and status and doctor say so`() async throws {
+            let lab = try Lab(nodes: 1)
+            let node = lab.nodes[0]
+            node.options.extra = ["--public-ip", "nowhere.invalid"]
+            let hosts = "\(lab.folder)/hosts"
+            try node.namespace.shell("echo 127.0.1.1 nowhere.invalid >\(hosts)")
+            node.wrapper = ["unshare", "--mount", "sh", "-c", "mount --bind \(hosts) /etc/hosts && exec \"$@\"", "-"]
+            try await node.bringUp()
+            for command in ["status", "doctor"] {
+                try await waitUntil("\(command) names it", node.leasectl.run(command).output) {
+                    $0.contains("nowhere.invalid has no address")
+                }
+            }
+        }
+
         @Test func `doctor finds the filter that drops the replies to an observer`() async throws {
             let lab = try Lab(nodes: 2)
             lab.configure { $0.backend = .auto }

@@ -137,12 +137,14 @@ package struct Facts: Sendable {
     var ownSubnet: IPv4Block?
     var ipv6: IPv6Facts?
     var hasAllowRules = false
-    /// Why the allow rules are not in force.
     /// What is weaker than planned on this machine, and is no fault.
     package var weaknesses: [String] {
-        (status?.dataplane.notes ?? []).filter { $0.subject == "filter" }.map { "the filter \($0.message)" }
+        let notes = status?.dataplane.notes ?? []
+        return notes.filter { $0.subject == "filter" }.map { "the filter \($0.message)" }
+            + notes.filter { $0.subject == "--public-ip" }.map { "--public-ip: \($0.message)" }
     }
 
+    /// Why the allow rules are not in force.
     var accessProblem: String? { status?.dataplane.failures.first { $0.subject == "access" }?.message }
     var backend: String?
     var carriesPackets: Bool { backend.flatMap(BackendKind.init(named:))?.carriesPackets != false }

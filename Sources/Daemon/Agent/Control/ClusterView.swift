@@ -251,9 +251,6 @@ struct ClusterView: Sendable {
             incompatiblePeers: context.transport.incompatiblePeers.recent(at: now),
             settingWarnings: context.configuration.warnings.map { .init(subject: $0.input, message: $0.problem) },
             names: context.names.status)
-        if routing.isNameUnresolved, let name = context.configuration.publicName {
-            status.settingWarnings?.append(.init(subject: "--public-ip", message: Self.unresolved(name)))
-        }
         status.access = accessStatus
         if status.access?.refusal != nil { (status.ready, status.state) = (false, "refused") }
         return status
@@ -292,6 +289,9 @@ struct ClusterView: Sendable {
             unencrypted: report?.plan?.unencryptedCount)
         if let note = context.firewall.note {
             info.notes?.append(StatusInfo.Note(subject: "filter", message: note))
+        }
+        if routing.isNameUnresolved, let name = context.configuration.publicName {
+            info.notes = (info.notes ?? []) + [StatusInfo.Note(subject: "--public-ip", message: Self.unresolved(name))]
         }
         (info.encryption, info.automatic) = (report?.plan?.encryption, report?.plan?.configuration.isAutomatic)
         return info

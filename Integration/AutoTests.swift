@@ -138,6 +138,15 @@ extension Integration {
             try await waitRouted(lab.nodes[0], lab.nodes[1], over: "eth0")
             try await Conversation(from: pods[0].namespace, to: pods[2], port: 7_000, folder: lab.folder).flow()
             #expect(try !lab.nodes[2].namespace.ip("route show proto 70").output.contains("eth0"))
+
+            // A neighbour whose feltd is stopped keeps its plain route, so the pair does until it runs again.
+            try lab.nodes[0].stop()
+            lab.nodes[1].options.extra.append("--no-plain-routes")
+            try await lab.nodes[1].restart()
+            try await waitRouted(lab.nodes[0], lab.nodes[1], over: "eth0")
+            try await Conversation(from: pods[0].namespace, to: pods[1], port: 7_001, folder: lab.folder).flow()
+            try await lab.nodes[0].bringUp()
+            try await waitRouted(lab.nodes[0], lab.nodes[1], over: "flannel.1")
         }
 
         @Test func `a public name without a usable address stops nothing, and status and doctor say so`() async throws {

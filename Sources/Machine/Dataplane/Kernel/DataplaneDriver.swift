@@ -141,9 +141,9 @@ package final class DataplaneDriver {
             evidence.lans += try kernel.withSocket { try LAN.all(overlapping: network, besides: own, &$0) }
                 .map(\.block).filter { $0.prefixLength > network.prefixLength }
         }
-        var kinds = Set(input.configuration.tunnels.map(\.kind))
-        if input.configuration.asksWhoIsOnLink { kinds.insert(PlainRoutes.kind) }
-        for kind in kinds { try keepers[kind]?.gather(&evidence, input, device: devices[kind]) }
+        for tunnel in input.configuration.tunnels {
+            try keepers[tunnel.kind]?.gather(&evidence, input, device: devices[tunnel.kind])
+        }
         return evidence
     }
 

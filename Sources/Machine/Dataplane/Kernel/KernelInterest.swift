@@ -22,7 +22,7 @@ package struct KernelInterest: Hashable, Sendable {
         watchesLink = input.configuration.isAutomatic
         networks = input.configuration.networks
         peers =
-            input.configuration.asksWhoIsOnLink
+            input.configuration.usesPlainRoutes
             ? input.peers.map(\.directAddress) + input.peers.compactMap(\.ipv6?.address) : []
         if !peers.isEmpty, input.peers.contains(where: \.involvesIPv6) {
             sources = input.configuration.ownPrefixes.map { $0.base.advanced(by: 1) }

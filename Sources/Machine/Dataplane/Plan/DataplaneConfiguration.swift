@@ -114,17 +114,14 @@ package struct DataplaneConfiguration: Hashable, Sendable {
     /// Whether probes decide between plain routes and a tunnel. They need an address in the overlay.
     package var triesPlainRoutes: Bool {
         ownSubnet != nil && settings.backend == .vxlan
-            && (settings.directRouting || isAutomatic && !declinesPlainRoutes)
+            && (settings.directRouting || isAutomatic)
     }
 
     /// --direct-routing says that plain routes work, until probes say otherwise.
     package var firstPlainRouteState: PlainRouteState { settings.directRouting ? .works : .unproven }
 
-    /// Whether plain routes may be wanted.
+    /// Whether plain routes may be wanted, so that it matters which peers are on-link.
     package var usesPlainRoutes: Bool { tunnels.contains { $0.device == nil } }
-
-    /// Whether it matters which peers the kernel reaches without a gateway.
-    var asksWhoIsOnLink: Bool { usesPlainRoutes || isAutomatic }
 }
 
 extension DataplaneConfiguration {

@@ -16,7 +16,7 @@ struct PlainRoutes: Tunnel {
 
     init?(_ configuration: DataplaneConfiguration) {
         self.configuration = configuration
-        guard servesAllPeers || configuration.isAutomatic && !configuration.declinesPlainRoutes else { return nil }
+        guard servesAllPeers || configuration.isAutomatic else { return nil }
     }
 
     private var servesAllPeers: Bool {
@@ -24,7 +24,9 @@ struct PlainRoutes: Tunnel {
     }
 
     func reach(_ peer: PeerLease, from underlay: Underlay, _ evidence: KernelEvidence) -> Reach {
-        let isChosen = peer.pairing == .sameLink && configuration.triesPlainRoutes && !peer.declinesPlainRoutes
+        // A neighbour whose feltd is stopped cannot learn that this node declines, and may still send plainly.
+        let isDeclined = configuration.declinesPlainRoutes ? peer.isLive : peer.declinesPlainRoutes
+        let isChosen = peer.pairing == .sameLink && configuration.triesPlainRoutes && !isDeclined
         guard servesAllPeers || isChosen else { return .notOffered }
         guard let offer = peer.offer(settings.backend) else { return .notOffered }
         let address = peer.directAddress

@@ -97,7 +97,8 @@ struct VXLANTunnel: Tunnel {
             }
             state.routes.append(plan.route(to: prefix, on: path, via: gateway, device: device))
         }
-        guard local == nil, configuration.isAutomatic, configuration.triesPlainRoutes, let own = configuration.ownSubnet
+        guard local == nil, configuration.isAutomatic, !configuration.declinesPlainRoutes,
+            let own = configuration.ownSubnet
         else { return }
         // The kernel answers a neighbour's `KernelProbe` only if it has a route, and there may be no bridge yet.
         var route = Route(

@@ -13,6 +13,8 @@ struct LaneChooser: Sendable {
         var needsProof: Bool
         /// Whether the peer's feltd has been heard in this instance, and is live.
         var isRunning: Bool
+        /// Its release needs no proof to take a plain route.
+        var isOlder: Bool
     }
 
     enum Input {
@@ -22,6 +24,8 @@ struct LaneChooser: Sendable {
         case retest(NodeID?)
         /// The path in use carries nothing, and an encrypted one is ready.
         case blocked(NodeID)
+        /// The tunnel carries nothing, and there is no encrypted one.
+        case stranded(NodeID)
         case received(Probe, from: Endpoint)
         /// `lane`: the state that belongs to the interface on which the answer arrived. Nil if unknown.
         case answered(KernelProbe, lane: PlainRouteState?)
@@ -39,6 +43,8 @@ struct LaneChooser: Sendable {
     private var proof = PlainRouteProof()
     private var survey = LaneSurvey()
     private var targets: [NodeID: Target] = [:]
+    /// Peers of an earlier release that only a plain route can reach. They get it by that release's rule.
+    private var excused: Set<NodeID> = []
     private var initial = PlainRouteState.unproven
     private var effects: [Effect] = []
 
@@ -60,6 +66,7 @@ struct LaneChooser: Sendable {
         case .targets(let targets, let initial):
             self.targets = targets
             self.initial = initial
+            excused = excused.filter { targets[$0]?.isOlder == true }
             feedTrial(.targets(targets.mapValues(\.trial), initial: initial), now)
             feedProof(.targets(targets.filter { $0.value.needsProof && $0.value.trial.isLive }.mapValues(\.trial)), now)
             feedSurvey(.targets(targets.filter { !$0.value.isRunning }.mapValues(\.trial)), now)
@@ -67,6 +74,8 @@ struct LaneChooser: Sendable {
             feedTrial(.retest(node), now)
             feedProof(.retest(node), now)
         case .blocked(let node): feedTrial(.blocked(node), now)
+        case .stranded(let node):
+            if targets[node]?.isOlder == true, excused.insert(node).inserted { feedTrial(.restart(node), now) }
         case .received(let probe, let source):
             if !probe.isAnswer { send(probe.answer(by: nodeID), to: probe.sender, at: source) }
             if probe.lane == .plain, !mayUsePlainRoute(to: probe.sender) {
@@ -89,7 +98,7 @@ struct LaneChooser: Sendable {
     /// A route that an earlier instance has chosen stays until a test fails.
     private func mayUsePlainRoute(to node: NodeID) -> Bool {
         guard let target = targets[node] else { return false }
-        guard target.needsProof else { return true }
+        guard target.needsProof, !excused.contains(node) else { return true }
         return proof.verdict(for: node) ?? (states[target.trial.subnet] ?? initial).isInUse
     }
 

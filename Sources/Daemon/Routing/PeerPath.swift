@@ -147,7 +147,8 @@ struct PeerPath {
             subnet: subnet, endpoint: Endpoint(address: .v4(subnet.base), port: peer.endpoint.port))
         target.gateway = plain?.address
         target.isLive = isLive
-        return LaneChooser.Target(trial: target, needsProof: planned.isOnSameLink, isRunning: isLive && !isAssumed)
+        return LaneChooser.Target(
+            trial: target, needsProof: planned.isOnSameLink, isRunning: isLive && !isAssumed, isOlder: peer.link == nil)
     }
 }
 

@@ -489,8 +489,10 @@ package struct Routing: Sendable {
                 // The peer may not see the pair as one link, as with another netmask, or a firewall admits only
                 // gossip's port.
                 feedLanes(.blocked(node), moment)
-            // Without a third member there is no other path.
-            case .blocked(let node): if moment.gossip.aliveCount > 1 { feedJudge(.blocked(node), moment) }
+            case .blocked(let node):
+                feedLanes(.stranded(node), moment)
+                // Without a third member there is no relay.
+                if moment.gossip.aliveCount > 1 { feedJudge(.blocked(node), moment) }
             case .missed(let node): if moment.gossip.aliveCount > 1 { feedJudge(.missed(node), moment) }
             case .resized(let node, let mtu):
                 effects.append(.notify(.resized(node, mtu: mtu)))

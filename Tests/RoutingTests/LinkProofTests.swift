@@ -40,6 +40,17 @@ import Testing
         #expect(proofs.isProven(node, peer, on: underlay) == stays)
     }
 
+    @Test func `a proof on a bridge ends when a port loses its carrier, but not when one is added`() {
+        var proofs = LinkProofs(stored: [:], inherited: [])
+        let changes: [LinkChange] = [
+            .table([address: real], on: 2), .port(7, hasCarrier: true, on: 2), .port(8, hasCarrier: false, on: 2),
+        ]
+        for change in changes { _ = proofs.note(change, at: time(1)) }
+        #expect(proofs.isProven(node, candidate(published: real), on: underlay))
+        _ = proofs.note(.port(7, hasCarrier: false, on: 2), at: time(2))
+        #expect(!proofs.isProven(node, candidate(published: real), on: underlay))
+    }
+
     @Test func `another hardware address counts only once the peer has answered since it appeared`() {
         var (proofs, peer) = (LinkProofs(stored: [:], inherited: []), candidate(published: nil))
         _ = proofs.note(.table([address: stranger], on: 2), at: time(5))

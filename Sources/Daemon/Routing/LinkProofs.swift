@@ -43,6 +43,8 @@ struct LinkProofs: Sendable {
     }
 
     private(set) var nextDeadline: Instant?
+    /// The candidates' addresses.
+    private(set) var watched: Set<AnyIPAddress> = []
 
     private var learned: [NodeID: MACAddress]
     /// The subnets to which an earlier instance has left an unencrypted route.
@@ -51,7 +53,8 @@ struct LinkProofs: Sendable {
     private var sightings: [AnyIPAddress: Sighting] = [:]
     /// Stands for every neighbour of a link without hardware addresses.
     private var wholeLink: Sighting?
-    private var watched: Set<AnyIPAddress> = []
+    /// The ports with a carrier, if the link is a bridge.
+    private var ports: Set<Int32> = []
     private var attempts: [NodeID: Attempt] = [:]
     private var budget = WorkBudget(burst: 64, interval: .milliseconds(10))
 
@@ -89,11 +92,18 @@ struct LinkProofs: Sendable {
             mayDiffer = mayDiffer || wholeLink == nil
             wholeLink = wholeLink ?? Sighting(address: Self.noAddress, since: now)
         case .table(let table?, _):
+            // The present ports follow.
+            ports = []
             sightings = sightings.filter { watched.contains($0.key) || table[$0.key] != nil }
             for (address, hardware) in table where see(address, at: hardware, now) { mayDiffer = true }
         case .neighbour(let address, let hardware, _): if see(address, at: hardware, now) { mayDiffer = true }
         // A peer that has been quiet keeps its proof.
         case .expired(let address, _): if !watched.contains(address) { sightings[address] = nil }
+        case .port(let port, hasCarrier: true, _): ports.insert(port)
+        case .port(let port, hasCarrier: false, _):
+            guard ports.remove(port) != nil else { break }
+            mayDiffer = true
+            forgetLink()
         case .carrierLost:
             mayDiffer = mayDiffer || wholeLink != nil || !sightings.isEmpty
             forgetLink()

@@ -62,7 +62,7 @@ package struct Routing: Sendable {
         reconciler = Reconciler(underlay: attachment.underlay)
         flannel = FlannelPeers(left.flannelLeases)
         links = LinkProofs(stored: left.paths.neighbours, inherited: left.cleartextSubnets)
-        if let link = left.link { _ = links.note(link, at: now) }
+        for change in left.link { _ = links.note(change, at: now) }
         prober = Prober(nodeID: nodeID, routeMTUs: left.routeMTUs, seed: random.next())
         lanes = LaneChooser(nodeID: nodeID, states: left.plainRoutes, seed: random.next())
         judge = PathJudge(seed: random.next())
@@ -90,7 +90,10 @@ package struct Routing: Sendable {
             if isAutomatic { effects.append(.readLink(reconciler.underlay)) }
         case .link(let changes):
             for change in changes where change.interfaceIndex == reconciler.underlay.interfaceIndex {
-                if links.note(change, at: now) { mayGoalDiffer = true }
+                guard links.note(change, at: now) else { continue }
+                mayGoalDiffer = true
+                // The kernel keeps a bridge's entries when a port loses its carrier.
+                if case .port = change { effects.append(.forgetNeighbours(links.watched, on: reconciler.underlay)) }
             }
         case .pathEnd(let query, let end, let socket): finish(query, with: report(query, end, socket, now), moment)
         case .frameSocket(let port):

@@ -44,7 +44,7 @@ extension Routing {
         package var paths = StoredPaths()
         package var cleartextSubnets: Set<IPv4Block> = []
         /// Who is on the underlay's link at the start.
-        package var link: LinkChange?
+        package var link: [LinkChange] = []
         package var flannelLeases: [FlannelLease] = []
         package var routeMTUs: [IPv4Block: UInt32] = [:]
         package var plainRoutes: [IPv4Block: PlainRouteState] = [:]
@@ -96,6 +96,8 @@ extension Routing {
         /// Find out whether the machine's interfaces need other rules, and answer with `rulesChanged` if they do.
         case checkInterfaces
         case readLink(Underlay)
+        /// Have the kernel resolve these addresses anew.
+        case forgetNeighbours(Set<AnyIPAddress>, on: Underlay)
         case readPathEnd(PathEndQuery)
         /// Keep the probes' socket at `probeEndpoint`.
         case placeProbeSocket

@@ -91,7 +91,7 @@ final class Machine: Host {
         }
         var left = kernel.inheritance
         left.paths = disk.paths
-        left.link = link
+        left.link = [link]
         process = Process(
             gossip: Gossip(
                 configuration: configuration(record, settings, hasSeeds: hasSeeds, using: &random), restored: disk.peers

@@ -273,7 +273,7 @@ final class World {
             machine.publicAddress = address
             publishAddresses(of: machine, process)
         case .storePaths(let paths): machine.disk.paths = paths
-        case .checkInterfaces, .placeProbeSocket, .forgetSource, .storeFlannelLeases, .notify: break
+        case .checkInterfaces, .forgetNeighbours, .placeProbeSocket, .forgetSource, .storeFlannelLeases, .notify: break
         }
     }
 

@@ -98,7 +98,7 @@ final class KernelWatch: Sendable {
 
     /// - Returns: whether there were any.
     private func collectLinkChanges(_ notifications: [NetlinkNotification], _ interest: KernelInterest?) -> Bool {
-        let changes = notifications.compactMap(LinkChange.init).filter { interest?.concerns($0) ?? true }
+        let changes = notifications.flatMap(LinkChange.all).filter { interest?.concerns($0) ?? true }
         let isOverrun = notifications.contains(.overrun)
         guard isOverrun || !changes.isEmpty else { return false }
         state.withLock { state in

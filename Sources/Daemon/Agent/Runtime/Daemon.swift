@@ -141,7 +141,7 @@ actor Daemon {
     }
 
     private func followLink() {
-        feedRouting(.link(kernelWatch.takeLinkChanges() ?? [LinkChange(reading: routing.reconciler.underlay)]))
+        feedRouting(.link(kernelWatch.takeLinkChanges() ?? LinkChange.read(routing.reconciler.underlay)))
     }
 
     private func portUnreachable(_ endpoint: Endpoint) { feedGossip(.portUnreachable(endpoint)) }

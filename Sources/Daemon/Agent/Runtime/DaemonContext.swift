@@ -74,7 +74,7 @@ struct DaemonContext: Sendable {
         var left = Routing.Inheritance()
         left.paths = storedPaths
         left.cleartextSubnets = PathEnd.cleartextSubnets()
-        left.link = LinkChange(reading: underlay)
+        left.link = LinkChange.read(underlay)
         left.flannelLeases = flannelLeases
         left.routeMTUs = PathEnd.routeMTUs()
         left.plainRoutes = PathEnd.plainRoutes()

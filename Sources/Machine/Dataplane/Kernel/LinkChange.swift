@@ -10,35 +10,52 @@ package enum LinkChange: Hashable, Sendable {
     /// The kernel has dropped an unused entry.
     case expired(AnyIPAddress, on: Int32)
     case carrierLost(on: Int32)
+    /// A bridge keeps its carrier while any port has one.
+    case port(Int32, hasCarrier: Bool, on: Int32)
 
     package var interfaceIndex: Int32 {
         switch self {
-        case .table(_, let index), .neighbour(_, _, let index), .expired(_, let index), .carrierLost(let index): index
+        case .table(_, let index), .neighbour(_, _, let index), .expired(_, let index), .carrierLost(let index),
+            .port(_, _, let index):
+            index
         }
     }
 
-    package init?(_ notification: NetlinkNotification) {
+    package static func all(in notification: NetlinkNotification) -> [LinkChange] {
         switch notification {
-        case .neighbour(let entry): self = .neighbour(entry.address, entry.mac, on: entry.interfaceIndex)
-        case .removed(.neighbour(let entry)): self = .expired(entry.address, on: entry.interfaceIndex)
-        case .link(let link) where !link.isUp || !link.hasCarrier: self = .carrierLost(on: link.index)
-        case .removed(.link(let link)): self = .carrierLost(on: link.index)
-        default: return nil
+        case .neighbour(let entry): [.neighbour(entry.address, entry.mac, on: entry.interfaceIndex)]
+        case .removed(.neighbour(let entry)): [.expired(entry.address, on: entry.interfaceIndex)]
+        case .link(let link): (link.isUp && link.hasCarrier ? [] : [.carrierLost(on: link.index)]) + port(link)
+        case .removed(.link(let link)): [.carrierLost(on: link.index)]
+        default: []
         }
+    }
+
+    /// The ports of virtual machines and of containers that end say nothing about the LAN.
+    private static func port(_ link: Link) -> [LinkChange] {
+        guard let master = link.master, link.isUp, link.kind != "tun" else { return [] }
+        return [.port(link.index, hasCarrier: link.hasCarrier, on: master)]
     }
 
     /// The link's present state. A link that cannot be read counts as lost.
-    package init(reading underlay: Underlay) {
+    package static func read(_ underlay: Underlay) -> [LinkChange] {
         let index = underlay.interfaceIndex
         var socket = try? NetlinkSocket()
         guard let link = try? socket?.link(index: index), link.isUp, link.hasCarrier,
             let entries = try? socket?.neighbours(of: index, family: underlay.address.family, where: { _ in true })
-        else {
-            self = .carrierLost(on: index)
-            return
-        }
+        else { return [.carrierLost(on: index)] }
         var table: [AnyIPAddress: MACAddress] = [:]
         for entry in entries { table[entry.address] = entry.mac }
-        self = .table(link.mac?.isUnicast == true ? table : nil, on: index)
+        let ports = link.kind == "bridge" ? (try? socket?.links())?.filter { $0.master == index } : nil
+        return [.table(link.mac?.isUnicast == true ? table : nil, on: index)] + (ports ?? []).flatMap(port)
+    }
+
+    /// Makes the kernel resolve these addresses anew.
+    package static func forget(_ addresses: Set<AnyIPAddress>, on underlay: Underlay) {
+        var socket = try? NetlinkSocket()
+        let entries = try? socket?.neighbours(of: underlay.interfaceIndex, family: underlay.address.family) {
+            !$0.isPermanent && addresses.contains($0.address)
+        }
+        _ = try? socket?.commit((entries ?? []).map { .removeNeighbour($0) })
     }
 }

@@ -17,6 +17,13 @@ enum Firewall: CaseIterable {
     /// - Returns: the processes that must keep running for it.
     func start(on machine: Machine) async throws -> [BackgroundProcess] {
         guard self == .firewalld else {
+            // ufw ignores PATH, and an old iptables cannot read the ports in the rules of a later one. The machine has
+            // an /etc of its own.
+            for name in ["iptables", "ip6tables"].flatMap({ [$0, "\($0)-save", "\($0)-restore"] }) {
+                if let other = otherProgram(name) {
+                    try machine.mustRun(["ln", "-sf", other, "/etc/alternatives/\(name)"])
+                }
+            }
             try machine.mustRun(["ufw", "--force", "enable"])
             return []
         }

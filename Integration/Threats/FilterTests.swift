@@ -203,7 +203,7 @@ extension Integration {
                 "iptables -P INPUT DROP; ln -s /usr/sbin/iptables-save /usr/sbin/iptables-restore \(node.folder)")
             node.wrapper = ["env", "PATH=\(node.folder)"]
             try await node.bringUp()
-            #expect(try node.namespace.run("iptables-save").output.contains("--dport 8473"))
+            #expect(try node.namespace.run("/usr/sbin/iptables-save").output.contains("--dport 8473"))
             let status = try node.leasectl.run("status")
             #expect(status.status == .exited(5) && status.output.contains("install nftables"), "\(status)")
         }

@@ -85,7 +85,7 @@ integration-test: test-deps build build-tests
 
 # The long proofs, which take hours. All of them run, even if one fails.
 DEEP = fresh-seeds wireguard-test former-release-test path-matrix former-paths crash-test sim fuzz chaos cold-demo test-deb \
-    newer-firewalls-test oldest-programs-test
+    newer-firewalls-test oldest-programs-test arm64-test
 .PHONY: deep fresh-seeds
 deep:
 	@for target in $(DEEP); do $(MAKE) $$target MINUTES=20 || failed="$$failed $$target"; done; \
@@ -173,8 +173,7 @@ old-nft-sample: test-deps build build-tests
 	Integration/Containers/unpack-oldest .build/old-nft nft
 	FELT_RUNTIMES=$(CURDIR)/.build/old-nft/bin $(call TESTS,$(OLD_NFT_SAMPLE))
 
-# Builds for arm64, and runs the unit tests, the simulator and two daemons in emulation. Not in DEEP, because only some
-# of its steps are known to pass: see Documentation/internals/testing.md.
+# Builds for arm64, and runs the unit tests, the simulator and two daemons in emulation.
 .PHONY: arm64-test
 arm64-test:
 	Integration/arm64/run

@@ -1,6 +1,7 @@
 internal import Addressing
 internal import ControlAPI
 internal import Inspection
+internal import Netlink
 
 extension PathReport {
     var isLive: Bool { liveness == .alive }
@@ -413,11 +414,13 @@ extension FirewallDrop {
             }
         let number = (traffic == .gossip ? facts.gossipPort : facts.blockedTunnelPort).map { "\($0)" } ?? "PORT"
         let isForwarded = traffic == .toContainers || traffic == .fromContainers
-        if parts.dropFirst().first?.hasPrefix("felt") == true, facts.hasAllowRules || chain.contains("-access.") {
+        let table = parts.count > 1 ? FirewallTable(familyName: parts[0], name: parts[1]) : nil
+        let own = table.flatMap { OwnTable($0) }
+        if own == .access || own != nil && facts.hasAllowRules {
             return "leasectl access   # shows the members and the allow rules"
         }
         // These programs rewrite their own chains.
-        if chain.hasPrefix("ip felt ") || chain.hasPrefix("ip felt-") {
+        if own == .traffic {
             return
                 "leasectl list -o wide   # a sender with another address needs feltd --allow-from or --no-tunnel-filter"
         } else if chain.hasPrefix("inet firewalld ") {
@@ -438,8 +441,8 @@ extension FirewallDrop {
             && ["filter", "raw", "mangle", "nat", "security"].contains(parts[1])
         guard isLegacy || isTables else { return "nft insert rule \(chain) \(nft) accept" }
         let program = isLegacy ? "iptables-legacy" : "iptables"
-        let table = parts[1] == "filter" ? "" : " -t \(parts[1])"
-        let place = table.isEmpty && parts[2].hasPrefix("DOCKER") ? "DOCKER-USER" : parts[2]
-        return "\(program)\(table) -I \(place) \(tables) -j ACCEPT"
+        let option = parts[1] == "filter" ? "" : " -t \(parts[1])"
+        let place = option.isEmpty && parts[2].hasPrefix("DOCKER") ? "DOCKER-USER" : parts[2]
+        return "\(program)\(option) -I \(place) \(tables) -j ACCEPT"
     }
 }

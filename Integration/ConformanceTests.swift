@@ -95,7 +95,7 @@ struct Conformance: Sendable, CustomTestStringConvertible {
     private func expectTraffic(from node: Node, to pod: Pod) async throws {
         try await waitUntil("the route is there", node.namespace.ip("route show proto 70").lines) { routes in
             // A route for probes through a gateway means that the choice is still open.
-            routes.contains { $0.contains(" dev \(device) ") }
+            routes.contains { "\($0) ".contains(" dev \(device) ") }
                 && !routes.contains { $0.contains(" tos ") && $0.contains(" via ") }
         }
         // WireGuard accepts only packets from a peer's subnet.

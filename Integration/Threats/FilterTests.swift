@@ -218,7 +218,8 @@ extension WireGuardTests {
         let lab = try Lab(nodes: 2)
         let node = lab.nodes[0]
         try node.giveNFT(fault)
-        try await lab.startCluster { ($0.backend, $0.extra) = (.wireGuard, ["--require-encryption"]) }
+        lab.configure { ($0.backend, $0.extra) = (.wireGuard, ["--require-encryption"]) }
+        try await lab.nodes.bringUp()
         let pods = try lab.nodes.map { try $0.addPod() }
         try await waitUntil("the containers reach each other", lab.pingMatrix()) { $0.isEmpty }
         try node.stop()

@@ -80,7 +80,8 @@ extension Routing {
         case endLease(FlannelLease)
         /// The operator wants all paths tested.
         case testPaths
-        /// A periodic check for changes without a notification. `hasSilentFirewall`: one that sends none at all.
+        /// A periodic check for changes that the kernel did not announce.
+        /// - Parameter hasSilentFirewall: Whether this machine has a firewall whose changes are never announced.
         case audit(hasSilentFirewall: Bool)
         /// The daemon stops.
         case stop

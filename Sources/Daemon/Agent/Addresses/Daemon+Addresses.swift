@@ -9,7 +9,7 @@ internal import Routing
 /// The parts that follow this machine's addresses.
 struct AddressState: Sendable {
     fileprivate(set) var attachment: NetworkAttachment
-    /// That of --public-ip, or the last one that its name led to.
+    /// The address given with --public-ip. If that is a DNS name, the address it last resolved to.
     var publicAddress: AnyIPAddress?
     fileprivate var own: OwnAddresses?
     /// Addresses of this machine that `own` lacks, and when a datagram last arrived there.

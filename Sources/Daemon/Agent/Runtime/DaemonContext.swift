@@ -43,7 +43,7 @@ struct DaemonContext: Sendable {
     let unverified: [NodeID: RecordVersion]
 
     var bindPort: UInt16 { configuration.bindPort }
-    /// That of --public-ip, or the last one that its name led to.
+    /// The address given with --public-ip. If that is a DNS name, the address it last resolved to.
     var publicAddress: AnyIPAddress? {
         let wasResolved = firstRecord.publicName != nil && firstRecord.endpoints.count > 1
         return configuration.publicIP ?? (wasResolved ? firstRecord.publicIP : nil)

@@ -161,8 +161,16 @@ import Testing
     }
 
     @Test func `no descriptor leaks`() throws {
-        // A leaked descriptor would keep its port. A closed one releases it.
-        let endpoint = try UDPSocket(binding: Self.loopback()).localEndpoint
-        for _ in 0..<50 { _ = try UDPSocket(binding: endpoint) }
+        // The port would say nothing: a child of a concurrent test holds every descriptor until it calls exec. The
+        // descriptor's number can be used again at once, but the socket's inode cannot.
+        func inode(of descriptor: Int32) -> ino_t? {
+            var status = stat()
+            return fstat(descriptor, &status) == 0 ? status.st_ino : nil
+        }
+        var socket: UDPSocket? = try UDPSocket(binding: Self.loopback())
+        let descriptor = try #require(socket?.descriptor)
+        let opened = try #require(inode(of: descriptor))
+        socket = nil
+        #expect(inode(of: descriptor) != opened)
     }
 }

@@ -7,7 +7,7 @@ internal import POSIX
 ///
 /// A line of nodeID, "link" and a hardware address names a neighbour whose record does not. Earlier releases skip it.
 package struct PathsFile: Sendable {
-    private let path: String
+    let path: String
 
     package init(besideDatabase database: String) { path = Files.parent(of: database) + "/paths" }
 

@@ -109,6 +109,7 @@ package struct Launcher: Sendable {
 
     private func openStore() throws(StartFailure) -> OpenedStore {
         let directory = configuration.stateDirectory
+        try leaveFormerCluster()
         do {
             let store = try LeaseStore(stateDirectory: directory)
             if case .openedFresh(let setAside) = store.opening {

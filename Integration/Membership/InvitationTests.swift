@@ -49,7 +49,7 @@ extension Integration {
                 try await node.waitRefused(reason)
             }
             #expect(try node.doctor().finding("access-refused") != nil && admin.members().count == 1)
-            try admin.must("node", "approve", "n2")
+            try admin.must("node", "approve", node.leasectl.status().nodeID)
             try await lab.waitConverged()
             #expect(try admin.roster().machines.last?.groups == ["a"])
         }

@@ -92,7 +92,7 @@ extension Integration {
             try admin.stop()
             unlink("\(admin.stateFolder)/identity")
             try admin.start()
-            try await admin.waitRefused("access recover --force -")
+            try await admin.waitRefused("access recover -")
             #expect(try admin.leasectl.run("access", "recover", "--force", "-", input: code).succeeded)
             try await lab.waitRoster()
             try admin.leasectl.must("invite")

@@ -94,7 +94,7 @@ extension Integration {
             let shown = try #require(try admin.roster().rules.last?.to)
             #expect(try shown == admin.status().nodeID.prefix(8))
             try admin.must("allow", "n2", shown, "udp/5432", "--remove")
-            #expect(try admin.changeRoster("node", "groups", "n2", "shops").notes == ["it leaves n1"])
+            #expect(try admin.changeRoster("node", "groups", "n2", "shops").notes.first == "it leaves n1")
             #expect(try admin.run("node", "groups", "n2", "").status == .exited(64))
         }
     }

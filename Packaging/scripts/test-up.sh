@@ -66,8 +66,9 @@ if [ -z "$former" ]; then
     on 2 'systemctl disable --now --quiet feltd && leasectl cleanup && rm -r /var/lib/felt /etc/felt/token /etc/felt/feltd.json'
     refusal=$(on 2 "$join 2>&1 || echo status \$?")
     [[ $refusal == *"only invited machines"*"status 1" ]] || { echo "$refusal" >&2; exit 1; }
-    on 2 '! systemctl is-active --quiet feltd'
-    step "shop2 is removed, and its old line is refused"
+    until_true on 1 'leasectl access | grep -q not-invited'
+    on 2 'leasectl status | grep -q "refuses this machine"'
+    step "shop2 is removed, its old line is refused, and it keeps asking"
     token=$(on 1 'leasectl invite --uses 2 -o name')
     on 2 "echo $token | feltd up --join -"
     on 2 "! grep -qF $token /etc/felt/token && systemctl restart feltd"

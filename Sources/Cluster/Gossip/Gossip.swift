@@ -334,6 +334,7 @@ package struct Gossip: Sendable {
                 resolveTunnelAddress(with: node, now)
             }
             if former != liveness { effects.append(.event(.liveness(node, liveness))) }
+            if liveness == .alive, former != .alive, node == access?.roster?.admin { keep(.adminReturned, now) }
         case .raised(let incarnation):
             runNonce = UInt32(truncatingIfNeeded: random.next())
             datagramCounter = 0
@@ -439,6 +440,12 @@ package struct Gossip: Sendable {
             case .send(let message, let endpoint): sendAtDoor(message, to: endpoint)
             case .save(let state): effects.append(.saveAccess(state))
             case .refused(let reason, let endpoint): effects.append(.refused(reason, by: endpoint))
+            case .report(let reports, let admin): sendAll(reports.map { .knockReport($0) }, to: admin)
+            case .waiting(let machine): effects.append(.event(.waiting(machine)))
+            case .move(nodeID, let subnet): feed(.command(.pin(subnet)), now)
+            case .move(let node, let subnet):
+                let request = PeerRequest.command(.pin(subnet), dryRun: false)
+                carryOut(relay.send(request, number: random.next(), to: node, liveness: members[node]?.liveness, now))
             case .show: if let shown = access?.shown { feed(.access(shown), now) }
             case .spread(let toAll):
                 let fanout = 4 + Int.bitWidth - liveCount.leadingZeroBitCount
@@ -765,6 +772,7 @@ package struct Gossip: Sendable {
             guard access?.isFromAdmin(signed, sender: sender) == true else { break }
             let request = PeerRequest.command(signed.command, dryRun: signed.dryRun)
             receive(request, number: signed.number, instance: signed.instance, from: sender, now)
+        case .knockReport(let report): keep(.report(report, by: sender), now)
         case .request(let request, let number, let instance):
             receive(request, number: number, instance: instance, from: sender, now)
         case .answer(let answer, let number): carryOut(relay.receive(answer, number: number, from: sender))

@@ -117,6 +117,8 @@ package enum NodeEvent: Hashable, Sendable {
     case membersFull(NodeID)
     /// This node carries out an operator command from another node.
     case commanded(LeaseCommand, by: NodeID)
+    /// On the admin: a member has refused this machine.
+    case waiting(WaitingMachine)
 }
 
 /// What a node counts. `leasectl status` shows the counters by these names.

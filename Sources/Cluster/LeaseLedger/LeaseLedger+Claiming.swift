@@ -98,7 +98,7 @@ extension LeaseLedger {
         table.revokedEpochs(of: own.nodeID).filter { $0 <= Self.largestKeptEpoch }.max() ?? 0
     }
 
-    /// The subnet to claim: the pinned one, the hint, or the one that the node prefers most, if free.
+    /// The subnet to claim: the pinned one, the listed one, the hint, or the one that the node prefers most, if free.
     ///
     /// A subnet that was just revoked, or that another node is pinned to, is taken only if no other is free: a
     /// reservation steers other nodes away, but no node goes without a subnet while one is free.
@@ -111,15 +111,19 @@ extension LeaseLedger {
         }
         if let avoided { spared.insert(avoided) }
         let isEligible = { (subnet: IPv4Block) in subnet != former && isFree(subnet) }
-        if let hint, pool.slot(of: hint) != nil, !spared.contains(hint), isEligible(hint) { return hint }
+        for case let subnet? in [listedSubnet, hint]
+        where pool.slot(of: subnet) != nil && !spared.contains(subnet) && isEligible(subnet) {
+            return subnet
+        }
         let preference = Preference(clusterID: identity.clusterID, nodeID: own.nodeID)
         if let subnet = preference.first(in: pool, where: { !spared.contains($0) && isEligible($0) }) { return subnet }
         return former == nil ? preference.first(in: pool, where: isEligible) : nil
     }
 
-    /// Whether no other node claims the subnet, and no machine outside the cluster uses it.
+    /// Whether no other node claims the subnet or is listed with it, and no machine outside the cluster uses it.
     func isFree(_ subnet: IPv4Block) -> Bool {
-        !heldOutside.contains(subnet) && table.claims(on: subnet).allSatisfy { $0.nodeID == own.nodeID }
+        !heldOutside.contains(subnet) && reservation(of: subnet) == nil
+            && table.claims(on: subnet).allSatisfy { $0.nodeID == own.nodeID }
     }
 
     /// Yields to a claim that precedes ours, and to a revocation.

@@ -31,6 +31,7 @@ extension LeaseLedger {
         if let holder = table.claims(on: subnet).first(where: { $0.nodeID != own.nodeID }) {
             return .waits(for: subnet, heldBy: holder.nodeID)
         }
+        if let holder = reservation(of: subnet) { return .waits(for: subnet, heldBy: holder) }
         guard !heldOutside.contains(subnet) else { return .heldOutside(subnet) }
         return own.claim.map { $0.claimClass > .tentative } ?? false ? .moves(to: subnet) : .claims(subnet)
     }

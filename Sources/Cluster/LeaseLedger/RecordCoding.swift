@@ -12,7 +12,8 @@ internal import Addressing
 ///     15 its containers have IPv6: empty · 16 link-local address: family 1, address 16 ·
 ///     17 link: flags 1 (1: it has an IPv6 network, 2: no plain routes), hardware address 6 (zero: none) ·
 ///     18 public name 1+n ·
-///     24 access: present 1 [stamp of the roster 44], present 1 [invitation 4, signature 64]
+///     24 access: present 1 [stamp of the roster 44], present 1 [invitation 4, signature 64],
+///     [flags 1 (1: it helps a recovery)]
 ///
 /// A later release can add tags, repeat an endpoint, public IP or tunnel, or append to a value (except to the list of
 /// tag 11). This release skips what it does not know, including addresses of an unknown family, and keeps unknown

@@ -64,15 +64,19 @@ package enum ControlMethods {
     package static let replaceNode = ControlMethod<LeaseRequest, LeaseChange>("replaceNode", without: "subnet")
     package static let forgetNode = ControlMethod<LeaseRequest, LeaseChange>(
         "forgetNode", without: "subnet", "successor")
-    package static let accessEnable = ControlMethod<RecoveryRequest, AccessResult>("accessEnable", without: "force")
+    package static let accessEnable = ControlMethod<RecoveryRequest, AccessResult>(
+        "accessEnable", without: "force", "local", "replace", "newRecoveryCode")
     package static let accessRecover = ControlMethod<RecoveryRequest, AccessResult>("accessRecover")
+    package static let recoveryLine = ControlMethod<RecoveryRequest, AccessResult>(
+        "recoveryLine", without: "recoveryCode", "force", "local", "replace", "newRecoveryCode")
     package static let invite = ControlMethod<InvitationRequest, AccessResult>("invite")
     package static let inviteCancel = ControlMethod<InvitationChoice, AccessResult>("inviteCancel")
     package static let nodeApprove = ControlMethod<MachineRequest, AccessResult>(
-        "nodeApprove", without: "groups", "recoveryCode", "force")
-    package static let nodeRemove = ControlMethod<MachineRequest, AccessResult>("nodeRemove", without: "groups")
+        "nodeApprove", without: "groups", "recoveryCode", "local", "force")
+    package static let nodeRemove = ControlMethod<MachineRequest, AccessResult>(
+        "nodeRemove", without: "groups", "replace", "undoRemoval")
     package static let nodeGroups = ControlMethod<MachineRequest, AccessResult>(
-        "nodeGroups", without: "recoveryCode", "force")
+        "nodeGroups", without: "recoveryCode", "local", "replace", "undoRemoval", "force")
     package static let allow = ControlMethod<RuleRequest, AccessResult>("allow")
     package static let explain = ControlMethod<LeaseSelection, Explanation>("explain")
     package static let events = ControlMethod<EventSelection, [EventInfo]>("events")

@@ -78,6 +78,9 @@ package struct EventKind: OpenName {
     package static let storeProblem = EventKind(rawValue: "storeProblem")
     package static let memberBanned = EventKind(rawValue: "memberBanned")
     package static let memberRemoved = EventKind(rawValue: "memberRemoved")
+    package static let rosterChanged = EventKind(rawValue: "rosterChanged")
+    /// On the admin: a refused machine waits for approval.
+    package static let machineWaiting = EventKind(rawValue: "machineWaiting")
     package static let membersFull = EventKind(rawValue: "membersFull")
     package static let keysChanged = EventKind(rawValue: "keysChanged")
     package static let identityChanged = EventKind(rawValue: "identityChanged")

@@ -3,7 +3,7 @@ package import ControlAPI
 package import LeaseLedger
 
 extension AccessInfo {
-    /// Describes the roster that applies to a table. It has no pending machines.
+    /// Describes the roster that applies to a table. It has no refused machines.
     /// - Parameter isKnown: whether a member's stamp is that of this roster or of an earlier version.
     package init(
         _ table: RecordTable, time: ClusterTime, liveness: (NodeID) -> Liveness, isKnown: (RosterStamp) -> Bool
@@ -19,6 +19,7 @@ extension AccessInfo {
                 node: name, nodeID: "\(node)",
                 state: node == roster.admin ? "admin" : listed == nil ? "invited" : "listed")
             if record?.name != name { row.presentName = record?.name }
+            if listed?.formerNames.isEmpty == false { row.formerNames = listed?.formerNames }
             row.groups = policy.groups[node] ?? []
             row.subnet = (table.standingClaim(of: node)?.claim.subnet ?? listed?.subnet)?.description
             row.invitation = (listed?.invitation ?? record?.access?.voucher?.invitation)?.hexadecimal
@@ -27,7 +28,7 @@ extension AccessInfo {
             machines.append(row)
         }
         machines.sort { ($0.node, $0.nodeID) < ($1.node, $1.nodeID) }
-        machines += roster.removals.map {
+        machines += roster.standingRemovals.map {
             Machine(node: $0.name.isEmpty ? $0.nodeID.short : $0.name, nodeID: "\($0.nodeID)", state: "removed")
         }
         invitations = roster.invitations.filter { $0.state == .open }.map { invitation in
@@ -36,6 +37,8 @@ extension AccessInfo {
                 used: roster.users(of: invitation.id, in: table).count,
                 expiresInSeconds: invitation.expires.map { max(0, Int(($0 - time).components.seconds)) })
         }
+        let unused = Set(machines.flatMap(\.groups) + invitations.flatMap(\.groups)).subtracting(roster.groupsInRules)
+        if !unused.isEmpty { unusedGroups = unused.sorted() }
         rules = roster.rules.map {
             Rule(from: policy.name(of: $0.from), to: policy.name(of: $0.to), services: $0.services.map(\.description))
         }

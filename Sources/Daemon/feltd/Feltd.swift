@@ -3,6 +3,7 @@ import ArgumentParser
 internal import FoundationEssentials
 internal import Glibc
 internal import Logging
+internal import POSIX
 
 /// The node agent: keeps this machine's subnet lease, and the routes to all other subnets.
 @main struct Feltd: AsyncParsableCommand {
@@ -34,7 +35,13 @@ internal import Logging
             if words.first == "up" {
                 try await Up.run(Setting.flags(in: words.dropFirst()))
             } else {
-                try await run(settings(Setting.flags(in: words)))
+                let flags = try Setting.flags(in: words)
+                let settings = try settings(flags)
+                // A service has its token in a file, and must not return at each start.
+                if flags[.join]?.contains("-") == true {
+                    Threads.start { Newcomer(settings, isJoining: true).rejoin() }
+                }
+                try await run(settings)
             }
         } catch let error as ConfigurationError {
             exit(withError: end(StartFailure("\(error)", status: StartFailure.usage), .text))

@@ -27,7 +27,7 @@ struct Up: AsyncParsableCommand {
         try check(given, besides: files)
         let kept = files.presentSettings.map { [Setting.config: [$0]] } ?? [:]
         let settings = try Feltd.settings(given.merging(kept) { mine, _ in mine })
-        let newcomer = Newcomer(settings)
+        let newcomer = Newcomer(settings, isJoining: given[.join] != nil)
         if given.isEmpty, case .success(let greeting) = newcomer.look() {
             SystemdService.startNames(settings, anew: false)
             return print(greeting)
@@ -39,7 +39,11 @@ struct Up: AsyncParsableCommand {
             // The daemon's own thread answers the questions.
             Threads.start {
                 do throws(StartFailure) { print(try newcomer.awaitPeers(failure: newcomer.refusal)) } catch {
-                    if newcomer.access?.refusal != nil { _exit(Feltd.end(error, settings.logFormat).rawValue) }
+                    // A former member may stand where nobody can start it again, so it keeps asking.
+                    let access = newcomer.access
+                    if access?.refusal != nil, access?.admin == nil {
+                        _exit(Feltd.end(error, settings.logFormat).rawValue)
+                    }
                     print("feltd: \(error)")
                 }
                 fflush(nil)
@@ -53,7 +57,7 @@ struct Up: AsyncParsableCommand {
                     status: StartFailure.usage)
             }
             let former = files.contents
-            let wasInUse = SystemdService.isInUse
+            let (wasInUse, wasMember) = (SystemdService.isInUse, newcomer.isMember)
             do { try files.keep(given, joins: settings.joins) } catch { throw StartFailure("\(error)") }
             try SystemdService.restart()
             var refusal: String?
@@ -68,6 +72,9 @@ struct Up: AsyncParsableCommand {
             } catch {
                 // feltd refuses these settings, or the cluster this machine.
                 guard refusal != nil else { throw error }
+                guard wasMember || newcomer.access?.refusal == nil else {
+                    throw StartFailure("\(error). feltd keeps asking, and joins once it is approved")
+                }
                 guard wasInUse else {
                     // Before the settings are gone: without them, feltd would start a cluster of its own.
                     try SystemdService.disable()
@@ -107,16 +114,40 @@ extension Up {
 }
 
 /// This machine, until its containers can reach those of the other machines.
-private struct Newcomer {
+struct Newcomer {
     private let settings: FeltdConfiguration
+    /// Whether the operator has just given --join.
+    private let isJoining: Bool
     private static let patience = Duration.seconds(60)
 
-    init(_ settings: FeltdConfiguration) { self.settings = settings }
+    init(_ settings: FeltdConfiguration, isJoining: Bool) { (self.settings, self.isJoining) = (settings, isJoining) }
 
-    var isRunning: Bool { (try? ControlClient(path: settings.runDirectory + "/feltd.sock", timeout: 5)) != nil }
+    private func connect() throws(ControlClientError) -> ControlClient {
+        try ControlClient(path: settings.runDirectory + "/feltd.sock", timeout: 5)
+    }
 
-    var access: AccessStatus? {
-        try? ControlClient(path: settings.runDirectory + "/feltd.sock", timeout: 5).call(ControlMethods.status).access
+    private var status: StatusInfo? { try? connect().call(ControlMethods.status) }
+    var isRunning: Bool { (try? connect()) != nil }
+    var access: AccessStatus? { status?.access }
+
+    /// Whether the machine holds a subnet in a cluster with others, so that its settings are worth going back to.
+    var isMember: Bool {
+        guard let status, status.ready, status.lease != nil else { return false }
+        return status.peers.alive + status.peers.suspect + status.peers.unreachable + status.peers.left > 0
+    }
+
+    /// Waits until feltd has looked for its cluster, and ends an earlier `leasectl leave`.
+    func rejoin() {
+        let deadline = ContinuousClock.now + Self.patience
+        while ContinuousClock.now < deadline {
+            if let status, !["joining", "listening"].contains(status.state) { return rejoin(status) }
+            usleep(100_000)
+        }
+    }
+
+    private func rejoin(_ status: StatusInfo) {
+        guard isJoining, status.state == "departed" else { return }
+        _ = try? connect().call(ControlMethods.reserve, LeaseRequest(subnet: "any"))
     }
 
     /// Why the cluster does not let this machine in. The first answer may come from a member that is behind.
@@ -148,8 +179,16 @@ private struct Newcomer {
     /// - Parameter awaitsTests: whether a path that is still being tested counts as missing.
     func look(awaitsTests: Bool = false) -> Result<String, StartFailure> {
         do throws(ControlClientError) {
-            let client = try ControlClient(path: settings.runDirectory + "/feltd.sock", timeout: 5)
+            let client = try connect()
             let status = try client.call(ControlMethods.status)
+            if isJoining, settings.token?.isRecoveryLine == true, status.access != nil, status.access?.version == nil,
+                status.access?.refusal != nil || !awaitsTests
+            {
+                return .success(
+                    "feltd runs, and is no member yet. To make this machine the admin, run:\n  sudo leasectl access recover -"
+                )
+            }
+            rejoin(status)
             let leases = try client.call(ControlMethods.list)
             let peers = leases.filter { !$0.isSelf && $0.liveness == .alive }
             let invitation = Invitation(status) { try? client.call(ControlMethods.token).token }

@@ -123,6 +123,12 @@ package struct IdentityFile: Sendable {
         case exposed
     }
 
+    /// The identity that was last set aside as another machine's.
+    package var lastCloned: Identity? {
+        let paths = (1...999).lazy.map { "\(path).\(Retirement.cloned.rawValue)-\($0)" }.prefix(while: Files.exists)
+        return Array(paths).last.flatMap { try? Identity(encoded: SecretFile(path: $0).read()) }
+    }
+
     /// Renames the file to identity.<reason>-<number>.
     /// - Returns: the new path.
     @discardableResult

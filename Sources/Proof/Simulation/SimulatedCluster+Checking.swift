@@ -54,7 +54,7 @@ extension SimulatedCluster {
         case .lease(.adopted): nodes[index].isSpared = false
         case .lease(.revoked(let subnet, by: .poolPressure)), .lease(.revoked(let subnet, by: .longAbsence)):
             judgeReclaim(of: subnet, from: index)
-        case .lease, .foreignSettings, .protocolVersion, .commanded, .banned, .membersFull,
+        case .lease, .foreignSettings, .protocolVersion, .commanded, .waiting, .banned, .membersFull,
             .tunnelAddressYielded, .clusterSilent:
             break
         }

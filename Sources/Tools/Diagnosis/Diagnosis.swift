@@ -15,7 +15,7 @@ package enum Diagnosis {
 
     /// In the order in which a person should read the findings: the ones that explain most come first.
     private static let checks: [Check] = [
-        one(DaemonChecks.down), one(DaemonChecks.notReady), one(DaemonChecks.separated),
+        one(DaemonChecks.down), one(DaemonChecks.notReady), one(DaemonChecks.separated), DaemonChecks.waiting,
         one(PathChecks.udp), one(DaemonChecks.alone),
         one(MachineChecks.clock), ProgramChecks.versions, ProgramChecks.cni,
         one(StoreChecks.unreadable), one(StoreChecks.damaged), one(StoreChecks.unwritable), one(StoreChecks.slow),
@@ -36,6 +36,7 @@ package enum Diagnosis {
         PathChecks.pathMTU,
         one(NameChecks.answers), NameChecks.publishing,
         one(MachineChecks.checksums), one(ClusterChecks.fullPool), one(ClusterChecks.versions),
+        one(DaemonChecks.recovery),
     ]
 
     package static var checkCount: Int { checks.count }
@@ -44,7 +45,21 @@ package enum Diagnosis {
         // The other machines are silent on purpose, and no firewall is to blame.
         if facts.status?.access?.refusal != nil, let refusal = DaemonChecks.notReady(facts) { return [refusal] }
         let isSeparated = DaemonChecks.separated(facts) != nil
+        let facts = facts.withoutWaitingMachines
         return checks.flatMap { $0(facts) }.filter { !isSeparated || $0.id != "gossip-blocked" }
+    }
+}
+
+extension Facts {
+    /// Without the paths to silent machines in whose place a refused one knocks. No firewall is to blame for them.
+    fileprivate var withoutWaitingMachines: Facts {
+        let waiting = status?.access?.waiting ?? []
+        var facts = self
+        facts.paths.removeAll { path in
+            !path.isLive
+                && waiting.contains { $0.knock?.claimsToHaveBeen?.nodeID == path.nodeID || $0.node == path.node }
+        }
+        return facts
     }
 }
 

@@ -14,7 +14,8 @@ struct BackupCommand: ParsableCommand {
         commandName: "backup", abstract: "Copy the database while feltd runs.",
         discussion: """
             The copy has the leases, peers, revocations and events, but no key and no identity, so you can store it \
-            where keys must not be. To restore it, stop feltd and replace felt.db with the copy.
+            where keys must not be. To restore it, stop feltd and replace felt.db with the copy. It does not bring back a \
+            lost admin: that takes the recovery code and `leasectl access recovery-line`.
 
             Example: leasectl backup /srv/backup/felt.db
             """)

@@ -222,6 +222,10 @@ struct ShowStatus: ParsableCommand {
                 access.admin.map { "managed by \($0), roster version \(access.version ?? 0)" }
                 ?? "waiting for the roster"
             facts.append(("Access", access.refusal ?? text, access.refusal == nil ? .plain : .bad))
+            if let waiting = access.waiting {
+                let places = waiting.compactMap(\.address).listed(3)
+                facts.append(("Waiting", "refused machines knock from \(places); see `leasectl access`", .doubtful))
+            }
         }
         if let names = status.names, names.total > 0 {
             let text = "\(names.total) in \(names.suffix), \(names.own) on this node"

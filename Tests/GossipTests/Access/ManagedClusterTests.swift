@@ -145,7 +145,7 @@ extension SimulatedCluster {
         cluster.agree()
         cluster.start(0, seeds: [])
         cluster.run(for: .seconds(30))
-        #expect(cluster.records(at: 1).count == 3 && cluster.nodes[0].gossip?.access?.pending.count == 2)
+        #expect(cluster.records(at: 1).count == 3 && cluster.nodes[0].gossip?.access?.waiting.count == 2)
         try cluster.change(.approve(cluster.nodeID(at: one)), on: 0)
         cluster.run(for: .seconds(30))
         #expect(cluster.refusal(of: one) == nil && cluster.refusal(of: other) == .overused)
@@ -269,6 +269,56 @@ extension SimulatedCluster {
         cluster.run(for: .seconds(30))
         #expect(cluster.roster(of: 1) == cluster.roster(of: 0) && cluster.roster(of: 0)?.machines.count == 2)
         #expect(cluster.records(at: 1).count == 2 && cluster.refusal(of: 2) == .notInvited)
+    }
+
+    @Test func `a restored disk does not undo the second removal of a machine`() throws {
+        var cluster = try SimulatedCluster.managed(3)
+        let node = cluster.nodeID(at: 2)
+        try cluster.change(.remove(node), on: 0)
+        #expect(throws: AccessError.wasRemoved(node)) { try cluster.change(.approve(node), on: 0) }
+        try cluster.change(.approve(node, undoingRemoval: true), on: 0)
+        cluster.agree()
+        let backup = cluster.disk(of: 0)
+        try cluster.change(.remove(node), on: 0)
+        cluster.run(for: .seconds(5))
+        cluster.kill(0, power: true)
+        cluster.setDisk(0, backup)
+        cluster.network.isConnected = { $0 != 1 && $1 != 1 }
+        cluster.start(0, seeds: [])
+        for port: UInt16 in 1...3 {
+            try cluster.change(.allow(AllowRule(from: .all, to: .all, services: [.tcp(port...port)])), on: 0)
+        }
+        cluster.network.mend()
+        let hasReturned = cluster.run(for: .seconds(40)) { $0.records(at: 1)[node] != nil }
+        #expect(!hasReturned)
+        #expect(cluster.refusal(of: 2) == .removed)
+    }
+
+    @Test func `an admin that was off learns of the machines that members have refused meanwhile`() throws {
+        var cluster = try SimulatedCluster.managed(3)
+        cluster.kill(0, power: true)
+        let stranger = cluster.join(with: Thief.ownKey, seeds: [2])
+        cluster.run(for: .seconds(30))
+        cluster.kill(stranger, power: true)
+        cluster.start(0, seeds: [])
+        cluster.run(for: .seconds(30))
+        #expect(cluster.nodes[0].gossip?.access?.waiting.map(\.nodeID) == [cluster.nodeID(at: stranger)])
+    }
+
+    @Test func `a member that knows a new recovery code ignores an admin that the former code appoints`() throws {
+        var cluster = try SimulatedCluster.managed(3)
+        cluster.network.isConnected = { $0 != 2 && $1 != 2 }
+        var options = RecoveryOptions()
+        options.newSeed = ModelCryptography.seed(7)
+        try cluster.change(
+            .recover(recoverySeed: SimulatedCluster.recoverySeed, removing: nil, options: options), on: 0)
+        cluster.run(for: .seconds(10))
+        for _ in 0..<3 {
+            try cluster.change(.recover(recoverySeed: SimulatedCluster.recoverySeed, removing: nil), on: 2)
+        }
+        cluster.network.mend()
+        cluster.run(for: .seconds(60))
+        #expect(cluster.roster(of: 1)?.admin == cluster.nodeID(at: 0))
     }
 
     @Test func `an idle managed cluster sends no more than an open one`() throws {

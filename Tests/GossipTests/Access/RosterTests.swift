@@ -79,6 +79,55 @@ import Testing
         #expect(here.count == 1 && elsewhere.isEmpty)
     }
 
+    @Test mutating func `a token every half hour for two months fills no roster, even if the admin is cut off`() throws
+    {
+        for number: UInt32 in 1...2_880 {
+            let time = ClusterTime(seconds: number * 1_800)
+            let invitation = Roster.Invitation(
+                key: ModelCryptography.seed(UInt64(number)), expires: time + .seconds(86_400))
+            try change(.invite(invitation, at: time))
+        }
+        let open = try #require(keeper.roster).invitations.filter { $0.state == .open }
+        #expect(open.count { !$0.hasExpired(at: ClusterTime(seconds: 2_880 * 1_800)) } == 48)
+        #expect(open.count < 200)
+    }
+
+    @Test mutating func `a rule between two removed machines returns with the second one`() throws {
+        let nodes = [NodeID(bits: 2), NodeID(bits: 3)]
+        let rule = AllowRule(from: .machine(nodes[0]), to: .machine(nodes[1]))
+        for step in nodes.map({ AccessChange.approve($0) }) + [.allow(rule)] + nodes.map(AccessChange.remove) {
+            try change(step)
+        }
+        try change(.approve(nodes[0], undoingRemoval: true))
+        #expect(keeper.roster?.rules == [.everything])
+        try change(.approve(nodes[1], undoingRemoval: true))
+        #expect(keeper.roster?.rules == [.everything, rule])
+    }
+
+    @Test func `a listed machine keeps its subnet after its record has expired`() throws {
+        let pool = try SubnetPool(network: IPv4Block(parsing: "10.0.0.0/22"), subnetLength: 24)
+        let (newcomer, subnets) = (ModelCryptography.identity(NodeID(bits: 99)), (0..<pool.count).map(pool.subnet))
+        var roster = try #require(keeper.roster)
+        roster.machines[newcomer.nodeID] = Roster.Machine(name: "newcomer")
+        for (number, subnet) in subnets.enumerated() {
+            roster.machines[NodeID(bits: UInt128(10 + number)), default: Roster.Machine(name: "")].subnet = subnet
+        }
+        let address = AnyIPAddress.v4(IPv4Address(bits: 1))
+        let own = NodeRecord(
+            nodeID: newcomer.nodeID, publicKey: newcomer.publicKey, version: RecordVersion(sequence: 1, runNonce: 1),
+            name: "newcomer", fingerprint: 0, endpoint: Endpoint(address: address, port: 1), publicIP: address,
+            backend: .hostGateway, software: "")
+        func claim(under roster: Roster) -> IPv4Block? {
+            var ledger = LeaseLedger(identity: newcomer, pool: pool, own: own, reserved: 1)
+            _ = ledger.handle(.authority(Authority(roster) { _, _, _ in true }), at: .zero)
+            _ = ledger.handle(.start(peersExpected: false, joinTimeout: .zero), at: .zero)
+            return ledger.own.claim?.subnet
+        }
+        #expect(claim(under: roster) == nil)
+        roster.machines[NodeID(bits: 10)] = nil
+        #expect(claim(under: roster) == subnets[0])
+    }
+
     @Test mutating func `a flood of knocks costs little, and keeps no other machine out`() {
         var answered = 0
         for _ in 0..<1_000 { answered += answers(to: knock, from: 1).count }

@@ -22,10 +22,19 @@ package struct AccessKeeper: Sendable {
         package init(table: RecordTable, time: ClusterTime, isSynchronised: Bool, hasMajority: Bool) {
             (self.table, self.time, self.isSynchronised, self.hasMajority) = (table, time, isSynchronised, hasMajority)
         }
+
+        static var unknown: Situation {
+            Situation(table: RecordTable(), time: .zero, isSynchronised: false, hasMajority: false)
+        }
     }
 
     package enum Input: Sendable {
         case message(DoorMessage, from: Endpoint)
+        case report(KnockReport, by: NodeID)
+        /// The admin answers again.
+        case adminReturned
+        /// Ask the members for their rosters, for a recovery with this seed.
+        case survey([UInt8])
 
         /// Publish the result of `draft`. Ignored while `isSaving`.
         case propose(Edition)
@@ -47,12 +56,17 @@ package struct AccessKeeper: Sendable {
         /// `shown` has changed.
         case show
         case refused(Refusal.Reason, by: Endpoint)
+        case report([KnockReport], to: NodeID)
+        /// On the admin: a machine has entered the waiting room.
+        case waiting(WaitingMachine)
+        /// On the admin: command a machine to hold the subnet that it has inherited.
+        case move(NodeID, to: IPv4Block)
     }
 
     private let identity: LeaseLedger.Identity
     private let crypto: any AccessCryptography
-    private let name: String
-    private let voucher: Voucher?
+    /// Whether the machine was started with another invitation than the one that it has stored.
+    package let hasNewInvitation: Bool
     /// The hash of the recovery key. Nil in an open cluster.
     package private(set) var anchor: NodeID?
     package private(set) var signed: SignedRoster?
@@ -70,14 +84,17 @@ package struct AccessKeeper: Sendable {
     private var door: Door
     private var fetcher = RosterFetcher()
     private var budget = DoorBudget()
-    private var knock: Knock?
-    private var lastRefusal: (reason: Refusal.Reason, by: Endpoint, at: Instant)?
+    private var knocker: Knocker
+    private var room = WaitingRoom()
+    private var survey = RosterSurvey()
+    private var lastAnnouncement: Instant?
     private var lastRival: (node: NodeID, at: Instant)?
     private var spreadsAt: Instant?
 
     /// On the admin: the versions of its generation from which it has nothing to take over.
     private var examined: Set<RosterStamp> = []
     private var reviewsAt: Instant?
+    private var callsAt: Instant?
     /// A cluster time since which the admin has had a majority, and when that was.
     private var connected: (time: ClusterTime, at: Instant)?
     private var effects: [Effect] = []
@@ -91,19 +108,20 @@ package struct AccessKeeper: Sendable {
     ///   - invited: the voucher of the token that the machine was started with.
     package init(
         identity: LeaseLedger.Identity, name: String, crypto: any AccessCryptography, stored: AccessState?,
-        invited: Voucher? = nil
+        invited: Voucher? = nil, former: FormerSelf? = nil
     ) {
-        (self.identity, self.name, self.crypto) = (identity, name, crypto)
-        (anchor, voucher) = (stored?.anchor, invited ?? stored?.voucher)
+        (self.identity, self.crypto, anchor) = (identity, crypto, stored?.anchor)
+        hasNewInvitation = invited != nil && invited?.invitation != stored?.voucher?.invitation
+        knocker = Knocker(identity, crypto, name: name, voucher: invited ?? stored?.voucher, former: former)
         door = Door(identity: identity, crypto: crypto)
         guard let stored, let found = SignedRoster(verifying: stored.signedRoster, crypto), found.stamp.anchor == anchor
         else { return }
         (signed, savedStamp, shownStamp) = (found, found.stamp, found.stamp)
         // A copied disk has another identity, and a new invitation has yet to be counted: both go through a door.
-        let isSameVoucher = voucher?.invitation == stored.voucher?.invitation
-        if isUsable(Edition(found, keys: stored.keys), with: isSameVoucher ? stored.voucher : nil) {
+        if isUsable(Edition(found, keys: stored.keys), with: hasNewInvitation ? nil : stored.voucher) {
             keys = stored.keys
         }
+        if !returning.isEmpty { callsAt = .zero }
     }
 
     package var roster: Roster? { signed?.roster }
@@ -113,23 +131,35 @@ package struct AccessKeeper: Sendable {
     package var isAdmin: Bool { signed?.roster.admin == identity.nodeID }
     package var isSaving: Bool { saving != nil }
     package var awaitsKernel: Bool { shownStamp != savedStamp }
-    package var pending: [PendingMachine] { door.pending }
-    package var authority: Authority? { isManaged ? Authority(roster, verify: crypto.check) : nil }
+    /// The refused machines, the latest last. Only the admin knows of those that other members have heard.
+    package var waiting: [WaitingMachine] { room.machines }
+    /// The machine that this one's disk has belonged to.
+    package var formerSelf: NodeID? { knocker.former?.nodeID }
+    /// Whether any machine has answered the present survey.
+    package var hasWitnesses: Bool { !survey.witnesses.isEmpty }
+    package var authority: Authority? {
+        isManaged ? Authority(roster, isMember: !isOutside, verify: crypto.check) : nil
+    }
 
     /// For the node's record.
     package var shown: NodeAccess {
-        NodeAccess(
+        var shown = NodeAccess(
             stamp: shownStamp ?? anchor.map(RosterStamp.init),
-            voucher: roster?.machines[identity.nodeID] == nil ? voucher : nil)
+            voucher: roster?.machines[identity.nodeID] == nil ? knocker.voucher : nil)
+        shown.helpsRecovery = isManaged
+        return shown
     }
 
     package var nextDeadline: Instant? {
-        [fetcher.nextDeadline, spreadsAt, reviewsAt, isSaving ? nil : savesAt].lazy.compactMap(\.self).min()
+        [
+            fetcher.nextDeadline, survey.nextDeadline, room.nextReport, spreadsAt, reviewsAt, callsAt,
+            isSaving ? nil : savesAt,
+        ].lazy.compactMap(\.self).min()
     }
 
     /// Why members have lately refused this machine.
     package func refusal(at now: Instant) -> (reason: Refusal.Reason, by: Endpoint)? {
-        lastRefusal.flatMap { now - $0.at < .seconds(300) ? ($0.reason, $0.by) : nil }
+        knocker.refusal(at: now)
     }
 
     /// A member that has lately offered an unrelated roster, because access was enabled twice.
@@ -150,13 +180,16 @@ package struct AccessKeeper: Sendable {
     /// What to send to a machine that may have another roster, or none. Nil in an open cluster.
     package mutating func opener(for endpoint: Endpoint, at now: Instant) -> DoorMessage? {
         guard isManaged, budget.spend(1, for: endpoint, at: now) else { return nil }
-        return edition.map { .offer($0.stamp) } ?? signedKnock()
+        return edition.map { .offer($0.stamp) } ?? knocker.knock(for: endpoint)
     }
 
     /// - Parameter situation: nil until the node knows the cluster's settings.
     package mutating func handle(_ input: Input, _ situation: Situation?, at now: Instant) -> [Effect] {
         switch input {
         case .message(let message, let source): receive(message, from: source, situation, now)
+        case .report(let report, let member): if let situation { receive(report, by: member, situation, now) }
+        case .adminReturned: room.reportAgain(now)
+        case .survey(let seed): survey.begin(with: knocker.knocks(recoveringWith: seed), now)
         case .propose(let edition): save(edition, isProposal: true)
         case .saved(let succeeded): saved(succeeded, situation, now)
         case .inForce:
@@ -171,6 +204,12 @@ package struct AccessKeeper: Sendable {
 
     private mutating func advance(_ situation: Situation?, _ now: Instant) {
         for (request, source) in fetcher.advance(now) { send(request, to: source) }
+        for member in survey.advance(now) { send(knocker.knock(for: member), to: member) }
+        if let due = room.nextReport, due <= now {
+            let reports = room.reports(now)
+            if !isAdmin, let admin = roster?.admin { effects.append(.report(reports, to: admin)) }
+        }
+        if let due = callsAt, due <= now { callReturningMachines(situation, now) }
         if let due = savesAt, due <= now, !isSaving {
             savesAt = nil
             if let edition { save(edition, isProposal: false) }
@@ -195,13 +234,19 @@ package struct AccessKeeper: Sendable {
         case .offer(let theirs):
             guard budget.spend(1, for: source, at: now) else { return }
             guard theirs.anchor == anchor ?? theirs.anchor else { return noteRival(at: source, situation, now) }
-            if wants(theirs) { send(signedKnock(), to: source) }
+            if isOutside || refusal(at: now) != nil { survey.noteCaller(source) }
+            if wants(theirs) || survey.isRunning(now) { send(knocker.knock(for: source), to: source) }
             if let edition, theirs < edition.stamp { send(.offer(edition.stamp), to: source) }
         case .knock(let knock):
-            guard let edition, let situation, budget.spend(4, for: source, at: now) else { return }
-            if let answer = door.answer(knock, from: source, edition, situation) { send(answer, to: source) }
+            guard let edition, budget.spend(4, for: source, at: now) else { return }
+            // A rebuilt admin learns the cluster's settings from the first listed machine that it lets in.
+            guard situation != nil || edition.roster.machines[crypto.nodeID(of: knock.publicKey)] != nil else { return }
+            let (answer, refused) = door.answer(knock, from: source, edition, situation ?? .unknown, now)
+            if let answer { send(answer, to: source) }
+            if let refused { seat(refused, now) }
         case .grant(let stamp, let length, let ticket, let sealedKeys):
-            guard knock != nil, wants(stamp), budget.spend(4, for: source, at: now) else { return }
+            guard knocker.hasKnocked, wants(stamp) || survey.wants(stamp, now), budget.spend(4, for: source, at: now)
+            else { return }
             fetcher.begin(
                 .init(source: source, stamp: stamp, length: length, ticket: ticket, sealedKeys: sealedKeys), now)
         case .want(let ticket, let wanted):
@@ -215,15 +260,40 @@ package struct AccessKeeper: Sendable {
                 let theirs = SignedRoster(verifying: whole.roster, crypto), let secret = crypto.open(whole.sealedKeys)
             else { return }
             let keys = stride(from: 0, to: secret.count - 31, by: 32).map { Array(secret[$0..<$0 + 32]) }
+            if theirs.stamp.anchor == anchor { survey.add(theirs, now) }
             consider(Edition(theirs, keys: keys), from: source, situation, now)
         case .refusal(let refusal):
-            guard knock != nil, budget.spend(4, for: source, at: now), isCredible(refusal) else { return }
-            // A member that is behind knows less about the invitation than the others.
-            let former = self.refusal(at: now)?.reason
-            guard former == nil || former == refusal.reason || refusal.reason != .unknownInvitation else { return }
-            if former != refusal.reason { effects.append(.refused(refusal.reason, by: source)) }
-            lastRefusal = (refusal.reason, source, now)
+            if knocker.hasKnocked, budget.spend(4, for: source, at: now) { receive(refusal, from: source, now) }
         }
+    }
+
+    private mutating func receive(_ refusal: Refusal, from source: Endpoint, _ now: Instant) {
+        guard crypto.verify(refusal.signature, refusal.signedBytes(for: identity.nodeID), refusal.memberKey) else {
+            return
+        }
+        let member = crypto.nodeID(of: refusal.memberKey)
+        survey.noteCaller(source)
+        for knock in survey.note(member, with: refusal.stamp, own: roster, now) { send(.knock(knock), to: source) }
+        if let edition, refusal.stamp <= edition.stamp || edition.roster.machines[member] == nil { return }
+        if knocker.keep(refusal.cookie, from: source) { send(knocker.knock(for: source), to: source) }
+        if knocker.noteRefusal(refusal.reason, by: source, now) { effects.append(.refused(refusal.reason, by: source)) }
+    }
+
+    private mutating func receive(_ report: KnockReport, by member: NodeID, _ situation: Situation, _ now: Instant) {
+        guard isAdmin, let roster, let source = situation.table[member]?.record.endpoint,
+            budget.spend(4, for: source, at: now),
+            let machine = door.refused(report, by: member, roster, situation, now)
+        else { return }
+        seat(machine, now)
+    }
+
+    private mutating func seat(_ machine: WaitingMachine, _ now: Instant) {
+        // A thief must not flood the log.
+        guard room.add(machine, at: now), isAdmin, lastAnnouncement.map({ now - $0 >= Self.grace }) ?? true else {
+            return
+        }
+        lastAnnouncement = now
+        effects.append(.waiting(machine))
     }
 
     /// An offer is not signed, so this goes by the member's address, and is only shown.
@@ -234,23 +304,6 @@ package struct AccessKeeper: Sendable {
 
     private mutating func send(_ message: DoorMessage, to endpoint: Endpoint) {
         effects.append(.send(message, to: endpoint))
-    }
-
-    private mutating func signedKnock() -> DoorMessage {
-        var own =
-            knock
-            ?? Knock(publicKey: identity.publicKey, agreementKey: crypto.agreementKey, name: name, voucher: voucher)
-        if knock == nil { own.signature = identity.sign(own.signedBytes) }
-        knock = own
-        return .knock(own)
-    }
-
-    private func isCredible(_ refusal: Refusal) -> Bool {
-        guard crypto.verify(refusal.signature, refusal.signedBytes(for: identity.nodeID), refusal.memberKey) else {
-            return false
-        }
-        guard let edition else { return true }
-        return refusal.stamp > edition.stamp && edition.roster.machines[crypto.nodeID(of: refusal.memberKey)] != nil
     }
 
     // MARK: Rosters of others
@@ -268,7 +321,8 @@ package struct AccessKeeper: Sendable {
     }
 
     private mutating func consider(_ theirs: Edition, from source: Endpoint, _ situation: Situation?, _ now: Instant) {
-        guard wants(theirs.stamp), isUsable(theirs, with: voucher), saving?.isProposal != true
+        guard wants(theirs.stamp), isUsable(theirs, with: knocker.voucher), saving?.isProposal != true,
+            roster.map(theirs.roster.hasCodes) != false
         else { return }
         if let own = signed, own.stamp.hasSameAdmin(as: theirs.stamp) {
             if isAdmin, let edition, let merged = merge(edition, theirs) { return save(merged, isProposal: true) }
@@ -282,10 +336,15 @@ package struct AccessKeeper: Sendable {
     private mutating func apply(_ new: Edition, from source: Endpoint?, _ situation: Situation?, _ now: Instant) {
         let former = roster
         if let signed { markExamined(signed.stamp) }
-        (anchor, signed, keys, lastRefusal) = (new.stamp.anchor, new.signed, new.keys, nil)
-        restored = restored.union(former?.removals.map(\.nodeID) ?? []).filter { new.roster.machines[$0] != nil }
+        (anchor, signed, keys) = (new.stamp.anchor, new.signed, new.keys)
+        knocker.forgetRefusal()
+        restored = restored.union(former.map(new.roster.undoneRemovals) ?? []).filter { new.roster.machines[$0] != nil }
         fetcher.cancel(upTo: new.stamp)
-        if let situation { door.follow(new.roster, situation.table) }
+        for machine in door.follow(new.roster, situation?.table ?? RecordTable(), now) { room.add(machine, at: now) }
+        // Gossip knows no path to these.
+        for endpoint in room.release(listedIn: new.roster) + survey.callers { send(.offer(new.stamp), to: endpoint) }
+        survey = RosterSurvey()
+        callsAt = returning.isEmpty ? nil : now
         effects += [.applied(former: former, source: source), .spread(toAll: false)]
         spreadsAt = now + .milliseconds(500)
         noteChange(now)
@@ -296,7 +355,7 @@ package struct AccessKeeper: Sendable {
     private mutating func save(_ edition: Edition, isProposal: Bool) {
         guard !isSaving else { return }
         saving = (edition, isProposal)
-        var state = AccessState(anchor: edition.stamp.anchor, voucher: voucher)
+        var state = AccessState(anchor: edition.stamp.anchor, voucher: knocker.voucher)
         (state.keys, state.signedRoster) = (edition.keys, edition.signed.bytes)
         effects.append(.save(state))
     }
@@ -319,27 +378,38 @@ package struct AccessKeeper: Sendable {
         switch change {
         case .enable(let seed):
             guard !isManaged else { throw .alreadyManaged }
-            draft = RosterDraft(Roster(appointment(1, seed)), keys: nil, table: table, pending: [])
-        case .recover(let seed, _):
-            guard var roster else { throw .notManaged }
-            guard crypto.publicKey(ofSeed: seed) == roster.appointment.recoveryKey else { throw .wrongRecoveryCode }
-            roster.appointment = appointment(roster.appointment.generation + 1, seed)
-            draft = RosterDraft(roster, keys: nil, table: table, pending: pending)
+            let appointment = Roster.Appointment(of: identity, generation: 1, seed: seed, crypto)
+            draft = RosterDraft(Roster(appointment), keys: nil, table: table, waiting: [])
+        case .recover(let seed, _, let options):
+            let plan = try recoveryPlan(seed, usesLocalCopy: options.usesLocalCopy)
+            let roster = plan.roster(appointing: identity, newSeed: options.newSeed)
+            draft = RosterDraft(roster, keys: nil, table: table, waiting: waiting)
         default:
             guard let roster else { throw .notManaged }
             guard isAdmin else { throw .notAdmin }
-            draft = RosterDraft(roster, keys: edition?.keys, table: table, pending: pending)
+            draft = RosterDraft(roster, keys: edition?.keys, table: table, waiting: waiting)
         }
         try draft.apply(change)
+        draft.name(identity.nodeID, knocker.name)
         return draft.roster == roster && draft.keys == keys ? nil : try draft.sign(as: identity, crypto)
     }
 
-    private func appointment(_ generation: UInt32, _ seed: [UInt8]) -> Roster.Appointment {
-        var appointment = Roster.Appointment(
-            recoveryKey: crypto.publicKey(ofSeed: seed), generation: generation, admin: identity.nodeID,
-            adminKey: identity.publicKey)
-        appointment.signature = crypto.sign(appointment.signedBytes, withSeed: seed)
-        return appointment
+    package func recoveryPlan(_ seed: [UInt8], usesLocalCopy: Bool) throws(AccessError) -> RecoveryPlan {
+        try RecoveryPlan(seed: seed, own: signed, survey, usesLocalCopy: usesLocalCopy, crypto)
+    }
+
+    /// On the admin: the removals that were taken back.
+    private var returning: [Roster.Removal] {
+        guard isAdmin, let roster else { return [] }
+        return roster.removals.filter { roster.machines[$0.nodeID] != nil }
+    }
+
+    /// An admin behind NAT cannot be called by a machine that it has removed, and that may have been its only relay.
+    private mutating func callReturningMachines(_ situation: Situation?, _ now: Instant) {
+        let missing = returning.filter { situation?.table[$0.nodeID] == nil }
+        callsAt = missing.isEmpty ? nil : now + Self.grace
+        guard let stamp = edition?.stamp else { return }
+        for endpoint in missing.flatMap(\.endpoints) { send(.offer(stamp), to: endpoint) }
     }
 
     /// An admin that is cut off closes no expired invitation: machines may have used it in time on the other side.
@@ -352,7 +422,7 @@ package struct AccessKeeper: Sendable {
         } else if connected == nil || expiredBy != nil {
             connected = (situation.time, now)
         }
-        var draft = RosterDraft(edition.roster, keys: keys, table: situation.table, pending: [])
+        var draft = RosterDraft(edition.roster, keys: keys, table: situation.table, waiting: [])
         draft.review(expiredBy: expiredBy)
         if draft.roster != edition.roster, let next = try? draft.sign(as: identity, crypto) {
             save(next, isProposal: true)
@@ -360,12 +430,20 @@ package struct AccessKeeper: Sendable {
         if edition.roster.invitations.contains(where: { $0.state == .open && $0.expires != nil }) {
             reviewsAt = now + Self.grace
         }
+        for (node, machine) in draft.roster.machines.sorted(by: { $0.key < $1.key }) where machine.isMoving {
+            // A machine without a claim takes its listed subnet by itself.
+            guard let subnet = machine.subnet, let record = situation.table[node]?.record, record.claim != nil,
+                record.pin != subnet
+            else { continue }
+            effects.append(.move(node, to: subnet))
+            reviewsAt = now + Self.grace
+        }
     }
 
     /// Nil if the higher version holds all that counts of the lower one.
     private func merge(_ one: Edition, _ other: Edition) -> Edition? {
         let (lower, higher) = one.stamp < other.stamp ? (one, other) : (other, one)
-        var draft = RosterDraft(higher.roster, keys: higher.keys, table: RecordTable(), pending: [])
+        var draft = RosterDraft(higher.roster, keys: higher.keys, table: RecordTable(), waiting: [])
         draft.merge(lower.roster)
         return draft.roster == higher.roster ? nil : try? draft.sign(as: identity, crypto)
     }

@@ -1,14 +1,5 @@
-package import Addressing
-package import LeaseLedger
-
-/// A machine whose invitation was genuine, but no longer lets it in. The admin can approve it.
-package struct PendingMachine: Hashable, Sendable {
-    package let nodeID: NodeID
-    /// As the machine gives it.
-    package let name: String
-    package let invitation: Roster.Invitation.ID
-    package let endpoint: Endpoint
-}
+internal import Addressing
+internal import LeaseLedger
 
 /// Answers knocks: members and invited machines get the keys and the roster, others a reason. Every member has a door,
 /// so a join needs no admin.
@@ -17,78 +8,110 @@ struct Door: Sendable {
     private let crypto: any AccessCryptography
     /// The newcomers that this door has let in. They count as uses before their records arrive.
     private var admitted: [Roster.Invitation.ID: Set<NodeID>] = [:]
-    /// The latest last.
-    private(set) var pending: [PendingMachine] = []
-
-    private static let mostPending = 64
 
     init(identity: LeaseLedger.Identity, crypto: any AccessCryptography) {
         (self.identity, self.crypto) = (identity, crypto)
     }
 
-    /// - Returns: nil for a forged knock.
+    /// - Returns: no message for a forged knock, and the machine if it is refused.
     mutating func answer(
-        _ knock: Knock, from source: Endpoint, _ edition: Edition, _ situation: AccessKeeper.Situation
-    ) -> DoorMessage? {
-        guard crypto.verify(knock.signature, knock.signedBytes, knock.publicKey) else { return nil }
-        let node = crypto.nodeID(of: knock.publicKey)
-        if let reason = refuse(node, knock, from: source, edition.roster, situation) {
-            var refusal = Refusal(reason: reason, stamp: edition.stamp, memberKey: identity.publicKey)
-            refusal.signature = identity.sign(refusal.signedBytes(for: node))
-            return .refusal(refusal)
+        _ knock: Knock, from source: Endpoint, _ edition: Edition, _ situation: AccessKeeper.Situation, _ now: Instant
+    ) -> (message: DoorMessage?, refused: WaitingMachine?) {
+        guard crypto.verify(knock.signature, knock.signedBytes, knock.publicKey) else { return (nil, nil) }
+        let (node, roster) = (crypto.nodeID(of: knock.publicKey), edition.roster)
+        if let signature = knock.recoverySignature, crypto.verify(signature, knock.rescueBytes, roster.recoveryKey) {
+            return (grant(keys: [], to: knock, at: source, edition), nil)
         }
-        return crypto.seal(edition.keys.flatMap(\.self), to: knock.agreementKey).map {
+        guard var refused = refused(knock, from: source, roster, situation, now) else {
+            if roster.machines[node] == nil, situation.table[node] == nil, let id = knock.voucher?.invitation {
+                admitted[id, default: []].insert(node)
+            }
+            return (grant(keys: edition.keys, to: knock, at: source, edition), nil)
+        }
+        var refusal = Refusal(reason: refused.reason, stamp: edition.stamp, memberKey: identity.publicKey)
+        refusal.signature = identity.sign(refusal.signedBytes(for: node))
+        refusal.cookie = crypto.shortDigest(AccessPurpose.cookie.message(crypto.entropy + source.address.networkBytes))
+        refused.isAddressProven = knock.cookie == refusal.cookie
+        return (.refusal(refusal), refused)
+    }
+
+    /// The machine of a knock that another member has refused. Nil if the knock is forged, or if it would pass here.
+    func refused(
+        _ report: KnockReport, by member: NodeID, _ roster: Roster, _ situation: AccessKeeper.Situation, _ now: Instant
+    ) -> WaitingMachine? {
+        let (knock, heardAt) = (report.knock, now + .seconds(-Int64(report.ageSeconds)))
+        guard crypto.verify(knock.signature, knock.signedBytes, knock.publicKey),
+            var machine = refused(knock, from: report.source, roster, situation, heardAt)
+        else { return nil }
+        (machine.witness, machine.isAddressProven) = (member, report.isAddressProven)
+        return machine
+    }
+
+    private func grant(keys: [[UInt8]], to knock: Knock, at source: Endpoint, _ edition: Edition) -> DoorMessage? {
+        crypto.seal(keys.flatMap(\.self), to: knock.agreementKey).map {
             .grant(edition.stamp, length: edition.signed.bytes.count, ticket: ticket(source, edition), sealedKeys: $0)
         }
     }
 
-    /// Notes the machine as admitted or pending.
-    /// - Returns: nil if it may come in.
-    private mutating func refuse(
-        _ node: NodeID, _ knock: Knock, from source: Endpoint, _ roster: Roster, _ situation: AccessKeeper.Situation
-    ) -> Refusal.Reason? {
-        if roster.machines[node] != nil { return nil }
-        if roster.hasRemoved(node) { return .removed }
-        guard let voucher = knock.voucher else { return .notInvited }
-        guard let invitation = roster.invitation(voucher.invitation) else { return .unknownInvitation }
-        guard voucher.isValid(for: node, invitation, verify: crypto.check) else { return .notInvited }
-        guard let reason = obstacle(to: node, invitation, roster, situation) else {
-            if situation.table[node] == nil { admitted[invitation.id, default: []].insert(node) }
-            return nil
+    /// Nil if the machine may come in.
+    private func refused(
+        _ knock: Knock, from source: Endpoint, _ roster: Roster, _ situation: AccessKeeper.Situation, _ heardAt: Instant
+    ) -> WaitingMachine? {
+        let node = crypto.nodeID(of: knock.publicKey)
+        guard roster.machines[node] == nil else { return nil }
+        var machine = WaitingMachine(
+            nodeID: node, name: knock.name, reason: .notInvited, endpoint: source, witness: identity.nodeID,
+            heardAt: heardAt, knock: knock)
+        let invitation = roster.invitation(knock.voucher?.invitation)
+        if roster.hasRemoved(node) {
+            machine.reason = .removed
+        } else if let invitation, knock.voucher?.isValid(for: node, invitation, verify: crypto.check) == true {
+            guard let reason = obstacle(to: node, invitation, roster, situation) else { return nil }
+            (machine.reason, machine.invitation) = (reason, invitation.id)
+        } else if knock.voucher != nil, invitation == nil {
+            machine.reason = .unknownInvitation
         }
-        note(PendingMachine(nodeID: node, name: knock.name, invitation: invitation.id, endpoint: source))
-        return reason
+        if let former = knock.former, !crypto.verify(former.signature, knock.claim(of: former.nodeID), knock.publicKey)
+        {
+            machine.knock?.former = nil
+        }
+        return machine
     }
 
     private func obstacle(
         to node: NodeID, _ invitation: Roster.Invitation, _ roster: Roster, _ situation: AccessKeeper.Situation
     ) -> Refusal.Reason? {
-        switch invitation.state {
-        case .spent: return .spent
-        case .expired: return .expired
-        case .cancelled: return .cancelled
-        case .overused: return .overused
-        case .open:
-            // Expiry and uses apply to newcomers only.
-            if situation.table[node] != nil { return nil }
-            if invitation.hasExpired(at: situation.time) { return .expired }
-            let users = roster.users(of: invitation.id, in: situation.table).union(admitted[invitation.id] ?? [])
-            return users.union([node]).count > invitation.uses ? .spent : nil
+        if let reason = Self.reason(for: invitation.state) { return reason }
+        // Expiry and uses apply to newcomers only.
+        if situation.table[node] != nil { return nil }
+        if invitation.hasExpired(at: situation.time) { return .expired }
+        let users = roster.users(of: invitation.id, in: situation.table).union(admitted[invitation.id] ?? [])
+        return users.union([node]).count > invitation.uses ? .spent : nil
+    }
+
+    private static func reason(for state: Roster.Invitation.State) -> Refusal.Reason? {
+        switch state {
+        case .open: nil
+        case .spent: .spent
+        case .expired: .expired
+        case .cancelled: .cancelled
+        case .overused: .overused
         }
     }
 
-    private mutating func note(_ machine: PendingMachine) {
-        pending = pending.filter { $0.nodeID != machine.nodeID }.suffix(Self.mostPending - 1) + [machine]
-    }
-
-    /// A new roster applies. Newcomers whose invitation it closes are pending from now on.
-    mutating func follow(_ roster: Roster, _ table: RecordTable) {
+    /// A new roster applies.
+    /// - Returns: the newcomers whose invitation it closes.
+    mutating func follow(_ roster: Roster, _ table: RecordTable, _ now: Instant) -> [WaitingMachine] {
         admitted = admitted.filter { roster.invitation($0.key)?.state == .open }
-        for record in table.all.map(\.record) where roster.machines[record.nodeID] == nil {
-            guard let id = record.access?.voucher?.invitation, roster.invitation(id)?.state != .open else { continue }
-            note(PendingMachine(nodeID: record.nodeID, name: record.name, invitation: id, endpoint: record.endpoint))
+        return table.all.map(\.record).compactMap { record in
+            guard roster.machines[record.nodeID] == nil, !roster.hasRemoved(record.nodeID),
+                let id = record.access?.voucher?.invitation,
+                let reason = roster.invitation(id).map({ Self.reason(for: $0.state) }) ?? .unknownInvitation
+            else { return nil }
+            return WaitingMachine(
+                nodeID: record.nodeID, name: record.name, reason: reason, invitation: id, endpoint: record.endpoint,
+                witness: identity.nodeID, heardAt: now)
         }
-        pending.removeAll { roster.machines[$0.nodeID] != nil || roster.hasRemoved($0.nodeID) }
     }
 
     func pages(_ wanted: UInt64, ticket given: UInt64, for source: Endpoint, _ edition: Edition) -> [DoorMessage] {

@@ -6,11 +6,15 @@ package enum AccessChange: Sendable {
     /// Lists the members of an open cluster, and makes this machine their admin.
     case enable(recoverySeed: [UInt8])
     /// Makes this machine the admin of a new generation.
-    case recover(recoverySeed: [UInt8], removing: NodeID?)
-    case invite(Roster.Invitation)
+    case recover(recoverySeed: [UInt8], removing: NodeID?, options: RecoveryOptions = RecoveryOptions())
+    case showRecoveryLine
+    case invite(Roster.Invitation, at: ClusterTime = .zero)
     case cancel(Roster.Invitation.ID)
-    case approve(NodeID)
+    /// Lists a machine. The one that it replaces is removed, and passes on its subnet, groups and rules.
+    case approve(NodeID, replacing: NodeID? = nil, undoingRemoval: Bool = false)
     case remove(NodeID)
+    /// Forgets where a removed machine was.
+    case forgetAddresses(NodeID)
     case groups(NodeID, [String])
     /// Gives a machine the groups and rules of the one that it replaces.
     case replace(NodeID, with: NodeID)
@@ -40,14 +44,17 @@ struct RosterDraft {
     /// Nil if a machine that may hold the keys has lost its membership, so that the cluster needs a new key.
     private(set) var keys: [[UInt8]]?
     private let table: RecordTable
-    private let pending: [PendingMachine]
+    private let waiting: [WaitingMachine]
     private let formerLength: Int
 
     private static let mostRemovals = 256
     private static let mostClosedInvitations = 32
+    private static let mostExpiredInvitations = 128
+    /// The latest removals keep what an approval restores, as far as their rules have at most this many services.
+    private static let mostRestorable = (removals: 32, services: 256)
 
-    init(_ roster: Roster, keys: [[UInt8]]?, table: RecordTable, pending: [PendingMachine]) {
-        (self.roster, self.keys, self.table, self.pending) = (roster, keys, table, pending)
+    init(_ roster: Roster, keys: [[UInt8]]?, table: RecordTable, waiting: [WaitingMachine]) {
+        (self.roster, self.keys, self.table, self.waiting) = (roster, keys, table, waiting)
         formerLength = SignedRecord.signatureLength + roster.encoded.count
     }
 
@@ -58,17 +65,23 @@ struct RosterDraft {
             roster.removals = table.banned.sorted { $0.key < $1.key }.map { Roster.Removal($0.key, name: $0.value) }
             for node in table.all.map(\.nodeID) + [roster.admin] { list(node) }
             listSubnets()
-        case .recover(_, let removed): try recover(removing: removed)
-        case .invite(let invitation): roster.invitations.append(invitation)
+            roster.isRecoveryLineShown = true
+        case .recover(_, let removed, let options): try recover(removing: removed, replacing: options.replacing)
+        case .showRecoveryLine: roster.isRecoveryLineShown = true
+        case .invite(let invitation, let time): invite(invitation, at: time)
         case .cancel(let id):
             guard let invitation = roster.invitation(id) else { throw .noSuchInvitation }
             // A machine that has just joined stays, as it would a second later.
             _ = listUsers(of: invitation)
             close(id, as: .cancelled)
-        case .approve(let node):
-            guard !roster.hasRemoved(node) else { throw .wasRemoved(node) }
-            list(node)
+        case .approve(let node, let former, let undoingRemoval):
+            guard undoingRemoval || !roster.hasRemoved(node) else { throw .wasRemoved(node) }
+            try approve(node, replacing: former)
         case .remove(let node): try remove(node)
+        case .forgetAddresses(let node):
+            if let place = roster.removals.lastIndex(where: { $0.nodeID == node }) {
+                roster.removals[place].endpoints = []
+            }
         case .groups(let node, let groups):
             try listMember(node)
             roster.machines[node]?.groups = groups
@@ -79,13 +92,14 @@ struct RosterDraft {
         }
     }
 
-    private mutating func recover(removing removed: NodeID?) throws(AccessError) {
+    private mutating func recover(removing removed: NodeID?, replacing former: NodeID?) throws(AccessError) {
         (roster.version, roster.earlierRemovals) = (0, 0)
         roster.dropUnknownFields()
         if let removed { try remove(removed) }
-        list(roster.admin)
+        try approve(roster.admin, replacing: former)
         let listed = roster.machines
-        review(expiredBy: nil)
+        // The table may be that of an old backup, so names and subnets wait for the next review.
+        reviewInvitations(expiredBy: nil)
         for invitation in roster.invitations { close(invitation.id, as: .cancelled) }
         // A thief must not prevent the recovery by filling the roster. Newcomers then wait for approval.
         if SignedRecord.signatureLength + roster.encoded.count > Roster.longest { roster.machines = listed }
@@ -96,9 +110,11 @@ struct RosterDraft {
     /// What is known of a machine that is listed, has a record, or has knocked.
     private func machine(_ node: NodeID) -> Roster.Machine? {
         if let listed = roster.machines[node] { return listed }
-        let (record, knocked) = (table[node]?.record, pending.first { $0.nodeID == node })
+        let (record, knocked) = (table[node]?.record, waiting.last { $0.nodeID == node })
         guard let name = record?.name ?? knocked?.name else { return nil }
-        let id = record?.access?.voucher?.invitation ?? knocked?.invitation
+        // The table holds this machine's own record, even if its voucher is that of a former identity.
+        let isMember = record.map { table.authority?.admits($0) != false } == true
+        let id = isMember ? record?.access?.voucher?.invitation : knocked?.invitation
         return Roster.Machine(name: name, groups: roster.invitation(id)?.groups ?? [], invitation: id)
     }
 
@@ -110,36 +126,142 @@ struct RosterDraft {
         list(node)
     }
 
+    /// Gives a machine whose record is unknown here a name.
+    mutating func name(_ node: NodeID, _ name: String) {
+        if roster.machines[node]?.name.isEmpty == true { roster.machines[node]?.name = name }
+    }
+
+    private mutating func approve(_ node: NodeID, replacing former: NodeID?) throws(AccessError) {
+        if roster.hasRemoved(node), let removal = roster.removal(of: node) {
+            roster.machines[node] = removal.machine
+            roster.machines[node]?.subnet = nil
+            try inherit(removal, by: node)
+        }
+        list(node)
+        guard let former, former != node else { return }
+        guard machine(former) != nil || roster.hasRemoved(former) else { throw .notMember(former) }
+        try remove(former)
+        if let removal = roster.removal(of: former) { try inherit(removal, by: node) }
+    }
+
+    /// Gives a listed machine the groups, rules and subnet that a removed one had.
+    private mutating func inherit(_ removal: Roster.Removal, by heir: NodeID) throws(AccessError) {
+        try pass(removal.machine.groups, removal.rules, from: removal.nodeID, to: heir)
+        guard let subnet = removal.machine.subnet, !roster.machines.values.contains(where: { $0.subnet == subnet })
+        else { return }
+        if let owner = table.owner(of: subnet)?.nodeID, owner != heir, !roster.hasRemoved(owner) { return }
+        roster.machines[heir]?.subnet = subnet
+        roster.machines[heir]?.isMoving = true
+    }
+
     private mutating func replace(_ old: NodeID, with new: NodeID) throws(AccessError) {
         try listMember(new)
-        if let groups = machine(old)?.groups, !groups.isEmpty { roster.machines[new]?.groups = groups }
+        try pass(machine(old)?.groups ?? [], takeRules(of: old), from: old, to: new)
+    }
+
+    private mutating func pass(_ groups: [String], _ rules: [AllowRule], from old: NodeID, to new: NodeID)
+        throws(AccessError)
+    {
+        if !groups.isEmpty { roster.machines[new]?.groups = groups }
         func moved(_ party: AllowRule.Party) -> AllowRule.Party { party == .machine(old) ? .machine(new) : party }
-        let rules = roster.rules.filter { [$0.from, $0.to].contains(.machine(old)) }
-        roster.rules.removeAll(where: rules.contains)
-        for rule in rules { try allow(AllowRule(from: moved(rule.from), to: moved(rule.to), services: rule.services)) }
+        for rule in rules.map({ AllowRule(from: moved($0.from), to: moved($0.to), services: $0.services) }) {
+            // A rule between two removed machines returns with the second one.
+            let other = roster.removals.lastIndex { rule.names($0.nodeID) && roster.machines[$0.nodeID] == nil }
+            if let other {
+                if !roster.removals[other].rules.contains(rule) { roster.removals[other].rules.append(rule) }
+            } else {
+                try allow(rule)
+            }
+        }
+    }
+
+    private mutating func takeRules(of node: NodeID) -> [AllowRule] {
+        defer { roster.rules.removeAll { $0.names(node) } }
+        return roster.rules.filter { $0.names(node) }
     }
 
     private mutating func remove(_ node: NodeID) throws(AccessError) {
         guard node != roster.admin else { throw .removesItself }
-        guard roster.machines[node] != nil || !roster.hasRemoved(node) else { return }
-        let known = machine(node)
-        // An unknown machine may hold any of them.
-        if known == nil { for invitation in roster.invitations { close(invitation.id, as: .cancelled) } }
-        add(Roster.Removal(node, name: known?.name ?? "", invitation: known?.invitation))
+        guard !roster.hasRemoved(node) else { return }
+        var removal = Roster.Removal(node, name: "")
+        if let known = machine(node) {
+            removal.machine = known
+            removal.machine.isMoving = false
+        } else {
+            // An unknown machine may hold any of them.
+            for invitation in roster.invitations { close(invitation.id, as: .cancelled) }
+        }
+        if let record = table[node]?.record {
+            if RosterNames(roster).isFree(record.name, for: node) { removal.machine.rename(to: record.name) }
+            removal.machine.subnet = removal.machine.subnet ?? table.standingClaim(of: node)?.claim.subnet
+            let published = record.endpoints.prefix(NodeRecord.mostEndpoints)
+            let others = record.publicIPs.filter { address in !published.contains { $0.address == address } }
+            removal.endpoints = published + others.prefix(2).map { Endpoint(address: $0, port: record.endpoint.port) }
+        }
+        add(removal)
     }
 
     private mutating func add(_ removal: Roster.Removal) {
+        var removal = removal
+        removal.rules += takeRules(of: removal.nodeID).filter { !removal.rules.contains($0) }
         roster.removals.append(removal)
         roster.machines[removal.nodeID] = nil
-        roster.rules.removeAll { [$0.from, $0.to].contains(.machine(removal.nodeID)) }
         if let id = removal.invitation { close(id, as: .cancelled) }
         keys = nil
     }
 
+    /// Lists the newcomers, their names and their subnets.
+    mutating func review(expiredBy time: ClusterTime?) {
+        reviewInvitations(expiredBy: time)
+        listNames()
+        listSubnets()
+    }
+
+    private mutating func listNames() {
+        var names = RosterNames(roster)
+        for (node, machine) in roster.machines.sorted(by: { $0.key < $1.key }) {
+            guard let name = table[node]?.record.name, name != machine.name,
+                machine.name.isEmpty || names.isFree(name, for: node)
+            else { continue }
+            roster.machines[node]?.rename(to: name)
+            names = RosterNames(roster)
+        }
+    }
+
+    private mutating func listSubnets() {
+        for (node, machine) in roster.machines {
+            let subnet = subnet(of: node, machine)
+            roster.machines[node]?.subnet = subnet
+            if subnet == nil || subnet == table.standingClaim(of: node)?.claim.subnet {
+                roster.machines[node]?.isMoving = false
+            }
+        }
+    }
+
+    /// A machine keeps its subnet while it is absent, however long, and while it has yet to claim it.
+    private func subnet(of node: NodeID, _ machine: Roster.Machine) -> IPv4Block? {
+        guard let record = table[node]?.record else { return table.isForgotten(node) ? nil : machine.subnet }
+        if record.role.wantsNone { return nil }
+        if machine.isMoving || record.claim == nil { return machine.subnet }
+        guard let claimed = table.standingClaim(of: node)?.claim.subnet else { return nil }
+        let isOwner = table.owner(of: claimed)?.nodeID == node && table.reservation(of: claimed) == nil
+        return claimed == machine.subnet || isOwner ? claimed : nil
+    }
+
     // MARK: Invitations
 
-    /// Lists newcomers and subnets, and closes the invitations that are used up, or that expired by the given time.
-    mutating func review(expiredBy time: ClusterTime?) {
+    /// An admin that is cut off leaves expired invitations open, but not so many that a periodic job fills the roster.
+    private mutating func invite(_ invitation: Roster.Invitation, at time: ClusterTime) {
+        let expired = roster.invitations.filter { $0.state == .open && $0.hasExpired(at: time) }
+        for old in expired.dropLast(Self.mostExpiredInvitations) {
+            _ = listUsers(of: old)
+            close(old.id, as: .expired)
+        }
+        roster.invitations.append(invitation)
+    }
+
+    /// Lists newcomers, and closes the invitations that are used up, or that expired by the given time.
+    private mutating func reviewInvitations(expiredBy time: ClusterTime?) {
         for invitation in roster.invitations where invitation.state == .open {
             guard let users = listUsers(of: invitation) else {
                 close(invitation.id, as: .overused)
@@ -148,7 +270,6 @@ struct RosterDraft {
             if users == invitation.uses { close(invitation.id, as: .spent) }
             if let time, invitation.hasExpired(at: time) { close(invitation.id, as: .expired) }
         }
-        listSubnets()
     }
 
     /// - Returns: their number. Nil if there are too many: then nothing tells the invited machines from the others.
@@ -157,18 +278,6 @@ struct RosterDraft {
         guard users.count <= invitation.uses else { return nil }
         for node in users where invitation.state == .open && !roster.hasRemoved(node) { list(node) }
         return users.count
-    }
-
-    private mutating func listSubnets() {
-        for (node, machine) in roster.machines {
-            guard let record = table[node]?.record else {
-                if machine.subnet.flatMap(table.owner) != nil { roster.machines[node]?.subnet = nil }
-                continue
-            }
-            if machine.name.isEmpty { roster.machines[node]?.name = record.name }
-            let subnet = record.claim?.subnet
-            roster.machines[node]?.subnet = subnet.flatMap(table.owner)?.nodeID == node ? subnet : nil
-        }
     }
 
     private mutating func close(_ id: Roster.Invitation.ID, as state: Roster.Invitation.State) {
@@ -258,5 +367,18 @@ struct RosterDraft {
         roster.earlierRemovals += UInt32(surplus)
         let old = Set(roster.invitations.filter { $0.state != .open }.dropLast(Self.mostClosedInvitations))
         roster.invitations.removeAll(where: old.contains)
+        var services = 0
+        for (age, place) in roster.removals.indices.reversed().enumerated() {
+            let own = roster.removals[place].rules.reduce(0) { $0 + max(1, $1.services.count) }
+            if services + own > Self.mostRestorable.services {
+                roster.removals[place].rules = []
+            } else {
+                services += own
+            }
+            guard age >= Self.mostRestorable.removals else { continue }
+            roster.removals[place].rules = []
+            roster.removals[place].machine.groups = []
+            roster.removals[place].machine.subnet = nil
+        }
     }
 }

@@ -44,7 +44,8 @@ package struct SignedRoster: Hashable, Sendable {
         guard let roster = try? Roster(encoded: body), case let appointment = roster.appointment else { return nil }
         let message = AccessPurpose.roster.message { $0.raw(body) }
         guard crypto.verify(appointment.signature, appointment.signedBytes, appointment.recoveryKey),
-            crypto.verify(Array(bytes.prefix(SignedRecord.signatureLength)), message, appointment.adminKey)
+            crypto.verify(Array(bytes.prefix(SignedRecord.signatureLength)), message, appointment.adminKey),
+            roster.laterCodes?.confirm(appointment, verify: crypto.check) != false
         else { return nil }
         (self.roster, self.bytes, stamp) = (roster, bytes, Self.stamp(of: roster, message, crypto))
     }

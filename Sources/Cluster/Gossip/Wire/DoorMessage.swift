@@ -1,3 +1,4 @@
+internal import Addressing
 package import LeaseLedger
 
 /// The messages that travel under the door key: code 1, then the values. Removed machines know that key too, so no
@@ -20,12 +21,26 @@ package enum DoorMessage: Hashable, Sendable {
 }
 
 /// A machine's public keys and its voucher. A replay gains nothing: the answer is encrypted to the signed agreement key.
+///
+/// Fields follow the signature, which earlier releases skip: 1 former nodeID 16, signature 64 · 2 the recovery code's
+/// signature 64 · 3 cookie 8.
 package struct Knock: Hashable, Sendable {
+    /// The machine that the sender claims to have been. The signature only shows who makes the claim.
+    struct Former: Hashable, Sendable {
+        let nodeID: NodeID
+        let signature: [UInt8]
+    }
+
     package let publicKey: [UInt8]
     package let agreementKey: [UInt8]
     package let name: String
     package let voucher: Voucher?
     package var signature: [UInt8] = []
+    var former: Former?
+    /// Asks for the roster without its keys.
+    var recoverySignature: [UInt8]?
+    /// From the receiver's last refusal.
+    var cookie: UInt64?
 
     package init(publicKey: [UInt8], agreementKey: [UInt8], name: String, voucher: Voucher?) {
         (self.publicKey, self.agreementKey, self.name, self.voucher) = (publicKey, agreementKey, name, voucher)
@@ -33,10 +48,37 @@ package struct Knock: Hashable, Sendable {
 
     package var signedBytes: [UInt8] { AccessPurpose.knock.message(writeFields) }
 
-    fileprivate func writeFields(to writer: inout ByteWriter) {
+    var rescueBytes: [UInt8] { AccessPurpose.rescue.message(writeFields) }
+
+    func claim(of former: NodeID) -> [UInt8] { AccessPurpose.formerSelf.message(former.networkBytes) }
+
+    private func writeFields(to writer: inout ByteWriter) {
         writer.raw(publicKey + agreementKey)
         writer.text(name)
         writer.voucher(voucher)
+    }
+
+    fileprivate func write(to writer: inout ByteWriter) {
+        writeFields(to: &writer)
+        writer.raw(signature)
+        if let former { writer.field(1) { $0.raw(former.nodeID.networkBytes + former.signature) } }
+        if let recoverySignature { writer.field(2) { $0.raw(recoverySignature) } }
+        if let cookie { writer.field(3) { $0.integer(cookie) } }
+    }
+}
+
+/// A member tells the admin of a knock that it has refused. The admin checks the knock itself.
+package struct KnockReport: Hashable, Sendable {
+    let source: Endpoint
+    let isAddressProven: Bool
+    let ageSeconds: UInt32
+    let knock: Knock
+}
+
+extension KnockReport: WireValue {
+    func write(to writer: inout ByteWriter) {
+        for value in [source, isAddressProven, ageSeconds] as [any WireValue] { value.write(to: &writer) }
+        knock.write(to: &writer)
     }
 }
 
@@ -66,6 +108,8 @@ package struct Refusal: Hashable, Sendable {
     let stamp: RosterStamp
     let memberKey: [UInt8]
     var signature: [UInt8] = []
+    /// A knock that repeats it proves its source address. Earlier releases send none.
+    var cookie: UInt64?
 
     func signedBytes(for node: NodeID) -> [UInt8] {
         AccessPurpose.refusal.message {
@@ -112,8 +156,7 @@ extension DoorMessage: WireValue {
             writer.stamp(stamp)
         case .knock(let knock):
             writer.integer(UInt8(2))
-            knock.writeFields(to: &writer)
-            writer.raw(knock.signature)
+            knock.write(to: &writer)
         case .grant(let stamp, let length, let ticket, let sealedKeys):
             writer.integer(UInt8(3))
             writer.stamp(stamp)
@@ -133,6 +176,7 @@ extension DoorMessage: WireValue {
             writer.integer(refusal.reason.rawValue)
             writer.stamp(refusal.stamp)
             writer.raw(refusal.memberKey + refusal.signature)
+            if let cookie = refusal.cookie { writer.integer(cookie) }
         }
     }
 }
@@ -141,12 +185,7 @@ extension ByteReader {
     mutating func doorMessage() throws(DecodingFailure) -> DoorMessage {
         switch try integer(UInt8.self) {
         case 1: return .offer(try stamp())
-        case 2:
-            var knock = Knock(
-                publicKey: try key(), agreementKey: try key(), name: try text(longest: NodeRecord.longestName),
-                voucher: try voucher())
-            knock.signature = try signature()
-            return .knock(knock)
+        case 2: return .knock(try knock())
         case 3:
             let (stamp, length) = (try stamp(), Int(clamping: try integer(UInt32.self)))
             guard (1...Roster.longest).contains(length) else { throw .lengthOutOfRange }
@@ -157,9 +196,33 @@ extension ByteReader {
             return .refusal(
                 Refusal(
                     reason: Refusal.Reason(rawValue: try integer()), stamp: try stamp(), memberKey: try key(),
-                    signature: try signature()))
+                    signature: try signature(), cookie: remaining >= 8 ? try integer(UInt64.self) : nil))
         default: throw .valueOutOfRange
         }
+    }
+
+    private mutating func knock() throws(DecodingFailure) -> Knock {
+        var knock = Knock(
+            publicKey: try key(), agreementKey: try key(), name: try text(longest: NodeRecord.longestName),
+            voucher: try voucher())
+        knock.signature = try signature()
+        while remaining > 0 {
+            let (tag, bytes) = try field()
+            var value = ByteReader(bytes)
+            switch tag {
+            case 1: knock.former = Knock.Former(nodeID: try value.nodeID(), signature: try value.signature())
+            case 2: knock.recoverySignature = try value.signature()
+            case 3: knock.cookie = try value.integer(UInt64.self)
+            default: break
+            }
+        }
+        return knock
+    }
+
+    mutating func knockReport() throws(DecodingFailure) -> KnockReport {
+        KnockReport(
+            source: try endpoint(), isAddressProven: try integer(UInt8.self) == 1, ageSeconds: try integer(),
+            knock: try knock())
     }
 
     mutating func signedCommand() throws(DecodingFailure) -> SignedCommand {

@@ -105,6 +105,8 @@ package enum GossipMessage: Hashable, Sendable {
     case door(DoorMessage)
     /// Replaces the request `command` in a managed cluster.
     case signedCommand(SignedCommand)
+    /// For the admin.
+    case knockReport(KnockReport)
 }
 
 extension GossipMessage {
@@ -112,7 +114,7 @@ extension GossipMessage {
     var isForMembers: Bool {
         switch self {
         case .indirectPing, .buckets, .stale, .absenceQuestion, .absenceReport, .request, .pathChallenge, .pathResponse,
-            .pathProbe, .pathProof, .document, .signedCommand:
+            .pathProbe, .pathProof, .document, .signedCommand, .knockReport:
             true
         default: false
         }

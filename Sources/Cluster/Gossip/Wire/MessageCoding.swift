@@ -16,7 +16,7 @@ extension GossipMessage {
         case pathResponse, pathProbe, pathProof, forward, twinChallenge, twinProof
         case document = 96
         case door = 112
-        case signedCommand
+        case signedCommand, knockReport
     }
 
     static let forwardType = Kind.forward.rawValue
@@ -60,6 +60,7 @@ extension GossipMessage {
         case .document(let message): (.document, [message])
         case .door(let message): (.door, [message])
         case .signedCommand(let command): (.signedCommand, [command])
+        case .knockReport(let report): (.knockReport, [report])
         case .pathChallenge(let number, let endpoint): (.pathChallenge, [number, endpoint])
         case .pathResponse(let number, let signature): (.pathResponse, ([number] as [any WireValue]) + signature)
         case .pathProbe(let probe): (.pathProbe, [probe])
@@ -177,6 +178,7 @@ extension GossipMessage {
         case .document: return .document(try reader.documentMessage())
         case .door: return .door(try reader.doorMessage())
         case .signedCommand: return .signedCommand(try reader.signedCommand())
+        case .knockReport: return .knockReport(try reader.knockReport())
         case .pathChallenge: return .pathChallenge(number: try reader.integer(), endpoint: try reader.endpoint())
         case .pathResponse:
             let number = try reader.integer(UInt64.self)

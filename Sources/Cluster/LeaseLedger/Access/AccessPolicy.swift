@@ -1,3 +1,5 @@
+package import Addressing
+
 /// Who may open connections to whom in a managed cluster. The receiver drops what no rule allows.
 package struct AccessPolicy: Hashable, Sendable {
     package var rules: [AllowRule]
@@ -5,6 +7,8 @@ package struct AccessPolicy: Hashable, Sendable {
     package var groups: [NodeID: [String]]
     /// The names of the machines that rules name.
     package var names: [NodeID: String]
+    /// The last addresses of removed machines. --allow-from does not admit them.
+    package var removedAddresses: Set<AnyIPAddress> = []
 
     package init(rules: [AllowRule] = [], groups: [NodeID: [String]] = [:], names: [NodeID: String] = [:]) {
         (self.rules, self.groups, self.names) = (rules, groups, names)

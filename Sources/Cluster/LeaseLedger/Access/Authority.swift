@@ -1,26 +1,32 @@
-internal import Addressing
+package import Addressing
 
 /// The roster as a table of records applies it: who is a member, who may revoke, and whose claims precede.
 package struct Authority: Sendable {
     /// Nil while the machine waits for its first roster. It then takes no peer's record, and allows no traffic.
     package let roster: Roster?
+    /// False if the roster is that of a moved or restored disk, and does not admit this machine. It may be outdated, and
+    /// the members still trust the former machine's address. So the machine neither sends nor accepts any packet.
+    package let isMember: Bool
     private let verify: SignatureCheck
     private(set) var policy = AccessPolicy()
+    private var listedSubnets: [IPv4Block: NodeID] = [:]
 
-    package init(_ roster: Roster?, verify: @escaping SignatureCheck) {
-        (self.roster, self.verify) = (roster, verify)
+    package init(_ roster: Roster?, isMember: Bool = true, verify: @escaping SignatureCheck) {
+        (self.roster, self.isMember, self.verify) = (roster, isMember, verify)
         guard let roster else { return }
-        policy.rules = roster.rules
+        if isMember { policy.rules = roster.rules }
         policy.groups = roster.machines.compactMapValues { $0.groups.isEmpty ? nil : $0.groups }
-        let parties = roster.rules.flatMap { [$0.from, $0.to] }
-        let groups = Set(policy.groups.values.joined())
-        for case .machine(let node) in Set(parties) {
+        policy.removedAddresses = Set(roster.standingRemovals.flatMap(\.endpoints).map(\.address))
+        let names = RosterNames(roster)
+        for case .machine(let node) in Set(roster.rules.flatMap { [$0.from, $0.to] }) {
             // Where a name could mean something else, rules show the machine's ID.
-            guard let name = roster.machines[node]?.name, case let word = name.lowercased(),
-                word != "all", !groups.contains(word), !parties.contains(.group(word)),
-                roster.machines.values.count(where: { $0.name == name }) == 1
+            guard let name = roster.machines[node]?.name, !names.isGroup(name), name.lowercased() != "all",
+                names.listed(name) == [node]
             else { continue }
             policy.names[node] = name
+        }
+        for (node, machine) in roster.machines where isMember {
+            if let subnet = machine.subnet { listedSubnets[subnet] = min(node, listedSubnets[subnet] ?? node) }
         }
     }
 
@@ -35,6 +41,8 @@ package struct Authority: Sendable {
 
     func lists(_ claimant: Claimant) -> Bool { roster?.machines[claimant.nodeID]?.subnet == claimant.claim.subnet }
 
+    func machine(listedWith subnet: IPv4Block) -> NodeID? { listedSubnets[subnet] }
+
     /// A newcomer has the groups of its invitation.
     mutating func noteGroups(of record: NodeRecord) {
         guard let groups = roster?.groups(of: record), groups != policy.groups[record.nodeID] ?? [] else { return }
@@ -46,7 +54,24 @@ package struct Authority: Sendable {
     }
 }
 
+extension RecordTable {
+    /// The listed machine for which a subnet is kept although no record claims it: the machine's record has expired,
+    /// or it has yet to move there.
+    package func reservation(of subnet: IPv4Block) -> NodeID? {
+        guard let node = authority?.machine(listedWith: subnet), !isForgotten(node) else { return nil }
+        return self[node] == nil || authority?.roster?.machines[node]?.isMoving == true ? node : nil
+    }
+}
+
 extension LeaseLedger {
+    /// The subnet with which the roster lists this node.
+    var listedSubnet: IPv4Block? { table.authority?.roster?.machines[own.nodeID]?.subnet }
+
+    /// The other machine for which the roster keeps a subnet.
+    func reservation(of subnet: IPv4Block) -> NodeID? {
+        table.reservation(of: subnet).flatMap { $0 == own.nodeID ? nil : $0 }
+    }
+
     /// Applies a roster to what the table holds already. A new admin signs the standing revocations again.
     mutating func submit(to authority: Authority, _ effects: inout [LedgerEffect]) {
         table.setAuthority(authority)

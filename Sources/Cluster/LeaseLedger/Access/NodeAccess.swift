@@ -4,6 +4,8 @@ package struct NodeAccess: Hashable, Sendable {
     package var stamp: RosterStamp?
     /// Until the admin has listed the node.
     package var voucher: Voucher?
+    /// Whether the node's release hands the roster to a holder of the recovery code, and follows a replaced code.
+    package var helpsRecovery = false
 
     package init(stamp: RosterStamp? = nil, voucher: Voucher? = nil) { (self.stamp, self.voucher) = (stamp, voucher) }
 }
@@ -67,6 +69,7 @@ extension ByteWriter {
     mutating func access(_ access: NodeAccess) {
         optional(access.stamp) { $0.stamp($1) }
         voucher(access.voucher)
+        if access.helpsRecovery { integer(UInt8(1)) }
     }
 
     mutating func optional<Value>(_ value: Value?, _ write: (inout ByteWriter, Value) -> Void) {
@@ -97,7 +100,9 @@ extension ByteReader {
     }
 
     mutating func access() throws(DecodingFailure) -> NodeAccess {
-        NodeAccess(stamp: try isPresent() ? try stamp() : nil, voucher: try voucher())
+        var access = NodeAccess(stamp: try isPresent() ? try stamp() : nil, voucher: try voucher())
+        if remaining > 0 { access.helpsRecovery = try integer(UInt8.self) & 1 != 0 }
+        return access
     }
 
     mutating func isPresent() throws(DecodingFailure) -> Bool { try integer(UInt8.self) != 0 }

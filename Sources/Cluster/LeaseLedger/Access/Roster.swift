@@ -29,16 +29,22 @@ package struct Roster: Hashable, Sendable {
     }
 
     package struct Machine: Hashable, Sendable {
-        /// The name that it had when it was listed. It stays, so that no machine can take over another's rules.
+        /// Follows the machine's own name, unless that belongs to a group or to another machine.
         package var name: String
+        /// The first name, then the latest ones. They still lead to this machine.
+        package var formerNames: [String] = []
         package var groups: [String]
         /// The machine's claim on this subnet precedes all others.
         package var subnet: IPv4Block?
+        /// Whether the operator has given it the subnet, and it has yet to move there.
+        package var isMoving = false
         package var invitation: Invitation.ID?
 
         package init(name: String, groups: [String] = [], invitation: Invitation.ID? = nil) {
             (self.name, self.groups, self.invitation) = (name, groups, invitation)
         }
+
+        package var names: [String] { [name] + formerNames }
     }
 
     package struct Invitation: Hashable, Sendable {
@@ -71,12 +77,20 @@ package struct Roster: Hashable, Sendable {
 
     package struct Removal: Hashable, Sendable {
         package let nodeID: NodeID
-        package let name: String
-        package let invitation: Invitation.ID?
+        /// As it was listed. Older removals keep neither its groups, nor its subnet, nor its rules.
+        package var machine: Machine
+        /// Where the machine was last.
+        package var endpoints: [Endpoint] = []
+        /// The rules that named it. They return with it, or pass to its successor.
+        package var rules: [AllowRule] = []
 
         package init(_ nodeID: NodeID, name: String, invitation: Invitation.ID? = nil) {
-            (self.nodeID, self.name, self.invitation) = (nodeID, name, invitation)
+            self.nodeID = nodeID
+            machine = Machine(name: name, invitation: invitation)
         }
+
+        package var name: String { machine.name }
+        package var invitation: Invitation.ID? { machine.invitation }
     }
 
     package var appointment: Appointment
@@ -89,15 +103,22 @@ package struct Roster: Hashable, Sendable {
     package var invitations: [Invitation] = []
     package var rules: [AllowRule] = []
     /// The latest removals, the oldest first. An earlier one stays in force: its machine is neither listed nor invited.
+    /// A removal that was taken back stays here while its machine is listed, because members refuse a roster that lacks
+    /// a removal.
     package var removals: [Removal] = []
     /// How many earlier removals there were.
     package var earlierRemovals: UInt32 = 0
+    /// Nil until the recovery code is replaced.
+    package var laterCodes: LaterCodes?
+    /// Whether an admin has shown the line with which a fresh machine reaches the members.
+    package var isRecoveryLineShown = false
     /// Encoded fields of later releases.
     var unknown: [UInt8] = []
 
     package static let mostGroups = 16
     package static let longestGroup = 32
     package static let mostKeys = 8
+    package static let mostFormerNames = 4
 
     package init(_ appointment: Appointment) { self.appointment = appointment }
 
@@ -105,7 +126,19 @@ package struct Roster: Hashable, Sendable {
 
     package func invitation(_ id: Invitation.ID?) -> Invitation? { invitations.first { $0.id == id } }
 
-    package func hasRemoved(_ node: NodeID) -> Bool { removals.contains { $0.nodeID == node } }
+    /// The public key of the present recovery code.
+    package var recoveryKey: [UInt8] { laterCodes?.links.last?.key ?? appointment.recoveryKey }
+
+    package func hasRemoved(_ node: NodeID) -> Bool { machines[node] == nil && removal(of: node) != nil }
+
+    /// The latest removal of a machine, even if it was taken back.
+    package func removal(of node: NodeID) -> Removal? { removals.last { $0.nodeID == node } }
+
+    /// The latest removal of each machine that is still removed, the oldest first.
+    package var standingRemovals: [Removal] {
+        var seen = Set(machines.keys)
+        return removals.reversed().filter { seen.insert($0.nodeID).inserted }.reversed()
+    }
 
     /// Whether a machine is a member: it is listed, or an open invitation has signed its nodeID. This depends neither on
     /// the time nor on the sender, so all machines with this roster agree.
@@ -127,9 +160,25 @@ package struct Roster: Hashable, Sendable {
 
     /// The removals of another roster that this one would undo. Only an admin with a restored disk writes such a roster.
     package func missingRemovals(of other: Roster) -> [Removal] {
-        let known = Set(removals.map(\.nodeID))
-        return other.removals.dropFirst(max(0, Int(earlierRemovals) - Int(other.earlierRemovals)))
-            .filter { !known.contains($0.nodeID) }
+        // A machine that has returned can be removed again, so each removal counts.
+        var known = Dictionary(removals.map { ($0.nodeID, 1) }, uniquingKeysWith: +)
+        return other.removals.dropFirst(max(0, Int(earlierRemovals) - Int(other.earlierRemovals))).filter { removal in
+            known[removal.nodeID, default: 0] -= 1
+            return known[removal.nodeID, default: 0] < 0
+        }
+    }
+
+    /// The machines that a former roster had removed, and that this one lists because it knows nothing of that.
+    package func undoneRemovals(of former: Roster) -> [NodeID] {
+        func count(_ node: NodeID, in roster: Roster) -> Int { roster.removals.count { $0.nodeID == node } }
+        return former.standingRemovals.map(\.nodeID).filter {
+            machines[$0] != nil && count($0, in: self) < count($0, in: former)
+        }
+    }
+
+    /// Whether this roster knows every replacement of the recovery code that the other one knows.
+    package func hasCodes(of other: Roster) -> Bool {
+        (laterCodes?.links ?? []).starts(with: other.laterCodes?.links ?? [])
     }
 
     /// Lower-case ASCII letters, digits, `-` and `_`, beginning with a letter or a digit.
@@ -144,6 +193,7 @@ package struct Roster: Hashable, Sendable {
 /// revocations begin with their format's number instead.
 package enum AccessPurpose: String, CaseIterable, Sendable {
     case appointment, roster, voucher, knock, refusal, command, newKey, keyDigest, ticket, recovery
+    case formerSelf, rescue, cookie, laterCode, firstCode
 
     package func message(_ write: (inout ByteWriter) -> Void) -> [UInt8] {
         var writer = ByteWriter(reserving: 128)

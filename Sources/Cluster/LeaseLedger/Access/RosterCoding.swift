@@ -4,21 +4,24 @@ internal import Addressing
 ///
 ///     format 1 · recovery key 32 · generation 4 · admin 16 · admin's key 32 · recovery key's signature 64 ·
 ///     version 8 · earlier removals 4
-///     1 hash of a cluster key 32 · 2 machine: nodeID 16, name, groups, subnet? 5, invitation? 4 ·
+///     1 hash of a cluster key 32 · 2 machine: nodeID 16, name, groups, subnet? 5, invitation? 4,
+///     [former names, is moving 1] ·
 ///     3 invitation: key 32, groups, uses 2, expiry? 4, state 1 ·
 ///     4 rule: two parties (kind 1, name or nodeID), services (count 1, each as text) ·
-///     5 removal: nodeID 16, name, invitation? 4
+///     5 removal: nodeID 16, name, invitation? 4, [former names, groups, subnet? 5, count 1, endpoints, fields of rules] ·
+///     6 later recovery codes: see `LaterCodes` · 7 the recovery line was shown: empty
 ///
-/// A byte before each value with `?` says whether it is present. A later release can add tags, parties and services. This
+/// A byte before each value with `?` says whether it is present. Values in brackets are left out if all are empty, and
+/// earlier releases skip them. A later release can add tags, parties and services. This
 /// one keeps such fields when it signs a new version, and allows nothing by a rule that it does not understand.
 extension Roster {
     private static let format: UInt8 = 1
     /// Bytes, with the admin's signature.
     package static let longest = 64 << 10
 
-    private enum Tag: UInt8 {
+    fileprivate enum Tag: UInt8 {
         case key = 1
-        case machine, invitation, rule, removal
+        case machine, invitation, rule, removal, laterCodes, recoveryLine
     }
 
     package var encoded: [UInt8] {
@@ -39,6 +42,9 @@ extension Roster {
                 $0.words(machine.groups)
                 $0.optional(machine.subnet) { $0.block($1) }
                 $0.optional(machine.invitation) { $0.integer($1) }
+                guard !machine.formerNames.isEmpty || machine.isMoving else { return }
+                $0.words(machine.formerNames)
+                $0.integer(UInt8(machine.isMoving ? 1 : 0))
             }
         }
         for invitation in invitations {
@@ -50,20 +56,10 @@ extension Roster {
                 $0.integer(invitation.state.rawValue)
             }
         }
-        for rule in rules {
-            write(.rule) {
-                $0.party(rule.from)
-                $0.party(rule.to)
-                $0.words(rule.services.map(\.description))
-            }
-        }
-        for removal in removals {
-            write(.removal) {
-                $0.nodeID(removal.nodeID)
-                $0.text(removal.name)
-                $0.optional(removal.invitation) { $0.integer($1) }
-            }
-        }
+        for rule in rules { write(.rule) { $0.rule(rule) } }
+        for removal in removals { write(.removal) { $0.removal(removal) } }
+        if let laterCodes { write(.laterCodes) { laterCodes.write(to: &$0) } }
+        if isRecoveryLineShown { write(.recoveryLine) { _ in } }
         return writer.bytes + unknown
     }
 
@@ -101,6 +97,10 @@ extension Roster {
             var machine = Machine(name: try value.text(longest: NodeRecord.longestName), groups: try value.groups())
             if try value.isPresent() { machine.subnet = try value.block() }
             machine.invitation = try value.optionalNumber()
+            if value.remaining > 0 {
+                machine.formerNames = try value.names()
+                machine.isMoving = try value.isPresent()
+            }
             machines[node] = machine
         case .invitation:
             var invitation = Invitation(
@@ -111,11 +111,9 @@ extension Roster {
         case .rule:
             guard let rule = try? value.rule() else { return false }
             rules.append(rule)
-        case .removal:
-            removals.append(
-                Removal(
-                    try value.nodeID(), name: try value.text(longest: NodeRecord.longestName),
-                    invitation: try value.optionalNumber()))
+        case .removal: removals.append(try value.removal())
+        case .laterCodes: laterCodes = try LaterCodes(from: &value)
+        case .recoveryLine: isRecoveryLineShown = true
         case nil: return false
         }
         return true
@@ -131,7 +129,28 @@ extension ByteWriter {
         for word in words { text(word) }
     }
 
-    fileprivate mutating func party(_ party: AllowRule.Party) {
+    fileprivate mutating func rule(_ rule: AllowRule) {
+        party(rule.from)
+        party(rule.to)
+        words(rule.services.map(\.description))
+    }
+
+    fileprivate mutating func removal(_ removal: Roster.Removal) {
+        nodeID(removal.nodeID)
+        text(removal.name)
+        optional(removal.invitation) { $0.integer($1) }
+        guard removal != Roster.Removal(removal.nodeID, name: removal.name, invitation: removal.invitation) else {
+            return
+        }
+        words(removal.machine.formerNames)
+        words(removal.machine.groups)
+        optional(removal.machine.subnet) { $0.block($1) }
+        integer(UInt8(clamping: removal.endpoints.count))
+        for known in removal.endpoints { endpoint(known) }
+        for named in removal.rules { field(Roster.Tag.rule.rawValue) { $0.rule(named) } }
+    }
+
+    private mutating func party(_ party: AllowRule.Party) {
         switch party {
         case .all: integer(UInt8(0))
         case .group(let name):
@@ -154,6 +173,28 @@ extension ByteReader {
         for _ in 0..<(try integer(UInt8.self)) { groups.append(try group()) }
         guard groups.count <= Roster.mostGroups else { throw .lengthOutOfRange }
         return groups
+    }
+
+    fileprivate mutating func names() throws(DecodingFailure) -> [String] {
+        var names: [String] = []
+        for _ in 0..<(try integer(UInt8.self)) { names.append(try text(longest: NodeRecord.longestName)) }
+        return names
+    }
+
+    fileprivate mutating func removal() throws(DecodingFailure) -> Roster.Removal {
+        var removal = Roster.Removal(
+            try nodeID(), name: try text(longest: NodeRecord.longestName), invitation: try optionalNumber())
+        guard remaining > 0 else { return removal }
+        removal.machine.formerNames = try names()
+        removal.machine.groups = try groups()
+        if try isPresent() { removal.machine.subnet = try block() }
+        for _ in 0..<(try integer(UInt8.self)) { removal.endpoints.append(try endpoint()) }
+        while remaining > 0 {
+            let (tag, bytes) = try field()
+            var value = ByteReader(bytes)
+            if tag == Roster.Tag.rule.rawValue, let rule = try? value.rule() { removal.rules.append(rule) }
+        }
+        return removal
     }
 
     private mutating func group() throws(DecodingFailure) -> String {

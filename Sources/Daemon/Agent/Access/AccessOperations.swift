@@ -22,39 +22,12 @@ struct AccessOperations: Sendable {
             return .enable(recoverySeed: seed)
         }
         result.message = "\(await ownLabel) becomes the admin; old tokens and key files admit nobody"
-        if !result.dryRun { result.recoveryCode = code.text }
+        if !result.dryRun { (result.recoveryCode, result.recoveryLine) = (code.text, await daemon.view.recoveryLine) }
         if !result.behind.isEmpty { result.notes.append("a machine that has not heard of it still trusts the old key") }
         return result
     }
 
-    func recover(_ request: RecoveryRequest, removing removed: NodeID? = nil) async throws -> AccessResult {
-        let seed = try seed(of: RecoveryCode(foundIn: request.recoveryCode ?? ""))
-        let (former, doubt) = (await daemon.view.roster?.admin, await daemon.view.doubtAboutRecovery)
-        var result = try await change(dryRun: request.dryRun) { view in
-            let change = AccessChange.recover(recoverySeed: seed, removing: removed)
-            // A wrong code is reported first.
-            _ = try view.gossip.access?.draft(change, RecordTable())
-            if request.force != true, let doubt, doubt.isGrave {
-                throw ControlError(
-                    .conflict,
-                    "\(doubt.text); run it on a machine that hears the others, or check `leasectl access` and add --force"
-                )
-            }
-            return change
-        }
-        result.message = "\(await ownLabel) becomes the admin, with a new key; all invitations are closed"
-        if let doubt { result.notes.append(doubt.text) }
-        if let former, former != daemon.nodeID, former != removed {
-            let label = await daemon.view.label(of: former)
-            result.notes.append(
-                "\(label) is still a member; if it is lost or stolen, run: leasectl node remove \(former.short)")
-        }
-        result.notes.append(
-            "check the machines, groups and rules with `leasectl access`: a thief may have changed them")
-        return result
-    }
-
-    private func seed(of code: RecoveryCode) throws(ControlError) -> [UInt8] {
+    func seed(of code: RecoveryCode) throws(ControlError) -> [UInt8] {
         try crypto.digest(AccessPurpose.recovery.message(Array(code.digits.utf8)))
     }
 
@@ -83,18 +56,18 @@ struct AccessOperations: Sendable {
         var result = try await change(dryRun: request.dryRun) { view in
             try view.checkAdmin()
             let time = try view.ledger.time(at: view.now)
-            return .invite(
-                Roster.Invitation(key: key, groups: groups, uses: UInt16(uses), expires: validity.map { time + $0 }))
+            let expires = validity.map { time + $0 }
+            return .invite(Roster.Invitation(key: key, groups: groups, uses: UInt16(uses), expires: expires), at: time)
         }
         let id = Roster.Invitation.id(ofKey: key).hexadecimal
         result.message =
             "invitation \(id) admits \(uses) machine\(uses == 1 ? "" : "s")"
             + (groups.isEmpty ? "" : " into \(groups.joined(separator: ","))")
             + (validity == nil ? " until it is cancelled" : " within \(expires)")
-        guard !result.dryRun, let token = await daemon.view.token(withSeed: seed)?.text else { return result }
-        let options = await daemon.view.status.pool.ipv6Network == nil ? "" : " --ipv6"
-        (result.invitation, result.token) = (id, token)
-        result.command = "echo \(token) | sudo feltd up\(options) --join -"
+        let view = await daemon.view
+        result.notes += view.notes(onGroups: groups)
+        guard !result.dryRun, let token = view.token(withSeed: seed) else { return result }
+        (result.invitation, result.token, result.command) = (id, token.text, view.joinCommand(token))
         return result
     }
 
@@ -127,15 +100,29 @@ struct AccessOperations: Sendable {
 
     func approve(_ request: MachineRequest) async throws -> AccessResult {
         try await daemon.view.checkAdmin()
-        let node = try await daemon.view.machine(request.node, prefersPending: true)
-        var result = try await change(dryRun: request.dryRun) { _ in .approve(node) }
-        result.message = "\(await daemon.view.label(of: node)) is listed\(result.changed ? "" : " already")"
+        let node = try await daemon.view.machineToApprove(request.node)
+        let former = try await daemon.view.machine(replacedBy: node, request)
+        let label = await daemon.view.label(of: node)
+        let claimed = await daemon.view.gossip.access?.waiting.last { $0.nodeID == node }?.former
+        var result = try await change(dryRun: request.dryRun) { _ in
+            .approve(node, replacing: former, undoingRemoval: request.undoRemoval == true)
+        }
+        result.message = "\(label) is listed\(result.changed ? "" : " already")"
+        let view = await daemon.view
+        if let former {
+            result.message += " in place of \(view.label(of: former)), which is removed"
+        } else if let claimed, view.roster?.machines[claimed] != nil {
+            result.notes.append(
+                "it claims to have been \(view.label(of: claimed)); to pass on that machine's subnet, groups and rules, "
+                    + "run this with --replace \(claimed.short)")
+        }
         return result
     }
 
     func remove(_ request: MachineRequest) async throws -> AccessResult {
         let node = try await daemon.view.machineToRemove(request)
         let (label, notes) = (await daemon.view.label(of: node), await daemon.view.notes(onRemoving: node))
+        let undoing = await daemon.view.notes(onUndoingRemovalOf: node)
         var loss: String?
         if request.force != true, let claim = try await daemon.view.claim(of: node) {
             loss = await LeaseOperations(daemon: daemon).loss(of: claim, by: node)
@@ -143,22 +130,23 @@ struct AccessOperations: Sendable {
         }
         var result: AccessResult
         if await daemon.view.roster?.admin == node {
-            let recovery = RecoveryRequest(
+            var recovery = RecoveryRequest(
                 recoveryCode: request.recoveryCode, force: request.force, dryRun: request.dryRun)
-            result = try await recover(recovery, removing: node)
+            recovery.local = request.local
+            result = try await RecoveryOperations(daemon: daemon).recover(recovery, removing: node)
             result.message = "\(label) is removed, and \(result.message)"
         } else {
             result = try await change(dryRun: request.dryRun) { _ in .remove(node) }
             result.message = "\(label) is removed\(result.changed ? ", and the cluster gets a new key" : " already")"
         }
-        result.notes += notes + [loss].compactMap(\.self)
+        result.notes += notes + [loss].compactMap(\.self) + undoing
         return result
     }
 
     /// `node ban` in a managed cluster.
     func ban(_ request: LeaseRequest) async throws -> BanInfo {
         try await daemon.view.checkAdmin()
-        let node = try await daemon.view.machine(request.node ?? "")
+        let node = try await daemon.view.machineToShutOut(request.node ?? "")
         var info = try await daemon.view.ban(LeaseRequest(node: "\(node)", dryRun: request.dryRun)).2
         let result = try await remove(MachineRequest(node: "\(node)", force: request.force, dryRun: request.dryRun))
         let behind =
@@ -177,6 +165,7 @@ struct AccessOperations: Sendable {
         if case let lost = former.filter({ !groups.contains($0) }), !lost.isEmpty {
             result.notes.append("it leaves \(lost.joined(separator: ","))")
         }
+        result.notes += await daemon.view.notes(onGroups: groups)
         let list = groups.isEmpty ? "no group" : groups.joined(separator: ",")
         result.message = "\(await daemon.view.label(of: node)) is in \(list)"
         return result
@@ -210,6 +199,10 @@ struct AccessOperations: Sendable {
         }
         result.message =
             "`\(policy.words(of: rule))` \(isRemoval ? "is removed" : result.changed ? "is added" : "stands already")"
+        for word in Set([request.from, request.to].map { $0.trimmed.lowercased() }).sorted()
+        where !isRemoval && (try? view.meanings(of: word).count) ?? 0 > 1 {
+            result.notes.append("\(word) means the group here; \(view.disambiguation(word))")
+        }
         if view.gossip.settings?.backend.carriesPackets == false {
             result.notes.append("this cluster's backend carries no packets, so no machine enforces the rules")
         }
@@ -237,15 +230,21 @@ struct AccessOperations: Sendable {
     }
 
     /// Makes a change, and gives this node's kernel and the live members a moment to follow.
-    private func change(dryRun: Bool?, _ make: @Sendable (ClusterView) throws -> AccessChange) async throws
-        -> AccessResult
-    {
+    /// - Parameter given: the roster that the result is compared with. By default this node's.
+    func change(
+        dryRun: Bool?, from given: Roster? = nil, _ make: @Sendable (ClusterView) throws -> AccessChange
+    ) async throws -> AccessResult {
         let refusal = await daemon.view.accessStatus?.refusal
+        let (own, table) = (await daemon.view.roster, await daemon.gossip.ledger?.table ?? RecordTable())
         let new = try await daemon.changeRoster(dryRun: dryRun == true, make)?.roster
         let present = await daemon.view.roster
         var result = AccessResult(dryRun: dryRun == true, changed: new != nil, version: (new ?? present)?.version ?? 0)
         if let new, new.version == 1 {
             result.listed = new.machines.map { "\($0.value.name) (\($0.key.short))" }.sorted()
+        }
+        if let old = given ?? own, let new {
+            let difference = RosterDifference(from: old, to: new, table: table)
+            (result.changes, result.traffic) = (difference.changes, difference.traffic)
         }
         if let refusal, new?.version != 1 { result.notes.append("others may ignore this, since \(refusal)") }
         guard !result.dryRun else { return result }

@@ -15,19 +15,44 @@ extension ClusterView {
 
     func rosterName(of node: NodeID) -> String? {
         let name =
-            roster?.machines[node]?.name ?? roster?.removals.last { $0.nodeID == node }?.name
-            ?? gossip.access?.pending.last { $0.nodeID == node }?.name
+            roster?.machines[node]?.name ?? roster?.removal(of: node)?.name
+            ?? gossip.access?.waiting.last { $0.nodeID == node }?.name
         return name?.isEmpty == false ? name : nil
     }
 
     var accessStatus: AccessStatus? {
-        let refusal = gossip.access?.refusal(at: now).map { describe($0.reason, by: $0.by) }
+        let refusal =
+            gossip.access?.refusal(at: now).map { describe($0.reason, by: $0.by) }
+            ?? newIdentity.map { "this machine is no member: \($0)" }
         guard gossip.isManaged || refusal != nil else { return nil }
         var status = AccessStatus(
             admin: roster.map { name(of: $0.admin) }, version: gossip.access?.savedStamp?.version, refusal: refusal)
         if let rival = gossip.access?.rival(at: now), !gossip.isLive(rival) { status.rival = name(of: rival) }
         if let nodes = gossip.access?.restored, !nodes.isEmpty { status.restored = nodes.sorted().map(\.description) }
+        guard gossip.access?.isAdmin == true else { return status }
+        let waiting = waitingMachines.reversed().filter { $0.state != "removed" && $0.knock?.ageSeconds ?? 0 < 600 }
+        if !waiting.isEmpty { status.waiting = Array(waiting.prefix(8)) }
+        if roster?.isRecoveryLineShown == false { status.lacksRecoveryLine = true }
+        if case let older = membersWithoutRecovery, !older.isEmpty, older.count + 1 == gossip.ledger?.table.count {
+            status.unfitForRecovery = older.map(name).sorted()
+        }
         return status
+    }
+
+    /// The machines in the waiting room that are still no members, the latest last.
+    private var waitingMachines: [AccessInfo.Machine] {
+        (gossip.access?.waiting ?? []).filter { gossip.ledger?.table[$0.nodeID] == nil }.map { machine in
+            let isRemoved = roster?.hasRemoved(machine.nodeID) == true
+            var row = AccessInfo.Machine(
+                node: isRemoved ? name(of: machine.nodeID) : machine.name, nodeID: "\(machine.nodeID)",
+                state: isRemoved ? "removed" : machine.invitation == nil ? "waiting" : "pending")
+            (row.invitation, row.address) = (machine.invitation?.hexadecimal, "\(machine.endpoint)")
+            row.knock = AccessInfo.Knock(
+                reason: "\(isRemoved ? .removed : machine.reason)", heardBy: name(of: machine.witness),
+                ageSeconds: Int((now - machine.heardAt).components.seconds))
+            row.knock?.claimsToHaveBeen = machine.former.map { EventInfo.Party(node: name(of: $0), nodeID: "\($0)") }
+            return row
+        }
     }
 
     var accessInfo: AccessInfo {
@@ -40,69 +65,15 @@ extension ClusterView {
             })
         (info.managed, info.refusal) = (accessStatus != nil, accessStatus?.refusal)
         if gossip.access?.awaitsKernel == true { info.applying = true }
-        for machine in gossip.access?.pending ?? [] where table[machine.nodeID] == nil {
-            var row = AccessInfo.Machine(node: machine.name, nodeID: "\(machine.nodeID)", state: "pending")
-            (row.invitation, row.address) = (machine.invitation.hexadecimal, "\(machine.endpoint)")
-            info.machines.append(row)
-        }
+        let waiting = waitingMachines
+        let knocking = Set(waiting.map(\.nodeID))
+        info.machines = info.machines.filter { !knocking.contains($0.nodeID) } + waiting
         return info
     }
 
     /// The listed machines, and the invited ones that have joined.
     var memberIDs: Set<NodeID> {
         Set(gossip.ledger?.table.all.map(\.nodeID) ?? []).union((roster?.machines ?? [:]).keys)
-    }
-
-    // MARK: What a request means
-
-    /// Finds a machine by its listed or its present name. A nodeID precedes all names, which the machines choose.
-    func machine(_ text: String, prefersPending: Bool = false) throws(ControlError) -> NodeID {
-        if text.trimmed == NodeChoice.own { return gossip.nodeID }
-        if let node = NodeID(hexadecimal: text.trimmed.lowercased()) { return node }
-        let (members, pending) = (Array(memberIDs), gossip.access?.pending.map(\.nodeID) ?? [])
-        let word = text.trimmed.lowercased()
-        let byDigits = word.utf8.count >= 8 ? members.filter { $0.description.hasPrefix(word) } : []
-        if byDigits.count == 1 { return byDigits[0] }
-        let tiers = [prefersPending ? pending : [], members, roster?.removals.map(\.nodeID) ?? [], pending]
-        for nodes in tiers {
-            let choices = nodes.map { node in
-                let listed = rosterName(of: node).flatMap { $0.lowercased() == word ? $0 : nil }
-                return NodeChoice(name: listed ?? name(of: node), nodeID: "\(node)", isLive: gossip.isLive(node))
-            }
-            if let found = try NodeChoice.pick(text, from: choices, prefersLive: nil),
-                let node = NodeID(hexadecimal: found.nodeID)
-            {
-                return node
-            }
-        }
-        throw ControlError(.notFound, "there is no machine \(quoted(text)); see: leasectl access")
-    }
-
-    /// The parties that a word may mean, a group before a machine of the same name. Never empty.
-    func parties(_ text: String) throws(ControlError) -> [AllowRule.Party] {
-        let word = text.trimmed.lowercased()
-        if word == "all" { return [.all] }
-        if groupNames.contains(word) {
-            return [.group(word)] + [try? machine(text)].compactMap { $0.map { .machine($0) } }
-        }
-        do throws(ControlError) {
-            return [.machine(try machine(text))]
-        } catch {
-            guard error.code == .notFound else { throw error }
-            throw ControlError(
-                .notFound,
-                "there is no group or machine \(quoted(text)); a group begins with `leasectl node groups` or `leasectl invite --group`"
-            )
-        }
-    }
-
-    private var groupNames: Set<String> {
-        guard let roster else { return [] }
-        var names = Set(
-            roster.machines.values.flatMap(\.groups) + roster.invitations.filter { $0.state == .open }.flatMap(\.groups)
-        )
-        for case .group(let name) in roster.rules.flatMap({ [$0.from, $0.to] }) { names.insert(name) }
-        return names
     }
 
     /// Throws if receivers would ignore this node's revocations and commands.
@@ -119,28 +90,37 @@ extension ClusterView {
 
     // MARK: In words
 
+    private var approval: String { "leasectl node approve \(gossip.nodeID)" }
+
+    /// What to do if this disk has a roster that does not list its present identity. Nil otherwise.
+    private var newIdentity: String? {
+        guard let access = gossip.access, let roster, access.isOutside, !access.hasNewInvitation else { return nil }
+        let cause = "it has a new identity (a restored, copied or moved disk?)"
+        guard access.formerSelf != roster.admin else {
+            return
+                "\(cause), and the disk was the admin's; to make it the admin again, run here: leasectl access recover -"
+        }
+        return "\(cause); run on the admin: \(approval)" + (access.formerSelf.map { " --replace \($0.short)" } ?? "")
+    }
+
     func describe(_ reason: Refusal.Reason, by member: Endpoint) -> String {
-        let invite = "join with a new line from `leasectl invite` on the admin"
-        let orApprove = "\(invite), or run there `leasectl node approve \(gossip.nodeID)` and try again"
+        let cure = "run on the admin `\(approval)`, or join with a new line from `leasectl invite`"
         let why =
             switch reason {
             case .removed:
-                "the admin has removed it; if the admin is stolen, see `leasectl access recover --help`; "
-                    + "otherwise, to join as a new machine, stop feltd, delete "
-                    + "\(shownPath(context.configuration.stateDirectory)), and \(invite)"
-            case .notInvited where roster != nil && gossip.access?.isOutside == true:
-                "it has a new identity (a copied or moved disk?); run on the admin: leasectl node approve \(gossip.nodeID); "
-                    + "or if the disk was the admin's, here: leasectl access recover --force -"
+                "the admin has removed it; to take that back, run there: \(approval) --undo-removal; "
+                    + "if the admin is stolen, see `leasectl access recover --help`"
+            case .notInvited where context.configuration.token?.isRecoveryLine == true:
+                "it has no invitation; to replace a lost admin, run here: leasectl access recover -; otherwise \(cure)"
             case .notInvited:
-                "the cluster admits only invited machines, and no longer takes keys or felt1 tokens; \(invite)"
-            case .spent: "its invitation is used up; \(orApprove)"
-            case .expired: "its invitation has expired; \(orApprove)"
-            case .cancelled: "its invitation was cancelled; \(orApprove)"
-            case .overused:
-                "its invitation was used by too many machines; run on the admin: leasectl node approve \(gossip.nodeID)"
-            default: "its invitation is unknown there or was closed long ago; \(invite)"
+                "the cluster admits only invited machines, and no longer takes keys or felt1 tokens; \(cure)"
+            case .spent: "its invitation is used up; \(cure)"
+            case .expired: "its invitation has expired; \(cure)"
+            case .cancelled: "its invitation was cancelled; \(cure)"
+            case .overused: "its invitation was used by too many machines; run on the admin: \(approval)"
+            default: "its invitation is unknown there or was closed long ago; \(cure)"
             }
-        return "\(member) refuses this machine: \(why)"
+        return "\(member) refuses this machine: \((reason == .removed ? nil : newIdentity) ?? why)"
     }
 
     func describe(_ error: AccessError) -> ControlError {
@@ -157,14 +137,14 @@ extension ClusterView {
                 "only the admin may do this: run it on \(admin), or if that is lost, see `leasectl access recover --help`"
             )
         case .wrongRecoveryCode:
-            ControlError(.conflict, "this is not the cluster's recovery code; check it for a typing error")
+            ControlError(.conflict, "this is not the cluster's present recovery code; check it for a typing error")
         case .removesItself:
             ControlError(
                 .conflict, "the admin does not remove itself: run this on another machine, with the recovery code")
         case .wasRemoved(let node):
             ControlError(
                 .conflict,
-                "\(label(of: node)) was removed for good; delete its state directory, and invite it as a new machine")
+                "\(label(of: node)) is removed; to take that back, run: leasectl node approve \(node) --undo-removal")
         case .notMember(let node): ControlError(.notFound, "\(label(of: node)) is not a member; see: leasectl access")
         case .noSuchInvitation: ControlError(.notFound, "there is no such invitation; see: leasectl access")
         case .noSuchRule: ControlError(.notFound, "there is no such rule; write it as `leasectl access` shows it")

@@ -28,37 +28,21 @@ extension ClusterView {
         }
     }
 
-    /// A new generation replaces all that the old admin has signed, so it must begin from a current roster.
-    /// - Returns: `isGrave` unless the node hears most of the other members. One of them may be the removed machine.
-    var doubtAboutRecovery: (text: String, isGrave: Bool)? {
-        guard let roster, let table = gossip.ledger?.table else { return nil }
-        let others = table.all.map(\.nodeID).filter { $0 != roster.admin && $0 != gossip.nodeID }
-        let absent = others.filter { gossip.members[$0]?.liveness != .alive || gossip.isAssumed($0) }
-        guard !absent.isEmpty else { return nil }
-        let names = absent.map(name).sorted().listed(8)
-        return (
-            "this node does not hear \(names), so it may have missed a removal, which a recovery undoes",
-            !gossip.isSynchronised || 2 * absent.count >= others.count
-        )
-    }
-
-    func token(withSeed seed: [UInt8]) -> JoinToken? {
+    /// - Parameter seed: the invitation's. Nil for the recovery line.
+    func token(withSeed seed: [UInt8]?) -> JoinToken? {
         guard let door = keyKeeper.state?.ring.sealing, let anchor = gossip.access?.anchor else { return nil }
         var token = self.token(with: door)
         token.invitation = JoinToken.Invitation(anchor: anchor, seed: seed)
         return token
     }
 
+    func joinCommand(_ token: JoinToken) -> String {
+        "echo \(token.text) | sudo feltd up\(usableIPv6Pool == nil ? "" : " --ipv6") --join -"
+    }
+
     func machineToRemove(_ request: MachineRequest) throws(ControlError) -> NodeID {
         guard let roster else { throw describe(AccessError.notManaged) }
-        let node = try machine(request.node)
-        // Running the command again must not remove the machine's successor.
-        if !roster.hasRemoved(node), roster.removals.contains(where: { $0.name == request.node.trimmed }) {
-            throw ControlError(
-                .conflict,
-                "a machine called \(quoted(request.node)) is removed already; to remove the present one, give its ID: \(node.short)"
-            )
-        }
+        let node = try machineToShutOut(request.node)
         if node != roster.admin {
             try checkAdmin()
         } else if node == gossip.nodeID {
@@ -74,12 +58,12 @@ extension ClusterView {
     func notes(onRemoving node: NodeID) -> [String] {
         guard let roster else { return [] }
         let id =
-            roster.machines[node]?.invitation ?? roster.removals.last { $0.nodeID == node }?.invitation
+            roster.machines[node]?.invitation ?? roster.removal(of: node)?.invitation
             ?? gossip.ledger?.table[node]?.record.access?.voucher?.invitation
         let isUnknown = !memberIDs.contains(node) && !roster.hasRemoved(node) && rosterName(of: node) == nil
         if isUnknown { return ["this machine is unknown here and may hold any invitation, so all are cancelled"] }
         let policy = gossip.ledger?.table.policy ?? AccessPolicy()
-        let rules = roster.rules.filter { [$0.from, $0.to].contains(.machine(node)) }.map {
+        let rules = roster.rules.filter { $0.names(node) }.map {
             "`\(policy.words(of: $0))` goes with it"
         }
         let open = roster.invitations.filter { $0.state == .open && $0.id != id }.map(\.id.hexadecimal)
@@ -90,12 +74,34 @@ extension ClusterView {
         return rules + closing + notes(onUsersOf: id, besides: node) + others
     }
 
+    /// How to take a removal back, and when the machine learns of it.
+    func notes(onUndoingRemovalOf node: NodeID) -> [String] {
+        let isAbsent = roster?.machines[node] != nil && !gossip.isLive(node)
+        return (isAbsent ? ["it is not heard now, and stays cut off when it returns"] : [])
+            + ["to take this back: leasectl node approve \(node) --undo-removal"]
+    }
+
+    /// What may surprise an operator who gives machines these groups.
+    func notes(onGroups groups: [String]) -> [String] {
+        guard let roster, case let names = RosterNames(roster) else { return [] }
+        let shared = groups.filter { !names.listed($0).isEmpty }.map {
+            "a machine is called \($0) too; in rules, \(disambiguation($0))"
+        }
+        return shared + groups.filter { !roster.groupsInRules.contains($0) }.map { "no rule names the group \($0)" }
+    }
+
     private func notes(onLosingRelay relay: NodeID) -> [String] {
-        let names = memberIDs.filter { gossip.path(to: $0, at: now)?.path.relay == relay }.map(name).sorted()
-        guard !names.isEmpty else { return [] }
+        let others = (gossip.ledger?.table.all.map(\.record) ?? []).filter { $0.nodeID != relay }
+        // Machines behind NAT need a reachable member to find each other again, even if their path is direct now.
+        let isOnlyMeetingPoint =
+            gossip.ledger?.table[relay]?.record.isBehindNAT == false && others.allSatisfy(\.isBehindNAT)
+        let dependent = others.map(\.nodeID).filter {
+            $0 != gossip.nodeID && (isOnlyMeetingPoint || gossip.path(to: $0, at: now)?.path.relay == relay)
+        }
+        guard !dependent.isEmpty else { return [] }
         return [
-            "it relays to \(names.listed(8)); unless they reach another member, they are cut off and do not hear of the "
-                + "removal, so first invite a machine that all can reach"
+            "it relays to \(dependent.map(name).sorted().listed(8)); unless they reach another member, they are cut off "
+                + "and do not hear of the removal, so first invite a machine that all can reach"
         ]
     }
 
@@ -129,15 +135,21 @@ extension ClusterView {
             }
             services.append(service)
         }
-        let (senders, receivers) = (try parties(request.from), try parties(request.to))
+        guard request.remove == true else {
+            return AllowRule(from: try party(request.from), to: try party(request.to), services: services)
+        }
+        let (senders, receivers) = (try meanings(of: request.from), try meanings(of: request.to))
         let meanings = senders.flatMap { from in receivers.map { AllowRule(from: from, to: $0, services: services) } }
         // A rule for a machine stays removable after a group has taken the machine's name.
-        let standing = meanings.first { rule in
+        let standing = meanings.filter { rule in
             (roster?.rules ?? []).contains {
                 $0.from == rule.from && $0.to == rule.to
                     && ($0 == rule || $0.services.contains(where: services.contains))
             }
         }
-        return (request.remove == true ? standing : nil) ?? meanings[0]
+        guard standing.count <= 1 else {
+            throw ambiguity((standing[0].from == standing[1].from ? request.to : request.from).trimmed.lowercased())
+        }
+        return standing.first ?? meanings[0]
     }
 }

@@ -1,3 +1,4 @@
+internal import Addressing
 internal import ControlAPI
 internal import Gossip
 internal import LeaseLedger
@@ -57,23 +58,47 @@ extension Daemon {
     func rosterChanged(from former: Roster?) {
         guard let roster = gossip.access?.roster else { return }
         let admin = name(of: roster.admin)
-        let message = "version \(roster.version) of the roster applies; the admin is \(admin)"
+        let table = gossip.ledger?.table ?? RecordTable()
+        let changes = former.map { RosterDifference(from: $0, to: roster, table: table).changes } ?? []
+        let summary = changes.isEmpty ? "the admin is \(admin)" : changes.prefix(8).joined(separator: "; ")
+        let rest = changes.count > 8 ? "; and \(changes.count - 8) more changes" : ""
+        let message = "version \(roster.version) of the roster applies: \(summary)\(rest)"
         let isNewAdmin = former?.appointment != roster.appointment
         log.log(isNewAdmin ? .notice : .info, message, id: "roster-changed", [:])
+        store(EventInfo(kind: .rosterChanged, node: admin, nodeID: "\(roster.admin)", message: message))
         guard let former else { return }
         if former.keyDigests != roster.keyDigests { publish(.keysChanged, message: message) }
-        for removal in roster.removals where !former.hasRemoved(removal.nodeID) {
+        for removal in roster.standingRemovals where !former.hasRemoved(removal.nodeID) {
             let (node, nodeID) = (name(of: removal.nodeID), removal.nodeID.description)
             let message = "\(node) is removed by \(admin): it gets no key and no route"
             record(
                 EventInfo(kind: .memberRemoved, node: node, nodeID: nodeID, message: message), level: .notice,
                 isLeaseHistory: true)
         }
-        for removal in former.removals where roster.machines[removal.nodeID] != nil {
+        for node in roster.undoneRemovals(of: former) {
             log.error(
-                "\(name(of: removal.nodeID)) was removed, but the recovery on \(admin) lists it again; if it must stay "
-                    + "out, run there: leasectl node remove \(removal.nodeID)", id: "removal-undone")
+                "\(name(of: node)) was removed, but the recovery on \(admin) lists it again; if it must stay out, run "
+                    + "there: leasectl node remove \(node)", id: "removal-undone")
         }
+    }
+
+    func refused(_ reason: Refusal.Reason, by member: Endpoint) {
+        // A retired machine has nothing to lose, and its operator has given it a new invitation.
+        if reason == .removed, gossip.ledger?.own.role == .departed, gossip.access?.hasNewInvitation == true {
+            log.notice(
+                "this machine has left and was removed, so it joins under a new identity", id: "identity-renewed")
+            return finish(.newIdentity)
+        }
+        log.error(view.describe(reason, by: member), id: "access-refused")
+    }
+
+    func notify(waiting machine: WaitingMachine) {
+        let message =
+            "a machine at \(machine.endpoint) that calls itself \(quoted(machine.name)) was refused (\(machine.reason)); "
+            + "see `leasectl access`"
+        record(
+            EventInfo(kind: .machineWaiting, nodeID: "\(machine.nodeID)", message: message), level: .notice,
+            isLeaseHistory: false)
     }
 
     /// Drafts a change on the present roster, and unless it is a dry run, saves and publishes it.
@@ -84,7 +109,7 @@ extension Daemon {
         try await awaitRosterWrite()
         let draft: Edition?
         do {
-            draft = try gossip.access?.draft(makeChange(view), view.ledger.table)
+            draft = try gossip.access?.draft(makeChange(view), gossip.ledger?.table ?? RecordTable())
         } catch let error as AccessError {
             throw view.describe(error)
         }

@@ -75,7 +75,7 @@ extension FeltdConfiguration {
     /// Whether the node searches its LANs for missing peers. Multicast does not reach a socket with an address.
     var searchesLANs: Bool { allowsMulticast && !insecure && boundAddress == nil }
 
-    var token: JoinToken? {
+    package var token: JoinToken? {
         joins.lazy.compactMap { if case .token(let token) = $0 { token } else { nil } }.first
     }
 }

@@ -75,7 +75,9 @@ struct ClusterView: Sendable {
     /// - Parameter prefersLive: see `NodeChoice.pick`.
     func node(_ text: String, prefersLive: Bool?) throws(ControlError) -> NodeID {
         if text.trimmed == NodeChoice.own { return gossip.nodeID }
-        return try ledger.table.node(called: text, isLive: gossip.isLive, prefersLive: prefersLive)
+        // In a managed cluster, no machine gets another's commands by taking its name.
+        let word = try roster.map { _ throws(ControlError) in "\(try machine(text, prefersLive: prefersLive))" } ?? text
+        return try ledger.table.node(called: word, isLive: gossip.isLive, prefersLive: prefersLive)
     }
 
     /// Finds a node to ban. One that is unknown here can be banned by its full nodeID.

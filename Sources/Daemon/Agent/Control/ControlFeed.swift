@@ -43,7 +43,8 @@ struct ControlHandlers: Sendable {
         let access = AccessOperations(daemon: daemon)
         registry.on(ControlMethods.access) { await daemon.view.accessInfo }
         registry.on(ControlMethods.accessEnable) { try await access.enable($0) }
-        registry.on(ControlMethods.accessRecover) { try await access.recover($0) }
+        registry.on(ControlMethods.accessRecover) { try await RecoveryOperations(daemon: daemon).recover($0) }
+        registry.on(ControlMethods.recoveryLine) { try await RecoveryOperations(daemon: daemon).showLine($0) }
         registry.on(ControlMethods.invite) { try await access.invite($0) }
         registry.on(ControlMethods.inviteCancel) { try await access.cancel($0) }
         registry.on(ControlMethods.nodeApprove) { try await access.approve($0) }

@@ -28,6 +28,7 @@ extension Daemon {
                 id: "foreign-settings")
         case .tunnelAddressYielded(let shared, let peer, let fresh): notifyYielded(shared, to: peer, fresh)
         case .banned(let nodeID): notifyBanned(nodeID)
+        case .waiting(let machine): notify(waiting: machine)
         case .membersFull(let nodeID):
             let message =
                 "the member table is full; \(nodeID.short) was refused. Is a node inventing members? "
@@ -76,8 +77,12 @@ extension Daemon {
         if let node = info.node { details["node"] = node }
         if let other = info.other { details["other"] = "\(other.node) \(other.nodeID)" }
         log.log(level, info.message, id: info.kind.rawValue, details)
+        if isLeaseHistory { store(info) } else { context.publish(info) }
+    }
+
+    /// Publishes an event, and adds it to the journal.
+    func store(_ info: EventInfo) {
         context.publish(info)
-        guard isLeaseHistory else { return }
         feedStoreKeeper(
             .event(
                 JournalEvent(

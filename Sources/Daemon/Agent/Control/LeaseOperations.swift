@@ -133,7 +133,29 @@ struct LeaseOperations: Sendable {
                 + (loss.map { "; \($0)" } ?? (isLive ? "" : "; containers that still run there lose their network")))
     }
 
-    func forget(_ request: LeaseRequest) async throws -> LeaseChange { try await forget(request, on: daemon) }
+    func forget(_ request: LeaseRequest) async throws -> LeaseChange {
+        let word = request.node ?? ""
+        if await daemon.view.roster != nil, await daemon.view.flannel.lease(of: word) == nil {
+            try await daemon.view.checkAdmin()
+            let node = try await daemon.view.machineToShutOut(word, prefersLive: false)
+            if await daemon.view.roster?.hasRemoved(node) == true {
+                return try await forgetAddresses(of: node, request)
+            }
+        }
+        return try await forget(request, on: daemon)
+    }
+
+    private func forgetAddresses(of removed: NodeID, _ request: LeaseRequest) async throws -> LeaseChange {
+        let dryRun = request.dryRun ?? false
+        let new = try await daemon.changeRoster(dryRun: dryRun) { _ in .forgetAddresses(removed) }
+        let view = await daemon.view
+        return LeaseChange(
+            operation: "forget", node: view.name(of: removed), nodeID: "\(removed)",
+            state: new == nil ? .unchanged : .done,
+            dryRun: dryRun,
+            message: "forgets the last addresses of \(view.label(of: removed)), so --allow-from admits them like any "
+                + "other; it stays removed")
+    }
 
     /// Runs in one step on the daemon, so that the node cannot return between the check and the command.
     private func forget(_ request: LeaseRequest, on daemon: isolated Daemon) throws -> LeaseChange {

@@ -213,7 +213,7 @@ extension Daemon {
             context.transport.send(plaintext, to: endpoint, key: keyKeeper.state?.sealingID)
         case .saveAccess(let state): save(state)
         case .rosterChanged(let former): rosterChanged(from: former)
-        case .refused(let reason, let endpoint): log.error(view.describe(reason, by: endpoint), id: "access-refused")
+        case .refused(let reason, let endpoint): refused(reason, by: endpoint)
         case .keepalive(let endpoint): context.transport.sendAsIs([], to: endpoint)
         case .pathChanged: reviewAddresses()
         case .resolveSeeds: resolveSeeds()

@@ -17,7 +17,7 @@ package struct JoinToken: Hashable, Sendable {
     package struct Invitation: Hashable, Sendable {
         /// The hash of the recovery key.
         let anchor: NodeID
-        /// The invitation's private key. Nil, written as zeros, once the machine has joined.
+        /// The invitation's private key. Nil, written as zeros, in the recovery line and once the machine has joined.
         var seed: [UInt8]?
     }
 
@@ -27,6 +27,9 @@ package struct JoinToken: Hashable, Sendable {
     /// That of a member with a name in --public-ip.
     package let name: HostPort?
     package internal(set) var invitation: Invitation?
+
+    /// Whether it leads to a managed cluster, but admits no machine.
+    package var isRecoveryLine: Bool { invitation != nil && invitation?.seed == nil }
 
     static let mostSeeds = 8
     private static let prefixes = ["felt1-", "felt2-"]

@@ -101,7 +101,7 @@ extension Launcher {
         var options = configuration.dataplaneOptions
         if configuration.choosesInterface { options.interface = session.attachment.underlay.name }
         await session.store.save(options)
-        let gossip = makeGossip(context, session, identity, settings, reserved: reserved)
+        let gossip = makeGossip(context, session, identity, settings, reserved: reserved, earlier: earlier)
         let daemon = Daemon(
             context: context, gossip: gossip, own: own, attachment: session.attachment,
             writeFailure: session.writeFailure)
@@ -183,13 +183,11 @@ extension Launcher {
 
     private func makeGossip(
         _ context: DaemonContext, _ session: Session, _ identity: NodeIdentity, _ offer: SettingsOffer,
-        reserved: UInt64
+        reserved: UInt64, earlier: NodeID?
     ) -> Gossip {
         let state = session.state
         let (clusterID, request) = (context.clusterID, configuration.request)
-        let ledgerIdentity = LeaseLedger.Identity(
-            clusterID: clusterID, nodeID: identity.nodeID, publicKey: identity.publicKey,
-            runNonce: UInt64.random(in: 1 ... .max), sign: { identity.sign($0, clusterID: clusterID) })
+        let ledgerIdentity = identity.forLedger(clusterID: clusterID)
         var gossipConfiguration = GossipConfiguration(
             identity: ledgerIdentity, own: context.firstRecord, reserved: reserved, hint: state.own?.hint,
             pinned: configuration.pinnedSubnet, offer: offer, differences: { request.differences(from: $0) },
@@ -202,11 +200,17 @@ extension Launcher {
             NodeIdentity.verify(signature, of: bytes, by: publicKey, clusterID: clusterID)
         }
         gossipConfiguration.storedPaths = context.storedPaths.endpoints
+        let former = formerSelf(session, context, earlier: earlier)
         if let file = context.keyRing, let crypto = context.cryptography {
             gossipConfiguration.access = AccessKeeper(
                 identity: ledgerIdentity, name: configuration.name, crypto: crypto, stored: file.access,
-                invited: token?.invitation?.seed.map { crypto.voucher(for: identity.nodeID, invitationSeed: $0) })
+                invited: token?.invitation?.seed.map { crypto.voucher(for: identity.nodeID, invitationSeed: $0) },
+                former: former?.identity)
         }
+        // While it waits for approval, the machine goes on with its former subnet, and its containers with their addresses.
+        let isWaiting = gossipConfiguration.access.map { $0.isOutside && !$0.hasNewInvitation } == true
+        let predecessor = isWaiting ? former?.record : nil
+        if let subnet = predecessor?.claim?.subnet { gossipConfiguration.hint = subnet }
         gossipConfiguration.founding =
             token != nil || context.keyRing?.access != nil ? .never : session.hasLostDatabase ? .afterTimeout : .freely
         if token != nil, !offer.agreed, var defaults = try? NetworkSettingsRequest().resolved() {
@@ -224,9 +228,29 @@ extension Launcher {
         let members =
             (state.peers.filter { isKnown || NodeIdentity.verify($0.record, clusterID: clusterID) }
             + session.disownedRecords.filter { NodeIdentity.verify($0.record, clusterID: clusterID) })
+            .filter { $0.record.nodeID != predecessor?.nodeID }
             .map { StoredMember(record: $0.record, incarnation: $0.incarnation, lastHeard: $0.lastHeard) }
         let revocations = state.revocations.compactMap { StoredRevocation.decode($0.encoded) }
         return Gossip(configuration: gossipConfiguration, restored: members, revocations: revocations)
+    }
+
+    /// The machine that this disk has belonged to, if the stored roster does not list its present identity.
+    /// - Parameter earlier: the owner of the database at this start. Later starts go by the former identity's file, or
+    ///   else by the name.
+    private func formerSelf(
+        _ session: Session, _ context: DaemonContext, earlier: NodeID?
+    ) -> (identity: FormerSelf, record: SignedRecord)? {
+        guard let access = context.keyRing?.access,
+            access.unverifiedRoster?.machines[context.firstRecord.nodeID] == nil
+        else { return nil }
+        let kept = IdentityFile(stateDirectory: configuration.stateDirectory).lastCloned.flatMap {
+            NodeIdentity(privateKeyBytes: $0.privateKey)
+        }
+        let records = (session.disownedRecords + session.state.peers).map(\.record)
+        let byID = [earlier, kept?.nodeID].lazy.compactMap { node in records.first { $0.nodeID == node } }.first
+        guard let record = byID ?? records.first(where: { $0.record.name == configuration.name }) else { return nil }
+        let identity = kept?.nodeID == record.nodeID ? kept?.forLedger(clusterID: context.clusterID) : nil
+        return (FormerSelf(nodeID: record.nodeID, identity: identity), record)
     }
 
     /// This cluster's records were verified before they were stored. Whether the disk has changed them since is checked
@@ -242,7 +266,21 @@ extension Launcher {
     }
 }
 
+extension NodeIdentity {
+    fileprivate func forLedger(clusterID: UInt64) -> LeaseLedger.Identity {
+        LeaseLedger.Identity(
+            clusterID: clusterID, nodeID: nodeID, publicKey: publicKey, runNonce: UInt64.random(in: 1 ... .max),
+            sign: { sign($0, clusterID: clusterID) })
+    }
+}
+
 extension Session {
+    /// That of the managed cluster which the database belongs to. A backup has records, but no keys and no roster.
+    fileprivate var anchor: NodeID? {
+        let records = [state.own?.record] + (disownedRecords + state.peers).map(\.record)
+        return records.lazy.compactMap { $0?.record.access?.stamp?.anchor }.first
+    }
+
     /// Waits if the disk may accept writes later. Any other failure ends the start.
     mutating func continueReadOnly(_ error: any Error) throws(StartFailure) {
         guard let error = error as? StoreError, error.isPassing else { throw StartFailure("\(error)") }
@@ -256,13 +294,21 @@ extension Launcher {
     /// ring. Nil for an insecure cluster. The cluster's identity is stored with the ring because it derives from the
     /// cluster's first key, which may have been removed.
     func prepareKeys(_ session: inout Session) async throws(StartFailure) -> KeyRingFile? {
-        if configuration.insecure { return nil }
+        if configuration.insecure {
+            guard session.anchor == nil, (try? KeyRingFile.read(in: configuration.stateDirectory))?.access == nil else {
+                throw StartFailure(
+                    "--insecure: \(shownPath(configuration.stateDirectory)) belongs to a managed cluster, which would lose "
+                        + "its roster and rules; leave the flag out, or give another --state-dir",
+                    status: StartFailure.usage)
+            }
+            return nil
+        }
         let stored = try KeyRingFile.read(in: configuration.stateDirectory)
         let known = stored?.clusterID ?? session.state.clusterID
         if let token, let known, known != token.clusterID {
             throw StartFailure(
-                "the token in --join is of another cluster than the one this node belongs to; to change clusters, stop feltd, "
-                    + "delete \(shownPath(configuration.stateDirectory)) and join again: the node gets a new subnet",
+                "the token in --join is of another cluster than the one this node belongs to; to change clusters, run "
+                    + "`leasectl leave` here and join again: the node gets a new subnet",
                 status: StartFailure.usage)
         }
         if let managed = try managedKeys(stored, session) { return managed }
@@ -305,13 +351,14 @@ extension Launcher {
         }
         if stored?.access != nil { return stored }
         // The file is lost or from before the roster. With the door key alone, the node would trust removed machines.
-        guard let anchor = session.state.own?.record?.record.access?.stamp?.anchor else { return nil }
+        guard let anchor = session.anchor else { return nil }
         guard let door = stored?.state.ring.sealing ?? token?.key ?? session.keys?.sealing,
             let clusterID = stored?.clusterID ?? session.state.clusterID
         else {
             throw StartFailure(
-                "\(shownPath(KeyRingFile.path(in: configuration.stateDirectory))) is missing, and with it the roster; put it back, "
-                    + "copy it from another member, or start with any token of this cluster in --join",
+                "\(shownPath(KeyRingFile.path(in: configuration.stateDirectory))) is missing, and with it the roster of this "
+                    + "managed cluster; put it back, or run the recovery line or any join line of this cluster, and if this "
+                    + "was the admin, then `leasectl access recover -`",
                 status: StartFailure.usage)
         }
         return outside(clusterID, door: door, anchor: anchor)

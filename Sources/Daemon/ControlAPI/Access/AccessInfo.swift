@@ -1,12 +1,15 @@
 /// The roster as a node knows it. The keys are those of `leasectl access -o json`.
 package struct AccessInfo: Codable, Hashable, Sendable {
     package struct Machine: Codable, Hashable, Sendable {
-        /// The name under which it was listed.
+        /// Its name in the roster. That of a pending or waiting machine is only its claim.
         package var node: String
-        /// Nil unless it has another name now.
+        /// Nil unless it calls itself otherwise: the admin has yet to hear of that, or the name is taken.
         package var presentName: String?
+        /// They still lead to this machine.
+        package var formerNames: [String]?
         package var nodeID: String
-        /// `admin`, `listed`, `invited` (a member that the admin has yet to list), `pending` or `removed`.
+        /// `admin`, `listed`, `invited` (a member that the admin has yet to list), `pending` (refused with a genuine
+        /// invitation), `waiting` (refused without one) or `removed`.
         package var state: String
         package var groups: [String] = []
         package var subnet: String?
@@ -16,9 +19,25 @@ package struct AccessInfo: Codable, Hashable, Sendable {
         package var liveness: Liveness?
         /// The version of this generation that the member has stored and applied.
         package var version: UInt64?
+        /// Nil unless it has lately been refused.
+        package var knock: Knock?
 
         package init(node: String, nodeID: String, state: String) {
             (self.node, self.nodeID, self.state) = (node, nodeID, state)
+        }
+    }
+
+    package struct Knock: Codable, Hashable, Sendable {
+        /// `not-invited`, `unknown-invitation`, `spent`, `expired`, `cancelled`, `overused` or `removed`.
+        package var reason: String
+        /// The member that has refused it.
+        package var heardBy: String
+        package var ageSeconds: Int
+        /// The machine that it claims to have been. Nothing proves that.
+        package var claimsToHaveBeen: EventInfo.Party?
+
+        package init(reason: String, heardBy: String, ageSeconds: Int) {
+            (self.reason, self.heardBy, self.ageSeconds) = (reason, heardBy, ageSeconds)
         }
     }
 
@@ -60,6 +79,8 @@ package struct AccessInfo: Codable, Hashable, Sendable {
     /// The open ones.
     package var invitations: [Invitation] = []
     package var rules: [Rule] = []
+    /// The groups that no rule names. Nil if there are none.
+    package var unusedGroups: [String]?
 
     package init(managed: Bool) { self.managed = managed }
 
@@ -80,6 +101,12 @@ package struct AccessStatus: Codable, Hashable, Sendable {
     package var rival: String?
     /// The IDs of removed machines that a recovery has listed again since feltd started.
     package var restored: [String]?
+    /// On the admin: the latest machines that wait for approval, the latest first.
+    package var waiting: [AccessInfo.Machine]?
+    /// On the admin: true until the recovery line was shown.
+    package var lacksRecoveryLine: Bool?
+    /// On the admin: the other members, if all run a release that hands no roster to a fresh machine.
+    package var unfitForRecovery: [String]?
 
     package init(admin: String?, version: UInt64?, refusal: String?) {
         (self.admin, self.version, self.refusal) = (admin, version, refusal)
@@ -103,6 +130,14 @@ package struct AccessResult: Codable, Hashable, Sendable {
     /// The line to paste on the new machine.
     package var command: String?
     package var recoveryCode: String?
+    /// The line with which a fresh machine reaches the members, to replace a lost admin.
+    package var recoveryLine: String?
+    /// What changes in the roster.
+    package var changes: [String]?
+    /// Who gains and loses which traffic.
+    package var traffic: [String]?
+    /// For a recovery: how the members' roster differs from this machine's copy.
+    package var changesSinceLocalCopy: [String]?
 
     package init(dryRun: Bool, changed: Bool, version: UInt64) {
         (self.dryRun, self.changed, self.version) = (dryRun, changed, version)
@@ -116,6 +151,12 @@ package struct RecoveryRequest: Codable, Hashable, Sendable {
     package var recoveryCode: String?
     /// Even if this node may have missed a removal.
     package var force: Bool?
+    /// Begins with this node's copy of the roster, and not with the members' newest.
+    package var local: Bool?
+    /// The machine whose subnet, groups and rules pass to this one.
+    package var replace: String?
+    /// Replaces the recovery code.
+    package var newRecoveryCode: String?
     package var dryRun: Bool?
 
     package init(recoveryCode: String?, force: Bool? = nil, dryRun: Bool?) {
@@ -147,6 +188,12 @@ package struct MachineRequest: Codable, Hashable, Sendable {
     package var groups: [String]?
     /// For the removal of the admin.
     package var recoveryCode: String?
+    /// For the removal of the admin: see `RecoveryRequest`.
+    package var local: Bool?
+    /// For an approval: the machine whose subnet, groups and rules pass to this one.
+    package var replace: String?
+    /// For the approval of a removed machine.
+    package var undoRemoval: Bool?
     package var force: Bool?
     package var dryRun: Bool?
 

@@ -137,8 +137,9 @@ package struct AccessRules: Hashable, Sendable {
                 }
             }
             guard way == .from else { continue }
-            let outer = grants.peers.map(\.source).filter { $0.family == network.family && !network.contains($0) }
-            let members = ([network] + outer).map(\.description).joined(separator: ", ")
+            let machines = Set(grants.peers.map(\.source) + plan.policy.removedAddresses.map { AnyIPBlock(only: $0) })
+            let outer = machines.filter { $0.family == network.family && !network.contains($0) }
+            let members = ([network] + outer.sorted()).map(\.description).joined(separator: ", ")
             rules += allowed.filter { $0.family == network.family }.map {
                 "\(peer) \($0) \(peer) != { \(members) } accept"
             }

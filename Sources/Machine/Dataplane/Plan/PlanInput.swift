@@ -33,7 +33,8 @@ package struct PlanInput: Hashable, Sendable {
         members = peers.map { Ingress.Member(nodeID: $0.nodeID, addresses: [$0.publicIP], prefixes: $0.prefixes) }
         let ownRecord = table[own]?.record
         let held = Set(flannel.map(\.subnet))
-        for signed in table.all where signed.nodeID != own && !table.isBanned(signed.nodeID) {
+        let isMember = table.authority?.isMember != false
+        for signed in table.all where signed.nodeID != own && !table.isBanned(signed.nodeID) && isMember {
             let record = signed.record
             let found = evidence(record)
             let proven = found.path

@@ -83,7 +83,7 @@ struct RunningMachine {
                 stored.state = state
                 answers += handle(.saved(succeeded: true))
             case .applied: applyRoster()
-            case .spread, .show, .refused: break
+            case .spread, .show, .refused, .report, .waiting, .move: break
             }
         }
         return answers

@@ -90,6 +90,41 @@ enum DaemonChecks {
             fix: "leasectl invite   # on the admin; paste the line here")
     }
 
+    static func waiting(_ facts: Facts) -> [Finding] {
+        (facts.status?.access?.waiting ?? []).compactMap { machine in
+            guard let knock = machine.knock else { return nil }
+            let former = knock.claimsToHaveBeen
+            let isAbsent = facts.members.contains { $0.nodeID == former?.nodeID && $0.liveness.isLive != true }
+            let claim = former.map { ", and claims to have been \($0.node)" } ?? ""
+            return Finding(
+                "machine-waiting", subject: machine.nodeID,
+                what: "a refused machine at \(machine.address ?? "?") calls itself \(quoted(machine.node))\(claim)",
+                why:
+                    "It is no member (\(knock.reason)). It may be a machine of yours on a new disk or board, or a thief's.",
+                fix: "leasectl node approve \(machine.nodeID)"
+                    + (isAbsent ? " --replace \(former?.nodeID.prefix(8) ?? "")" : "")
+                    + "   # only if you have a machine at that address")
+        }
+    }
+
+    static func recovery(_ facts: Facts) -> Finding? {
+        guard let access = facts.status?.access else { return nil }
+        let why =
+            "If this machine is lost, the recovery code works only on another member, where somebody has to log in."
+        if access.lacksRecoveryLine == true {
+            return Finding(
+                "recovery-unprepared", what: "the recovery line has not been saved", why: why,
+                fix: "leasectl access recovery-line   # keep it with the recovery code")
+        }
+        return access.unfitForRecovery.map { names in
+            Finding(
+                "recovery-unprepared", what: "all other members run a release that hands no roster to a fresh machine",
+                why: why,
+                fix: PackageManager.upgradeFelt(
+                    on: facts.members.filter { names.contains($0.node) }.prefix(4).map(facts.remote)))
+        }
+    }
+
     static func undoneRemovals(_ facts: Facts) -> [Finding] {
         (facts.status?.access?.restored ?? []).prefix(8).map { node in
             let name = facts.members.first { $0.nodeID == node }?.node ?? node

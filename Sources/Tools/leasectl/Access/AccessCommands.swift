@@ -11,12 +11,13 @@ struct AccessCommand: ParsableCommand {
             A cluster is open until `leasectl access enable`: its key admits any machine, and every member commands \
             every other. Afterwards one admin decides who joins and who reaches whom.
             """,
-        subcommands: [ShowAccess.self, EnableAccess.self, RecoverAccess.self], defaultSubcommand: ShowAccess.self)
+        subcommands: [ShowAccess.self, EnableAccess.self, RecoverAccess.self, ShowRecoveryLine.self],
+        defaultSubcommand: ShowAccess.self)
 }
 
 struct ShowAccess: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "show", abstract: "Show the machines, open invitations and rules.",
+        commandName: "show", abstract: "Show the machines, those that wait for approval, open invitations and rules.",
         discussion: "Example: leasectl access show -o wide")
     @OptionGroup(visibility: .hidden) var options: GlobalOptions
 
@@ -32,7 +33,7 @@ struct EnableAccess: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "enable", abstract: "List all members, and make this machine their admin.",
         discussion: """
-            Prints the recovery code once. Traffic goes on. Old tokens and key files admit nobody afterwards, and there \
+            Prints the recovery code once, and the recovery line. Traffic goes on. Old tokens and key files admit nobody afterwards, and there \
             is no way back. Example: leasectl access enable --dry-run
             """)
     @OptionGroup var operation: OperationOptions
@@ -43,7 +44,15 @@ struct EnableAccess: ParsableCommand {
         let plan = try options.connect().call(
             ControlMethods.accessEnable, RecoveryRequest(recoveryCode: nil, dryRun: true))
         if operation.dryRun { return try options.print(plan) }
-        // An interruption must not leave a roster whose code was never shown.
+        try operation.withNewCode { code in
+            try operation.run(ControlMethods.accessEnable, RecoveryRequest(recoveryCode: code, dryRun: false))
+        }
+    }
+}
+
+extension OperationOptions {
+    /// Makes a recovery code, and shows it first: an interruption must not leave a roster whose code was never shown.
+    fileprivate func withNewCode(_ change: (String) throws -> Void) throws {
         let code = RecoveryCode().text
         let notice =
             "Recovery code, shown only once. Keep it off these machines: it replaces a lost admin.\n  \(code)\n"
@@ -55,25 +64,53 @@ struct EnableAccess: ParsableCommand {
             Console.irreplaceable.withLock { $0 = notice }
         }
         do {
-            try operation.run(ControlMethods.accessEnable, RecoveryRequest(recoveryCode: code, dryRun: false))
+            try change(code)
         } catch let error as ControlClientError {
             if !isForPeople { Console.complain(notice) }
-            Console.note("the code counts only if `leasectl access` shows this machine as the admin")
+            Console.note("the code counts only if `leasectl events` shows this change of the roster")
             throw error
         }
     }
+
+    /// For a command that may first wait for the members to call.
+    fileprivate var patient: OperationOptions {
+        var patient = self
+        patient.options.timeout += 15
+        return patient
+    }
 }
+
+struct ShowRecoveryLine: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "recovery-line", abstract: "Print the line that a fresh machine needs to replace a lost admin.",
+        discussion: "Keep it with the recovery code. Example: leasectl access recovery-line")
+    @OptionGroup var operation: OperationOptions
+
+    func run() throws {
+        try operation.run(ControlMethods.recoveryLine, RecoveryRequest(recoveryCode: nil, dryRun: operation.dryRun))
+    }
+}
+
+private let localHelp: ArgumentHelp = "Begin with this machine's copy of the roster, as after a theft of the admin."
 
 struct RecoverAccess: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "recover", abstract: "Make this machine the admin, with the recovery code.",
         discussion: """
-            The former admin loses its power and stays a member; `leasectl node remove` shuts it out. The cluster gets \
-            a new key, and all invitations are closed. Example: leasectl access recover -
+            Fetches the newest roster from the members first; --dry-run shows what would change. The cluster gets a new \
+            key, and all invitations are closed. On a member, the former admin stays a member too; `leasectl node remove` \
+            shuts it out. A restored machine, or a fresh one that has run the recovery line, takes the former admin's \
+            place. Example: leasectl access recover -
             """)
     @OptionGroup var operation: OperationOptions
     @Flag(help: "Proceed even if this machine may have missed a removal.")
     var force = false
+    @Flag(help: localHelp)
+    var local = false
+    @Option(help: ArgumentHelp("Remove that machine, and take over its subnet, groups and rules.", valueName: "node"))
+    var replace: String?
+    @Flag(help: "Replace the recovery code, and print the new one.")
+    var newCode = false
     @Argument(help: ArgumentHelp("Read the code from standard input.", valueName: "-"))
     var source = "-"
 
@@ -82,8 +119,21 @@ struct RecoverAccess: ParsableCommand {
             throw ControlError(
                 .badRequest, "every user can see arguments; give - and the recovery code on standard input")
         }
-        let request = RecoveryRequest(recoveryCode: try readRecoveryCode(), force: force, dryRun: operation.dryRun)
-        try operation.run(ControlMethods.accessRecover, request)
+        var request = RecoveryRequest(recoveryCode: try readRecoveryCode(), force: force, dryRun: operation.dryRun)
+        (request.local, request.replace) = (local ? true : nil, replace)
+        if newCode { request.newRecoveryCode = RecoveryCode().text }
+        guard newCode, !operation.dryRun else {
+            return try operation.patient.run(ControlMethods.accessRecover, request)
+        }
+        // A refusal comes before the new code is shown.
+        var trial = request
+        trial.dryRun = true
+        try operation.options.checkFormat()
+        _ = try operation.patient.options.connect().call(ControlMethods.accessRecover, trial)
+        try operation.withNewCode { code in
+            request.newRecoveryCode = code
+            try operation.patient.run(ControlMethods.accessRecover, request)
+        }
     }
 }
 
@@ -146,14 +196,16 @@ private let machineHelp = ArgumentHelp("Its name, its nodeID, or eight or more d
 
 struct RemoveNode: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "remove", abstract: "Shut a machine out of a managed cluster for good.",
+        commandName: "remove", abstract: "Shut a machine out of a managed cluster.",
         discussion: """
             Unlists it, closes its invitation and changes the key in one step, and names the machines that have not \
-            heard of it yet. Run it again to see them later. To remove the admin, run it on another machine and give the \
-            recovery code on standard input. Example: leasectl node remove shop3 --force
+            heard of it yet. Run it again to see them later. `node approve --undo-removal` takes it back. To remove the \
+            admin, run it on another machine and give the recovery code on standard input. Example: leasectl node remove shop3 --force
             """)
     @OptionGroup var operation: OperationOptions
     @OptionGroup var consent: ForceOption
+    @Flag(help: localHelp)
+    var local = false
     @Argument(help: machineHelp, completion: Completion.nodes) var node: String
 
     func run() throws {
@@ -161,24 +213,30 @@ struct RemoveNode: ParsableCommand {
         do {
             try operation.run(ControlMethods.nodeRemove, request)
         } catch ControlClientError.refused(let refusal) where refusal.code == .needsRecoveryCode {
-            request.recoveryCode = try readRecoveryCode()
-            try operation.run(ControlMethods.nodeRemove, request)
+            (request.recoveryCode, request.local) = (try readRecoveryCode(), local ? true : nil)
+            try operation.patient.run(ControlMethods.nodeRemove, request)
         }
     }
 }
 
 struct ApproveNode: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "approve", abstract: "List a machine that its invitation no longer admits.",
+        commandName: "approve", abstract: "Let in a machine that the cluster has refused.",
         discussion: """
-            A machine chooses its own name, so compare the nodeID with `leasectl status` there.
-            Example: leasectl node approve 3f2a9c01
+            `leasectl access` shows the machines that wait. A thief can wait there too, under any name: check that the \
+            address and the time fit a machine of yours. Example: leasectl node approve 3f2a9c01 --replace shop3
             """)
     @OptionGroup var operation: OperationOptions
-    @Argument(help: machineHelp) var node: String
+    @Option(help: ArgumentHelp("Remove that machine, and pass on its subnet, groups and rules.", valueName: "node"))
+    var replace: String?
+    @Flag(help: "Take the machine's removal back. It gets its subnet, groups and rules again.")
+    var undoRemoval = false
+    @Argument(help: ArgumentHelp("Its nodeID, or eight or more digits of that.", valueName: "node")) var node: String
 
     func run() throws {
-        try operation.run(ControlMethods.nodeApprove, MachineRequest(node: node, dryRun: operation.dryRun))
+        var request = MachineRequest(node: node, dryRun: operation.dryRun)
+        (request.replace, request.undoRemoval) = (replace, undoRemoval ? true : nil)
+        try operation.run(ControlMethods.nodeApprove, request)
     }
 }
 

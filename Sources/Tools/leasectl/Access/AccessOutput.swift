@@ -31,9 +31,19 @@ extension GlobalOptions {
     }
 
     func print(_ result: AccessResult) throws {
-        try print(result, names: [result.token ?? result.recoveryCode ?? "\(result.version)"]) { _ in
+        let secret = result.token ?? result.recoveryCode ?? result.recoveryLine
+        if output == .name, result.recoveryCode != nil, result.recoveryLine != nil {
+            Console.note("with the code, keep what `leasectl access recovery-line` prints")
+        }
+        try print(result, names: [secret ?? "\(result.version)"]) { _ in
             var lines = [(result.dryRun ? "would: " : "") + result.message]
             if let listed = result.listed { lines.append("listed: \(listed.joined(separator: ", "))") }
+            lines += Self.section("since this machine's copy of the roster", result.changesSinceLocalCopy)
+            if result.dryRun || result.listed != nil {
+                lines += Self.section("changes", result.changes)
+                lines += Self.section(
+                    "traffic", result.traffic?.isEmpty == true ? ["nobody gains or loses any"] : result.traffic)
+            }
             lines += result.notes.map { "note: \($0)" }
             if !result.behind.isEmpty {
                 let names = result.behind.map { "\($0.node) (\($0.liveness?.rawValue ?? "-"))" }
@@ -45,8 +55,40 @@ extension GlobalOptions {
                     "To add a machine, run there (keep this line secret):", "  " + command,
                 ]
             }
+            if let line = result.recoveryLine {
+                lines += [
+                    "Recovery line. Keep it with the code: a fresh machine needs both to replace the admin.",
+                    "  " + line,
+                ]
+            }
             return lines.map { $0.shown + "\n" }.joined()
         }
+    }
+
+    private static func section(_ title: String, _ entries: [String]?) -> [String] {
+        guard let entries, !entries.isEmpty else { return [] }
+        let rest = entries.count > 40 ? ["and \(entries.count - 40) more; see them with -o json"] : []
+        return ["\(title):"] + (entries.prefix(40) + rest).map { "  " + $0 }
+    }
+
+    /// The refused machines. Their whole IDs are shown, because a thief can make one that begins like another.
+    private func text(waiting machines: [AccessInfo.Machine]) -> String {
+        let rows = machines.compactMap { machine in
+            machine.knock.map { knock in
+                let former = knock.claimsToHaveBeen.map { "\($0.node) (\($0.nodeID.prefix(8)))" }
+                return [
+                    machine.nodeID, machine.node, former ?? "-", machine.address ?? "-", knock.reason,
+                    "\(shortAge(Double(knock.ageSeconds))) ago, by \(knock.heardBy)",
+                ]
+            }
+        }
+        guard !rows.isEmpty else { return "" }
+        let table = Table(
+            columns: [
+                "WAITING", .init("CLAIMED NAME", longest: 24), "CLAIMS TO HAVE BEEN", "ADDRESS", "REASON", "HEARD",
+            ],
+            rows: rows)
+        return text(table) + "To let one in: leasectl node approve ID [--replace NODE | --undo-removal]\n"
     }
 
     func text(_ info: AccessInfo, isWide: Bool) -> String {
@@ -61,13 +103,13 @@ extension GlobalOptions {
         let behind = Set(info.machines(behind: version).map(\.nodeID))
         let machines = Table(
             columns: [
-                .init("NODE", longest: isWide ? nil : 24), "ID", "ACCESS", "GROUPS", "SUBNET", .state("STATE"),
+                .init("NODE", longest: isWide ? nil : 40), "ID", "ACCESS", "GROUPS", "SUBNET", .state("STATE"),
                 "ROSTER",
             ]
                 + (isWide ? ["INVITATION", "ADDRESS"] : []),
-            rows: info.machines.map { machine in
+            rows: info.machines.filter { $0.state != "waiting" }.map { machine in
                 let roster = machine.liveness == nil ? "-" : behind.contains(machine.nodeID) ? "behind" : "current"
-                let name = machine.presentName.map { "\(machine.node) (now \($0))" } ?? machine.node
+                let name = machine.presentName.map { "\(machine.node) (calls itself \($0))" } ?? machine.node
                 let id = isWide ? machine.nodeID : String(machine.nodeID.prefix(8))
                 return [
                     name, id, machine.state, list(machine.groups), machine.subnet ?? "-",
@@ -86,8 +128,9 @@ extension GlobalOptions {
         let rules = info.rules.map { "allow \($0.from) \($0.to) \(list($0.services, or: ""))".trimmed.shown + "\n" }
         return [
             refusal + "Admin: \(admin.shown), generation \(info.generation ?? 0), version \(version)\n", text(machines),
-            info.invitations.isEmpty ? "" : text(invitations),
+            text(waiting: info.machines), info.invitations.isEmpty ? "" : text(invitations),
             rules.isEmpty ? "No rule allows any traffic between machines.\n" : rules.joined(),
+            info.unusedGroups.map { "warning: no rule names these groups: \($0.joined(separator: ", "))\n" } ?? "",
         ].filter { !$0.isEmpty }.joined(separator: "\n")
     }
 }

@@ -1,0 +1,92 @@
+internal import Addressing
+package import LeaseLedger
+
+/// The machine that a disk has belonged to, before the disk was restored or moved to other hardware.
+package struct FormerSelf: Sendable {
+    package let nodeID: NodeID
+    /// Nil if its key is lost.
+    let identity: LeaseLedger.Identity?
+
+    package init(nodeID: NodeID, identity: LeaseLedger.Identity? = nil) {
+        (self.nodeID, self.identity) = (nodeID, identity)
+    }
+}
+
+/// Writes this machine's knocks, and remembers why they were refused.
+struct Knocker: Sendable {
+    private let identity: LeaseLedger.Identity
+    private let crypto: any AccessCryptography
+    let name: String
+    let voucher: Voucher?
+    let former: FormerSelf?
+    /// Signed at its first use.
+    private var signed: Knock?
+    /// From each member's refusal.
+    private var cookies: [Endpoint: UInt64] = [:]
+    private var lastRefusal: (reason: Refusal.Reason, by: Endpoint, at: Instant)?
+
+    private static let mostCookies = 1_024
+
+    init(
+        _ identity: LeaseLedger.Identity, _ crypto: any AccessCryptography, name: String, voucher: Voucher?,
+        former: FormerSelf?
+    ) {
+        (self.identity, self.crypto) = (identity, crypto)
+        (self.name, self.voucher, self.former) = (name, voucher, former)
+    }
+
+    var hasKnocked: Bool { signed != nil }
+
+    mutating func knock(for member: Endpoint) -> DoorMessage {
+        var knock = signed ?? ownKnock
+        signed = knock
+        knock.cookie = cookies[member]
+        return .knock(knock)
+    }
+
+    private var ownKnock: Knock {
+        var knock = knock(as: identity, voucher: voucher)
+        if let node = former?.nodeID {
+            knock.former = .init(nodeID: node, signature: identity.sign(knock.claim(of: node)))
+        }
+        return knock
+    }
+
+    private func knock(as identity: LeaseLedger.Identity, voucher: Voucher?) -> Knock {
+        var knock = Knock(
+            publicKey: identity.publicKey, agreementKey: crypto.agreementKey, name: name, voucher: voucher)
+        knock.signature = identity.sign(knock.signedBytes)
+        return knock
+    }
+
+    /// The knocks that fetch a roster for a recovery. Earlier releases know no signature of the recovery code, but they
+    /// answer the former identity.
+    func knocks(recoveringWith seed: [UInt8]) -> [Knock] {
+        var own = ownKnock
+        own.recoverySignature = crypto.sign(own.rescueBytes, withSeed: seed)
+        return [own] + [former?.identity].compactMap { $0.map { knock(as: $0, voucher: nil) } }
+    }
+
+    func refusal(at now: Instant) -> (reason: Refusal.Reason, by: Endpoint)? {
+        lastRefusal.flatMap { now - $0.at < .seconds(300) ? ($0.reason, $0.by) : nil }
+    }
+
+    /// - Returns: whether the cookie is new, so that another knock proves this machine's address.
+    mutating func keep(_ cookie: UInt64?, from member: Endpoint) -> Bool {
+        guard let cookie, cookies[member] != cookie else { return false }
+        if cookies.count >= Self.mostCookies { cookies = [:] }
+        cookies[member] = cookie
+        return true
+    }
+
+    /// - Returns: whether the reason is new.
+    mutating func noteRefusal(_ reason: Refusal.Reason, by member: Endpoint, _ now: Instant) -> Bool {
+        let known = refusal(at: now)?.reason
+        // A member that is behind knows less about the invitation than the others.
+        guard known == nil || known == reason || reason != .unknownInvitation else { return false }
+        lastRefusal = (reason, member, now)
+        return known != reason
+    }
+
+    mutating func forgetRefusal() { (lastRefusal, cookies) = (nil, [:]) }
+}

@@ -1,0 +1,121 @@
+package import Addressing
+package import LeaseLedger
+
+/// A machine that has knocked and was refused. Only its nodeID is proven.
+package struct WaitingMachine: Hashable, Sendable {
+    package let nodeID: NodeID
+    /// As the machine gives it.
+    package var name: String
+    package var reason: Refusal.Reason
+    /// Nil unless its voucher is genuine.
+    package var invitation: Roster.Invitation.ID?
+    package var endpoint: Endpoint
+    /// The member that has heard it.
+    package var witness: NodeID
+    package var heardAt: Instant
+    /// Nil for a newcomer that lost its membership, and has not knocked since.
+    var knock: Knock?
+    /// Whether it has shown that it receives at its address.
+    var isAddressProven = false
+
+    /// The machine that it claims to have been.
+    package var former: NodeID? { knock?.former?.nodeID }
+}
+
+/// The refused machines, for the admin to approve. Each member keeps those that it has heard, and reports them to the
+/// admin, which keeps all.
+///
+/// A thief can knock under any number of identities, forge source addresses, and send reports from a stolen member. So
+/// an address has only a few places, and a full room gives up an entry of the member that has filled it most, one with
+/// an unproven address first.
+struct WaitingRoom: Sendable {
+    private struct Entry {
+        var machine: WaitingMachine
+        /// The IPv4 address, or the IPv6 network.
+        let sender: [UInt8]
+        var reportedAt: Instant?
+    }
+
+    /// The latest last.
+    private var entries: [Entry] = []
+    /// When `reports` must be called next.
+    private(set) var nextReport: Instant?
+    private var lastReport: Instant?
+
+    private static let mostOfOneSender = 16
+    private static let mostEntries = 256
+    private static let memory = Duration.seconds(86_400)
+    /// The least time between two batches of reports, and between two reports of one machine.
+    private static let batchPause = Duration.seconds(3)
+    private static let repeatPause = Duration.seconds(30)
+
+    /// One entry for each machine, the latest last. A replay from elsewhere does not replace a proven address.
+    var machines: [WaitingMachine] {
+        let best = Dictionary(entries.map { ($0.machine.nodeID, $0.machine) }) { earlier, later in
+            earlier.isAddressProven && !later.isAddressProven ? earlier : later
+        }
+        return best.values.sorted { ($0.heardAt, $0.nodeID) < ($1.heardAt, $1.nodeID) }
+    }
+
+    /// - Returns: whether the machine is new here.
+    @discardableResult mutating func add(_ machine: WaitingMachine, at now: Instant) -> Bool {
+        entries.removeAll { now - $0.machine.heardAt > Self.memory }
+        let isNew = !entries.contains { $0.machine.nodeID == machine.nodeID }
+        var entry = Entry(machine: machine, sender: Array(machine.endpoint.address.networkBytes.prefix(8)))
+        if let place = entries.firstIndex(where: { $0.machine.nodeID == machine.nodeID && $0.sender == entry.sender }) {
+            let known = entries.remove(at: place)
+            entry.reportedAt = known.reportedAt
+            entry.machine.heardAt = max(machine.heardAt, known.machine.heardAt)
+            // No member takes over an entry in order to displace it.
+            entry.machine.witness = known.machine.witness
+            entry.machine.isAddressProven = machine.isAddressProven || known.machine.isAddressProven
+            if entry.machine.isAddressProven != known.machine.isAddressProven { entry.reportedAt = nil }
+        }
+        if let reportedAt = entry.reportedAt, now - reportedAt >= Self.repeatPause { entry.reportedAt = nil }
+        entries.append(entry)
+        makeRoom(among: entries.indices.filter { entries[$0].sender == entry.sender }, limit: Self.mostOfOneSender)
+        makeRoom(among: Array(entries.indices), limit: Self.mostEntries)
+        if entry.reportedAt == nil { planReport(now) }
+        return isNew
+    }
+
+    private mutating func makeRoom(among places: [Int], limit: Int) {
+        guard places.count > limit else { return }
+        let shares = Dictionary(places.map { (entries[$0].machine.witness, 1) }, uniquingKeysWith: +)
+        let largest = places.filter { shares[entries[$0].machine.witness] == shares.values.max() }
+        entries.remove(at: largest.first { !entries[$0].machine.isAddressProven } ?? largest[0])
+    }
+
+    /// Drops the machines that a new roster lists.
+    /// - Returns: where they wait.
+    mutating func release(listedIn roster: Roster) -> [Endpoint] {
+        let listed = entries.filter { roster.machines[$0.machine.nodeID] != nil }
+        entries.removeAll { roster.machines[$0.machine.nodeID] != nil }
+        return listed.map(\.machine.endpoint)
+    }
+
+    /// The admin keeps its room in memory, so it needs all reports again when it returns.
+    mutating func reportAgain(_ now: Instant) {
+        for place in entries.indices { entries[place].reportedAt = nil }
+        if !entries.isEmpty { planReport(now) }
+    }
+
+    private mutating func planReport(_ now: Instant) {
+        nextReport = max(now, lastReport.map { $0 + Self.batchPause } ?? now)
+    }
+
+    /// The knocks that the admin has not heard of lately.
+    mutating func reports(_ now: Instant) -> [KnockReport] {
+        (nextReport, lastReport) = (nil, now)
+        var reports: [KnockReport] = []
+        for (place, entry) in entries.enumerated() where entry.reportedAt == nil {
+            entries[place].reportedAt = now
+            guard let knock = entry.machine.knock else { continue }
+            reports.append(
+                KnockReport(
+                    source: entry.machine.endpoint, isAddressProven: entry.machine.isAddressProven,
+                    ageSeconds: UInt32(clamping: (now - entry.machine.heardAt).components.seconds), knock: knock))
+        }
+        return reports
+    }
+}

@@ -1,0 +1,54 @@
+/// What each word means in a roster. Case does not matter.
+///
+/// Machines name themselves, so a name belongs to the machine that was listed with it, also after a rename or a removal.
+/// Only a newcomer can share a name: a successor often has its predecessor's.
+package struct RosterNames: Sendable {
+    private var listedByName: [String: Set<NodeID>] = [:]
+    private var removedByName: [String: Set<NodeID>] = [:]
+    private var groups: Set<String>
+
+    package init(_ roster: Roster) {
+        for (node, machine) in roster.machines {
+            for name in machine.names { listedByName[name.lowercased(), default: []].insert(node) }
+        }
+        for removal in roster.standingRemovals {
+            for name in removal.machine.names { removedByName[name.lowercased(), default: []].insert(removal.nodeID) }
+        }
+        let invited = roster.invitations.filter { $0.state == .open }.flatMap(\.groups)
+        groups = roster.groupsInRules.union(roster.machines.values.flatMap(\.groups) + invited)
+    }
+
+    /// The listed machines that have or had the name.
+    package func listed(_ name: String) -> Set<NodeID> { listedByName[name.lowercased()] ?? [] }
+
+    package func removed(_ name: String) -> Set<NodeID> { removedByName[name.lowercased()] ?? [] }
+
+    package func isGroup(_ name: String) -> Bool { groups.contains(name.lowercased()) }
+
+    /// Whether a machine may take the name: it has had it before, or the word means nothing else.
+    package func isFree(_ name: String, for node: NodeID) -> Bool {
+        if listed(name).contains(node) { return true }
+        return listed(name).isEmpty && removed(name).isEmpty && !isGroup(name)
+            && !["all", "self"].contains(name.lowercased())
+    }
+}
+
+extension Roster {
+    package var groupsInRules: Set<String> {
+        var names: Set<String> = []
+        for case .group(let name) in rules.flatMap({ [$0.from, $0.to] }) { names.insert(name) }
+        return names
+    }
+}
+
+extension Roster.Machine {
+    package mutating func rename(to new: String) {
+        let former = (formerNames + [name]).filter { !$0.isEmpty && $0 != new }
+        formerNames = former.prefix(1) + former.dropFirst().suffix(Roster.mostFormerNames - 1)
+        name = new
+    }
+}
+
+extension AllowRule {
+    package func names(_ node: NodeID) -> Bool { from == .machine(node) || to == .machine(node) }
+}

@@ -1,0 +1,189 @@
+internal import Addressing
+internal import ControlAPI
+internal import Gossip
+internal import LeaseLedger
+
+/// Makes this machine the admin with the recovery code, on a member or on a machine that replaces a lost admin.
+struct RecoveryOperations: Sendable {
+    let daemon: Daemon
+
+    /// Members call a silent admin about every five seconds.
+    private static let callingPeriod = Duration.seconds(8)
+    private static let longestSurvey = Duration.seconds(14)
+
+    func recover(_ request: RecoveryRequest, removing removed: NodeID? = nil) async throws -> AccessResult {
+        let access = AccessOperations(daemon: daemon)
+        let seed = try access.seed(of: RecoveryCode(foundIn: request.recoveryCode ?? ""))
+        let newCode = try request.newRecoveryCode.map { text throws(ControlError) in try RecoveryCode(foundIn: text) }
+        let plan = try await survey(seed, usesLocalCopy: request.local == true)
+        let (local, doubt) = (await daemon.view.roster, await daemon.view.doubt(about: plan))
+        try await daemon.view.checkRecovery(plan, request)
+        var options = RecoveryOptions()
+        options.replacing = try await daemon.view.machineToReplace(in: plan, request)
+        options.usesLocalCopy = request.local == true
+        options.newSeed = try newCode.map(access.seed)
+        let change = AccessChange.recover(recoverySeed: seed, removing: removed, options: options)
+        var result = try await access.change(dryRun: request.dryRun, from: plan.newest) { _ in change }
+
+        let view = await daemon.view
+        result.message =
+            "\(view.label(of: daemon.nodeID)) becomes the admin, with a new key; all invitations are closed"
+        if let local, case let since = RosterDifference(from: local, to: plan.newest, table: RecordTable()).changes,
+            !since.isEmpty
+        {
+            result.changesSinceLocalCopy = since
+        }
+        if let doubt { result.notes.append(doubt.text) }
+        if let replaced = options.replacing {
+            let label = view.label(of: replaced, in: plan.base)
+            result.notes.append("it replaces \(label), whose subnet, groups and rules pass on")
+        }
+        if case let former = plan.base.admin, ![daemon.nodeID, removed, options.replacing].contains(former) {
+            result.notes.append(
+                "\(view.label(of: former, in: plan.base)) is still a member; if it is lost or stolen, run: "
+                    + "leasectl node remove \(former.short)")
+        }
+        if newCode != nil {
+            if !result.dryRun { result.recoveryCode = newCode?.text }
+            let older = view.membersWithoutRecovery.map(view.name).sorted()
+            if !older.isEmpty {
+                result.notes.append("\(older.listed(8)) will accept the former code too, until upgraded")
+            }
+        }
+        result.notes.append(
+            "check the machines, groups and rules with `leasectl access`: a thief may have changed them")
+        return result
+    }
+
+    /// Fetches the members' rosters, unless this node hears them and so has the newest.
+    private func survey(_ seed: [UInt8], usesLocalCopy: Bool) async throws -> RecoveryPlan {
+        let isInTouch = await daemon.view.isInTouch
+        // A wrong code is reported first.
+        if isInTouch { return try await daemon.view.recoveryPlan(seed, usesLocalCopy: usesLocalCopy) }
+        guard await daemon.gossip.isManaged else { throw await daemon.view.describe(AccessError.notManaged) }
+        await daemon.feedGossip(.access(.survey(seed)))
+        let start = ContinuousClock.now
+        while ContinuousClock.now < start + Self.longestSurvey {
+            try await Task.sleep(for: .milliseconds(200))
+            // A member that this machine's copy does not list may have yet to call.
+            guard ContinuousClock.now >= start + Self.callingPeriod else { continue }
+            let view = await daemon.view
+            if let plan = try? view.recoveryPlan(seed, usesLocalCopy: usesLocalCopy), view.doubt(about: plan) == nil {
+                return plan
+            }
+        }
+        return try await daemon.view.recoveryPlan(seed, usesLocalCopy: usesLocalCopy)
+    }
+
+    /// The line with which a fresh machine reaches the members. On the admin, doctor stops asking for it.
+    func showLine(_ request: RecoveryRequest) async throws -> AccessResult {
+        guard let roster = await daemon.view.roster else { throw await daemon.view.describe(AccessError.notManaged) }
+        var result = AccessResult(dryRun: request.dryRun == true, changed: false, version: roster.version)
+        if roster.admin == daemon.nodeID {
+            result = try await AccessOperations(daemon: daemon).change(dryRun: request.dryRun) { _ in .showRecoveryLine
+            }
+        }
+        result.message = "the line admits no machine, and stays valid when the admin or the key changes"
+        if !result.dryRun { result.recoveryLine = await daemon.view.recoveryLine }
+        return result
+    }
+}
+
+extension ClusterView {
+    /// Whether this node gossips with the cluster as a member, or is all of it.
+    fileprivate var isInTouch: Bool {
+        guard let roster, accessStatus?.refusal == nil, gossip.access?.isOutside == false else { return false }
+        return gossip.isSynchronised || roster.machines.count == 1 && memberIDs.count == 1
+    }
+
+    fileprivate func recoveryPlan(_ seed: [UInt8], usesLocalCopy: Bool) throws(ControlError) -> RecoveryPlan {
+        guard let access = gossip.access else { throw describe(AccessError.notManaged) }
+        do {
+            return try access.recoveryPlan(seed, usesLocalCopy: usesLocalCopy)
+        } catch .notManaged where access.isManaged {
+            let problem =
+                if usesLocalCopy {
+                    "--local: this machine has no copy of the roster; restore the admin's /var/lib/felt, or leave --local out"
+                } else if access.hasWitnesses {
+                    "members answer, but none hands over the roster: check the recovery code for a typing error, and that "
+                        + "`leasectl access` on a member shows no earlier release"
+                } else {
+                    "no member has answered; give this machine the former admin's address and UDP port, or add a member's "
+                        + "address with `feltd up --join`, and try again"
+                }
+            throw ControlError(.conflict, problem)
+        } catch {
+            throw describe(error)
+        }
+    }
+
+    private func hasHeard(_ node: NodeID, _ plan: RecoveryPlan) -> Bool {
+        plan.witnesses.contains(node) || gossip.members[node]?.liveness == .alive && !gossip.isAssumed(node)
+    }
+
+    /// The other members, without the admin.
+    private func others(in plan: RecoveryPlan) -> Set<NodeID> {
+        let nodes = isInTouch ? gossip.ledger?.table.all.map(\.nodeID) ?? [] : Array(plan.newest.machines.keys)
+        return Set(nodes).subtracting([plan.newest.admin, gossip.nodeID])
+    }
+
+    /// A new generation replaces all that the old admin has signed, so it must begin from a current roster.
+    /// - Returns: `isGrave` unless the node hears most of the other members. One of them may be the removed machine.
+    fileprivate func doubt(about plan: RecoveryPlan) -> (text: String, isGrave: Bool)? {
+        func names(_ nodes: Set<NodeID>) -> String { nodes.map { name(of: $0, in: plan.newest) }.sorted().listed(8) }
+        let risk = "so it may have missed a removal, which a recovery undoes"
+        guard plan.ahead.isEmpty else {
+            return ("this node could not fetch the later roster of \(names(plan.ahead)), \(risk)", true)
+        }
+        let others = others(in: plan)
+        let absent = others.filter { !hasHeard($0, plan) }
+        guard !absent.isEmpty else { return nil }
+        return ("this node does not hear \(names(absent)), \(risk)", 2 * absent.count >= others.count)
+    }
+
+    fileprivate func checkRecovery(_ plan: RecoveryPlan, _ request: RecoveryRequest) throws(ControlError) {
+        guard request.local != true else { return }
+        let useCopy = "to go on with this machine's copy, check `leasectl access` and add --local"
+        if let doubt = doubt(about: plan), doubt.isGrave {
+            guard isInTouch || plan.newest.machines.keys.contains(where: { hasHeard($0, plan) }) else {
+                throw ControlError(.conflict, "\(doubt.text); try again when members are on, or \(useCopy)")
+            }
+            guard request.force == true else {
+                throw ControlError(
+                    .conflict,
+                    "\(doubt.text); run it on a machine that hears the others, or check `leasectl access` and add --force"
+                )
+            }
+        }
+        if plan.newest.hasRemoved(gossip.nodeID), request.force != true {
+            throw ControlError(
+                .conflict,
+                "the members' roster has removed this machine; if a thief did that, add --local to go on with this "
+                    + "machine's copy, otherwise add --force")
+        }
+    }
+
+    /// This machine takes the place of the one whose disk it has, and a fresh one that of the admin, unless that machine
+    /// still answers.
+    fileprivate func machineToReplace(in plan: RecoveryPlan, _ request: RecoveryRequest) throws(ControlError) -> NodeID?
+    {
+        if let word = request.replace { return try machine(word, in: plan.base) }
+        let isFresh = gossip.access?.isOutside == true && plan.base.machines[gossip.nodeID] == nil
+        guard let former = gossip.access?.formerSelf ?? (isFresh ? plan.base.admin : nil) else { return nil }
+        return plan.base.machines[former] == nil || hasHeard(former, plan) ? nil : former
+    }
+
+    private func name(of node: NodeID, in roster: Roster) -> String { roster.machines[node]?.name ?? name(of: node) }
+
+    fileprivate func label(of node: NodeID, in roster: Roster) -> String {
+        "\(quoted(name(of: node, in: roster))) (\(node.short))"
+    }
+
+    var recoveryLine: String? { token(withSeed: nil).map(joinCommand) }
+
+    /// The other members whose release hands no roster to a fresh machine, and knows only the first recovery code.
+    var membersWithoutRecovery: [NodeID] {
+        (gossip.ledger?.table.all ?? RecordTable().all).filter { $0.record.access?.helpsRecovery != true }.map(\.nodeID)
+            .filter { $0 != gossip.nodeID }
+    }
+}

@@ -7,10 +7,17 @@ internal import Simulation
 /// `LeaseLedger` from it, so every step is also a restart.
 struct AccessMachine: Hashable {
     let index: Int
+    /// Added to the index for the identity that the disk takes on other hardware.
+    var identityOffset = 0
     var state: AccessState?
     var records: Set<SignedRecord> = []
     /// Whether it has ever applied a roster that removes the thief.
     var hasHeard = false
+
+    var identity: LeaseLedger.Identity { Self.identity(index + identityOffset) }
+
+    /// The same disk on other hardware.
+    var moved: AccessMachine { AccessMachine(index: index, identityOffset: 10, state: state, records: records) }
 
     static func identity(_ index: Int) -> LeaseLedger.Identity {
         ModelCryptography.identity(NodeID(bits: UInt128(index + 1) << 96))
@@ -39,24 +46,31 @@ struct RunningMachine {
     private let mutant: AccessMutant?
     private let stolen: NodeID
     private var now = Instant.zero
+    /// For the admin.
+    private var reports: [KnockReport] = []
 
     init(_ machine: AccessMachine, pool: SubnetPool, stolen: NodeID, mutant: AccessMutant?) {
-        let identity = AccessMachine.identity(machine.index)
+        let identity = machine.identity
+        let former =
+            machine.identityOffset == 0 ? nil : FormerSelf(nodeID: AccessMachine.identity(machine.index).nodeID)
         (stored, self.stolen, self.mutant) = (machine, stolen, mutant)
         keeper = AccessKeeper(
             identity: identity, name: "m\(machine.index)", crypto: ModelCryptography(identity, mutant: mutant),
-            stored: machine.state)
+            stored: machine.state, former: former)
         ledger = LeaseLedger(
-            identity: identity, pool: pool, own: AccessMachine.record(machine.index).record, reserved: 1)
+            identity: identity, pool: pool, own: AccessMachine.record(machine.index + machine.identityOffset).record,
+            reserved: 1)
         _ = ledger.handle(.restored(Array(machine.records)), at: now)
         applyRoster()
     }
 
     var index: Int { stored.index }
     var nodeID: NodeID { ledger.own.nodeID }
-    var edition: Edition? { keeper.signed.map { Edition($0, keys: keeper.keys) } }
+    var edition: Edition? { keeper.isOutside ? nil : keeper.signed.map { Edition($0, keys: keeper.keys) } }
     /// What it gossips.
-    var records: [SignedRecord] { ledger.table.all + [AccessMachine.record(index, voucher: stored.state?.voucher)] }
+    var records: [SignedRecord] {
+        ledger.table.all + [AccessMachine.record(index + stored.identityOffset, voucher: stored.state?.voucher)]
+    }
 
     var disk: AccessMachine {
         var disk = stored
@@ -83,7 +97,8 @@ struct RunningMachine {
                 stored.state = state
                 answers += handle(.saved(succeeded: true))
             case .applied: applyRoster()
-            case .spread, .show, .refused, .report, .waiting, .move: break
+            case .report(let new, _): reports += new
+            case .spread, .show, .refused, .waiting, .move: break
             }
         }
         return answers
@@ -103,6 +118,21 @@ struct RunningMachine {
         for record in records where record.nodeID != nodeID && ledger.accepts(record, lastHeard: nil, at: now) {
             _ = ledger.handle(.record(record), at: now)
         }
+    }
+
+    mutating func report(to admin: inout RunningMachine) {
+        for report in reports where mutant != .dropsReports { admin.handle(.report(report, by: nodeID)) }
+        reports = []
+    }
+
+    /// Asks the members for their rosters, and becomes the admin in place of the former one.
+    mutating func rebuildAdmin(asking members: [RunningMachine]) {
+        handle(.survey(SimulatedCluster.recoverySeed))
+        for var member in members { member.call(&self) }
+        var options = RecoveryOptions()
+        options.replacing = AccessMachine.identity(index).nodeID
+        options.usesLocalCopy = mutant == .recoversLocally
+        change(.recover(recoverySeed: SimulatedCluster.recoverySeed, removing: nil, options: options))
     }
 
     /// Compares rosters at the door, until neither has an answer.

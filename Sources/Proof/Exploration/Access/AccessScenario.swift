@@ -17,12 +17,28 @@ struct AccessScenario {
         /// Also removes the thief's second identity if that is listed: `node remove` names it.
         case removeThief
         case remove(Int)
+        /// Takes the machine's removal back.
+        case readmit(Int)
+        /// The machine's disk goes into a spare board.
+        case moveDisk(Int)
+        /// The admin's machine is replaced by one with its first disk, or by one with only the recovery line.
+        case loseAdmin(hasBackup: Bool)
+        /// On that machine, with the recovery code.
+        case rebuildAdmin
         case rotate(UInt64)
         case allow(UInt16)
         /// The admin's disk goes back to the beginning.
         case restoreAdmin
         /// Removes the stolen admin with the recovery code, on this machine.
         case recover(Int)
+
+        /// The machine on which it happens.
+        var place: Int {
+            switch self {
+            case .recover(let place), .moveDisk(let place): place
+            default: 0
+            }
+        }
     }
 
     let name: String
@@ -38,9 +54,18 @@ struct AccessScenario {
     static let restored = AccessScenario(
         name: "access: the admin's disk is restored", loot: .listedMachine,
         commands: [.removeThief, .restoreAdmin, .allow(1), .allow(2)])
+    static let rebuilt = AccessScenario(
+        name: "access: the admin's backup on other hardware", loot: .listedMachine,
+        commands: [.removeThief, .loseAdmin(hasBackup: true), .rebuildAdmin])
+    static let mistakes = AccessScenario(
+        name: "access: a wrong removal and a moved disk", loot: .listedMachine,
+        commands: [.remove(2), .readmit(2), .moveDisk(2), .removeThief])
 
     static let quick = [
-        rotations, invited, restored,
+        rotations, invited, restored, rebuilt, mistakes,
+        AccessScenario(
+            name: "access: a fresh admin after a wrong removal", loot: .listedMachine,
+            commands: [.removeThief, .remove(2), .loseAdmin(hasBackup: false), .rebuildAdmin]),
         AccessScenario(
             name: "access: a join beside a removal", loot: .listedMachine, commands: [.removeThief], hasNewcomer: true),
         AccessScenario(
@@ -51,6 +76,9 @@ struct AccessScenario {
     ]
 
     static let deep = [
+        AccessScenario(
+            name: "access: a removal is taken back beside a restored disk", loot: .listedMachine,
+            commands: [.removeThief, .remove(2), .readmit(2), .restoreAdmin]),
         AccessScenario(
             name: "access: two invited machines and a rotation", loot: .invitedMachine,
             commands: [.removeThief, .rotate(1)], hasNewcomer: true),
@@ -67,6 +95,8 @@ struct AccessScenario {
         case .trustsRoster, .trustsAppointment: (rotations, .othersRemove)
         case .rotatesDoorKey: (rotations, .staysBehind)
         case .ignoresForks: (restored, .diverges)
+        case .dropsReports: (mistakes, .locksOut)
+        case .recoversLocally: (rebuilt, .givesKey)
         }
     }
 }

@@ -14,6 +14,7 @@ struct AccessSearch {
         case othersRemove = "A2: a machine other than the admin removes a machine or revokes a claim"
         case staysBehind = "A3: a member meets a member with a later roster, and does not catch up"
         case diverges = "A4: the members meet again and again, and keep different rosters"
+        case locksOut = "A5: an honest machine reaches a member, and the admin cannot let it in"
     }
 
     private struct World: Hashable {
@@ -52,6 +53,7 @@ struct AccessSearch {
     private var editions: [Edition] = []
     private var moves: [Int: [Move: Int]] = [:]
     private var meetings: [[Int]: [Int]] = [:]
+    private var admissions: [[Int]: Bool] = [:]
     private var first: [Int] = []
 
     private(set) var states = 0
@@ -110,7 +112,7 @@ struct AccessSearch {
             for move in possibleMoves(on: index, world) {
                 var next = world
                 if case .command(let command) = move { next.done.insert(command) }
-                next.disks[index] = make(move, on: disk)
+                next.disks[index] = move == .command(.rebuildAdmin) ? rebuildAdmin(world.disks) : make(move, on: disk)
                 if next != world { found.append((looted(next), { "m\(index): \(move)" })) }
             }
             for other in world.disks.indices where other != index {
@@ -126,20 +128,24 @@ struct AccessSearch {
         var moves = [Move.review] + world.loot.sorted().map { .thiefReplays(edition: $0) }
         for kind in 0..<3 { moves += (0..<3).map { .thiefForges(kind: kind, victim: $0) } }
         if thiefKnowsKey(of: world.disks[index], world) { moves.append(.thiefGossips) }
-        for command in scenario.commands where !world.done.contains(command) {
-            let place = if case .recover(let place) = command { place } else { 0 }
-            if place == index { moves.append(.command(command)) }
+        for command in scenario.commands where !world.done.contains(command) && command.place == index {
+            moves.append(.command(command))
         }
         return moves
     }
 
     private mutating func make(_ move: Move, on disk: Int) -> Int {
         if move == .command(.restoreAdmin) { return first[0] }
+        if case .command(.moveDisk) = move { return intern(machines[disk].disk.moved) }
+        if case .command(.loseAdmin(let hasBackup)) = move {
+            let blank = AccessMachine(index: 0, state: AccessState(anchor: editions[0].stamp.anchor))
+            return intern((hasBackup ? machines[first[0]].disk : blank).moved)
+        }
         if let known = moves[disk]?[move] { return known }
         var machine = start(machines[disk].disk)
         let roster = machine.keeper.roster ?? editions[0].roster
         func press(_ edition: Edition) {
-            let key = AccessMachine.identity(machine.index).publicKey
+            let key = machines[disk].disk.identity.publicKey
             _ = machine.receive(
                 thief.delivery(of: edition, to: key, anchor: editions[0].stamp.anchor), from: Self.stolen)
         }
@@ -156,15 +162,24 @@ struct AccessSearch {
         return next
     }
 
+    /// The operator waits until the honest members have answered, as `access recover` advises.
+    private mutating func rebuildAdmin(_ disks: [Int]) -> Int {
+        guard machines[disks[0]].disk.identityOffset != 0 else { return disks[0] }
+        var machine = start(machines[disks[0]].disk)
+        machine.rebuildAdmin(asking: disks.dropFirst().map { start(machines[$0].disk) })
+        return intern(machine.disk)
+    }
+
     private func changes(_ command: AccessScenario.Command, _ roster: Roster) -> [AccessChange] {
         let alias: [AccessChange] = roster.machines[thief.nodeIDs[1]] == nil ? [] : [.remove(thief.nodeIDs[1])]
         return switch command {
         case .removeThief: [.remove(thief.nodeIDs[0])] + alias
         case .recover: [.recover(recoverySeed: SimulatedCluster.recoverySeed, removing: thief.nodeIDs[0])] + alias
         case .remove(let index): [.remove(AccessMachine.identity(index).nodeID)]
+        case .readmit(let index): [.approve(AccessMachine.identity(index).nodeID, undoingRemoval: true)]
         case .rotate(let number): [.keys([ModelCryptography.seed(number)])]
         case .allow(let port): [.allow(AllowRule(from: .all, to: .all, services: [.tcp(port...port)]))]
-        case .restoreAdmin: []
+        case .restoreAdmin, .moveDisk, .loseAdmin, .rebuildAdmin: []
         }
     }
 
@@ -177,7 +192,7 @@ struct AccessSearch {
         if meetings[pair] == nil {
             var (one, other) = (start(machines[pair[0]].disk), start(machines[pair[1]].disk))
             one.call(&other)
-            if one.keeper.keys == other.keeper.keys { other.merge(one.records) }
+            if one.keeper.keys == other.keeper.keys, !one.keeper.isOutside { other.merge(one.records) }
             let after = [intern(one.disk), intern(other.disk)]
             meetings[pair] = after
         }
@@ -241,9 +256,57 @@ struct AccessSearch {
             meet(one, other, &disks)
             if !agree([disks[one], disks[other]]) { faults.append(.staysBehind) }
         }
+        for (member, guest) in pairs where scenario.loot != .admin && guest != 0 {
+            if !admits(world.disks[guest], through: world.disks[member], on: world.disks[0]) {
+                faults.append(.locksOut)
+            }
+        }
         var disks = world.disks
         for _ in 0..<4 { for (one, other) in pairs { meet(one, other, &disks) } }
         return agree(disks) ? faults : faults + [.diverges]
+    }
+
+    /// Whether a refused machine that calls only this member shows on the admin, and joins once it is approved there.
+    private mutating func admits(_ guestDisk: Int, through memberDisk: Int, on adminDisk: Int) -> Bool {
+        let disks = [guestDisk, memberDisk, adminDisk]
+        if let known = admissions[disks] { return known }
+        var running = disks.map { start(machines[$0].disk) }
+        func call(_ caller: Int, _ called: Int) {
+            guard caller != called else { return }
+            var other = running[called]
+            running[caller].call(&other)
+            running[called] = other
+        }
+        let (guest, member, admin) = (0, memberDisk == adminDisk ? 2 : 1, 2)
+        let node = running[guest].nodeID
+        func isAdmitted() -> Bool {
+            // Only the admin can read a version that its restored disk has lost.
+            if let theirs = running[guest].edition, let own = running[admin].edition,
+                theirs.stamp > own.stamp || !own.roster.missingRemovals(of: theirs.roster).isEmpty
+            {
+                call(guest, admin)
+            }
+            for _ in 0..<2 { call(member, admin) }
+            guard running[admin].keeper.isAdmin, running[member].keeper.keys == running[admin].keeper.keys else {
+                return true
+            }
+            running[admin].merge(running[member].records)
+            call(guest, member)
+            if running[guest].keeper.keys == running[member].keeper.keys { return true }
+            var receiver = running[admin]
+            running[member].report(to: &receiver)
+            running[admin] = receiver
+            // A removed machine shows in the roster itself.
+            let isShown = receiver.keeper.waiting.contains { $0.nodeID == node }
+            guard isShown || receiver.keeper.roster?.hasRemoved(node) == true else { return false }
+            running[admin].change(.approve(node, undoingRemoval: true))
+            call(admin, member)
+            call(guest, member)
+            return running[guest].keeper.keys == running[member].keeper.keys
+        }
+        let result = isAdmitted()
+        admissions[disks] = result
+        return result
     }
 
     /// Whether all machines that the latest roster admits hold that roster and its keys.
@@ -252,8 +315,7 @@ struct AccessSearch {
         return disks.allSatisfy { disk in
             let machine = machines[disk].disk
             return edition(of: disk)?.stamp == latest.stamp
-                || !latest.roster.admits(AccessMachine.identity(machine.index).nodeID, voucher: machine.state?.voucher)
-                { _, _, _ in true }
+                || !latest.roster.admits(machine.identity.nodeID, voucher: machine.state?.voucher) { _, _, _ in true }
         }
     }
 }

@@ -13,6 +13,10 @@ package enum AccessMutant: String, CaseIterable, Sendable {
     case rotatesDoorKey
     /// The admin reads no roster that differs from its own.
     case ignoresForks
+    /// A member does not tell the admin of the machines that it refuses.
+    case dropsReports
+    /// A recovery begins with the machine's own copy of the roster.
+    case recoversLocally
 }
 
 /// Cryptography by convention (Dolev and Yao, 1983). Anybody could compute these signatures, but a model's attacker

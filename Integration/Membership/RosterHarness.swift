@@ -56,3 +56,61 @@ extension Node {
 
     func hasRoute(toward subnet: String) throws -> Bool { try !namespace.ip("route show \(subnet)").lines.isEmpty }
 }
+
+extension Lab {
+    /// A managed cluster with a pod on each machine. The others are in `shops`, which may only send datagrams to the
+    /// mailbox of n1, the admin.
+    /// - Returns: also the recovery code.
+    static func chain(nodes count: Int, backend: Backend = .vxlan) async throws -> (Lab, code: String) {
+        let lab = try await Lab.cluster(nodes: count, backend: backend)
+        for node in lab.nodes { try node.addPod() }
+        let code = try await lab.enableRoster()
+        for shop in lab.nodes.dropFirst() { try lab.nodes[0].leasectl.must("node", "groups", shop.name, "shops") }
+        try await waitUntil("all subnets are listed", lab.nodes[0].leasectl.run("events")) {
+            $0.output.contains("n\(count) is in shops")
+        }
+        return (lab, code)
+    }
+
+    func restrictShops() throws {
+        try nodes[0].leasectl.must("allow", "shops", "n1", "udp/\(Mailbox.port)")
+        try nodes[0].leasectl.must("allow", "all", "all", "--remove", "--wait", "--timeout", "30")
+    }
+
+    /// Checks by datagrams which of the senders' first pods reach the receiver's.
+    func expectMail(
+        to receiver: Node, from senders: [Node], arrives expected: [Node],
+        sourceLocation: SourceLocation = #_sourceLocation
+    ) async throws {
+        let pod = receiver.pods[0]
+        let box = try await Mailbox(pod.namespace.inside([]), log: "\(folder)/mail-\(UInt32.random(in: 0 ... .max))")
+        let letters = senders.map { $0.pods[0].namespace.letter($0.name, to: pod.address) }
+        let names = Set(expected.map(\.name))
+        #expect(try await Mailbox.deliver(letters, to: [box], awaiting: names) == names, sourceLocation: sourceLocation)
+    }
+}
+
+extension Node {
+    /// Makes the next feltd find its disk on other hardware.
+    func changeHardware() throws {
+        try writeText("\(UInt64.random(in: 0 ... .max))\n", to: "\(folder)/machine-id")
+        bindMachineID = "\(folder)/machine-id"
+    }
+
+    /// Copies the state directory of a stopped feltd.
+    /// - Returns: the command that puts it back.
+    func copyState() throws -> () throws -> Void {
+        let (state, copy) = (stateFolder, "\(folder)/copy")
+        try Command.mustRun(["cp", "-a", state, copy])
+        return { try Command.mustRun(["sh", "-c", #"rm -rf "$1" && cp -a "$0" "$1""#, copy, state]) }
+    }
+
+    /// The machine in this node's waiting room.
+    func waitForKnock(of name: String) async throws -> AccessInfo.Machine {
+        func find() throws -> AccessInfo.Machine? {
+            try leasectl.roster().machines.first { $0.node == name && $0.knock != nil }
+        }
+        try await waitUntil("\(name) waits on \(self.name)", find()) { $0 != nil }
+        return try #require(try find())
+    }
+}

@@ -1,3 +1,4 @@
+internal import ControlAPI
 internal import Glibc
 import Testing
 
@@ -64,6 +65,26 @@ extension Binaries {
         #expect(former.status == .exited(64), "\(former)")
         try await lab.nodes[2].bringUp()
         try await lab.waitRoster()
+    }
+
+    @Test func `managed shops of the former release follow an approval, a restored admin and a new code`() async throws
+    {
+        let (lab, code) = try await Lab.chain(nodes: 3)
+        let (admin, shops) = (lab.nodes[0], Array(lab.nodes.dropFirst()))
+        for shop in shops {
+            shop.program = try Binaries.former("feltd")
+            try await shop.restart()
+        }
+        let id = try shops[0].leasectl.status().nodeID
+        try admin.leasectl.must("node", "remove", "n2", "--force", "--wait", "--timeout", "30")
+        try await lab.expectMail(to: shops[1], from: [admin, shops[0]], arrives: [admin])
+        try admin.leasectl.must("node", "approve", id, "--undo-removal")
+        try await lab.expectMail(to: shops[1], from: [admin, shops[0]], arrives: [admin, shops[0]])
+        #expect(try admin.doctor().finding("recovery-unprepared") != nil)
+        let result: AccessResult = try admin.leasectl.decode(
+            admin.leasectl.run("-o", "json", "access", "recover", "--new-code", "--wait", "-", input: code))
+        try await lab.waitRoster()
+        try await lab.restoreAdminFromOldBackup(code: #require(result.recoveryCode))
     }
 
     /// The former release on n1 founds the cluster. The new one on n2 joins with n1's token, and the former one on n3

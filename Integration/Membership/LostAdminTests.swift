@@ -1,0 +1,163 @@
+internal import ControlAPI
+internal import Glibc
+import Testing
+
+extension Integration {
+    /// The operator logs in on the admin's replacement, and nowhere else.
+    @Suite(.serialized) struct LostAdminTests {
+        @Test func `an old backup on other hardware undoes no removal and no rule, and cuts off no newer shop`()
+            async throws
+        {
+            let (lab, code) = try await Lab.chain(nodes: 3)
+            try await lab.restoreAdminFromOldBackup(code: code)
+        }
+
+        @Test func `a fresh machine becomes the admin of shops behind NAT, with the recovery line and the code`()
+            async throws
+        {
+            let lab = try Lab(nodes: 3)
+            let admin = lab.nodes[0]
+            for shop in lab.nodes.dropFirst() { try lab.putBehindNAT(shop, .symmetric) }
+            lab.configure { $0.join = [admin.address] }
+            try await lab.nodes.bringUp()
+            try await waitUntil("the admin knows all", admin.leasectl.status().peers.alive) { $0 == 2 }
+            let code = try await lab.enableRoster()
+            let line = try #require(try admin.leasectl.changeRoster("access", "recovery-line").recoveryLine)
+            try admin.leasectl.must("allow", "n2", "n1", "tcp/5432", "--wait", "--timeout", "30")
+            let subnet = try admin.leasectl.status().lease
+            try admin.stop(SIGKILL)
+            try admin.wipe()
+
+            let machine = try await Machine(admin)
+            let command = line.replacing("sudo ", with: "") + " --name hq"
+            let up = try machine.start(["sh", "-c", command], log: "\(lab.folder)/up")
+            try await waitUntil("it says what to do", up.log) { $0.contains("sudo leasectl access recover -") }
+            let wrong = try admin.leasectl.run("access", "recover", "-", input: String(repeating: "0", count: 32))
+            #expect(wrong.status == .exited(5) && wrong.errors.contains("typing error"), "\(wrong)")
+            let recovery = try admin.leasectl.run("access", "recover", "-", input: code)
+            #expect(recovery.succeeded && recovery.output.contains("it replaces \"n1\""), "\(recovery)")
+            for shop in lab.nodes.dropFirst() {
+                try await waitUntil("\(shop.name) follows hq", shop.leasectl.roster().admin) { $0 == "hq" }
+                try await waitUntil("hq has its subnet again", shop.leasectl.list()) { leases in
+                    leases.contains { $0.node == "hq" && $0.subnet == subnet && $0.liveness == "alive" }
+                }
+            }
+            #expect(try admin.leasectl.roster().rules.map(\.to) == ["all", "hq"])
+        }
+
+        @Test func `the file of leasectl backup starts no open cluster, and a token brings the admin back`()
+            async throws
+        {
+            let (lab, code) = try await Lab.chain(nodes: 3)
+            let (admin, shops) = (lab.nodes[0], Array(lab.nodes.dropFirst()))
+            try lab.restrictShops()
+            let token = try admin.leasectl.must("token").lines
+            try await admin.waitStored()
+            try admin.leasectl.must("backup", "\(lab.folder)/backup.db")
+            try admin.stop()
+            try admin.wipe()
+            try Command.mustRun([
+                "install", "-D", "-m", "600", "\(lab.folder)/backup.db", "\(admin.stateFolder)/felt.db",
+            ])
+            for extra in [[], [], ["--insecure"]] {
+                admin.options = DaemonOptions(extra: extra)
+                let refused = try admin.runFeltd()
+                #expect(refused.status == .exited(64) && refused.errors.contains("managed cluster"), "\(refused)")
+            }
+
+            // The invitation is open, so the machine is let in, and then takes the admin's place.
+            admin.options = DaemonOptions(join: token)
+            try await admin.bringUp()
+            try await waitUntil("the former admin is silent", admin.leasectl.status().peers.alive) { $0 == 2 }
+            let recovery = try admin.leasectl.run("access", "recover", "-", input: code)
+            #expect(recovery.succeeded && recovery.output.contains("it replaces"), "\(recovery)")
+            try await lab.expectMail(to: admin, from: shops, arrives: shops)
+            try admin.leasectl.must("invite")
+        }
+    }
+
+    @Suite(.serialized) struct StolenAdminTests {
+        @Test func `after a theft the operator sees what the thief has changed, and goes on with the backup`()
+            async throws
+        {
+            let (lab, code) = try await Lab.chain(nodes: 3)
+            let (admin, shops) = (lab.nodes[0], Array(lab.nodes.dropFirst()))
+            try lab.restrictShops()
+            try await admin.waitStored()
+            try admin.stop()
+            let restore = try admin.copyState()
+            try await admin.bringUp()
+            try admin.leasectl.must("allow", "all", "all")
+            try admin.leasectl.must("node", "remove", "n3", "--force", "--wait", "--timeout", "30")
+            try admin.stop()
+            try restore()
+            try admin.changeHardware()
+            try admin.start()
+            try await admin.waitRefused("leasectl access recover -")
+
+            let recovery = try admin.leasectl.run("access", "recover", "--local", "-", input: code)
+            #expect(recovery.succeeded, "\(recovery)")
+            for change in [
+                "`allow all all` is added", "`allow all all` is removed", "was removed, and is a member again",
+            ] {
+                #expect(recovery.output.contains(change), "\(recovery)")
+            }
+            try await lab.expectMail(to: admin, from: shops, arrives: shops)
+            try admin.leasectl.must("allow", "n1", "n2", "--wait", "--timeout", "30")
+            try await lab.expectMail(to: shops[0], from: [admin, shops[1]], arrives: [admin])
+        }
+
+        @Test func `a replaced recovery code appoints no admin, and the new one does`() async throws {
+            let lab = try await Lab.cluster(nodes: 2)
+            let (old, member) = (try await lab.enableRoster(), lab.nodes[1].leasectl)
+            let admin = lab.nodes[0].leasectl
+            let result: AccessResult = try admin.decode(
+                admin.run("-o", "json", "access", "recover", "--new-code", "--wait", "-", input: old))
+            let new = try #require(result.recoveryCode)
+            #expect(try member.run("access", "recover", "-", input: old).status == .exited(5))
+            #expect(try member.run("access", "recover", "-", input: new).succeeded)
+            try await waitUntil("n2 is the admin", admin.roster().admin) { $0 == "n2" }
+        }
+    }
+}
+
+extension Lab {
+    /// The admin's backup is older than the removal of n3, the allow rules and a new shop.
+    func restoreAdminFromOldBackup(code: String) async throws {
+        let (admin, member, removed) = (nodes[0], nodes[1], nodes[2])
+        try await admin.waitStored()
+        try admin.stop()
+        let restore = try admin.copyState()
+        try await admin.bringUp()
+        try restrictShops()
+        try admin.leasectl.must("node", "remove", "n3", "--force")
+        let newer = try addNode(token: admin.leasectl.changeRoster("invite", "--group", "shops", "--wait").token)
+        newer.program = member.program
+        try await newer.bringUp()
+        try newer.addPod()
+        try await waitUntil("n4 is listed", member.leasectl.roster().machines) {
+            $0.contains { $0.node == "n4" && $0.state == "listed" }
+        }
+        try admin.stop()
+        try restore()
+        try admin.changeHardware()
+        try partition([admin], [member, removed, newer])
+        try admin.start()
+        try await admin.waitRefused("leasectl access recover -")
+        let blind = try admin.leasectl.run("access", "recover", "--force", "-", input: code)
+        #expect(blind.status == .exited(5) && blind.errors.contains("does not hear n2"), "\(blind)")
+
+        try heal()
+        try await waitUntil("the members refuse it", admin.leasectl.status().peers.alive) { $0 == 0 }
+        let box = try await mailbox(in: admin.pods[0].namespace)
+        let letters = [removed.pods[0].namespace, admin.namespace].map { $0.letter("\($0)", to: admin.pods[0].address) }
+        let own: Set = ["\(admin.namespace)"]
+        #expect(try await Mailbox.deliver(letters, to: [box], awaiting: own) == own, "the old roster opens nothing")
+        _ = consume box
+        let recovery = try admin.leasectl.run("access", "recover", "-", input: code)
+        #expect(recovery.succeeded && recovery.output.contains("`allow all all` is removed"), "\(recovery)")
+        try await expectMail(to: admin, from: [member, removed, newer], arrives: [member, newer])
+        try admin.leasectl.must("allow", "n1", "n2", "--wait", "--timeout", "30")
+        try await expectMail(to: member, from: [admin, removed, newer], arrives: [admin])
+    }
+}

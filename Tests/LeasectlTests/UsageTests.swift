@@ -20,6 +20,7 @@ import Testing
         (["network"], ["docker"]), (["version"], []), (["names", "list"], ["db"]), (["names", "serve"], []),
         (["names", "watch"], ["cni"]),
         (["access", "show"], []), (["access", "enable"], []), (["access", "recover"], ["-"]),
+        (["access", "recovery-line"], []),
         (["invite", "create"], []), (["invite", "cancel"], ["b53ae5d6"]), (["node", "remove"], ["alpha"]),
         (["node", "approve"], ["alpha"]), (["node", "groups"], ["alpha", "shops"]), (["allow"], ["shops", "hq"]),
     ]

@@ -8,12 +8,14 @@ import Testing
 
 extension SimulatedCluster {
     /// Node 0 is the admin.
-    fileprivate static func managed(_ count: Int, before: (inout SimulatedCluster) -> Void = { _ in }) throws
+    fileprivate static func managed(
+        _ count: Int, lifetimes: Lifetimes = Lifetimes(), before: (inout SimulatedCluster) -> Void = { _ in }
+    ) throws
         -> SimulatedCluster
     {
         let pool = try SubnetPool(network: IPv4Block(parsing: "10.244.0.0/16"), subnetLength: 24)
         var cluster = SimulatedCluster(seed: testSeed, settings: NetworkSettings(pool: pool))
-        cluster.hasDoors = true
+        (cluster.hasDoors, cluster.lifetimes) = (true, lifetimes)
         for _ in 0..<count { cluster.start(cluster.addNode(), seeds: [0]) }
         cluster.run(for: .seconds(10))
         before(&cluster)
@@ -319,6 +321,20 @@ extension SimulatedCluster {
         cluster.network.mend()
         cluster.run(for: .seconds(60))
         #expect(cluster.roster(of: 1)?.admin == cluster.nodeID(at: 0))
+    }
+
+    @Test func `a listed machine returns to its subnet after its record has expired`() throws {
+        var cluster = try SimulatedCluster.managed(3, lifetimes: .shortened(by: 10_000))
+        let subnet = try #require(cluster.nodes[2].claim?.subnet)
+        cluster.kill(2, power: true)
+        cluster.run(for: .seconds(600))
+        #expect(cluster.records(at: 1)[cluster.nodeID(at: 2)] == nil)
+        cluster.give(.ledger(.command(.pin(subnet))), to: 1)
+        cluster.run(for: .seconds(30))
+        #expect(cluster.nodes[1].claim?.subnet != subnet)
+        cluster.start(2, seeds: [0])
+        cluster.run(for: .seconds(60))
+        #expect(cluster.records(at: 1).owner(of: subnet)?.nodeID == cluster.nodeID(at: 2))
     }
 
     @Test func `an idle managed cluster sends no more than an open one`() throws {

@@ -82,7 +82,8 @@ struct WaitingRoom: Sendable {
     private mutating func makeRoom(among places: [Int], limit: Int) {
         guard places.count > limit else { return }
         let shares = Dictionary(places.map { (entries[$0].machine.witness, 1) }, uniquingKeysWith: +)
-        let largest = places.filter { shares[entries[$0].machine.witness] == shares.values.max() }
+        let most = shares.values.max()
+        let largest = places.filter { shares[entries[$0].machine.witness] == most }
         entries.remove(at: largest.first { !entries[$0].machine.isAddressProven } ?? largest[0])
     }
 

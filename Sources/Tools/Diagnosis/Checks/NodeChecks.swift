@@ -94,7 +94,11 @@ enum DaemonChecks {
         (facts.status?.access?.waiting ?? []).compactMap { machine in
             guard let knock = machine.knock else { return nil }
             let former = knock.claimsToHaveBeen
-            let isAbsent = facts.members.contains { $0.nodeID == former?.nodeID && $0.liveness.isLive != true }
+            // Earlier releases make no claim, but a moved disk keeps its name.
+            let predecessor = facts.members.first { member in
+                member.liveness.isLive != true
+                    && (former.map { $0.nodeID == member.nodeID } ?? (member.node == machine.node))
+            }
             let claim = former.map { ", and claims to have been \($0.node)" } ?? ""
             return Finding(
                 "machine-waiting", subject: machine.nodeID,
@@ -102,7 +106,7 @@ enum DaemonChecks {
                 why:
                     "It is no member (\(knock.reason)). It may be a machine of yours on a new disk or board, or a thief's.",
                 fix: "leasectl node approve \(machine.nodeID)"
-                    + (isAbsent ? " --replace \(former?.nodeID.prefix(8) ?? "")" : "")
+                    + (predecessor.map { " --replace \($0.nodeID.prefix(8))" } ?? "")
                     + "   # only if you have a machine at that address")
         }
     }

@@ -5,11 +5,13 @@ import Testing
 extension Integration {
     /// The operator logs in on the admin, and nowhere else.
     @Suite(.serialized) struct WaitingRoomTests {
-        @Test
-        func `a shop's card in a spare board shows on the admin through another member, and takes the shop's place`()
+        @Test(arguments: Backend.allCases)
+        func `a shop's card in a spare board shows on the admin through another member, and takes the shop's place`(
+            backend: Backend
+        )
             async throws
         {
-            let (lab, _) = try await Lab.chain(nodes: 3)
+            let (lab, _) = try await Lab.chain(nodes: 3, backend: backend)
             let (admin, member, shop) = (lab.nodes[0], lab.nodes[1], lab.nodes[2])
             try lab.restrictShops()
             try admin.leasectl.must("allow", "n2", "n3", "--wait", "--timeout", "30")
@@ -34,6 +36,10 @@ extension Integration {
             #expect(waiting.knock?.heardBy == "n2" && waiting.knock?.claimsToHaveBeen?.nodeID == former.nodeID)
             #expect(try admin.leasectl.must("access").output.contains(waiting.nodeID))
             try shop.namespace.run("nft", "delete table ip cut")
+            // The lab's board still has the former instance's routes, until this one holds a subnet.
+            try await waitUntil("the shop has its subnet again", shop.leasectl.status()) {
+                $0.lease == former.lease && $0.dataplane.inSync
+            }
             try await lab.expectMail(to: admin, from: [member, shop], arrives: [member])
             #expect(try admin.leasectl.run("node", "approve", "n3").status == .exited(5), "a name is only a claim")
 

@@ -72,6 +72,7 @@ extension Gossip {
     var mayLackPeers: Bool {
         guard !isSynchronised else { return false }
         guard let roster = access?.roster else { return true }
+        guard access?.isOutside == false else { return false }
         return roster.removals.isEmpty && roster.invitations.allSatisfy { $0.state == .open || $0.state == .spent }
     }
 }

@@ -121,6 +121,28 @@ extension Integration {
     }
 }
 
+@Suite(.serialized, .timeLimit(.minutes(15)), LabScope()) struct WireGuardLostAdminTests {
+    @Test func `pods behind NAT reach a rebuilt admin and each other through it`() async throws {
+        let lab = try Lab(nodes: 3)
+        let (admin, shops) = (lab.nodes[0], Array(lab.nodes.dropFirst()))
+        for shop in shops { try lab.putBehindNAT(shop, .symmetric) }
+        lab.configure { ($0.backend, $0.join) = (.wireGuard, [admin.address]) }
+        try await lab.nodes.bringUp()
+        for node in lab.nodes { try node.addPod() }
+        try await waitUntil("every pod reaches every other", lab.pingMatrix()) { $0.isEmpty }
+        let code = try await lab.enableRoster()
+        let line = try #require(try admin.leasectl.changeRoster("access", "recovery-line").recoveryLine)
+        try admin.stop(SIGKILL)
+        try admin.wipe()
+        admin.options = DaemonOptions(network: nil, backend: nil, join: [String(line.split(separator: " ")[1])])
+        try admin.start()
+        try await admin.waitRefused("leasectl access recover -")
+        let recovery = try admin.leasectl.run("--timeout", "30", "access", "recover", "-", input: code)
+        #expect(recovery.succeeded, "\(recovery)")
+        try await waitUntil("every pod reaches every other again", lab.pingMatrix()) { $0.isEmpty }
+    }
+}
+
 extension Lab {
     /// The admin's backup is older than the removal of n3, the allow rules and a new shop.
     func restoreAdminFromOldBackup(code: String) async throws {

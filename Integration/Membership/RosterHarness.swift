@@ -66,9 +66,6 @@ extension Lab {
         for node in lab.nodes { try node.addPod() }
         let code = try await lab.enableRoster()
         for shop in lab.nodes.dropFirst() { try lab.nodes[0].leasectl.must("node", "groups", shop.name, "shops") }
-        try await waitUntil("all subnets are listed", lab.nodes[0].leasectl.run("events")) {
-            $0.output.contains("n\(count) is in shops")
-        }
         return (lab, code)
     }
 

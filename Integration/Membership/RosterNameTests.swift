@@ -61,6 +61,8 @@ extension Integration {
             let typo = try admin.must("node", "groups", "n3", "shosp", "--dry-run").output
             #expect(
                 typo.contains("n3 loses tcp/5432 to n1") && typo.contains("no rule names the group shosp"), "\(typo)")
+            let invitation = try admin.changeRoster("invite", "--group", "shops", "--dry-run")
+            #expect(invitation.traffic == ["an invited machine gains tcp/5432 to n1"])
             let events = try lab.nodes[1].leasectl.must("events").output
             for change in ["n3 is in shops", "`allow shops n1 tcp/5432` is added", "`allow all all` is removed"] {
                 #expect(events.contains(change))

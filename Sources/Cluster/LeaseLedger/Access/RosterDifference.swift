@@ -92,8 +92,12 @@ package struct RosterDifference {
     /// Who gains and loses which traffic. Machines to which the same rules apply share a line.
     package var traffic: [String] {
         let nodes = Set(old.machines.keys).union(new.machines.keys).union(table.all.map(\.nodeID))
-        let classes = Dictionary(grouping: nodes) { [role(of: $0, in: old), role(of: $0, in: new)] }
-            .map { (roles: $0.key, names: $0.value.map(name).sorted()) }
+        var machines = nodes.map { (name: name(of: $0), roles: [role(of: $0, in: old), role(of: $0, in: new)]) }
+        for invitation in new.invitations where invitation.state == .open && old.invitation(invitation.id) == nil {
+            machines.append(("an invited machine", [Role(), role(of: NodeID(bits: 0), invitation.groups, in: new)]))
+        }
+        let classes = Dictionary(grouping: machines, by: \.roles)
+            .map { (roles: $0.key, names: $0.value.map(\.name).sorted()) }
             .sorted { $0.names.lexicographicallyPrecedes($1.names) }
         var lines: [String] = []
         for (place, sender) in classes.enumerated() {
@@ -119,9 +123,11 @@ package struct RosterDifference {
         let record = table[node]?.record
         let invitation = roster.invitation(record?.access?.voucher?.invitation)
         let isInvited = invitation?.state == .open && !roster.hasRemoved(node)
-        guard let groups = roster.machines[node]?.groups ?? (isInvited ? invitation?.groups : nil) else {
-            return Role()
-        }
+        let groups = roster.machines[node]?.groups ?? (isInvited ? invitation?.groups : nil)
+        return groups.map { role(of: node, $0, in: roster) } ?? Role()
+    }
+
+    private func role(of node: NodeID, _ groups: [String], in roster: Roster) -> Role {
         let policy = AccessPolicy(groups: [node: groups])
         return Role(
             sends: Set(roster.rules.indices.filter { policy.includes(roster.rules[$0].from, node) }),

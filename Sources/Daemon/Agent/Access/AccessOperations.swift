@@ -152,7 +152,8 @@ struct AccessOperations: Sendable {
         let behind =
             result.behind.isEmpty ? [] : ["not heard yet by \(result.behind.map(\.node).joined(separator: ", "))"]
         (info.node, info.alreadyBanned) = (await daemon.name(of: node), !result.changed)
-        info.advice = ([result.message] + result.notes + behind).joined(separator: "; ").shown
+        let traffic = result.dryRun ? Array((result.traffic ?? []).prefix(8)) : []
+        info.advice = ([result.message] + traffic + result.notes + behind).joined(separator: "; ").shown
         return info
     }
 

@@ -108,8 +108,8 @@ extension ClusterView {
                     "members answer, but none hands over the roster: check the recovery code for a typing error, and that "
                         + "`leasectl access` on a member shows no earlier release"
                 } else {
-                    "no member has answered; give this machine the former admin's address and UDP port, or add a member's "
-                        + "address with `feltd up --join`, and try again"
+                    "no member has answered; give this machine the former admin's address and open its UDP port, or add "
+                        + "a member's address with `feltd up --join`, and try again"
                 }
             throw ControlError(.conflict, problem)
         } catch {

@@ -183,12 +183,17 @@ struct LeaseOperations: Sendable {
         var change = try await carryOut(.pin(subnet), on: new, consent)
         change.operation = "replace"
         let isManaged = await daemon.gossip.isManaged
-        if isManaged { _ = try await daemon.changeRoster(dryRun: consent == .dryRun) { _ in .replace(old, with: new) } }
+        var traffic: [String] = []
+        if isManaged {
+            let access = AccessOperations(daemon: daemon)
+            traffic = try await access.change(dryRun: request.dryRun) { _ in .replace(old, with: new) }.traffic ?? []
+        }
         if consent != .dryRun { await daemon.feedGossip(.ledger(.revoke(old, forget: true))) }
         change.state = change.state == .unchanged ? .unchanged : .pending
         change.heldBy = nil
         let view = await daemon.view
         change.message = "\(view.label(of: new)) takes \(subnet) over from \(view.label(of: old)), which is forgotten"
+        if consent == .dryRun { change.message += traffic.prefix(8).map { "; \($0)" }.joined() }
         if isManaged { change.message += "; groups and rules pass on too. Next: leasectl node remove \(old.short)" }
         if let loss = change.loss { change.message += "; \(loss)" }
         return change

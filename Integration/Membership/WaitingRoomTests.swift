@@ -26,12 +26,15 @@ extension Integration {
             try shop.changeHardware()
             try shop.start()
             try await shop.waitRefused("it has a new identity")
-            // Its claim survives a power cut.
+            // Its claim survives a power cut, and a move to yet another board.
             try shop.stop(SIGKILL)
+            try shop.changeHardware()
             try shop.start()
             try await shop.waitRefused("--replace \(former.nodeID.prefix(8))")
 
-            let waiting = try await admin.waitForKnock(of: "n3")
+            let id = try shop.leasectl.status().nodeID
+            try await waitUntil("the admin shows it", admin.leasectl.roster().machines.last?.nodeID) { $0 == id }
+            let waiting = try #require(try admin.leasectl.roster().machines.last)
             #expect(waiting.state == "waiting" && waiting.address == "\(shop.address):8473")
             #expect(waiting.knock?.heardBy == "n2" && waiting.knock?.claimsToHaveBeen?.nodeID == former.nodeID)
             #expect(try admin.leasectl.must("access").output.contains(waiting.nodeID))
@@ -139,6 +142,12 @@ extension Integration {
             try admin.leasectl.must("allow", "all", "all", "--remove", "--wait", "--timeout", "30")
             let box = try await lab.mailbox(in: pod.namespace)
             let letters = [shop.namespace.letter("shop", to: pod.address), host.letter("host", to: pod.address)]
+            #expect(try await Mailbox.deliver(letters, to: [box], awaiting: ["host"]) == ["host"])
+            try shop.leasectl.must("leave", "--force", "--wait", "--timeout", "30")
+            try await waitUntil("it has left", admin.leasectl.list()) { $0.count == 1 }
+            #expect(try await Mailbox.deliver(letters, to: [box], awaiting: ["host"]) == ["host"])
+            try shop.stop()
+            try await waitUntil("it is forgotten", admin.leasectl.run("node", "forget", "n2")) { $0.succeeded }
             #expect(try await Mailbox.deliver(letters, to: [box], awaiting: ["host"]) == ["host"])
             try admin.leasectl.must("node", "remove", "n2", "--force", "--wait", "--timeout", "30")
             try await admin.restart()

@@ -123,10 +123,10 @@ package struct IdentityFile: Sendable {
         case exposed
     }
 
-    /// The identity that was last set aside as another machine's.
-    package var lastCloned: Identity? {
+    /// The identities that were set aside as another machine's, the latest first.
+    package var cloned: [Identity] {
         let paths = (1...999).lazy.map { "\(path).\(Retirement.cloned.rawValue)-\($0)" }.prefix(while: Files.exists)
-        return Array(paths).last.flatMap { try? Identity(encoded: SecretFile(path: $0).read()) }
+        return Array(paths).reversed().compactMap { try? Identity(encoded: SecretFile(path: $0).read()) }
     }
 
     /// Renames the file to identity.<reason>-<number>.

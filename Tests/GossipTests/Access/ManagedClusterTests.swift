@@ -296,6 +296,48 @@ extension SimulatedCluster {
         #expect(cluster.refusal(of: 2) == .removed)
     }
 
+    /// Restores the admin's disk, changes the roster while it is cut off, and lets it return.
+    private func restore(
+        _ cluster: inout SimulatedCluster, losing lost: [AccessChange], then later: [AccessChange], invitations: Int
+    ) throws {
+        let backup = cluster.disk(of: 0)
+        for change in lost { try cluster.change(change, on: 0) }
+        cluster.agree()
+        cluster.kill(0, power: true)
+        cluster.setDisk(0, backup)
+        cluster.network.isConnected = { $0 != 0 && $1 != 0 }
+        cluster.start(0, seeds: [])
+        for change in later { try cluster.change(change, on: 0) }
+        for _ in 0..<invitations { _ = try cluster.invite(on: 0) }
+        cluster.network.mend()
+    }
+
+    @Test(arguments: [0, 9]) func `a restored admin that was cut off adds its edits to the lost ones`(invitations: Int)
+        throws
+    {
+        var cluster = try SimulatedCluster.managed(3)
+        let rules = [UInt16(1), 2].map { AllowRule(from: .group("shops"), to: .all, services: [.tcp($0...$0)]) }
+        let lost: [AccessChange] = [
+            .groups(cluster.nodeID(at: 1), ["shops"]), .allow(rules[0]), .disallow(.everything),
+        ]
+        try restore(&cluster, losing: lost, then: [.allow(rules[1])], invitations: invitations)
+        let hasOpened = cluster.run(for: .seconds(40)) { $0.roster(of: 1)?.rules.contains(.everything) == true }
+        #expect(!hasOpened)
+        #expect(cluster.haveEqualRosters)
+        #expect(cluster.roster(of: 2)?.rules == rules)
+        #expect(cluster.roster(of: 2)?.machines[cluster.nodeID(at: 1)]?.groups == ["shops"])
+    }
+
+    @Test(arguments: [0, 9], [false, true])
+    func `after a restore, the operator's last word on a removal stands`(invitations: Int, removesAgain: Bool) throws {
+        var cluster = try SimulatedCluster.managed(3)
+        let node = cluster.nodeID(at: 2)
+        let lost: [AccessChange] = [.remove(node), .approve(node, undoingRemoval: true)]
+        try restore(&cluster, losing: lost, then: removesAgain ? [.remove(node)] : [], invitations: invitations)
+        cluster.run(for: .seconds(60))
+        for index in [0, 1] { #expect((cluster.records(at: index)[node] == nil) == removesAgain) }
+    }
+
     @Test func `an admin that was off learns of the machines that members have refused meanwhile`() throws {
         var cluster = try SimulatedCluster.managed(3)
         cluster.kill(0, power: true)

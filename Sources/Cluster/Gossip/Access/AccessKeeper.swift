@@ -6,7 +6,7 @@ package import LeaseLedger
 /// The key that sealed when access was enabled stays as the *door key*. It opens only `DoorMessage`s, so any two machines
 /// can compare their rosters, however many rotations one of them has missed. The machine that is behind knocks, and the
 /// other's `Door` checks it against the newer roster. A roster counts if the pinned recovery key has appointed its
-/// signer, its stamp is higher, and it undoes no removal of the same generation.
+/// signer, its stamp is higher, and it undoes no removal or edit of the same generation.
 ///
 /// The admin saves a version before it publishes it. Other machines apply it at once, so that a failing disk keeps no
 /// removed machine in. A record shows a version once it is saved and in force, which `--wait` relies on.
@@ -327,7 +327,7 @@ package struct AccessKeeper: Sendable {
         if let own = signed, own.stamp.hasSameAdmin(as: theirs.stamp) {
             if isAdmin, let edition, let merged = merge(edition, theirs) { return save(merged, isProposal: true) }
             markExamined(theirs.stamp)
-            guard theirs.stamp >= own.stamp, theirs.roster.missingRemovals(of: own.roster).isEmpty else { return }
+            guard theirs.stamp >= own.stamp, theirs.roster.covers(own.roster) else { return }
         }
         apply(theirs, from: source, situation, now)
         savesAt = now
@@ -409,7 +409,7 @@ package struct AccessKeeper: Sendable {
         let missing = returning.filter { situation?.table[$0.nodeID] == nil }
         callsAt = missing.isEmpty ? nil : now + Self.grace
         guard let stamp = edition?.stamp else { return }
-        for endpoint in missing.flatMap(\.endpoints) { send(.offer(stamp), to: endpoint) }
+        for endpoint in missing.flatMap(\.machine.endpoints) { send(.offer(stamp), to: endpoint) }
     }
 
     /// An admin that is cut off closes no expired invitation: machines may have used it in time on the other side.
@@ -441,10 +441,10 @@ package struct AccessKeeper: Sendable {
     }
 
     /// Nil if the higher version holds all that counts of the lower one.
-    private func merge(_ one: Edition, _ other: Edition) -> Edition? {
-        let (lower, higher) = one.stamp < other.stamp ? (one, other) : (other, one)
+    private func merge(_ own: Edition, _ theirs: Edition) -> Edition? {
+        let higher = own.stamp < theirs.stamp ? theirs : own
         var draft = RosterDraft(higher.roster, keys: higher.keys, table: RecordTable(), waiting: [])
-        draft.merge(lower.roster)
+        draft.merge(own: own.roster, theirs: theirs.roster)
         return draft.roster == higher.roster ? nil : try? draft.sign(as: identity, crypto)
     }
 

@@ -102,7 +102,9 @@ package struct RecoveryPlan: Sendable {
             !all.contains(where: { $0.roster.recoveryKey != key && $0.roster.hasCodes(of: latest.roster) })
         else { throw .wrongRecoveryCode }
         var merged = RosterDraft(latest.roster, keys: nil, table: RecordTable(), waiting: [])
-        for other in opened where other.stamp.hasSameAdmin(as: latest.stamp) { merged.merge(other.roster) }
+        for other in opened where other.stamp.hasSameAdmin(as: latest.stamp) {
+            merged.merge(own: merged.roster, theirs: other.roster)
+        }
         newest = merged.roster
         base = (usesLocalCopy ? own?.roster : nil) ?? newest
         let known = Set(all.map(\.stamp))

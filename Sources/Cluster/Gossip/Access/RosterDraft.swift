@@ -13,6 +13,8 @@ package enum AccessChange: Sendable {
     /// Lists a machine. The one that it replaces is removed, and passes on its subnet, groups and rules.
     case approve(NodeID, replacing: NodeID? = nil, undoingRemoval: Bool = false)
     case remove(NodeID)
+    /// Notes where the machines are, before a record goes.
+    case listAddresses
     /// Forgets where a removed machine was.
     case forgetAddresses(NodeID)
     case groups(NodeID, [String])
@@ -46,12 +48,14 @@ struct RosterDraft {
     private let table: RecordTable
     private let waiting: [WaitingMachine]
     private let formerLength: Int
+    private var newEdits: [RosterEdit.Change] = []
 
     private static let mostRemovals = 256
     private static let mostClosedInvitations = 32
     private static let mostExpiredInvitations = 128
     /// The latest removals keep what an approval restores, as far as their rules have at most this many services.
     private static let mostRestorable = (removals: 32, services: 256)
+    private static let mostEdits = (edits: 64, services: 256)
 
     init(_ roster: Roster, keys: [[UInt8]]?, table: RecordTable, waiting: [WaitingMachine]) {
         (self.roster, self.keys, self.table, self.waiting) = (roster, keys, table, waiting)
@@ -65,6 +69,7 @@ struct RosterDraft {
             roster.removals = table.banned.sorted { $0.key < $1.key }.map { Roster.Removal($0.key, name: $0.value) }
             for node in table.all.map(\.nodeID) + [roster.admin] { list(node) }
             listSubnets()
+            listAddresses()
             roster.isRecoveryLineShown = true
         case .recover(_, let removed, let options): try recover(removing: removed, replacing: options.replacing)
         case .showRecoveryLine: roster.isRecoveryLineShown = true
@@ -78,13 +83,14 @@ struct RosterDraft {
             guard undoingRemoval || !roster.hasRemoved(node) else { throw .wasRemoved(node) }
             try approve(node, replacing: former)
         case .remove(let node): try remove(node)
+        case .listAddresses: listAddresses()
         case .forgetAddresses(let node):
             if let place = roster.removals.lastIndex(where: { $0.nodeID == node }) {
-                roster.removals[place].endpoints = []
+                roster.removals[place].machine.endpoints = []
             }
         case .groups(let node, let groups):
             try listMember(node)
-            roster.machines[node]?.groups = groups
+            setGroups(of: node, groups)
         case .replace(let old, let new): try replace(old, with: new)
         case .allow(let rule): try allow(rule)
         case .disallow(let rule): try disallow(rule)
@@ -135,6 +141,7 @@ struct RosterDraft {
         if roster.hasRemoved(node), let removal = roster.removal(of: node) {
             roster.machines[node] = removal.machine
             roster.machines[node]?.subnet = nil
+            newEdits.append(.undoRemoval(node))
             try inherit(removal, by: node)
         }
         list(node)
@@ -156,13 +163,15 @@ struct RosterDraft {
 
     private mutating func replace(_ old: NodeID, with new: NodeID) throws(AccessError) {
         try listMember(new)
-        try pass(machine(old)?.groups ?? [], takeRules(of: old), from: old, to: new)
+        let rules = takeRules(of: old)
+        newEdits += rules.map { .disallow($0) }
+        try pass(machine(old)?.groups ?? [], rules, from: old, to: new)
     }
 
     private mutating func pass(_ groups: [String], _ rules: [AllowRule], from old: NodeID, to new: NodeID)
         throws(AccessError)
     {
-        if !groups.isEmpty { roster.machines[new]?.groups = groups }
+        if !groups.isEmpty { setGroups(of: new, groups) }
         func moved(_ party: AllowRule.Party) -> AllowRule.Party { party == .machine(old) ? .machine(new) : party }
         for rule in rules.map({ AllowRule(from: moved($0.from), to: moved($0.to), services: $0.services) }) {
             // A rule between two removed machines returns with the second one.
@@ -173,6 +182,12 @@ struct RosterDraft {
                 try allow(rule)
             }
         }
+    }
+
+    private mutating func setGroups(of node: NodeID, _ groups: [String]) {
+        guard roster.machines[node]?.groups != groups else { return }
+        roster.machines[node]?.groups = groups
+        newEdits.append(.groups(node, groups))
     }
 
     private mutating func takeRules(of node: NodeID) -> [AllowRule] {
@@ -194,11 +209,16 @@ struct RosterDraft {
         if let record = table[node]?.record {
             if RosterNames(roster).isFree(record.name, for: node) { removal.machine.rename(to: record.name) }
             removal.machine.subnet = removal.machine.subnet ?? table.standingClaim(of: node)?.claim.subnet
-            let published = record.endpoints.prefix(NodeRecord.mostEndpoints)
-            let others = record.publicIPs.filter { address in !published.contains { $0.address == address } }
-            removal.endpoints = published + others.prefix(2).map { Endpoint(address: $0, port: record.endpoint.port) }
+            removal.machine.endpoints = Self.endpoints(of: record)
         }
+        newEdits.append(.remove(node))
         add(removal)
+    }
+
+    private static func endpoints(of record: NodeRecord) -> [Endpoint] {
+        let published = record.endpoints.prefix(NodeRecord.mostEndpoints)
+        let others = record.publicIPs.filter { address in !published.contains { $0.address == address } }
+        return published + others.prefix(2).map { Endpoint(address: $0, port: record.endpoint.port) }
     }
 
     private mutating func add(_ removal: Roster.Removal) {
@@ -212,9 +232,16 @@ struct RosterDraft {
 
     /// Lists the newcomers, their names and their subnets.
     mutating func review(expiredBy time: ClusterTime?) {
+        let former = roster
         reviewInvitations(expiredBy: time)
         listNames()
         listSubnets()
+        // A new address alone is not worth a version, which every member has to confirm.
+        if roster != former || roster.machines.values.contains(where: \.endpoints.isEmpty) { listAddresses() }
+    }
+
+    private mutating func listAddresses() {
+        for record in table.all { roster.machines[record.nodeID]?.endpoints = Self.endpoints(of: record.record) }
     }
 
     private mutating func listNames() {
@@ -298,10 +325,13 @@ struct RosterDraft {
         var known = Set(roster.rules.filter { $0.from == rule.from && $0.to == rule.to }.flatMap(\.services))
         let isForAll = rule.services.isEmpty
         rule.services = rule.services.filter { known.insert($0).inserted }
-        if isForAll ? !roster.rules.contains(rule) : !rule.services.isEmpty { roster.rules.append(rule) }
+        guard isForAll ? !roster.rules.contains(rule) : !rule.services.isEmpty else { return }
+        roster.rules.append(rule)
+        newEdits.append(.allow(rule))
     }
 
     private mutating func disallow(_ rule: AllowRule) throws(AccessError) {
+        newEdits.append(.disallow(rule))
         guard !rule.services.isEmpty else {
             guard roster.rules.contains(rule) else { throw .noSuchRule }
             return roster.rules.removeAll { $0 == rule }
@@ -318,9 +348,54 @@ struct RosterDraft {
 
     // MARK: Restored disks
 
-    /// Takes over the removals, closed invitations and machines of a roster with a lower stamp. An earlier version adds
-    /// nothing. A version that the admin's restored disk knew nothing of does.
-    mutating func merge(_ other: Roster) {
+    /// Joins two versions of one admin. An earlier version adds nothing. A version that the admin's restored disk knew
+    /// nothing of does.
+    /// - Parameter own: the one whose edits are the later ones. The draft must begin with the higher of the two.
+    mutating func merge(own: Roster, theirs: Roster) {
+        let lower = roster == own ? theirs : own
+        let lacksEdits = !roster.missingEdits(of: lower).isEmpty
+        mergeMachines(lower)
+        guard lacksEdits else { return }
+        roster.rules = theirs.rules
+        for (node, machine) in theirs.machines { roster.machines[node]?.groups = machine.groups }
+        for edit in own.missingEdits(of: theirs) { repeatMembership(edit.change, listedIn: theirs) }
+        let later = theirs.missingEdits(of: own)
+        for edit in later {
+            repeatMembership(edit.change, listedIn: own)
+            repeatRules(edit.change)
+        }
+        roster.rules.removeAll { rule in
+            [rule.from, rule.to].contains {
+                if case .machine(let node) = $0 { roster.machines[node] == nil } else { false }
+            }
+        }
+        (roster.edits, roster.earlierEdits, newEdits) = (theirs.edits + later, theirs.earlierEdits, [])
+    }
+
+    private mutating func repeatMembership(_ change: RosterEdit.Change, listedIn source: Roster) {
+        switch change {
+        case .remove(let node) where source.machines[node] == nil: try? remove(node)
+        case .undoRemoval(let node) where roster.machines[node] == nil:
+            roster.machines[node] = source.machines[node]
+            roster.machines[node]?.subnet = nil
+        default: break
+        }
+    }
+
+    /// A change that no longer applies is left out.
+    private mutating func repeatRules(_ change: RosterEdit.Change) {
+        switch change {
+        case .allow(let rule): try? allow(rule)
+        case .disallow(let rule) where rule.services.isEmpty: try? disallow(rule)
+        case .disallow(let rule):
+            for service in rule.services { try? disallow(AllowRule(from: rule.from, to: rule.to, services: [service])) }
+        case .groups(let node, let groups): roster.machines[node]?.groups = groups
+        case .remove, .undoRemoval: break
+        }
+    }
+
+    /// Takes over the removals, closed invitations and machines of a roster with a lower stamp.
+    private mutating func mergeMachines(_ other: Roster) {
         // This roster no longer names every machine that was removed since.
         guard Int(other.earlierRemovals) + other.removals.count >= roster.earlierRemovals else { return }
         let (missedHere, missedThere) = (roster.missingRemovals(of: other), other.missingRemovals(of: roster))
@@ -348,8 +423,16 @@ struct RosterDraft {
     mutating func sign(
         as identity: LeaseLedger.Identity, _ crypto: any AccessCryptography
     ) throws(AccessError) -> Edition {
-        prune()
         roster.version += 1
+        for change in newEdits {
+            let unique = AccessPurpose.edit.message {
+                $0.raw(crypto.entropy)
+                $0.integer(roster.version)
+                $0.integer(UInt64(roster.edits.count))
+            }
+            roster.edits.append(RosterEdit(id: crypto.shortDigest(unique), change: change))
+        }
+        prune()
         // The last 4 KiB are kept for changes that shut a machine out.
         let room = Roster.longest - (keys == nil ? 0 : 4 << 10)
         let keys = keys ?? [crypto.digest(AccessPurpose.newKey.message(crypto.entropy + roster.encoded))]
@@ -367,6 +450,17 @@ struct RosterDraft {
         roster.earlierRemovals += UInt32(surplus)
         let old = Set(roster.invitations.filter { $0.state != .open }.dropLast(Self.mostClosedInvitations))
         roster.invitations.removeAll(where: old.contains)
+        var edited = 0
+        let kept = roster.edits.suffix(Self.mostEdits.edits).reversed().prefix { edit in
+            switch edit.change {
+            case .allow(let rule), .disallow(let rule): edited += rule.services.count
+            case .groups(_, let groups): edited += groups.count
+            case .remove, .undoRemoval: break
+            }
+            return edited <= Self.mostEdits.services
+        }
+        roster.earlierEdits += UInt32(roster.edits.count - kept.count)
+        roster.edits = kept.reversed()
         var services = 0
         for (age, place) in roster.removals.indices.reversed().enumerated() {
             let own = roster.removals[place].rules.reduce(0) { $0 + max(1, $1.services.count) }

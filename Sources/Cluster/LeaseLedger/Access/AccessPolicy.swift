@@ -7,8 +7,8 @@ package struct AccessPolicy: Hashable, Sendable {
     package var groups: [NodeID: [String]]
     /// The names of the machines that rules name.
     package var names: [NodeID: String]
-    /// The last addresses of removed machines. --allow-from does not admit them.
-    package var removedAddresses: Set<AnyIPAddress> = []
+    /// Where the listed and the removed machines were last.
+    package var lastAddresses: [NodeID: [AnyIPAddress]] = [:]
 
     package init(rules: [AllowRule] = [], groups: [NodeID: [String]] = [:], names: [NodeID: String] = [:]) {
         (self.rules, self.groups, self.names) = (rules, groups, names)

@@ -16,7 +16,10 @@ package struct Authority: Sendable {
         guard let roster else { return }
         if isMember { policy.rules = roster.rules }
         policy.groups = roster.machines.compactMapValues { $0.groups.isEmpty ? nil : $0.groups }
-        policy.removedAddresses = Set(roster.standingRemovals.flatMap(\.endpoints).map(\.address))
+        let removed = roster.standingRemovals.map { ($0.nodeID, $0.machine) }
+        for (node, machine) in removed + roster.machines.map({ ($0, $1) }) where !machine.endpoints.isEmpty {
+            policy.lastAddresses[node] = machine.endpoints.map(\.address)
+        }
         let names = RosterNames(roster)
         for case .machine(let node) in Set(roster.rules.flatMap { [$0.from, $0.to] }) {
             // Where a name could mean something else, rules show the machine's ID.

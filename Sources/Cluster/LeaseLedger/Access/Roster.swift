@@ -38,6 +38,8 @@ package struct Roster: Hashable, Sendable {
         package var subnet: IPv4Block?
         /// Whether the operator has given it the subnet, and it has yet to move there.
         package var isMoving = false
+        /// Where it was at some version. They count once its record is gone.
+        package var endpoints: [Endpoint] = []
         package var invitation: Invitation.ID?
 
         package init(name: String, groups: [String] = [], invitation: Invitation.ID? = nil) {
@@ -79,8 +81,6 @@ package struct Roster: Hashable, Sendable {
         package let nodeID: NodeID
         /// As it was listed. Older removals keep neither its groups, nor its subnet, nor its rules.
         package var machine: Machine
-        /// Where the machine was last.
-        package var endpoints: [Endpoint] = []
         /// The rules that named it. They return with it, or pass to its successor.
         package var rules: [AllowRule] = []
 
@@ -108,6 +108,9 @@ package struct Roster: Hashable, Sendable {
     package var removals: [Removal] = []
     /// How many earlier removals there were.
     package var earlierRemovals: UInt32 = 0
+    /// The latest edits, the oldest first, and how many earlier ones there were.
+    package var edits: [RosterEdit] = []
+    package var earlierEdits: UInt32 = 0
     /// Nil until the recovery code is replaced.
     package var laterCodes: LaterCodes?
     /// Whether an admin has shown the line with which a fresh machine reaches the members.
@@ -193,7 +196,7 @@ package struct Roster: Hashable, Sendable {
 /// revocations begin with their format's number instead.
 package enum AccessPurpose: String, CaseIterable, Sendable {
     case appointment, roster, voucher, knock, refusal, command, newKey, keyDigest, ticket, recovery
-    case formerSelf, rescue, cookie, laterCode, firstCode
+    case formerSelf, rescue, cookie, laterCode, firstCode, edit
 
     package func message(_ write: (inout ByteWriter) -> Void) -> [UInt8] {
         var writer = ByteWriter(reserving: 128)

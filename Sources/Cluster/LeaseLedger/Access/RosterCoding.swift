@@ -5,11 +5,12 @@ internal import Addressing
 ///     format 1 · recovery key 32 · generation 4 · admin 16 · admin's key 32 · recovery key's signature 64 ·
 ///     version 8 · earlier removals 4
 ///     1 hash of a cluster key 32 · 2 machine: nodeID 16, name, groups, subnet? 5, invitation? 4,
-///     [former names, is moving 1] ·
+///     [former names, is moving 1, count 1, endpoints] ·
 ///     3 invitation: key 32, groups, uses 2, expiry? 4, state 1 ·
 ///     4 rule: two parties (kind 1, name or nodeID), services (count 1, each as text) ·
 ///     5 removal: nodeID 16, name, invitation? 4, [former names, groups, subnet? 5, count 1, endpoints, fields of rules] ·
-///     6 later recovery codes: see `LaterCodes` · 7 the recovery line was shown: empty
+///     6 later recovery codes: see `LaterCodes` · 7 the recovery line was shown: empty ·
+///     8 edits: earlier ones 4, then fields of kind 1 · length 2 · id 8, a rule or a nodeID, groups
 ///
 /// A byte before each value with `?` says whether it is present. Values in brackets are left out if all are empty, and
 /// earlier releases skip them. A later release can add tags, parties and services. This
@@ -21,7 +22,7 @@ extension Roster {
 
     fileprivate enum Tag: UInt8 {
         case key = 1
-        case machine, invitation, rule, removal, laterCodes, recoveryLine
+        case machine, invitation, rule, removal, laterCodes, recoveryLine, edits
     }
 
     package var encoded: [UInt8] {
@@ -42,9 +43,10 @@ extension Roster {
                 $0.words(machine.groups)
                 $0.optional(machine.subnet) { $0.block($1) }
                 $0.optional(machine.invitation) { $0.integer($1) }
-                guard !machine.formerNames.isEmpty || machine.isMoving else { return }
+                guard !machine.formerNames.isEmpty || machine.isMoving || !machine.endpoints.isEmpty else { return }
                 $0.words(machine.formerNames)
                 $0.integer(UInt8(machine.isMoving ? 1 : 0))
+                $0.endpoints(machine.endpoints)
             }
         }
         for invitation in invitations {
@@ -60,6 +62,12 @@ extension Roster {
         for removal in removals { write(.removal) { $0.removal(removal) } }
         if let laterCodes { write(.laterCodes) { laterCodes.write(to: &$0) } }
         if isRecoveryLineShown { write(.recoveryLine) { _ in } }
+        if !edits.isEmpty {
+            write(.edits) {
+                $0.integer(earlierEdits)
+                for edit in edits { $0.edit(edit) }
+            }
+        }
         return writer.bytes + unknown
     }
 
@@ -100,6 +108,7 @@ extension Roster {
             if value.remaining > 0 {
                 machine.formerNames = try value.names()
                 machine.isMoving = try value.isPresent()
+                machine.endpoints = try value.endpoints()
             }
             machines[node] = machine
         case .invitation:
@@ -114,6 +123,10 @@ extension Roster {
         case .removal: removals.append(try value.removal())
         case .laterCodes: laterCodes = try LaterCodes(from: &value)
         case .recoveryLine: isRecoveryLineShown = true
+        case .edits:
+            earlierEdits = try value.integer()
+            guard earlierEdits < 1 << 31 else { throw .valueOutOfRange }
+            while value.remaining > 0 { if let edit = try value.edit() { edits.append(edit) } }
         case nil: return false
         }
         return true
@@ -145,9 +158,33 @@ extension ByteWriter {
         words(removal.machine.formerNames)
         words(removal.machine.groups)
         optional(removal.machine.subnet) { $0.block($1) }
-        integer(UInt8(clamping: removal.endpoints.count))
-        for known in removal.endpoints { endpoint(known) }
+        endpoints(removal.machine.endpoints)
         for named in removal.rules { field(Roster.Tag.rule.rawValue) { $0.rule(named) } }
+    }
+
+    fileprivate mutating func endpoints(_ endpoints: [Endpoint]) {
+        integer(UInt8(clamping: endpoints.count))
+        for known in endpoints { endpoint(known) }
+    }
+
+    fileprivate mutating func edit(_ edit: RosterEdit) {
+        func write(_ kind: UInt8, _ writeValues: (inout ByteWriter) -> Void) {
+            field(kind) {
+                $0.integer(edit.id)
+                writeValues(&$0)
+            }
+        }
+        switch edit.change {
+        case .allow(let rule): write(1) { $0.rule(rule) }
+        case .disallow(let rule): write(2) { $0.rule(rule) }
+        case .remove(let node): write(3) { $0.nodeID(node) }
+        case .undoRemoval(let node): write(4) { $0.nodeID(node) }
+        case .groups(let node, let groups):
+            write(5) {
+                $0.nodeID(node)
+                $0.words(groups)
+            }
+        }
     }
 
     private mutating func party(_ party: AllowRule.Party) {
@@ -188,13 +225,36 @@ extension ByteReader {
         removal.machine.formerNames = try names()
         removal.machine.groups = try groups()
         if try isPresent() { removal.machine.subnet = try block() }
-        for _ in 0..<(try integer(UInt8.self)) { removal.endpoints.append(try endpoint()) }
+        removal.machine.endpoints = try endpoints()
         while remaining > 0 {
             let (tag, bytes) = try field()
             var value = ByteReader(bytes)
             if tag == Roster.Tag.rule.rawValue, let rule = try? value.rule() { removal.rules.append(rule) }
         }
         return removal
+    }
+
+    fileprivate mutating func endpoints() throws(DecodingFailure) -> [Endpoint] {
+        var endpoints: [Endpoint] = []
+        for _ in 0..<(try integer(UInt8.self)) { endpoints.append(try endpoint()) }
+        return endpoints
+    }
+
+    /// Nil for an edit of a later release.
+    fileprivate mutating func edit() throws(DecodingFailure) -> RosterEdit? {
+        let (kind, bytes) = try field()
+        var value = ByteReader(bytes)
+        let id = try value.integer(UInt64.self)
+        let change: RosterEdit.Change? =
+            switch kind {
+            case 1: (try? value.rule()).map { .allow($0) }
+            case 2: (try? value.rule()).map { .disallow($0) }
+            case 3: .remove(try value.nodeID())
+            case 4: .undoRemoval(try value.nodeID())
+            case 5: .groups(try value.nodeID(), try value.groups())
+            default: nil
+            }
+        return change.map { RosterEdit(id: id, change: $0) }
     }
 
     private mutating func group() throws(DecodingFailure) -> String {

@@ -92,7 +92,9 @@ package struct RosterDifference {
     /// Who gains and loses which traffic. Machines to which the same rules apply share a line.
     package var traffic: [String] {
         let nodes = Set(old.machines.keys).union(new.machines.keys).union(table.all.map(\.nodeID))
-        var machines = nodes.map { (name: name(of: $0), roles: [role(of: $0, in: old), role(of: $0, in: new)]) }
+        let counts = Dictionary(nodes.map { (name(of: $0), 1) }, uniquingKeysWith: +)
+        func word(_ node: NodeID) -> String { counts[name(of: node)] == 1 ? name(of: node) : label(of: node) }
+        var machines = nodes.map { (name: word($0), roles: [role(of: $0, in: old), role(of: $0, in: new)]) }
         for invitation in new.invitations where invitation.state == .open && old.invitation(invitation.id) == nil {
             machines.append(("an invited machine", [Role(), role(of: NodeID(bits: 0), invitation.groups, in: new)]))
         }

@@ -116,6 +116,11 @@ struct AccessOperations: Sendable {
                 "it claims to have been \(view.label(of: claimed)); to pass on that machine's subnet, groups and rules, "
                     + "run this with --replace \(claimed.short)")
         }
+        if result.changed, !result.dryRun, let roster = view.roster, !roster.rules.contains(.everything),
+            roster.machines[node]?.groups == [], !roster.rules.contains(where: { $0.names(node) })
+        {
+            result.notes.append("it is in no group, and no rule names it; see `leasectl node groups`")
+        }
         return result
     }
 

@@ -31,7 +31,10 @@ extension ClusterView {
         if let nodes = gossip.access?.restored, !nodes.isEmpty { status.restored = nodes.sorted().map(\.description) }
         guard gossip.access?.isAdmin == true else { return status }
         let waiting = waitingMachines.reversed().filter { $0.state != "removed" && $0.knock?.ageSeconds ?? 0 < 600 }
-        if !waiting.isEmpty { status.waiting = Array(waiting.prefix(8)) }
+        // A disk that was moved again has left an identity behind that no longer runs.
+        var seen: Set<[String?]> = []
+        let latest = waiting.filter { seen.insert([$0.address, $0.node, $0.knock?.claimsToHaveBeen?.nodeID]).inserted }
+        if !latest.isEmpty { status.waiting = Array(latest.prefix(8)) }
         if roster?.isRecoveryLineShown == false { status.lacksRecoveryLine = true }
         if case let older = membersWithoutRecovery, !older.isEmpty, older.count + 1 == gossip.ledger?.table.count {
             status.unfitForRecovery = older.map(name).sorted()
@@ -144,7 +147,8 @@ extension ClusterView {
         case .wasRemoved(let node):
             ControlError(
                 .conflict,
-                "\(label(of: node)) is removed; to take that back, run: leasectl node approve \(node) --undo-removal")
+                "\(label(of: node)) is removed; name a member, or if the removal was a mistake, run: "
+                    + "leasectl node approve \(node) --undo-removal")
         case .notMember(let node): ControlError(.notFound, "\(label(of: node)) is not a member; see: leasectl access")
         case .noSuchInvitation: ControlError(.notFound, "there is no such invitation; see: leasectl access")
         case .noSuchRule: ControlError(.notFound, "there is no such rule; write it as `leasectl access` shows it")

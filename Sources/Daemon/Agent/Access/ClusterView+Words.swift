@@ -17,7 +17,10 @@ extension ClusterView {
         if let node = try machine(identifiedBy: text, in: roster) { return node }
         let (word, names) = (text.trimmed, RosterNames(roster))
         let called = members(called: word)
-        let owners = names.listed(word).union(called.filter { roster.machines[$0] == nil })
+        var owners = names.listed(word).union(called.filter { roster.machines[$0] == nil })
+        // Only a successor takes a removed machine's name over, and not another machine that once shared it.
+        let hasSuccessor = owners.contains { (roster.machines[$0]?.name ?? word).lowercased() == word.lowercased() }
+        if !hasSuccessor { owners.formUnion(names.removed(word)) }
         // The last are members whose new name the admin has yet to list.
         for nodes in [owners, names.removed(word), names.isGroup(word) ? [] : called] where !nodes.isEmpty {
             return try pick(word, from: nodes, prefersLive: prefersLive)

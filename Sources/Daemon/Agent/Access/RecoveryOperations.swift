@@ -40,8 +40,9 @@ struct RecoveryOperations: Sendable {
         }
         if case let former = plan.base.admin, ![daemon.nodeID, removed, options.replacing].contains(former) {
             result.notes.append(
-                "\(view.label(of: former, in: plan.base)) is still a member; if it is lost or stolen, run: "
-                    + "leasectl node remove \(former.short)")
+                "\(view.label(of: former, in: plan.base)) is still a member; if it is lost or stolen, take over its subnet, "
+                    + "groups and rules with `leasectl access recover --replace \(former.short) -`, or drop them with "
+                    + "`leasectl node remove \(former.short) --force`")
         }
         if newCode != nil {
             if !result.dryRun { result.recoveryCode = newCode?.text }
@@ -163,14 +164,15 @@ extension ClusterView {
         }
     }
 
-    /// This machine takes the place of the one whose disk it has, and a fresh one that of the admin, unless that machine
-    /// still answers.
+    /// This machine takes the place of the one whose disk it has, and a fresh one that of the admin. A machine that still
+    /// answers keeps its place, except after a theft.
     fileprivate func machineToReplace(in plan: RecoveryPlan, _ request: RecoveryRequest) throws(ControlError) -> NodeID?
     {
         if let word = request.replace { return try machine(word, in: plan.base) }
         let isFresh = gossip.access?.isOutside == true && plan.base.machines[gossip.nodeID] == nil
-        guard let former = gossip.access?.formerSelf ?? (isFresh ? plan.base.admin : nil) else { return nil }
-        return plan.base.machines[former] == nil || hasHeard(former, plan) ? nil : former
+        let candidates = [gossip.access?.formerSelf, isFresh ? plan.base.admin : nil].compactMap(\.self)
+        guard let former = candidates.first(where: { plan.base.machines[$0] != nil }) else { return nil }
+        return hasHeard(former, plan) && request.local != true ? nil : former
     }
 
     private func name(of node: NodeID, in roster: Roster) -> String { roster.machines[node]?.name ?? name(of: node) }

@@ -138,9 +138,17 @@ struct LeaseOperations: Sendable {
         if await daemon.view.roster != nil, await daemon.view.flannel.lease(of: word) == nil {
             try await daemon.view.checkAdmin()
             let node = try await daemon.view.machineToShutOut(word, prefersLive: false)
-            if await daemon.view.roster?.hasRemoved(node) == true {
-                return try await forgetAddresses(of: node, request)
+            let (isRemoved, label) = (
+                await daemon.view.roster?.hasRemoved(node) == true, await daemon.view.label(of: node)
+            )
+            if isRemoved { return try await forgetAddresses(of: node, request) }
+            if await daemon.view.roster?.machines[node] != nil, await daemon.gossip.ledger?.table[node] == nil {
+                throw ControlError(
+                    .notFound,
+                    "\(label) has no record to forget; to free its subnet, run: leasectl node remove \(node.short)")
             }
+            _ = try await daemon.view.departure(request)
+            _ = try await daemon.changeRoster(dryRun: request.dryRun == true) { _ in .listAddresses }
         }
         return try await forget(request, on: daemon)
     }

@@ -240,16 +240,19 @@ extension Launcher {
     private func formerSelf(
         _ session: Session, _ context: DaemonContext, earlier: NodeID?
     ) -> (identity: FormerSelf, record: SignedRecord)? {
-        guard let access = context.keyRing?.access,
-            access.unverifiedRoster?.machines[context.firstRecord.nodeID] == nil
+        guard let access = context.keyRing?.access, case let roster = access.unverifiedRoster,
+            roster?.machines[context.firstRecord.nodeID] == nil
         else { return nil }
-        let kept = IdentityFile(stateDirectory: configuration.stateDirectory).lastCloned.flatMap {
+        let kept = IdentityFile(stateDirectory: configuration.stateDirectory).cloned.compactMap {
             NodeIdentity(privateKeyBytes: $0.privateKey)
         }
-        let records = (session.disownedRecords + session.state.peers).map(\.record)
-        let byID = [earlier, kept?.nodeID].lazy.compactMap { node in records.first { $0.nodeID == node } }.first
+        // A disk that was moved twice also has an identity that was never a member.
+        let records = (session.disownedRecords + session.state.peers).map(\.record).filter {
+            roster == nil || roster?.machines[$0.nodeID] != nil
+        }
+        let byID = ([earlier] + kept.map(\.nodeID)).compactMap { node in records.first { $0.nodeID == node } }.first
         guard let record = byID ?? records.first(where: { $0.record.name == configuration.name }) else { return nil }
-        let identity = kept?.nodeID == record.nodeID ? kept?.forLedger(clusterID: context.clusterID) : nil
+        let identity = kept.first { $0.nodeID == record.nodeID }?.forLedger(clusterID: context.clusterID)
         return (FormerSelf(nodeID: record.nodeID, identity: identity), record)
     }
 

@@ -137,7 +137,7 @@ package struct AccessRules: Hashable, Sendable {
                 }
             }
             guard way == .from else { continue }
-            let machines = Set(grants.peers.map(\.source) + plan.policy.removedAddresses.map { AnyIPBlock(only: $0) })
+            let machines = plan.formerSenders.union(grants.peers.map(\.source))
             let outer = machines.filter { $0.family == network.family && !network.contains($0) }
             let members = ([network] + outer.sorted()).map(\.description).joined(separator: ", ")
             rules += allowed.filter { $0.family == network.family }.map {

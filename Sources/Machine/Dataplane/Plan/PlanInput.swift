@@ -79,7 +79,7 @@ package struct PlanInput: Hashable, Sendable {
         }
         members.sort { $0.nodeID < $1.nodeID }
         withheld.sort { $0.nodeID < $1.nodeID }
-        if let policy = table.policy { access = AccessPlan(policy, own: own, self) }
+        if let policy = table.policy { access = AccessPlan(policy, own: own, self, table: table) }
     }
 
     /// The addresses from which a member may send without encryption.

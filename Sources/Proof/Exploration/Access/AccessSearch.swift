@@ -282,7 +282,7 @@ struct AccessSearch {
         func isAdmitted() -> Bool {
             // Only the admin can read a version that its restored disk has lost.
             if let theirs = running[guest].edition, let own = running[admin].edition,
-                theirs.stamp > own.stamp || !own.roster.missingRemovals(of: theirs.roster).isEmpty
+                theirs.stamp > own.stamp || !own.roster.covers(theirs.roster)
             {
                 call(guest, admin)
             }

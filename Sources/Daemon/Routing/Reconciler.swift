@@ -110,6 +110,24 @@ package struct Reconciler: Sendable {
         case running(since: Instant, isRepair: Bool, depth: Depth)
     }
 
+    /// Work that runs once at a time. All requests during a run share the next one.
+    private enum Job {
+        case idle, busy, busyAndRequested
+
+        /// - Returns: whether the work may begin now.
+        mutating func request() -> Bool {
+            let mayBegin = self == .idle
+            self = mayBegin ? .busy : .busyAndRequested
+            return mayBegin
+        }
+
+        /// - Returns: whether it has been requested again.
+        mutating func finish() -> Bool {
+            defer { self = .idle }
+            return self == .busyAndRequested
+        }
+    }
+
     package private(set) var underlay: Underlay
     package private(set) var report: ReconcileReport?
     /// Why the kernel could not be changed at all.
@@ -144,12 +162,11 @@ package struct Reconciler: Sendable {
     private var publishedSubnet: IPv4Block?
     /// Why the files for container runtimes could not be written.
     private var publishingProblem: String?
-    private var isSelecting = false
-    private var mustSelectAgain = false
+    private var selection = Job.idle
     private var isSearching = false
 
-    private var isKeepingRules = false
-    private var mustKeepRulesAgain = false
+    /// It is also busy while it waits for `keepsRulesAt`.
+    private var ruleKeeping = Job.idle
     /// Whether the firewall has changed since the last check began.
     private var mayRulesBeDamaged = false
     private var keepsRulesAt: Instant?
@@ -193,7 +210,7 @@ package struct Reconciler: Sendable {
     /// Whether the kernel has the present routes and allow rules, or has refused them.
     func hasCaughtUp(with situation: Situation) -> Bool {
         guard case .idle = work, !isOutdated else { return false }
-        return !isKeepingRules || checkedRules != nil && checkedRules?.access == situation.firewall?.access
+        return ruleKeeping == .idle || checkedRules != nil && checkedRules?.access == situation.firewall?.access
     }
 
     /// When `handle(.tick)` is due. Nil if nothing is pending.
@@ -262,7 +279,7 @@ package struct Reconciler: Sendable {
         }
         if let due = keepsRulesAt, due <= now {
             keepsRulesAt = nil
-            if let plan = situation.firewall { checkRules(plan, now) } else { isKeepingRules = false }
+            if let plan = situation.firewall { checkRules(plan, now) } else { ruleKeeping = .idle }
         }
     }
 
@@ -274,7 +291,7 @@ package struct Reconciler: Sendable {
         guard situation.mayBegin, report != nil || situation.holding != .undecided else { return }
         if awaitsRules(situation) {
             isOutdated = true
-            if !isKeepingRules { keepRules(situation, now) }
+            if ruleKeeping == .idle { keepRules(situation, now) }
             return
         }
         guard now >= restsUntil else { return work = .resting(until: restsUntil) }
@@ -285,7 +302,7 @@ package struct Reconciler: Sendable {
         // Allow rules change even if the reconciliation fails.
         if situation.firewall?.access != checkedRules?.access { keepRules(situation, now) }
         // At the start nft runs beside the first reconciliation, unless the rules depend on the new devices.
-        if !hasTriedRules, !isKeepingRules, situation.firewall?.forwardsContainers == false {
+        if !hasTriedRules, ruleKeeping == .idle, situation.firewall?.forwardsContainers == false {
             keepRules(situation, now)
         }
     }
@@ -395,23 +412,20 @@ package struct Reconciler: Sendable {
     // MARK: The underlay, and containers
 
     private mutating func selectUnderlay() {
-        mustSelectAgain = isSelecting
-        guard !isSelecting else { return }
-        isSelecting = true
-        effects.append(.selectUnderlay)
+        if selection.request() { effects.append(.selectUnderlay) }
     }
 
     private mutating func selected(
         _ outcome: Result<Underlay, UnderlaySelectionError>, _ situation: Situation, _ now: Instant
     ) {
-        isSelecting = false
+        let isRequested = selection.finish()
         // Without an underlay there is nothing to change to, so the kernel's entries stay.
         if case .success(let found) = outcome, found != underlay {
             underlay = found
             effects.append(.useUnderlay(found))
             reconcile(situation, now)
         }
-        if mustSelectAgain { selectUnderlay() }
+        if isRequested { selectUnderlay() }
     }
 
     private mutating func searchContainers(_ situation: Situation) {
@@ -429,10 +443,12 @@ package struct Reconciler: Sendable {
         // A check may start several processes. After ten checks within ten seconds, they run once a second.
         ruleChecks.removeAll { now - $0 > .seconds(10) }
         let mayRepair = mayRulesBeDamaged && ruleChecks.count < 10
-        if isUrgent || mayRepair, keepsRulesAt.take() != nil { isKeepingRules = false }
-        guard !isKeepingRules else { return mustKeepRulesAgain = true }
-        guard let plan = situation.firewall else { return }
-        isKeepingRules = true
+        if isUrgent || mayRepair, keepsRulesAt.take() != nil { ruleKeeping = .idle }
+        guard ruleKeeping.request() else { return }
+        guard let plan = situation.firewall else {
+            ruleKeeping = .idle
+            return
+        }
         if !isUrgent, now < followsMembersAt, differsInMembers(plan) {
             // A repair does not wait for the batch. It restores the last plan.
             if mayRepair, let checkedRules { checkRules(checkedRules, now) } else { keepsRulesAt = followsMembersAt }
@@ -452,7 +468,8 @@ package struct Reconciler: Sendable {
     private mutating func checkRules(_ plan: FirewallPlan, _ now: Instant) {
         if differsInMembers(plan) { followsMembersAt = now + Self.memberBatch }
         if checkedRules?.access != plan.access { checkedRules = nil }
-        mustKeepRulesAgain = false
+        // This check covers the requests that came while it waited.
+        ruleKeeping = .busy
         mayRulesBeDamaged = false
         ruleChecks.append(now)
         effects.append(.keepRules(plan))
@@ -461,7 +478,7 @@ package struct Reconciler: Sendable {
     private mutating func rulesKept(
         _ outcome: Result<Bool, FirewallError>, _ plan: FirewallPlan, _ situation: Situation, _ now: Instant
     ) {
-        isKeepingRules = false
+        let isRequested = ruleKeeping.finish()
         (keptRules, checkedRules) = (nil, plan)
         let wasDisconnected = mustDisconnect
         switch outcome {
@@ -479,9 +496,7 @@ package struct Reconciler: Sendable {
         if mustDisconnect != wasDisconnected { (isOutdated, depth) = (true, .allRoutes) }
         if isOutdated { reconcile(situation, now) }
         // The plan may have changed meanwhile, even back to that of the check before.
-        if mustKeepRulesAgain || !isKeepingRules && plan != situation.firewall {
-            keepRules(situation, now)
-        }
+        if ruleKeeping == .idle, isRequested || plan != situation.firewall { keepRules(situation, now) }
     }
 }
 

@@ -49,6 +49,35 @@ extension Integration {
             try node.namespace.run("nft", "list table ip6 felt")
         }
 
+        @Test func `a pair with auto keeps to its tunnel while the LAN drops its containers' IPv6`() async throws {
+            let lab = try Lab(nodes: 2)
+            let (node, peer) = (lab.nodes[0], lab.nodes[1])
+            for member in lab.nodes {
+                try member.namespace.addIPv6(member.index)
+                // firewalld's reverse path filter.
+                let rules = "icmpv6 type nd-neighbor-solicit accept; fib saddr . iif oif missing drop;"
+                try member.namespace.run(
+                    "nft", "table ip6 strict { chain c { type filter hook prerouting priority 10; \(rules) }; }")
+            }
+            try await lab.joinByToken(.auto, flags: ["--ipv6"])
+            try await waitRouted(node, peer, over: "eth0")
+
+            let rule = "iifname \"p-n2\" ip6 saddr \(try #require(peer.subnetEnv().ipv6Subnet)) drop;"
+            try lab.fabric.run(
+                "nft", "table bridge cloud { chain c { type filter hook forward priority 0; \(rule) }; }")
+            // Allow rules must let the proof pass.
+            try await lab.enableRoster()
+            try node.leasectl.must("allow", "all", "all", "icmp")
+            try node.leasectl.must("allow", "all", "all", "--remove", "--wait")
+            try await waitRouted(node, peer, over: "flannel.1")
+            try await node.pods[0].exchanges(with: peer.pods[0])
+            try node.leasectl.must("routes", "--diff")
+
+            try lab.fabric.run("nft", "delete table bridge cloud")
+            try await waitRouted(node, peer, over: "eth0")
+            try await node.pods[0].exchanges(with: peer.pods[0])
+        }
+
         @Test func `a cluster turns IPv6 on and off machine by machine, and it follows a moved subnet`() async throws {
             let lab = try await Lab.cluster(nodes: 3)
             let (node, peer, disabled) = (lab.nodes[0], lab.nodes[1], lab.nodes[2])

@@ -30,3 +30,23 @@ extension IPv4Block {
         return base.advanced(by: size &- (size >= 16 ? 3 : 2))
     }
 }
+
+/// The two addresses of an IPv6 subnet by which plain routes are tried. No runtime counts that far.
+///
+/// IPv6 routes cannot select a type of service, so these addresses have a plain route of their own. Probes come from one
+/// of them, so that a strict reverse path filter, such as firewalld's, passes them while the subnet is in a tunnel.
+package struct IPv6Trial: Hashable, Sendable {
+    /// The owner's probes come from here.
+    package let source: AnyIPAddress
+
+    /// Nil for an IPv4 subnet.
+    package init?(in subnet: AnyIPBlock) {
+        guard subnet.family == .v6 else { return nil }
+        source = subnet.base.advanced(by: 0xFFFF_FFFC)
+    }
+
+    /// Its neighbours' probes go here.
+    package var target: AnyIPAddress { source.advanced(by: 1) }
+    /// Both addresses.
+    package var block: AnyIPBlock { AnyIPBlock(containing: source, prefixLength: 127) ?? AnyIPBlock(only: source) }
+}

@@ -5,8 +5,8 @@ package import LeaseLedger
 ///
 /// `RouteTrial`'s probes use Felt's port and the machines' own addresses. A firewall may pass only those, and a wifi
 /// repeater forwards only to addresses that have sent something. So this sends TCP and UDP to another port, at an
-/// address that is silent. It proves one direction. A node without this proof neither sends nor answers `RouteTrial`'s
-/// probes on the plain route, so the pair uses that only while both have it.
+/// address that is silent, in each family that would take the route. It proves one direction. A node without this proof
+/// neither sends nor answers `RouteTrial`'s probes on the plain route, so the pair uses that only while both have it.
 package struct PlainRouteProof: Sendable {
     package enum Input: Sendable {
         case targets([NodeID: RouteTrial.Target])
@@ -27,7 +27,7 @@ package struct PlainRouteProof: Sendable {
         var sentAt: Instant?
         var verdict: Bool?
         /// What has not been answered in the present test. Empty between two tests.
-        var missing: [KernelProbe.Kind] = []
+        var missing: [KernelProbe] = []
         /// The attempts since the last test that passed.
         var attempts = 0
     }
@@ -80,10 +80,9 @@ package struct PlainRouteProof: Sendable {
             peer.verdict = false
             effects.append(.changed(node))
         }
-        // A route that has failed must pass both packets at once.
-        if peer.missing.isEmpty || peer.verdict == false { peer.missing = [.tcp, .udp] }
-        let destination = Endpoint(address: .v4(peer.target.subnet.trialAddress), port: KernelProbe.port)
-        effects += peer.missing.map { .send(KernelProbe(node: node, kind: $0, destination: destination)) }
+        // A route that has failed must pass all packets at once.
+        if peer.missing.isEmpty || peer.verdict == false { peer.missing = Self.probes(for: node, peer.target) }
+        effects += peer.missing.map { .send($0) }
         peer.attempts += 1
         let doublings = min(max(0, peer.attempts - Self.mostAttempts), 16)
         peer.sentAt = now
@@ -91,8 +90,16 @@ package struct PlainRouteProof: Sendable {
         peers[node] = peer
     }
 
+    private static func probes(for node: NodeID, _ target: RouteTrial.Target) -> [KernelProbe] {
+        let addresses = [.v4(target.subnet.trialAddress), target.ipv6?.target].compactMap(\.self)
+        return addresses.flatMap { address in
+            let destination = Endpoint(address: address, port: KernelProbe.port)
+            return [.tcp, .udp].map { KernelProbe(node: node, kind: $0, destination: destination) }
+        }
+    }
+
     private mutating func accept(_ probe: KernelProbe, _ now: Instant) {
-        guard var peer = peers[probe.node], let index = peer.missing.firstIndex(of: probe.kind) else { return }
+        guard var peer = peers[probe.node], let index = peer.missing.firstIndex(of: probe) else { return }
         peer.missing.remove(at: index)
         if peer.missing.isEmpty {
             if peer.verdict != true { effects.append(.changed(probe.node)) }

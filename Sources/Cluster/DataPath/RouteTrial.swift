@@ -36,6 +36,8 @@ package struct RouteTrial: Sendable {
         package var endpoint: Endpoint
         /// The peer's address on the link. Only its changes matter.
         package var gateway: AnyIPAddress?
+        /// Nil unless the plain route has to be proven for IPv6, too.
+        package var ipv6: IPv6Trial?
         package var isLive = true
 
         package init(subnet: IPv4Block, endpoint: Endpoint) { (self.subnet, self.endpoint) = (subnet, endpoint) }

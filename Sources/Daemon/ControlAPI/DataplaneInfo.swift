@@ -63,13 +63,16 @@ package struct DataplaneInfo: Codable, Hashable, Sendable {
         package var nextHop: String?
         /// The type of service of the probes for which the route exists. Nil for other routes.
         package var tos: UInt8?
+        /// True for the route that delivers the answers to probes to this machine. Nil for other routes.
+        package var local: Bool?
 
         package init(
             subnet: String, via: String?, device: String?, metric: UInt32, mtu: UInt32? = nil, nextHop: String? = nil,
-            tos: UInt8? = nil
+            tos: UInt8? = nil, local: Bool? = nil
         ) {
             (self.subnet, self.via, self.device, self.metric) = (subnet, via, device, metric)
             (self.mtu, self.nextHop, self.tos) = (mtu, nextHop, tos)
+            self.local = local
         }
     }
 
@@ -202,7 +205,8 @@ package struct DataplaneInfo: Codable, Hashable, Sendable {
             return "\(route.subnet == ipv6Network ? "unreachable" : "blackhole") \(route.subnet) metric \(route.metric)"
         }
         let mark = route.tos.map { " tos 0x\($0.hexadecimal)" } ?? ""
-        let text = route.subnet + mark + (route.via.map { " via \($0)" } ?? "") + " dev \(device)"
+        let type = route.local == true ? "local " : ""
+        let text = type + route.subnet + mark + (route.via.map { " via \($0)" } ?? "") + " dev \(device)"
         let limit = route.mtu.map { " mtu \($0)" } ?? ""
         let isOnLink = route.via?.contains(":") == false && device != underlay.name
         return text + (route.metric != 0 ? " metric \(route.metric)" : "") + (isOnLink ? " onlink" : "") + limit

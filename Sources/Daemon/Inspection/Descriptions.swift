@@ -44,18 +44,20 @@ extension DataplaneInfo {
                 paths[host] = peer.standby.last
             }
             paths[AnyIPBlock(only: .v4(peer.subnet.trialAddress))] = peer.standby.last
+            if let trial = peer.ipv6Trial { paths[trial.block] = peer.path(on: .plain) }
         }
+        let ownTrials = [configuration.ownSubnet.map { AnyIPBlock(only: .v4($0.trialAddress)) }, plan.ipv6Trial?.block]
         routes = desired.routes.filter { isAsked($0.destination) }.map { route in
             let path = paths[route.destination]
-            let isForTrials =
-                configuration.ownSubnet.map { AnyIPBlock(only: .v4($0.trialAddress)) } == route.destination
+            let isForTrials = ownTrials.contains { $0?.contains(route.destination) == true }
             return Route(
                 subnet: "\(route.destination)", via: route.gateway?.description,
                 device: path.map { path in plan.tunnels.first { $0.kind == path.tunnel }?.device ?? underlay.name }
                     ?? (isForTrials ? configuration.deviceName : nil),
                 metric: route.metric, mtu: route.mtu,
                 nextHop: path?.address?.v4?.isLoopback == true ? nil : path?.address?.description,
-                tos: route.typeOfService == 0 ? nil : route.typeOfService)
+                tos: route.typeOfService == 0 ? nil : route.typeOfService,
+                local: route.type == Netlink.Route.local ? true : nil)
         }
         let asked = desired.neighbours.filter { entry in
             subnet?.contains(entry.address) != false || routes.contains { $0.via == "\(entry.address)" }

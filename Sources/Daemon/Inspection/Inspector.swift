@@ -401,6 +401,7 @@ final class KernelReader {
 
     func text(_ route: Route) -> String {
         var text = [Route.blackhole: "blackhole ", Route.unreachable: "unreachable "][route.type] ?? ""
+        if route.type == Route.local, route.table == Route.mainTable { text = "local " }
         text += route.destination.prefixLength == 0 ? "default" : "\(route.destination)"
         if route.typeOfService != 0 { text += " tos 0x\(route.typeOfService.hexadecimal)" }
         if let gateway = route.gateway { text += " via \(gateway)" }

@@ -146,9 +146,12 @@ struct PeerPath {
         var target = RouteTrial.Target(
             subnet: subnet, endpoint: Endpoint(address: .v4(subnet.base), port: peer.endpoint.port))
         target.gateway = plain?.address
+        // An earlier release has no route for the answers.
+        let isOlder = peer.link == nil
+        if !isOlder { target.ipv6 = planned.ipv6Trial }
         target.isLive = isLive
         return LaneChooser.Target(
-            trial: target, needsProof: planned.isOnSameLink, isRunning: isLive && !isAssumed, isOlder: peer.link == nil)
+            trial: target, needsProof: planned.isOnSameLink, isRunning: isLive && !isAssumed, isOlder: isOlder)
     }
 }
 

@@ -551,14 +551,18 @@ package struct Routing: Sendable {
 
     /// A probe whose lane has no route yet would take the other one.
     private func hasRoute(on lane: Lane?, to node: NodeID, at endpoint: Endpoint) -> Bool {
-        guard let peer = planned[node]?.first(where: { $0.subnet.contains(endpoint.address) }) else { return false }
+        let address = endpoint.address
+        guard let peer = planned[node]?.first(where: { $0.subnet.contains(address) || $0.ipv6Trial?.target == address })
+        else { return false }
         return lane.map { peer.path(on: $0) != nil && reconciler.report?.failures.isEmpty == true } ?? true
     }
 
     private mutating func send(_ probe: KernelProbe) {
-        guard let report = reconciler.report, let source = report.plan?.configuration.ownSubnet?.base,
+        guard let report = reconciler.report, let plan = report.plan,
             hasRoute(on: probe.lane, to: probe.node, at: probe.destination)
         else { return }
+        let isIPv6 = probe.destination.address.family == .v6
+        guard let source = isIPv6 ? plan.ipv6Trial?.source : plan.ingress.ownPrefixes[.v4]?.base else { return }
         guard probe.kind == .encryptedRoute else {
             return effects.append(.sendKernelProbe(probe, from: source, through: nil))
         }

@@ -104,7 +104,7 @@ extension Routing {
         case placeProbeSocket
         case sendProbe(Probe, to: Endpoint)
         /// `through`: the interface that the packet must leave by. Nil if the routes decide.
-        case sendKernelProbe(KernelProbe, from: IPv4Address, through: Int32?)
+        case sendKernelProbe(KernelProbe, from: AnyIPAddress, through: Int32?)
         case openFrameSocket
         /// Nil if the node is no longer a member.
         case routeFrames(FrameRouter.Route?, to: NodeID)
@@ -156,6 +156,7 @@ extension Routing {
 
     /// The ICMP error that a `KernelProbe` was to cause. Old kernels do not tell everything.
     package struct KernelAnswer: Sendable {
+        /// Nil for IPv6. Any of the peer's addresses may answer there, and no router has the link-local next hop.
         let source: IPv4Address?
         /// Where it arrived.
         let interfaceIndex: Int32?

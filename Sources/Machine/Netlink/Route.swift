@@ -33,6 +33,8 @@ package struct Route: Hashable, Sendable {
     package static let mainTable: UInt32 = 254
     /// RTN_UNICAST.
     package static let unicast: UInt8 = 1
+    /// RTN_LOCAL.
+    package static let local: UInt8 = 2
     /// RT_SCOPE_LINK: the scope of routes without a gateway.
     package static let linkScope = UInt8(RT_SCOPE_LINK.rawValue)
     /// RTPROT_BOOT: the protocol of routes whose maker sets none, such as ip and flannel.

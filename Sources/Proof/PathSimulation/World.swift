@@ -277,9 +277,9 @@ final class World {
         }
     }
 
-    private func packet(for probe: KernelProbe, from source: IPv4Address) -> Packet {
+    private func packet(for probe: KernelProbe, from source: AnyIPAddress) -> Packet {
         var packet = Packet(
-            source: Endpoint(address: .v4(source), port: 40_000), destination: probe.destination,
+            source: Endpoint(address: source, port: 40_000), destination: probe.destination,
             payload: .kernelProbe(probe))
         packet.typeOfService = probe.lane?.typeOfService ?? 0
         packet.expires = probe.expires

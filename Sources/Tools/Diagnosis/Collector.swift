@@ -58,7 +58,9 @@ package struct Collector {
             facts.tunnels = plan.allTunnels
             facts.underlay = .init(name: plan.underlay.name, mtu: plan.underlay.mtu)
             facts.underlayAddress = plan.underlay.address
-            facts.usesPlainRoutes = plan.routes.contains { $0.device == plan.underlay.name && $0.tos == nil }
+            facts.usesPlainRoutes = plan.routes.contains {
+                $0.device == plan.underlay.name && $0.tos == nil && !$0.subnet.contains(":")
+            }
         } catch {
             facts.unknown.append(.init(what: "kernel entries", reason: "\(error)"))
         }

@@ -4,7 +4,8 @@ internal import Glibc
 internal import POSIX
 internal import Routing
 
-/// Sends one `KernelProbe`, and reads the ICMP error that answers it (ip(7), IP_RECVERR). Needs no capability.
+/// Sends one `KernelProbe`, and reads the ICMP error that answers it (IP_RECVERR in ip(7), and IPV6_RECVERR).
+/// Needs no capability.
 final class KernelProbeSocket: Sendable {
     private let descriptor: Descriptor
     private let probe: KernelProbe
@@ -14,19 +15,27 @@ final class KernelProbeSocket: Sendable {
 
     /// Nil if the packet cannot be sent.
     /// - Parameter device: the interface that it must leave by. Nil if the routes decide.
-    init?(sending probe: KernelProbe, from source: IPv4Address, through device: Int32?) {
+    init?(sending probe: KernelProbe, from source: AnyIPAddress, through device: Int32?) {
         let type = probe.kind == .tcp ? SOCK_STREAM : SOCK_DGRAM
-        let number = socket(AF_INET, Int32(type.rawValue | SOCK_CLOEXEC.rawValue | SOCK_NONBLOCK.rawValue), 0)
+        let number = socket(
+            source.family.number, Int32(type.rawValue | SOCK_CLOEXEC.rawValue | SOCK_NONBLOCK.rawValue), 0)
         guard number >= 0 else { return nil }
         descriptor = Descriptor(owning: number)
         self.probe = probe
         func set(_ option: Int32, _ value: Int32) { UDPSocket.set(number, Int32(IPPROTO_IP), option, value) }
-        set(IP_RECVERR, 1)
-        set(IP_PKTINFO, 1)
-        if probe.expires { set(IP_TTL, 1) }
-        if let lane = probe.lane { set(IP_TOS, Int32(lane.typeOfService)) }
-        if let device { set(IP_UNICAST_IF, device.bigEndian) }
-        guard SocketAddress(Endpoint(address: .v4(source), port: 0)).withPointer({ bind(number, $0, $1) }) == 0 else {
+        if source.family == .v6 {
+            // No interface has the source.
+            set(IP_FREEBIND, 1)
+            UDPSocket.set(number, Int32(IPPROTO_IPV6), IPV6_RECVERR, 1)
+            UDPSocket.set(number, Int32(IPPROTO_IPV6), IPV6_UNICAST_HOPS, 1)
+        } else {
+            set(IP_RECVERR, 1)
+            set(IP_PKTINFO, 1)
+            if probe.expires { set(IP_TTL, 1) }
+            if let lane = probe.lane { set(IP_TOS, Int32(lane.typeOfService)) }
+            if let device { set(IP_UNICAST_IF, device.bigEndian) }
+        }
+        guard SocketAddress(Endpoint(address: source, port: 0)).withPointer({ bind(number, $0, $1) }) == 0 else {
             return nil
         }
         let isSent = SocketAddress(probe.destination).withPointer { address, length in
@@ -64,6 +73,11 @@ final class KernelProbeSocket: Sendable {
 
     private func answer(in control: [UInt8]) -> Routing.KernelAnswer? {
         // sock_extended_err has ICMP's type and code at 5 and 6. The sender's sockaddr_in follows at 16.
+        if let error = control.controlMessage(IPPROTO_IPV6, IPV6_RECVERR) {
+            // RFC 4443 §3.3: hop limit exceeded.
+            let hasExpired = error.dropFirst(5).starts(with: [3, 0])
+            return hasExpired ? Routing.KernelAnswer(source: nil, interfaceIndex: nil) : nil
+        }
         guard let error = control.controlMessage(IPPROTO_IP, IP_RECVERR).map(Array.init), error.count >= 24 else {
             return nil
         }

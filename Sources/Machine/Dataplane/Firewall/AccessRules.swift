@@ -198,9 +198,12 @@ package struct AccessRules: Hashable, Sendable {
                 rules.append("\(icmp) type echo-reply accept")
                 continue
             }
-            if let address = own.v4?.trialAddress, ingress.acceptsPlainRoutes {
+            if let address = own.v4.map({ .v4($0.trialAddress) }) ?? IPv6Trial(in: own)?.target,
+                ingress.acceptsPlainRoutes
+            {
                 // A `KernelProbe` goes no further than to this machine.
-                let trial = "\(here) \(address) ip ttl 1 fib daddr type != local"
+                let hops = own.family == .v4 ? "ip ttl" : "ip6 hoplimit"
+                let trial = "\(here) \(address) \(hops) 1 fib daddr type != local"
                 rules += ["tcp", "udp"].map { "\(trial) \($0) dport \(KernelProbe.port) accept" }
             }
             let (echo, datagram) = (TestTraffic.echoText, TestTraffic.datagramText)

@@ -166,9 +166,7 @@ package struct RuntimeRules: Hashable, Sendable {
             let outer = plain(opensUnderlay ? [underlay] : []).flatMap { name in own.map { "-o \(name) \(udp) \($0)" } }
             // doctor's test packets, which it would take for containers' packets that are dropped.
             var tests = ["-d \(network) \(udp) --dport 33434"]
-            if usesPlainRoutes, network.family == .v4 {
-                tests.append("-d \(network) -p tcp -m tcp --dport \(KernelProbe.port)")
-            }
+            if usesPlainRoutes { tests.append("-d \(network) -p tcp -m tcp --dport \(KernelProbe.port)") }
             rules += (outer + paths("-o") + tests + queries).map { rule("OUTPUT", $0) }
             rules += plain(interfaces.alternatives).flatMap { name in
                 pathPorts.map { rule("OUTPUT", "-o \(name) \(udp) --sport \($0)", isLast: true) }

@@ -22,6 +22,8 @@ package struct DesiredState: Hashable, Sendable {
     package static let routeProtocol: UInt8 = 70
     /// The lowest priority, so that every route of a container comes first.
     package static let blackholeMetric = UInt32.max
+    /// Below that of a bridge with an outdated address (256).
+    static let ipv6Metric: UInt32 = 128
 
     package var entryCount: Int {
         routes.count + neighbours.count + forwarding.count + wireGuardPeers.count + (1 + addresses.count)
@@ -52,6 +54,14 @@ package struct DesiredState: Hashable, Sendable {
         }
     }
 
+    /// A route for the addresses of an `IPv6Trial`. It has no preferred source, so the kernel answers a probe from an
+    /// address on the link.
+    static func trialRoute(to block: AnyIPBlock, via gateway: AnyIPAddress? = nil, device: Int32) -> Route {
+        var route = Route(to: block, via: gateway, interfaceIndex: device, routeProtocol: routeProtocol)
+        route.metric = ipv6Metric
+        return route
+    }
+
     static func refusal(of block: AnyIPBlock, _ type: UInt8) -> Route {
         var route = Route(to: block, via: nil, interfaceIndex: 0, routeProtocol: routeProtocol)
         (route.metric, route.type) = (blackholeMetric, type)
@@ -77,9 +87,9 @@ extension NetworkPlan {
         var route = Route(to: prefix, via: gateway, interfaceIndex: device, routeProtocol: DesiredState.routeProtocol)
         // A tunnel's device has no network of its own in which a gateway could lie.
         route.isOnLink = gateway?.family == .v4 && device != underlay.interfaceIndex
-        // IPv6 routes have no scope. Their metric is below that of a bridge with an outdated address (256).
+        // IPv6 routes have no scope.
         if gateway == nil, prefix.v4 != nil { route.scope = Route.linkScope }
-        route.metric = prefix.v4.map(metric) ?? 128
+        route.metric = prefix.v4.map(metric) ?? DesiredState.ipv6Metric
         if path.isStandby, let lane = path.lane, let host = AnyIPBlock(containing: prefix.base, prefixLength: 32) {
             (route.destination, route.typeOfService) = (host, lane.typeOfService)
         } else if path.mtu < mtu(of: path.tunnel) {

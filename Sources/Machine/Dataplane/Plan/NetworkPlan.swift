@@ -25,6 +25,12 @@ package struct NetworkPlan: Hashable, Sendable {
         /// Whether both nodes have --backend auto, and share a link.
         package var isOnSameLink: Bool { pairing == .sameLink }
 
+        /// Where the plain route is tried for IPv6. Nil unless auto would send IPv6 that way.
+        package var ipv6Trial: IPv6Trial? {
+            guard isOnSameLink, let subnet = prefixes[.v6], path(on: .plain)?.ipv6Gateway != nil else { return nil }
+            return IPv6Trial(in: subnet)
+        }
+
         /// The path of one family's packets. Nil if there is none.
         package func path(for family: IPFamily) -> Path? {
             (try? path.get()).flatMap { family == .v6 && $0.lane == .plain && $0.ipv6Gateway == nil ? detour : $0 }
@@ -71,6 +77,12 @@ package struct NetworkPlan: Hashable, Sendable {
     /// Whether some path carries less than the containers' MTU.
     package private(set) var hasNarrowPaths = false
     private var tunnelMTUs: [BackendKind: UInt32] = [:]
+
+    /// This node's own addresses for such trials. Nil if no peer takes part in one.
+    package var ipv6Trial: IPv6Trial? {
+        guard let subnet = ingress.ownPrefixes[.v6], peers.contains(where: { $0.ipv6Trial != nil }) else { return nil }
+        return IPv6Trial(in: subnet)
+    }
 
     package var tunnels: [TunnelTraits] { ingress.tunnels }
 

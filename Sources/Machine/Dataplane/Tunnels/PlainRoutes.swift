@@ -34,8 +34,7 @@ struct PlainRoutes: Tunnel {
         if case .vxlan(let vni, _) = offer, vni != settings.vni { return .unusable(.otherVNI(vni)) }
         guard evidence.onLink.contains(address) else { return .unusable(.notOnLink(address)) }
         var end = RemoteEnd(offer: offer, address: address, proof: peer.directPath)
-        // Probes test only IPv4, so IPv6 leaves a tunnel only where the link has an IPv6 network. A link-local address
-        // outlasts that network's prefix.
+        // IPv6 leaves a tunnel only where the link has an IPv6 network. A link-local address outlasts its prefix.
         let sharesNetwork = peer.ipv6?.sharesNetwork ?? peer.ipv6?.address.map(evidence.onLink.contains)
         if configuration.lacksCommonDevice || sharesNetwork == true {
             end.ipv6Gateway = address.family == .v6 ? address : peer.ipv6?.linkLocal
@@ -63,6 +62,12 @@ struct PlainRoutes: Tunnel {
                 route.destination = AnyIPBlock(only: .v4(subnet.trialAddress))
                 state.routes.append(route)
             }
+        }
+        for peer in plan.peers {
+            guard let trial = peer.ipv6Trial else { continue }
+            let gateway = peer.path(on: .plain)?.ipv6Gateway
+            state.routes.append(
+                DesiredState.trialRoute(to: trial.block, via: gateway, device: plan.underlay.interfaceIndex))
         }
     }
 

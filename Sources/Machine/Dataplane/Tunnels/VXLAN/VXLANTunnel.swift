@@ -107,6 +107,11 @@ struct VXLANTunnel: Tunnel {
         route.scope = Route.linkScope
         route.typeOfService = Lane.plain.typeOfService
         state.routes.append(route)
+        guard let trial = plan.ipv6Trial else { return }
+        // Unlike an address, a local route receives the answers without becoming the source of other programs' packets.
+        var answers = DesiredState.trialRoute(to: AnyIPBlock(only: trial.source), device: device)
+        answers.type = Route.local
+        state.routes += [DesiredState.trialRoute(to: AnyIPBlock(only: trial.target), device: device), answers]
     }
 }
 

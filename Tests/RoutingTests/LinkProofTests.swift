@@ -51,6 +51,17 @@ import Testing
         #expect(!proofs.isProven(node, candidate(published: real), on: underlay))
     }
 
+    @Test func `the entries that a bridge has from before the start are confirmed once, and count meanwhile`() {
+        var (proofs, peer) = (LinkProofs(stored: [:], inherited: []), candidate(published: real))
+        peer.isGossipThere = false
+        _ = proofs.note(.table([address: real], on: 2), at: time(1))
+        _ = proofs.note(.port(7, hasCarrier: true, on: 2), at: time(1))
+        #expect(
+            proofs.review([node: peer], on: underlay, answeredAt: { _ in nil }, at: time(1)) == [.confirm([address])])
+        #expect(proofs.isProven(node, peer, on: underlay))
+        #expect(proofs.review([node: peer], on: underlay, answeredAt: { _ in nil }, at: time(2)) == [])
+    }
+
     @Test func `another hardware address counts only once the peer has answered since it appeared`() {
         var (proofs, peer) = (LinkProofs(stored: [:], inherited: []), candidate(published: nil))
         _ = proofs.note(.table([address: stranger], on: 2), at: time(5))

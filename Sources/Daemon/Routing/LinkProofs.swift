@@ -26,6 +26,8 @@ struct LinkProofs: Sendable {
         case solicit(NodeID, Endpoint)
         /// Have gossip prove its path again.
         case check(NodeID)
+        /// Have the kernel ask at once whether these addresses still answer.
+        case confirm(Set<AnyIPAddress>)
         case learned
     }
 
@@ -131,7 +133,11 @@ struct LinkProofs: Sendable {
         _ candidates: [NodeID: Candidate], on underlay: Underlay, answeredAt: (NodeID) -> Instant?, at now: Instant
     ) -> [Effect] {
         var (effects, former) = ([Effect](), attempts)
-        watched = Set(candidates.values.map(\.endpoint.address))
+        let addresses = Set(candidates.values.map(\.endpoint.address))
+        // A bridge keeps its neighbours' entries if its cable is moved while feltd is stopped.
+        let doubtful = addresses.subtracting(watched).intersection(sightings.keys)
+        if !ports.isEmpty, !doubtful.isEmpty { effects.append(.confirm(doubtful)) }
+        watched = addresses
         attempts = [:]
         for (node, candidate) in candidates.sorted(by: { $0.key < $1.key }) {
             let wasTrusted = candidate.subnet.flatMap { inherited.remove($0) } != nil

@@ -249,6 +249,7 @@ package struct Routing: Sendable {
             switch effect {
             case .solicit(let node, let endpoint): ping(node, at: endpoint, moment)
             case .check(let node): effects.append(.gossip(.doubtPath(node)))
+            case .confirm(let addresses): effects.append(.confirmNeighbours(addresses, on: reconciler.underlay))
             case .learned:
                 pathMemory.planWrite(at: moment.now)
                 mayGoalDiffer = true

@@ -99,6 +99,7 @@ extension Routing {
         case readLink(Underlay)
         /// Have the kernel resolve these addresses anew.
         case forgetNeighbours(Set<AnyIPAddress>, on: Underlay)
+        case confirmNeighbours(Set<AnyIPAddress>, on: Underlay)
         case readPathEnd(PathEndQuery)
         /// Keep the probes' socket at `probeEndpoint`.
         case placeProbeSocket

@@ -143,7 +143,8 @@ extension RequestBuffer {
         var header = ndmsg()
         header.ndm_family = UInt8(entry.address.family.number)
         header.ndm_ifindex = entry.interfaceIndex
-        header.ndm_state = UInt16(NUD_PERMANENT)
+        // The kernel verifies any other entry at once.
+        header.ndm_state = UInt16(entry.isPermanent ? NUD_PERMANENT : NUD_PROBE)
         append(type: type, flags: flags, sequence: sequence, header: header) { message in
             message.put(NDA_DST, entry.address)
             if let mac = entry.mac { message.put(NDA_LLADDR, mac) }

@@ -273,7 +273,9 @@ final class World {
             machine.publicAddress = address
             publishAddresses(of: machine, process)
         case .storePaths(let paths): machine.disk.paths = paths
-        case .checkInterfaces, .forgetNeighbours, .placeProbeSocket, .forgetSource, .storeFlannelLeases, .notify: break
+        case .checkInterfaces, .forgetNeighbours, .confirmNeighbours, .placeProbeSocket, .forgetSource,
+            .storeFlannelLeases, .notify:
+            break
         }
     }
 

@@ -29,6 +29,7 @@ extension Daemon {
         case .checkInterfaces: checkInterfaces()
         case .readLink(let underlay): feedRouting(.link(LinkChange.read(underlay)))
         case .forgetNeighbours(let addresses, let underlay): LinkChange.forget(addresses, on: underlay)
+        case .confirmNeighbours(let addresses, let underlay): LinkChange.confirm(addresses, on: underlay)
         case .readPathEnd(let query): readPathEnd(query)
         case .placeProbeSocket: placeProbeSocket()
         case .sendProbe(let probe, let endpoint): probeSocket?.send(probe, to: endpoint)

@@ -52,10 +52,26 @@ package enum LinkChange: Hashable, Sendable {
 
     /// Makes the kernel resolve these addresses anew.
     package static func forget(_ addresses: Set<AnyIPAddress>, on underlay: Underlay) {
+        change(addresses, on: underlay) { .removeNeighbour($0) }
+    }
+
+    /// Makes the kernel ask whether these addresses still answer. Packets keep flowing meanwhile.
+    package static func confirm(_ addresses: Set<AnyIPAddress>, on underlay: Underlay) {
+        change(addresses, on: underlay) { entry in
+            // Without a hardware address, the request cannot overwrite a newer one.
+            var request = entry
+            request.mac = nil
+            return .putNeighbour(request)
+        }
+    }
+
+    private static func change(
+        _ addresses: Set<AnyIPAddress>, on underlay: Underlay, by request: (Neighbour) -> KernelChange
+    ) {
         var socket = try? NetlinkSocket()
         let entries = try? socket?.neighbours(of: underlay.interfaceIndex, family: underlay.address.family) {
             !$0.isPermanent && addresses.contains($0.address)
         }
-        _ = try? socket?.commit((entries ?? []).map { .removeNeighbour($0) })
+        _ = try? socket?.commit((entries ?? []).map(request))
     }
 }

@@ -22,6 +22,7 @@ from pathlib import Path
 sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), "../PythonLab"))
 
 import outages
+from commands import run
 from network import sweep
 from topologies import TOPOLOGIES, Topology
 from world import PAYLOAD, PREFIX, Machine, World, wait_for
@@ -87,6 +88,12 @@ def play(name: str, folder: Path, columns: dict[str, outages.Outage], options: a
     return cells
 
 
+def is_playable(topology: Topology, former: str) -> bool:
+    if not topology.former_backend:
+        return True
+    return topology.former_backend in re.split(r"\W", run(f"{former}/feltd", "--help"))
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("rows", help=f"a regular expression for some of: {', '.join(TOPOLOGIES)}")
@@ -108,6 +115,7 @@ def main() -> int:
         "chaos": outages.chaos(options.seed),
     }
     names = [name for name in TOPOLOGIES if re.search(options.rows, name)]
+    names = [name for name in names if is_playable(TOPOLOGIES[name], options.former)]
     if not names or set(options.outages.split(",")) - set(known):
         parser.error(f"no such row or outage; the outages are {', '.join(known)}")
     columns = {name: known[name] for name in options.outages.split(",")}

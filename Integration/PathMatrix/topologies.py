@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from functools import partial
 
 import trials
-from world import NAME, Machine, Router, World
+from world import NAME, Machine, Router, Space, World
 
 
 @dataclass
@@ -17,20 +17,23 @@ class Topology:
     # If the pair can have no path: the finding with which doctor must fail.
     finding: str = ""
     trial: trials.Trial | None = None
+    # The row is left out if the former release lacks this backend.
+    former_backend: str = ""
 
 
-def lan(world: World) -> None:
+def lan(world: World, former: str = "") -> None:
     router = Router(world, "filtering")
     for host, name in enumerate(["first", "a", "b"], 10):
-        Machine(world, name, router=router, host=host)
+        Machine(world, name, router=router, host=host, former=name == former)
 
 
-def unkind_lan(world: World, rules: str) -> None:
-    """The switch applies these rules. $port is the last machine's, and $others are those of the other two."""
-    lan(world)
+def unkind_lan(world: World, rules: str, former: str = "") -> None:
+    """The switch applies these rules. $port is the last machine's, $first the first one's, and $others all but $port."""
+    lan(world, former)
     *others, last = world.machines
     assert last.router
     last.router.nft(f"""define port = {last.port}
+        define first = {others[0].port}
         define others = {{ {", ".join(machine.port for machine in others)} }}
         table bridge switch {{
             set spoken {{ type ipv4_addr; flags dynamic; }}
@@ -38,10 +41,20 @@ def unkind_lan(world: World, rules: str) -> None:
         }}""")
 
 
-def former_lan(world: World) -> None:
-    router = Router(world, "filtering")
-    for host, name in enumerate(["first", "a", "b"], 10):
-        Machine(world, name, router=router, host=host, former=name == "a")
+def bridged_lan(world: World) -> None:
+    """The last machine's address is on a bridge. A guest's port keeps the bridge's carrier up without the cable."""
+    lan(world)
+    last, guest = world.machines[-1], Space(world)
+    last.ip(
+        "link set eth0 down",
+        "addr flush dev eth0",
+        "link set eth0 name cable",
+        "link add eth0 address 02:00:00:00:00:12 type bridge",
+        "link set cable up master eth0",
+        f"link add guest up master eth0 type veth peer name eth0 netns {guest.space}",
+    )
+    guest.ip("link set eth0 up")
+    last.configure()
 
 
 def strict_lan(world: World) -> None:
@@ -131,6 +144,8 @@ PORTS = "--relay-ports 51900-51909"
 # A firewall that passes Felt's two ports and ping, and a wifi repeater.
 FILTER = "iifname $others oifname $others accept; udp dport { 8472, 8473 } accept; meta l4proto { tcp, udp } drop"
 REPEATER = "iifname $port add @spoken { ip saddr }; oifname $port ip daddr 10.244.0.0/16 ip daddr != @spoken drop"
+# Only a plain route or WireGuard passes this one, and no proof of the plain route does.
+NO_VXLAN = "iifname $first accept; oifname $first accept; udp dport 8472 drop; meta l4proto icmp drop"
 TOPOLOGIES = {
     "vxlan-lan": Topology("vxlan", lan, "lan"),
     "host-gw-lan": Topology("host-gw", lan, "lan"),
@@ -155,6 +170,7 @@ TOPOLOGIES = {
     "auto-lan-filter": Topology("auto", partial(unkind_lan, rules=FILTER), "lan", trial=trials.stays_in_tunnel),
     "auto-lan-repeater": Topology("auto", partial(unkind_lan, rules=REPEATER), "lan", trial=trials.stays_in_tunnel),
     "auto-lan-carried": Topology("auto", lan, "lan", trial=trials.carried),
+    "auto-lan-bridged": Topology("auto", bridged_lan, "lan", trial=trials.carried),
     "auto-lan-replaced": Topology("auto", lan, "lan", trial=trials.replaced),
     "auto-lan-stopped": Topology("auto", strict_lan, "lan", trial=trials.stopped_neighbour),
     "auto-lan-flushed": Topology("auto", lan, "lan", trial=trials.flushed),
@@ -164,7 +180,8 @@ TOPOLOGIES = {
     "auto-named": Topology("auto", named, "relayed", trial=trials.dynamic_address),
     "auto-sites": Topology("auto", sites, "direct"),
     "auto-neighbours": Topology("auto", neighbours, "lan"),
-    "former-neighbour": Topology("auto", former_lan, "lan"),
+    "former-neighbour": Topology("auto", partial(lan, former="a"), "lan"),
+    "former-no-vxlan": Topology("auto", partial(unkind_lan, rules=NO_VXLAN, former="a"), former_backend="auto"),
     "former-peer": Topology("wireguard", partial(sites, former="a")),
     "former-first": Topology("wireguard", partial(sites, former="first"), "direct"),
     "former-peer-ports": Topology("wireguard", partial(sites, kind="symmetric", first=PORTS, former="a")),

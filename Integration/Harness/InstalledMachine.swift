@@ -5,6 +5,7 @@ final class InstalledMachine {
     let node: Node
     let docker: ContainerRuntime
     private let home: String
+    private static let containerd = "/run/containerd/containerd.sock"
     private var tools: String { "\(node.folder)/tools" }
 
     /// - Parameter home: the folder in which commands run. It outlasts the disk.
@@ -23,7 +24,18 @@ final class InstalledMachine {
             echo FELTD_NAME=\(name) >/etc/default/feltd
             echo nameserver 192.168.50.254 >/etc/resolv.conf
             """)
-        try await docker.start(script: "exec dockerd --exec-opt native.cgroupdriver=cgroupfs")
+        // dockerd gives a containerd of its own 15 seconds to start, which is too little on an emulated machine.
+        try paste(
+            """
+            echo 'disabled_plugins = ["cri"]' >/run/containerd.toml
+            setsid containerd --config /run/containerd.toml </dev/null >\(node.folder)/containerd.log 2>&1 &
+            until [ -S \(Self.containerd) ]; do
+                kill -0 $! || { cat \(node.folder)/containerd.log; exit 1; }
+                sleep 0.2
+            done
+            """)
+        try await docker.start(
+            script: "exec dockerd --containerd \(Self.containerd) --exec-opt native.cgroupdriver=cgroupfs")
     }
 
     /// Runs commands in a root shell. The first one that fails ends it.

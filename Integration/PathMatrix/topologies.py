@@ -180,7 +180,9 @@ TOPOLOGIES = {
     "auto-named": Topology("auto", named, "relayed", trial=trials.dynamic_address),
     "auto-sites": Topology("auto", sites, "direct"),
     "auto-neighbours": Topology("auto", neighbours, "lan"),
-    "former-neighbour": Topology("auto", partial(lan, former="a"), "lan"),
+    # A release without auto answers no probes either, so its path shows as unproven.
+    "former-neighbour": Topology("auto", partial(lan, former="a")),
+    "former-auto": Topology("auto", partial(lan, former="a"), "lan", former_backend="auto"),
     "former-no-vxlan": Topology("auto", partial(unkind_lan, rules=NO_VXLAN, former="a"), former_backend="auto"),
     "former-peer": Topology("wireguard", partial(sites, former="a")),
     "former-first": Topology("wireguard", partial(sites, former="first"), "direct"),

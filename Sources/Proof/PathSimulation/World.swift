@@ -273,13 +273,15 @@ final class World {
             machine.publicAddress = address
             publishAddresses(of: machine, process)
         case .storePaths(let paths): machine.disk.paths = paths
-        case .checkInterfaces, .forgetNeighbours, .placeProbeSocket, .forgetSource, .storeFlannelLeases, .notify: break
+        case .checkInterfaces, .forgetNeighbours, .confirmNeighbours, .placeProbeSocket, .forgetSource,
+            .storeFlannelLeases, .notify:
+            break
         }
     }
 
-    private func packet(for probe: KernelProbe, from source: IPv4Address) -> Packet {
+    private func packet(for probe: KernelProbe, from source: AnyIPAddress) -> Packet {
         var packet = Packet(
-            source: Endpoint(address: .v4(source), port: 40_000), destination: probe.destination,
+            source: Endpoint(address: source, port: 40_000), destination: probe.destination,
             payload: .kernelProbe(probe))
         packet.typeOfService = probe.lane?.typeOfService ?? 0
         packet.expires = probe.expires

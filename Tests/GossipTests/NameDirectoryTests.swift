@@ -41,8 +41,40 @@ import Testing
             "10.244.1.5 \(String(repeating: "x", count: 64)) <é\u{1B}>",
         ].joined(separator: "\r\n")
         let list = NameList(sources: ["file": text], in: subnet(1))
-        #expect(pairs(list) == ["10.244.1.2 db", "10.244.1.2 my-app_1", "10.244.1.5 ----"])
+        #expect(pairs(list) == ["10.244.1.2 db", "10.244.1.2 my-app_1"])
         #expect(list.problems.map { String($0.prefix(12)) } == (4...7).map { "file, line \($0)" })
+    }
+
+    @Test(arguments: [
+        ("db.felt.internal DB.Shop1.felt.internal. web.", ["db", "web"], false),
+        ("web,shop, till", ["shop", "till", "web"], false),
+        ("cache#spare", ["cache"], false), ("till ; the old one", ["till"], true),
+        ("till - the old one", ["till"], true),
+        ("till // old", ["till"], true), ("касса till", ["till"], true), ("bäcker böcker", [], true),
+        ("\"db\"", [], true),
+        ("db:5432", [], true), ("*.web", [], true), ("db.shop2.felt.internal", [], true),
+        ("db.felt-b.internal", [], true),
+        ("felt.internal", [], true), ("a..b .c", [], true), ("10.244.1.3 db", [], true), ("\u{212A}asse", [], true),
+        ("my.app\n10.244.1.3 my-app", ["my-app"], true), ("db\n10.244.1.3 DB.felt.internal", ["db", "db"], false),
+    ])
+    func `a word is understood or reported, and never garbled`(words: String, names: [String], isReported: Bool) {
+        let spelling = NameSpelling(machine: "shop1.example.com")
+        let list = NameList(sources: ["file": "10.244.1.2 \(words)"], in: subnet(1), spelling: spelling)
+        #expect(list.entries.map(\.label.description) == names)
+        #expect(list.problems.count == (isReported ? 1 : 0))
+    }
+
+    @Test func `machines whose names are in another script share no domain, and are reported`() {
+        let directory = directory([machine(1, ["db"], name: "касса"), machine(2, ["db"], name: "склад")])
+        #expect(addresses(of: "db.-----", in: directory) == [])
+        #expect(addresses(of: "db", in: directory).count == 2)
+        #expect(directory.problems.count == 2)
+    }
+
+    @Test func `of the machines that share a label, the live ones answer`() {
+        let machines = [machine(2, ["db", "till"], isLive: false, name: "shop"), machine(3, ["db"], name: "shop.lan")]
+        #expect(addresses(of: "db.shop", in: directory(machines)) == ["10.244.3.2"])
+        #expect(addresses(of: "till.shop", in: directory(machines)) == ["10.244.2.3"])
     }
 
     @Test func `a source over the limit is cut, and displaces no other`() {

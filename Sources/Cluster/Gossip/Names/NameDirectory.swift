@@ -3,9 +3,9 @@ package import LeaseLedger
 
 /// Decides with which addresses this machine answers each name, from the lists of all machines.
 ///
-/// `NAME.MACHINE` has the containers of that machine. `NAME` has those of the live machines, or of the others if there
-/// are none. If there are too many for one answer, this machine's own come first, then a sample that differs between
-/// machines and does not change by itself.
+/// `NAME` has the containers of the live machines, or of the others if there are none. `NAME.MACHINE` has the same
+/// among the machines with that label. If there are too many for one answer, this machine's own come first, then a
+/// sample that differs between machines and does not change by itself.
 package struct NameDirectory: Sendable {
     /// A machine that has published a list.
     package struct Machine: Equatable, Sendable {
@@ -47,7 +47,7 @@ package struct NameDirectory: Sendable {
     package var problems: [String] {
         var problems = listings.values.filter { $0.label == nil && !$0.entries.isEmpty }.map {
             "the machine \(quoted($0.machine.name)) cannot be part of a name; give it a --name with 1 to "
-                + "\(NameLabel.mostBytes) characters before the first dot"
+                + "\(NameLabel.mostBytes) ASCII characters before the first dot"
         }
         if listings.values.contains(where: { $0.entries.count < $0.published }) {
             problems.append(
@@ -129,12 +129,13 @@ package struct NameDirectory: Sendable {
     private mutating func select(_ labels: Set<NameLabel>, in family: IPFamily) -> Set<NodeID> {
         let most = family == .v4 ? Self.mostAddresses : Self.mostIPv6Addresses
         let seed = UInt64(truncatingIfNeeded: own.bits >> 64)
-        var live: Set<NameLabel> = []
+        // For each name, the labels of the live machines that have it.
+        var live: [NameLabel: Set<NameLabel?>] = [:]
         var candidates: [(label: NameLabel, rank: UInt64, node: NodeID, place: Int)] = []
         for (node, listing) in listings {
             let tier: UInt64 = node == own ? 0 : listing.machine.isLive ? 1 : 2
             for (place, entry) in listing.entries.enumerated() where labels.contains(entry.label) {
-                if listing.machine.isLive { live.insert(entry.label) }
+                if listing.machine.isLive { live[entry.label, default: []].insert(listing.label) }
                 guard entry.address.family == family else { continue }
                 let bits = entry.address.v6?.bits ?? UInt128(entry.address.v4?.bits ?? 0)
                 let rank = tier << 62 | Mixing.mix(seed ^ UInt64(truncatingIfNeeded: bits ^ bits >> 32)) >> 2
@@ -148,14 +149,15 @@ package struct NameDirectory: Sendable {
         while let first = rest.first {
             let group = rest.prefix { $0.label == first.label }
             rest = rest.dropFirst(group.count)
-            let isAnyLive = live.contains(first.label)
+            let liveMachines = live[first.label] ?? []
             var counts: [NameLabel?: Int] = [:]
             for (position, (_, _, node, place)) in group.enumerated() {
                 let machine = listings[node]?.label
+                let isLive = listings[node]?.machine.isLive == true
                 counts[machine, default: 0] += 1
                 let answers = (
-                    short: position < most && listings[node]?.machine.isLive == isAnyLive,
-                    full: counts[machine, default: 0] <= most
+                    short: position < most && (isLive || liveMachines.isEmpty),
+                    full: counts[machine, default: 0] <= most && (isLive || !liveMachines.contains(machine))
                 )
                 guard let former = listings[node]?.answers[place], former != answers else { continue }
                 listings[node]?.answers[place] = answers

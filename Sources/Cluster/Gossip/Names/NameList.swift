@@ -7,8 +7,9 @@ package struct NameLabel: Hashable, Sendable, CustomStringConvertible {
 
     package static let mostBytes = 63
 
-    /// Ignores case, and turns other characters into `-`. Nil if the text is empty or too long.
+    /// Ignores case, and turns other ASCII characters into `-`. Nil if the text is empty, too long or not ASCII.
     package init?(_ text: some StringProtocol) {
+        guard text.utf8.prefix(Self.mostBytes).allSatisfy({ $0 < 0x80 }) else { return nil }
         let bytes = text.unicodeScalars.prefix(Self.mostBytes + 1).map { scalar -> UInt8 in
             let byte = UInt8(clamping: scalar.value)
             if (UInt8(ascii: "A")...UInt8(ascii: "Z")).contains(byte) { return byte | 0x20 }
@@ -67,14 +68,15 @@ package struct NameList: Sendable {
 
     /// Reads texts with lines of `ADDRESS NAME…`. Short texts come first, so that a long one cannot displace them.
     /// - Parameter sources: the texts, by what problems call them.
-    package init(sources: [String: String], in subnets: [AnyIPBlock]) {
+    package init(sources: [String: String], in subnets: [AnyIPBlock], spelling: NameSpelling = NameSpelling()) {
         var seen: Set<Entry> = []
+        var parser = LineParser(subnets: subnets, spelling: spelling)
         var room = Self.longest
         for (source, text) in sources.sorted(by: { ($0.value.utf8.count, $0.key) < ($1.value.utf8.count, $1.key) }) {
             var (faults, excess) = (0, 0)
             let lines = text.split(omittingEmptySubsequences: false, whereSeparator: \.isNewline)
             for (number, line) in zip(1..., lines) {
-                let (found, problem) = Self.parse(line, in: subnets)
+                let (found, problem) = parser.parse(line)
                 if let problem {
                     faults += 1
                     if faults <= Self.mostProblems { problems.append("\(source), line \(number): \(problem)") }
@@ -99,8 +101,26 @@ package struct NameList: Sendable {
         entries.sort { ($0.address, $0.label.description) < ($1.address, $1.label.description) }
     }
 
-    private static func parse(_ line: Substring, in subnets: [AnyIPBlock]) -> (entries: [Entry], problem: String?) {
-        let words = line.split(whereSeparator: \.isWhitespace).prefix { !$0.hasPrefix("#") }
+    package var encoded: [UInt8] {
+        var writer = ByteWriter()
+        for entry in entries {
+            writer.address(entry.address)
+            writer.text(entry.label.description)
+        }
+        return writer.bytes
+    }
+}
+
+/// Reads lines of `ADDRESS NAME…`. As in hosts(5), a comment begins at any #. Commas separate names, too.
+private struct LineParser {
+    let subnets: [AnyIPBlock]
+    let spelling: NameSpelling
+    /// How each label was first written, and for which address.
+    var origins: [NameLabel: (written: String, address: AnyIPAddress)] = [:]
+
+    /// - Returns: the line's valid names, and its first problem.
+    mutating func parse(_ line: Substring) -> (entries: [NameList.Entry], problem: String?) {
+        let words = line.prefix { $0 != "#" }.split { $0.isWhitespace || $0 == "," }
         guard let first = words.first else { return ([], nil) }
         guard let address = try? AnyIPAddress(parsing: first) else {
             return ([], "\(quoted(String(first))) is not an IP address; write ADDRESS NAME…")
@@ -111,19 +131,27 @@ package struct NameList: Sendable {
             let own = subnet?.description ?? "it has none"
             return ([], "\(address) is outside this machine's subnet (\(own)); name only its own containers")
         }
-        let long = words.dropFirst().first { NameLabel($0) == nil }
-        return (
-            words.dropFirst().compactMap { NameLabel($0) }.map { Entry(label: $0, address: address) },
-            long.map { "\(quoted(String($0))) is longer than \(NameLabel.mostBytes) characters; shorten it" }
-        )
+        var entries: [NameList.Entry] = []
+        var problem: String?
+        for word in words.dropFirst() {
+            do {
+                entries.append(NameList.Entry(label: try label(word, of: address), address: address))
+            } catch {
+                problem = problem ?? error.text
+                if error.endsLine { break }
+            }
+        }
+        return (entries, problem)
     }
 
-    package var encoded: [UInt8] {
-        var writer = ByteWriter()
-        for entry in entries {
-            writer.address(entry.address)
-            writer.text(entry.label.description)
+    /// Refuses the second of two words such as my.app and my-app, unless they mean one container.
+    private mutating func label(_ word: Substring, of address: AnyIPAddress) throws(NameSpelling.Problem) -> NameLabel {
+        let (label, written) = try spelling.read(word)
+        let origin = origins[label] ?? (written, address)
+        origins[label] = origin
+        guard origin.written == written || origin.address == address || origin.address.family != address.family else {
+            throw .init(text: "\(quoted(written)) and \(quoted(origin.written)) would both be \(label); rename one")
         }
-        return writer.bytes
+        return label
     }
 }

@@ -41,17 +41,25 @@ extension Daemon {
         func subnets(_ subnet: IPv4Block?, of record: NodeRecord) -> [AnyIPBlock] {
             subnet.map { [AnyIPBlock($0), record.hasIPv6 ? pool?.subnet(beside: $0) : nil].compactMap(\.self) } ?? []
         }
+        func isLive(_ node: NodeID) -> Bool {
+            let isUnknown = gossip.isAssumed(node) && .now < context.names.graceEnd
+            return isUnknown ? !context.storedAbsences.contains(node) : gossip.isLive(node)
+        }
+        func installation(_ record: NodeRecord) -> Installation {
+            Installation(name: record.name, isLive: isLive(record.nodeID), lastHeard: ledger.lastHeard(record.nodeID))
+        }
+        let latest = LatestInstallations(
+            ledger.table.all.lazy.map(\.record).filter { $0.role != .departed }.map(installation))
         var machines: [NodeID: NameDirectory.Machine] = [:]
         for list in gossip.documents(of: .names) {
             let node = list.stamp.id.author
-            guard let record = ledger.table[node] else { continue }
+            guard let record = ledger.table[node]?.record else { continue }
             let subnet = ledger.table.standingClaim(of: node)?.claim.subnet
             let isOwner = subnet.flatMap { ledger.table.destination(of: $0) }?.nodeID == node
-            let isUnknown = gossip.isAssumed(node) && .now < context.names.graceEnd
-            let isLive = isUnknown ? !context.storedAbsences.contains(node) : gossip.isLive(node)
+            let counts = isOwner && !latest.replace(installation(record))
             machines[node] = .init(
-                list: list, name: record.record.name, subnets: subnets(isOwner ? subnet : nil, of: record.record),
-                isLive: isLive)
+                list: list, name: record.name, subnets: subnets(counts ? subnet : nil, of: record), isLive: isLive(node)
+            )
         }
         context.names.update(
             NameKeeper.Situation(

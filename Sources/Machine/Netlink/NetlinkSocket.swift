@@ -331,9 +331,10 @@ package struct NetlinkSocket: ~Copyable {
 
     /// Sends one request that changes something, and waits until the kernel has made the change.
     mutating func change<Header: BitwiseCopyable>(
-        _ operation: String, _ type: Int, _ header: Header, _ attributes: (UnsafeMutablePointer<nlmsghdr>) -> Void
+        _ operation: String, _ type: Int, _ header: Header, flags: Int32 = 0,
+        _ attributes: (UnsafeMutablePointer<nlmsghdr>) -> Void
     ) throws(NetlinkError) {
-        let sequence = appendRequest(type, flags: NLM_F_ACK, header, attributes)
+        let sequence = appendRequest(type, flags: NLM_F_ACK | flags, header, attributes)
         var report: (code: Int32, text: String?) = (0, nil)
         try exchange(operation) { message in
             guard message.sequence == sequence, Int32(message.type) == NLMSG_ERROR else { return false }

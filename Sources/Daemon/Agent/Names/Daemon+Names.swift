@@ -63,7 +63,8 @@ extension Daemon {
         }
         context.names.update(
             NameKeeper.Situation(
-                network: ledger.pool.network, ownSubnets: subnets(ledger.heldClaim?.subnet, of: ledger.own),
+                network: ledger.pool.network, ipv6Network: pool?.network, ownName: ledger.own.name,
+                ownSubnets: subnets(ledger.heldClaim?.subnet, of: ledger.own),
                 underlay: routing.reconciler.underlay.name,
                 machines: machines))
     }

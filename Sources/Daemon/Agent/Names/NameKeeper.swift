@@ -14,6 +14,8 @@ struct NameKeeper {
     /// What the daemon knows.
     struct Situation: Equatable, Sendable {
         var network: IPv4Block
+        var ipv6Network: AnyIPBlock?
+        var ownName: String
         var ownSubnets: [AnyIPBlock]
         var underlay: String
         var machines: [NodeID: NameDirectory.Machine]
@@ -59,7 +61,7 @@ struct NameKeeper {
         let mayDiffer = watch?.consumeChanges() != false || hasFailed || situation.ownSubnets != last?.ownSubnets
         var problems: [String] = []
         do throws(SystemFailure) {
-            if mayDiffer { try readSources(in: situation.ownSubnets) }
+            if mayDiffer { try readSources(situation) }
             let changed = directory.update(situation.machines)
             if !changed.isEmpty { status.revision = .random(in: .min ... .max) }
             try store.write(directory, changed: changed)
@@ -74,7 +76,7 @@ struct NameKeeper {
         status.own = directory.listings[own]?.entries.count ?? 0
     }
 
-    private mutating func readSources(in subnets: [AnyIPBlock]) throws(SystemFailure) {
+    private mutating func readSources(_ situation: Situation) throws(SystemFailure) {
         for folder in [files.sources, files.hosts, files.lists] { try Files.makeDirectories(folder) }
         do {
             if watch == nil { watch = try FolderWatch() }
@@ -83,7 +85,7 @@ struct NameKeeper {
         } catch {
             watch = nil
         }
-        let (list, problems) = store.readSources(in: subnets)
+        let (list, problems) = store.readSources(of: situation.ownName, in: situation.ownSubnets)
         (ownList, sourceProblems) = (list.encoded, problems)
     }
 
@@ -91,7 +93,7 @@ struct NameKeeper {
     mutating func keepDiversion(to port: UInt16, _ situation: Situation, isDoubted: Bool) {
         let wanted = NameDiversion(
             instance: instance, suffix: status.suffix, port: port, network: situation.network,
-            ownSubnets: situation.ownSubnets, underlay: situation.underlay)
+            ipv6Network: situation.ipv6Network, ownSubnets: situation.ownSubnets, underlay: situation.underlay)
         if isDoubted { diversionDue = diversionChecked + .seconds(1) }
         guard wanted != diversion || diversionDue.map({ $0 <= .now }) == true else { return }
         (diversion, diversionChecked, diversionDue) = (wanted, .now, nil)

@@ -12,6 +12,8 @@ struct TableContents: Equatable {
         var rules: [String]
         /// Whether some release of nft encodes its rules wrongly, so that they are written again over netlink.
         var distrustsNFT = false
+        /// What its first rules do, for an operator who lists them. Each begins its rule's comment.
+        var notes: [String] = []
     }
 
     var network: IPv4Block
@@ -88,12 +90,13 @@ struct TableContents: Equatable {
     }
 
     private func comments(of chain: Chain) -> [String] {
-        chain.rules.map { rule in
+        chain.rules.enumerated().map { index, rule in
             // FNV-1a.
             let hash = "\(chain.hook ?? "") \(rule)".utf8.reduce(UInt32(0x811C_9DC5)) {
                 ($0 ^ UInt32($1)) &* 0x0100_0193
             }
-            return "for \(network) #\(hash.hexadecimal)"
+            let note = index < chain.notes.count ? chain.notes[index] + "; " : ""
+            return "\(note)for \(network) #\(hash.hexadecimal)"
         }
     }
 }

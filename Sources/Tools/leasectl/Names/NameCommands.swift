@@ -11,7 +11,7 @@ struct NamesCommand: ParsableCommand {
 
             Example: leasectl names
             """,
-        subcommands: [ListNames.self, ServeNames.self, WatchNames.self, HostsReloader.self],
+        subcommands: [ListNames.self, ServeNames.self, WatchNames.self, HostsReloader.self, LateNames.self],
         defaultSubcommand: ListNames.self)
 }
 
@@ -43,9 +43,9 @@ struct ServeNames: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "serve", abstract: "Answer this machine's DNS queries for containers' names.",
         discussion: """
-            Runs dnsmasq in the foreground, and has feltd divert queries for felt.internal to it. Other queries are not \
-            affected. It waits for feltd to start, and keeps answering while feltd is down. With systemd, \
-            felt-dns.service runs it.
+            Runs dnsmasq in the foreground, and has feltd divert queries for felt.internal and for the cluster's \
+            addresses to it. Other queries are not affected. It waits for feltd to start, and keeps answering while \
+            feltd is down. With systemd, felt-dns.service runs it.
 
             Example: leasectl names serve
             """)

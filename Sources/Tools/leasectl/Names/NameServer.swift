@@ -2,7 +2,7 @@ internal import ControlAPI
 internal import Glibc
 internal import POSIX
 
-/// Replaces this process with a dnsmasq that answers from feltd's hosts files and forwards nothing.
+/// Replaces this process with a dnsmasq that answers from feltd's hosts files and asks no other machine.
 struct NameServer {
     let options: GlobalOptions
 
@@ -12,7 +12,9 @@ struct NameServer {
         let hosts = options.nameFiles.hosts
         var arguments = [
             "dnsmasq", "--keep-in-foreground", "--conf-file=/dev/null", "--pid-file=", "--no-resolv", "--no-hosts",
-            "--port=\(port)", "--local=/\(suffix)/", "--local-ttl=1",
+            "--port=\(port)", "--local-ttl=1", "--no-negcache",
+            // Only the cluster's part of these zones is diverted.
+            "--local=/in-addr.arpa/", "--local=/ip6.arpa/",
             // This also sizes the hash table of the hosts files' names.
             "--cache-size=10000",
         ]
@@ -22,6 +24,7 @@ struct NameServer {
             user = "root"
         }
         if let user { arguments.append("--user=\(user)") }
+        arguments.append("--server=/\(suffix)/127.0.0.1#\(try LateNames.start(for: hosts, user: user))")
         if Dnsmasq.followsHostsFolder {
             arguments.append("--hostsdir=\(hosts)")
         } else {

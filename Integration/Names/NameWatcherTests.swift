@@ -115,6 +115,14 @@ extension Integration {
             #expect(try machine.run(watch).status == .exited(5))
             unlink("\(folder)/felt-db-eth0")
             try await node.expectNames()
+            for space in ["default", "shop"] {
+                let result = """
+                    {"netns":"/proc/1/ns/net","result":{"ips":[{"address":"\(try node.subnetEnv().gateway)/24"}]},
+                     "cniArgs":[["K8S_POD_NAMESPACE","\(space)"],["K8S_POD_NAME","web"]]}
+                    """
+                try writeText(result, to: "\(folder)/felt-\(space)-eth0")
+            }
+            try await node.expectNames("shop-web", "web")
             #expect(try node.doctor().finding("names-watcher-down") == nil && watcher.status == nil)
             try machine.end()
             try await waitUntil("doctor misses it", node.doctor()) {

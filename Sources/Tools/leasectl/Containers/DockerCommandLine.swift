@@ -1,3 +1,4 @@
+internal import Diagnosis
 internal import POSIX
 
 /// The options of the running dockerd. It does not start if its file has one of them, too.
@@ -6,12 +7,7 @@ struct DockerCommandLine {
 
     /// Empty if no dockerd runs in this network namespace.
     init() {
-        let network = Files.place(of: "/proc/thread-self/ns/net")
-        let process = Files.entries(of: "/proc").first { name in
-            Int32(name) != nil && (try? Files.read("/proc/\(name)/comm")) == Array("dockerd\n".utf8)
-                && Files.place(of: "/proc/\(name)/ns/net") == network
-        }
-        let bytes = process.flatMap { try? Files.read("/proc/\($0)/cmdline") } ?? []
+        let bytes = DockerEngine.process.flatMap { try? Files.read("/proc/\($0)/cmdline") } ?? []
         words = String(decoding: bytes, as: UTF8.self).split(separator: "\0").flatMap { word -> [Substring] in
             guard word.hasPrefix("-b") else { return word.split(separator: "=", maxSplits: 1) }
             return ["--bridge"] + word.dropFirst(2).split(separator: "=")

@@ -2,7 +2,7 @@ internal import ControlAPI
 internal import Glibc
 internal import POSIX
 
-/// The containers of Nomad and other users of libcni, which keeps a file for each of them.
+/// The containers of Nomad, Kubernetes and other users of libcni, which keeps a file for each of them.
 struct CNINames: NameSource {
     var folder = "/var/lib/cni/results"
 
@@ -12,9 +12,9 @@ struct CNINames: NameSource {
         return Subscription(Descriptor(owning: withExtendedLifetime(watch) { dup(watch.number) }))
     }
 
-    func list() -> (containers: [NamedAddress], isPending: Bool) {
+    func list() -> NameListing {
         let results = Files.entries(of: folder).compactMap { try? JSONValue(parsing: Files.read("\(folder)/\($0)")) }
-        return (results.flatMap(Self.containers), false)
+        return NameListing(addresses: results.flatMap(Self.containers))
     }
 
     private static func containers(in cached: JSONValue) -> [NamedAddress] {
@@ -24,7 +24,12 @@ struct CNINames: NameSource {
         func argument(_ key: String) -> String? {
             cached["cniArgs"]?.elements.map(\.elements).first { $0.first == .string(key) }?.last?.string
         }
-        var names = [argument("K8S_POD_NAME") ?? ""]
+        let pod = argument("K8S_POD_NAME") ?? ""
+        var names = [pod]
+        // podman passes the container's name as its namespace, too.
+        if let space = argument("K8S_POD_NAMESPACE"), !pod.isEmpty, !["", "default", pod].contains(space) {
+            names = ["\(space)-\(pod)"]
+        }
         if let job = argument("NOMAD_JOB_ID"), let group = argument("NOMAD_GROUP_NAME") { names = ["\(job)-\(group)"] }
         return (cached["result"]?["ips"]?.elements ?? []).compactMap { $0["address"]?.string }.map { block in
             NamedAddress(address: String(block.prefix { $0 != "/" }), names: names)

@@ -10,7 +10,7 @@ struct InstanceNames: NameSource {
         try Subscription(running: [runtime.program, "monitor", "--type=lifecycle", "--all-projects"])
     }
 
-    func list() throws -> (containers: [NamedAddress], isPending: Bool) {
+    func list() throws -> NameListing {
         let running = try instances().filter { $0["status"] != .string("Stopped") }
         let interfaces = running.flatMap { instance in
             let (names, devices) = ([instance["name"]?.string ?? ""], instance["state"]?["network"]?.members ?? [])
@@ -28,7 +28,7 @@ struct InstanceNames: NameSource {
             !addresses.contains { !$0.address.contains(":") }
                 || expectsIPv6 && !addresses.contains { $0.address.contains(":") }
         }
-        return (Array(interfaces.joined()), isPending)
+        return NameListing(addresses: Array(interfaces.joined()), isPending: isPending)
     }
 
     /// One query gives all instances, but includes their snapshots. If that is too much, each is asked for its state.

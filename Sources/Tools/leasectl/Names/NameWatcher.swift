@@ -14,11 +14,19 @@ struct NamedAddress {
     static func isRunning(_ process: Int64) -> Bool { Files.exists("/proc/\(process)") }
 }
 
+/// The running containers of a runtime.
+struct NameListing {
+    var addresses: [NamedAddress]
+    /// Whether one of them may still get an address without an event.
+    var isPending = false
+    /// Whether one of them may lose or regain its names at any time without an event.
+    var changesSilently = false
+}
+
 /// A container runtime, as far as names are concerned.
 protocol NameSource {
     func subscribe() throws -> Subscription
-    /// - Returns: the running containers, and whether one of them may still get an address without an event.
-    func list() throws -> (containers: [NamedAddress], isPending: Bool)
+    func list() throws -> NameListing
 }
 
 /// A descriptor that has something to read whenever a runtime's containers may have changed.
@@ -127,9 +135,10 @@ final class NameWatcher {
             var pause = Self.period
             do {
                 // A listing can be ahead of the runtime's state, or of the subscription. So each is repeated once.
-                let (containers, isPending) = try source.list()
-                try publish(containers)
-                if age < .milliseconds(500) || isPending && age < Self.patience { pause = .milliseconds(500) }
+                let listing = try source.list()
+                try publish(listing.addresses)
+                if listing.changesSilently { pause = .seconds(3) }
+                if age < .milliseconds(500) || listing.isPending && age < Self.patience { pause = .milliseconds(500) }
                 reported = nil
             } catch let error as ControlError where error.code == .notFound {
                 throw error
@@ -161,18 +170,24 @@ final class NameWatcher {
         listed = containers
     }
 
-    /// One line for each address in the cluster's network. Users choose names and labels, so each must stay one word.
+    /// One line for each name of an address in the cluster's network, so that a bad name costs no other.
     static func text(of containers: [NamedAddress], in networks: [AnyIPBlock]) -> String {
-        containers.compactMap { container -> String? in
+        let lines = containers.flatMap { container -> [String] in
             guard let address = try? AnyIPAddress(parsing: container.address),
                 networks[address.family]?.contains(address) == true
-            else {
-                return nil
-            }
-            let words = container.names.filter { !$0.isEmpty }.map { name in
-                String(name.unicodeScalars.prefix(80).map { ("$"..."~").contains($0) ? Character($0) : "-" })
-            }
-            return words.isEmpty ? nil : "\(address) \(Set(words).sorted().joined(separator: " "))\n"
-        }.sorted().joined()
+            else { return [] }
+            return container.names.filter { !$0.isEmpty }.map { "\(address) \(word($0))\n" }
+        }
+        return Set(lines).sorted().joined()
+    }
+
+    /// Users choose names and labels, so each must stay one word. feltd reports those that are not ASCII.
+    private static func word(_ name: String) -> String {
+        String(
+            name.unicodeScalars.prefix(160).map { scalar -> Character in
+                let character = Character(scalar)
+                guard scalar.isASCII else { return character.isLetter ? character : "?" }
+                return character.isOfPlainName || character == "." ? character : "-"
+            })
     }
 }

@@ -1,0 +1,106 @@
+package import Addressing
+package import ControlAPI
+
+/// One of Docker's networks.
+package struct RuntimeNetworkInfo: Sendable {
+    let name: String
+    let subnets: [AnyIPBlock]
+    /// Whether the network is no part of the cluster even if it has addresses of this machine's subnet: Docker isolates
+    /// it, or it is one of Swarm's.
+    let isClosed: Bool
+    /// The Compose project that has made it.
+    let project: String?
+
+    package init(_ network: JSONValue) {
+        name = network["Name"]?.string ?? ""
+        subnets = (network["IPAM"]?["Config"]?.elements ?? []).compactMap {
+            try? AnyIPBlock(parsing: $0["Subnet"]?.string ?? "")
+        }
+        isClosed = network["Internal"] == .bool(true) || network["Driver"] == .string("overlay")
+        project = network["Labels"]?[RuntimeContainer.projectLabel]?.string
+    }
+}
+
+/// A running container, as `inspect` of Docker and of podman describe it. The names and doctor both read this.
+package struct RuntimeContainer: Sendable {
+    /// The container's place on one network.
+    package struct Attachment: Sendable {
+        let network: String
+        package let addresses: [AnyIPAddress]
+        /// The names by which the runtime's own DNS finds the container there.
+        let aliases: [String]
+        /// Whether it is the own network of the container's Compose project.
+        let isPrivate: Bool
+        let isClosed: Bool
+        /// Compose's `gw_priority`.
+        let priority: Int64
+    }
+
+    fileprivate static let projectLabel = "com.docker.compose.project"
+
+    let name: String
+    package let process: Int64?
+    let project: String?
+    let service: String?
+    /// Whether its user has chosen its DNS servers.
+    let hasOwnServers: Bool
+    let attachments: [Attachment]
+    /// Whether it has the label felt.health=true.
+    package let followsHealth: Bool
+    private let isUnhealthy: Bool
+    /// Its names on every network.
+    private let ownNames: [String]
+
+    /// Nil unless it runs.
+    package init?(inspected container: JSONValue, networks: [RuntimeNetworkInfo] = [], pod: String? = nil) {
+        let (state, settings) = (container["State"], container["Config"])
+        guard state?["Running"] == .bool(true) || state?["Paused"] == .bool(true) else { return nil }
+        let labels = settings?["Labels"]
+        let project = labels?[Self.projectLabel]?.string
+        self.project = project
+        name = String((container["Name"]?.string ?? "").trimmingPrefix("/"))
+        process = state?["Pid"]?.wholeNumber
+        service = labels?["com.docker.compose.service"]?.string
+        hasOwnServers = container["HostConfig"]?["Dns"]?.elements.isEmpty == false
+        followsHealth = (try? Bool(parsing: labels?["felt.health"]?.string ?? "")) == true
+        // podman 3 has the second key.
+        isUnhealthy = (state?["Health"] ?? state?["Healthcheck"])?["Status"] == .string("unhealthy")
+
+        var names = [pod ?? ""]
+        if container["IsInfra"] != .bool(true) { names.append(name) }
+        // A container of `compose run` does not serve.
+        if let project, let service, labels?["com.docker.compose.oneoff"] != .string("True") {
+            names.append("\(project)-\(service)")
+        }
+        ownNames = names.filter { !$0.isEmpty }
+
+        // Only some releases list the host name among the aliases.
+        let sharesHostName = container["HostConfig"]?["UTSMode"] == .string("host")
+        let hostName = sharesHostName ? nil : settings?["Hostname"]
+        attachments = (container["NetworkSettings"]?["Networks"]?.members ?? []).map { member in
+            let (name, place) = (member.key, member.value)
+            let network = networks.first { $0.name == name }
+            let aliases = ((place["Aliases"]?.elements ?? []) + [hostName]).compactMap { $0?.string }
+            return Attachment(
+                network: name,
+                addresses: ["IPAddress", "GlobalIPv6Address"].compactMap {
+                    try? AnyIPAddress(parsing: place[$0]?.string ?? "")
+                },
+                // The runtime adds the short ID of the container, or of its pod's first one.
+                aliases: aliases.filter { !$0.isEmpty && !($0.count == 12 && $0.allSatisfy(\.isHexDigit)) },
+                isPrivate: project.map { network?.project == $0 || name.hasPrefix($0 + "_") } ?? false,
+                isClosed: network?.isClosed == true, priority: place["GwPriority"]?.wholeNumber ?? 0)
+        }
+    }
+
+    /// The addresses that the cluster may know, with their names.
+    package var published: [(address: AnyIPAddress, names: [String])] {
+        guard !(followsHealth && isUnhealthy) else { return [] }
+        return attachments.filter { !$0.isClosed }.flatMap { attachment in
+            // On a project's own network, an alias such as db means only that project's service.
+            attachment.addresses.map { ($0, ownNames + (attachment.isPrivate ? [] : attachment.aliases)) }
+        }
+    }
+
+    func has(_ address: AnyIPAddress) -> Bool { attachments.contains { $0.addresses.contains(address) } }
+}

@@ -90,7 +90,7 @@ package enum Files {
     }
 
     /// A file's device and inode, which identify what a name refers to.
-    package struct Place: Equatable, Sendable {
+    package struct Place: Hashable, Sendable {
         let device: dev_t
         let inode: ino_t
     }

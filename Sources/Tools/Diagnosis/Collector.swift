@@ -96,6 +96,8 @@ package struct Collector {
                 (try? connect().names()) ?? []
             }
         }
+        readRuntime(&facts)
+        enterContainers(&facts, progress)
         if isConnected {
             traceFirewall(&facts, progress)
             compareKernel(&facts)
@@ -441,6 +443,55 @@ package struct Collector {
         member.liveness == .alive ? 0 : leases[member.nodeID]?.lastSeenSeconds ?? .infinity
     }
 
+    // MARK: Containers
+
+    /// Docker says which networks are closed. The rules that feltd copies say it too, even while Docker hangs.
+    private func readRuntime(_ facts: inout Facts) {
+        guard let own = facts.ownSubnet else { return }
+        let subnets = [AnyIPBlock(own), facts.ipv6?.subnet].compactMap(\.self)
+        var closed = Set(subnets.flatMap { (try? IsolatedNetworks.read(in: $0).subnets) ?? [] })
+        // A connection to its socket would make systemd start a Docker that is stopped.
+        if DockerEngine.process != nil {
+            do {
+                let (containers, networks) = try DockerEngine(limitSeconds: 3).inventory()
+                facts.dockerContainers = containers
+                closed.formUnion(networks.filter(\.isClosed).flatMap(\.subnets))
+            } catch {
+                facts.unknown.append(.init(what: "Docker's containers and networks", reason: "\(error)"))
+            }
+        }
+        facts.closedNetworks = closed.filter { subnets.contains(where: $0.overlaps) }.sorted()
+    }
+
+    private func enterContainers(_ facts: inout Facts, _ progress: (String) -> Void) {
+        guard let own = facts.ownSubnet, let network = facts.network else { return }
+        let containers = Container.all(in: own, besides: facts.closedNetworks)
+        guard !containers.isEmpty else { return }
+        progress("looking from inside \(containers.count) containers")
+        // Routes count even before there is a peer.
+        let far = own.contains(network.base) ? network.last.advanced(by: .max) : network.base.advanced(by: 2)
+        var families: [ContainerSurvey.Family] = []
+        if facts.carriesPackets, !own.contains(far) {
+            let peer = facts.leases.first { !$0.isSelf }?.block?.base.advanced(by: 2) ?? far
+            families.append(.init(network: AnyIPBlock(network), ownSubnet: AnyIPBlock(own), peer: .v4(peer)))
+        }
+        if let own = facts.ipv6?.subnet, let network = try? AnyIPBlock(parsing: facts.status?.pool.ipv6Network ?? ""),
+            let peer = facts.leases.lazy.filter({ !$0.isSelf }).compactMap({ $0.block(in: .v6) }).first
+        {
+            families.append(.init(network: network, ownSubnet: own, peer: peer.base.advanced(by: 2)))
+        }
+        let isServed = facts.names?.isServed == true
+        let survey = ContainerSurvey(families: families, closed: facts.closedNetworks, docker: facts.dockerContainers)
+        facts.containers = survey.facts(of: Array(containers.prefix(ContainerSurvey.mostContainers))) {
+            isServed ? (try? connect().names()) ?? [] : []
+        }
+        facts.hasNameServer = !ResolverSettings(files.text("/etc/resolv.conf") ?? "").listedServers.isEmpty
+        if containers.count > facts.containers.count {
+            let rest = containers.count - facts.containers.count
+            facts.unknown.append(.init(what: "\(rest) containers", reason: "more than are entered at once"))
+        }
+    }
+
     // MARK: Firewall
 
     /// Sends packets to and from the containers, and lets the kernel name the rules that drop packets.
@@ -450,7 +501,7 @@ package struct Collector {
         let probe = containerProbe(&facts)
         if let own = facts.ownSubnet, let ipv6 = facts.ipv6, ipv6.forwards,
             let path = facts.paths.first(where: \.answersIPv6), let target = path.gateways?.ipv6,
-            ContainerPing.isLost(to: target, from: own, ipv6.subnet)
+            ContainerPing.isLost(to: target, from: own, ipv6.subnet, besides: facts.closedNetworks)
         {
             facts.ipv6?.peerOutOfReach = path.node
         }
@@ -459,7 +510,9 @@ package struct Collector {
         progress("asking the kernel who drops packets")
         let tunnels = facts.paths.filter(\.lacksTunnel)
         let peer = tunnels.first(where: \.isLive)?.nodeID
-        let own = facts.ownSubnet
+        // A container's address. What goes to the machine itself may be dropped, as is what goes to a closed network.
+        let spare = facts.ownSubnet?.last.advanced(by: .max)
+        let target = facts.closedNetworks.isEmpty ? spare : facts.containers.first?.address
         do {
             // A node sends gossip to one that does not answer at least every ten seconds.
             let waits = subjects.contains { $0.traffic == .gossip }
@@ -467,11 +520,13 @@ package struct Collector {
                 probe?.send()
                 // A firewall here may drop what goes into the tunnel, or what comes out of it.
                 for address in tunnels.compactMap(\.tunnelAddress) { TestPacket.send(to: address) }
-                guard let peer, let own else { return }
-                // A container's address. What goes to the machine itself may be dropped.
-                let target = "\(own.last.advanced(by: .max))"
+                guard let peer, let target else { return }
                 _ = try? connect().call(
-                    ControlMethods.testPackets, TestPacketRequest(node: peer, addresses: [target]))
+                    ControlMethods.testPackets, TestPacketRequest(node: peer, addresses: ["\(target)"]))
+            }
+            // The counters of iptables-legacy also rise for other packets than doctor's.
+            facts.drops.removeAll { [closed = facts.closedNetworks] drop in
+                closed.contains { drop.rule?.contains(" \($0) ") == true }
             }
         } catch {
             facts.unknown.append(.init(what: Facts.Unknown.droppingRules, reason: "\(error)"))
@@ -492,8 +547,10 @@ package struct Collector {
     private func containerProbe(_ facts: inout Facts) -> ContainerProbe? {
         let peers = testPeers(facts)
         guard let own = facts.ownSubnet, let first = peers.first else { return nil }
+        let closed = facts.closedNetworks
         func makeProbe(with peer: (lease: LeaseInfo, subnet: IPv4Block)) throws(DoctorFailure) -> ContainerProbe {
-            try ContainerProbe(subnet: own, peer: peer.lease.nodeID, peerSubnet: peer.subnet) { node, addresses in
+            try ContainerProbe(subnet: own, besides: closed, peer: peer.lease.nodeID, peerSubnet: peer.subnet) {
+                node, addresses in
                 let request = TestPacketRequest(node: node, addresses: addresses.map(\.description))
                 return (try? connect().call(ControlMethods.testPackets, request))?.sent ?? 0
             }
@@ -520,7 +577,7 @@ package struct Collector {
             if !facts.lost.isEmpty, let run = try? ChildProcess.run(["ip", "rule"], limit: .seconds(5)),
                 run.end == .exited(status: 0)
             {
-                let own = ["0:", "32766:", "32767:"]
+                let own = ["0:", "32766:", "32767:", "\(LastQueryRoute.priority):"]
                 let lines = run.output.split(separator: "\n").map { $0.split(whereSeparator: \.isWhitespace) }
                 facts.routingRules = lines.map { $0.joined(separator: " ") }.filter { rule in
                     !own.contains { rule.hasPrefix($0) }

@@ -45,14 +45,18 @@ final class ContainerProbe {
     /// - Parameters:
     ///   - subnet: this machine's.
     ///   - peer: the nodeID of the peer with which the containers exchange packets.
+    ///   - closed: the parts of the subnet that do not belong to the cluster.
     /// - Throws: if there is nothing to send to.
-    init(subnet: IPv4Block, peer: String, peerSubnet: IPv4Block, request: @escaping Request) throws(DoctorFailure) {
+    init(
+        subnet: IPv4Block, besides closed: [AnyIPBlock], peer: String, peerSubnet: IPv4Block, request: @escaping Request
+    ) throws(DoctorFailure) {
         (self.subnet, self.peer, self.request) = (subnet, peer, request)
-        let containers = Container.all(in: subnet).prefix(32)
+        let containers = Container.all(in: subnet, besides: closed).prefix(32)
         isSpare = containers.isEmpty
         if isSpare {
-            guard Container.hasBridge(for: subnet) else {
-                throw DoctorFailure("no container with an address of \(subnet) runs here")
+            guard closed.isEmpty, Container.hasBridge(for: subnet) else {
+                let exception = closed.isEmpty ? "" : ", except on internal networks"
+                throw DoctorFailure("no container with an address of \(subnet) runs here\(exception)")
             }
             // The machine sends an ARP request for this address when it forwards the packet.
             targets = [subnet.last.advanced(by: .max)]
@@ -60,8 +64,10 @@ final class ContainerProbe {
             targets = containers.map(\.address)
         }
         // Each has a target of its own, since a masquerade hides the source.
-        senders = containers.enumerated().filter { $0.element.socket >= 0 }.map { index, container in
-            (container.socket, peerSubnet.base.advanced(by: UInt32(1 + index)))
+        senders = containers.enumerated().compactMap { index, container in
+            let sender = container.enter { _ in socket(AF_INET, Int32(SOCK_DGRAM.rawValue | SOCK_CLOEXEC.rawValue), 0) }
+            guard let sender, sender >= 0 else { return nil }
+            return (sender, peerSubnet.base.advanced(by: UInt32(1 + index)))
         }
         watch = Descriptor(owning: clinux_watch_packets(TestPacket.port))
         guard watch.number >= 0 else { throw DoctorFailure("packets cannot be watched: \(errorText(errno))") }
@@ -147,16 +153,22 @@ final class ContainerProbe {
 /// Pings a peer over IPv6 from within a container, so that the packets pass this machine's forward chains.
 enum ContainerPing {
     /// False if no container has an address of the IPv6 subnet.
-    static func isLost(to target: AnyIPAddress, from subnet: IPv4Block, _ ipv6Subnet: AnyIPBlock) -> Bool {
-        var sockets: [Int32] = []
-        let containers = Container.all(in: subnet) { netlink in
-            let addresses = (try? netlink.addresses(family: .v6)) ?? []
-            guard sockets.isEmpty, addresses.contains(where: { ipv6Subnet.contains($0.address) && !$0.isTentative })
-            else { return }
-            sockets.append(ICMPPacket.openSocket(.v6))
+    static func isLost(
+        to target: AnyIPAddress, from subnet: IPv4Block, _ ipv6Subnet: AnyIPBlock, besides closed: [AnyIPBlock]
+    ) -> Bool {
+        func open(in container: Container) -> Int32? {
+            container.enter { netlink in
+                let addresses = (try? netlink.addresses(family: .v6))?.filter { !$0.isTentative }.map(\.address) ?? []
+                let isMember = addresses.contains { address in
+                    ipv6Subnet.contains(address) && !closed.contains { $0.contains(address) }
+                }
+                return isMember ? ICMPPacket.openSocket(.v6) : nil
+            }
         }
-        defer { for socket in containers.map(\.socket) + sockets { close(socket) } }
-        guard let socket = sockets.first, socket >= 0 else { return false }
+        var opened: Int32?
+        for container in Container.all(in: subnet, besides: closed) where opened == nil { opened = open(in: container) }
+        guard let socket = opened, socket >= 0 else { return false }
+        defer { close(socket) }
         let request = ICMPPacket.request(identifier: .random(in: 0 ... .max), family: .v6)
         for _ in 0..<4 {
             _ = target.withSocketAddress { sendto(socket, request, request.count, 0, $0, $1) }
@@ -169,75 +181,5 @@ enum ContainerPing {
             }
         }
         return true
-    }
-}
-
-/// A container of this machine, and a UDP socket in its network namespace.
-private struct Container {
-    var address: IPv4Address
-    /// Negative if it could not be made.
-    var socket: Int32
-
-    /// The interfaces with an address of the subnet. The VXLAN device has the subnet's base address.
-    private static func bridges(of subnet: IPv4Block, _ netlink: inout NetlinkSocket) -> Set<Int32> {
-        let addresses = (try? netlink.addresses()) ?? []
-        return Set(
-            addresses.filter { subnet.contains($0.address) && $0.address.v4 != subnet.base }.map(\.interfaceIndex))
-    }
-
-    /// Whether a bridge with an address of the subnet takes packets: one without ports does not.
-    static func hasBridge(for subnet: IPv4Block) -> Bool {
-        guard var netlink = try? NetlinkSocket(), let links = try? netlink.links() else { return false }
-        let bridges = bridges(of: subnet, &netlink)
-        return links.contains { bridges.contains($0.index) && $0.hasCarrier }
-    }
-
-    /// Addresses that did not answer this machine's ARP requests on its bridges. So it forwarded the packets.
-    static func unresponsiveAddresses(in subnet: IPv4Block) -> Set<IPv4Address> {
-        guard var netlink = try? NetlinkSocket() else { return [] }
-        let neighbours = bridges(of: subnet, &netlink).flatMap { bridge in
-            (try? netlink.neighbours(of: bridge) { $0.isUnresponsive }) ?? []
-        }
-        return Set(neighbours.compactMap(\.address.v4))
-    }
-
-    /// Searches the network namespaces to which this machine has a link: those with a name, and those of processes.
-    /// - Parameter visit: runs inside each container's namespace.
-    static func all(in subnet: IPv4Block, visit: (inout NetlinkSocket) -> Void = { _ in }) -> [Container] {
-        let own = "/proc/thread-self/ns/net"
-        guard let home = try? Descriptor(opening: own, flags: O_RDONLY) else { return [] }
-        let named = ["/run/netns", "/run/docker/netns"].flatMap { folder in
-            Files.entries(of: folder).map { "\(folder)/\($0)" }
-        }
-        let processes = Files.entries(of: "/proc").filter { Int32($0) != nil }.map { "/proc/\($0)/ns/net" }
-        var netlink = try? NetlinkSocket()
-        // The addresses of the tunnel and of the containers' gateway belong to machines, even if this one has lost them.
-        let machines = Set(
-            ((try? netlink?.addresses()) ?? []).compactMap(\.address.v4) + [subnet.base, subnet.base.advanced(by: 1)])
-        _ = try? netlink?.links()
-        var seen = [Files.place(of: own)]
-        var found: [Container] = []
-        for path in named + processes {
-            let place = Files.place(of: path)
-            guard place != nil, !seen.contains(place) else { continue }
-            seen.append(place)
-            guard let space = try? Descriptor(opening: path, flags: O_RDONLY | O_NONBLOCK),
-                (try? netlink?.knows(namespace: space.number)) != false,
-                clinux_enter_network_namespace(space.number) == 0
-            else { continue }
-            if var netlink = try? NetlinkSocket(),
-                // With a machine's address, a namespace is another machine of a test lab.
-                let inside = try? netlink.addresses().compactMap(\.address.v4).filter(subnet.contains),
-                let address = inside.first, machines.isDisjoint(with: inside)
-            {
-                let socket = Glibc.socket(AF_INET, Int32(SOCK_DGRAM.rawValue | SOCK_CLOEXEC.rawValue), 0)
-                found.append(Container(address: address, socket: socket))
-                visit(&netlink)
-            }
-            guard clinux_enter_network_namespace(home.number) == 0 else {
-                fatalError("cannot return to the machine's own network namespace: \(errorText(errno))")
-            }
-        }
-        return found.sorted { $0.address < $1.address }
     }
 }

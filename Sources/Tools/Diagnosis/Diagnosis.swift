@@ -25,7 +25,7 @@ package enum Diagnosis {
         OverlapChecks.routes, OverlapChecks.addresses, OverlapChecks.pools,
         one(KernelChecks.connections), one(KernelChecks.forwarding), KernelChecks.reversePath,
         one(KernelChecks.deviceMTU),
-        one(BridgeChecks.cut), one(BridgeChecks.missingNetwork),
+        one(BridgeChecks.cut), one(BridgeChecks.missingNetwork), ContainerChecks.routes, ContainerChecks.reversePath,
         FirewallChecks.drops, FirewallChecks.lost,
         IPv6Checks.machine, IPv6Checks.paths, KernelChecks.entries, DaemonChecks.refused, DaemonChecks.skipped,
         DaemonChecks.settings,
@@ -34,7 +34,7 @@ package enum Diagnosis {
         one(PathChecks.ownAddress), PathChecks.loss, PathChecks.unreachable, PathChecks.gossip, PathChecks.stopped,
         PathChecks.vxlan, PathChecks.wireGuard, PathChecks.oneWay, PathChecks.failed, PathChecks.testPackets,
         PathChecks.pathMTU,
-        one(NameChecks.answers), NameChecks.publishing,
+        one(NameChecks.answers), NameChecks.publishing, ContainerChecks.resolvers, ContainerChecks.shadowedServices,
         one(MachineChecks.checksums), one(ClusterChecks.fullPool), one(ClusterChecks.versions),
     ]
 
@@ -179,6 +179,14 @@ package struct Facts: Sendable {
     var lostAddress: String?
     /// Whether some packets to peers bypass the tunnel.
     var usesPlainRoutes = false
+    /// The containers of this machine that belong to the cluster, from inside.
+    var containers: [ContainerFacts] = []
+    /// All running containers, as Docker describes them.
+    var dockerContainers: [RuntimeContainer] = []
+    /// The parts of this machine's subnets that are no part of the cluster: Docker's internal networks.
+    var closedNetworks: [AnyIPBlock] = []
+    /// Whether /etc/resolv.conf names a server.
+    var hasNameServer = true
     /// The containers of this machine to which the kernel has no route.
     var cutContainers: [IPv4Address] = []
     /// The network of `leasectl network`, if its runtime no longer has it.

@@ -23,6 +23,7 @@ struct NameFacts: Sendable {
     var deadWatchers: [String] = []
     /// The machines that publish names, by their label.
     var machines: [String: Set<String>] = [:]
+    var all: [NameInfo] = []
 }
 
 extension NameFacts {
@@ -33,6 +34,7 @@ extension NameFacts {
     ) {
         self.init(instance: instance, status: status)
         let names = status.total > 0 ? list() : []
+        all = names
         // The container may have stopped just now, so a failure counts only the second time.
         unresolved = resolve(oneOf: names, host).flatMap { _ in resolve(oneOf: list(), host) }
         if status.divertedPort == nil || unresolved != nil { dnsmasqProblem = Dnsmasq.problem }
@@ -52,40 +54,26 @@ extension NameFacts {
     }
 
     private func resolve(oneOf names: [NameInfo], _ host: HostFiles) -> (name: String, failure: Failure)? {
-        guard status.diversionProblem == nil, let name = names.first(where: { !$0.address.contains(":") })?.fullName
-        else { return nil }
-        let addresses = names.filter { $0.fullName == name }.compactMap { try? IPv4Address(parsing: $0.address) }
-        guard let port = status.divertedPort, Self.ask("127.0.0.1", port: port, for: name, expecting: addresses) == true
+        guard status.diversionProblem == nil, let (name, addresses) = Self.sample(of: names) else { return nil }
+        // dnsmasq passes the second query on to `leasectl names await-names`.
+        guard let port = status.divertedPort,
+            NameQuery(of: name, to: "127.0.0.1", port: port)?.isAnswered(withOneOf: addresses) == true,
+            NameQuery(.text, of: name, to: "127.0.0.1", port: port)?.answer() != nil
         else { return (name, .unanswered) }
-        let servers = (host.text("/etc/resolv.conf") ?? "").split(separator: "\n")
-            .map { $0.split(whereSeparator: \.isWhitespace) }.filter { $0.count > 1 && $0[0] == "nameserver" }
-        // A resolver uses the first three servers, or this machine if there is none (resolv.conf(5)).
-        for server in servers.isEmpty ? ["127.0.0.1"] : servers.prefix(3).map({ String($0[1]) }) {
-            guard let isRight = Self.ask(server, port: 53, for: name, expecting: addresses) else { continue }
-            return isRight ? nil : (name, .notDiverted)
+        for server in ResolverSettings(host.text("/etc/resolv.conf") ?? "").servers {
+            guard let query = NameQuery(of: name, to: server) else { continue }
+            return query.isAnswered(withOneOf: addresses) ? nil : (name, .notDiverted)
         }
         return (name, .noRoute)
     }
 
-    /// Sends a query for a name's A records (RFC 1035 §4.1).
-    /// - Returns: whether the last record has one of the addresses. Nil if the query could not be sent.
-    private static func ask(_ server: String, port: UInt16, for name: String, expecting addresses: [IPv4Address])
-        -> Bool?
-    {
-        var hints = addrinfo()
-        (hints.ai_flags, hints.ai_socktype) = (AI_NUMERICHOST, Int32(SOCK_DGRAM.rawValue))
-        var found: UnsafeMutablePointer<addrinfo>?
-        guard getaddrinfo(server, "\(port)", &hints, &found) == 0, let place = found?.pointee else { return nil }
-        defer { freeaddrinfo(found) }
-        var waited = pollfd(fd: socket(place.ai_family, place.ai_socktype, 0), events: Int16(POLLIN), revents: 0)
-        defer { close(waited.fd) }
-        var query: [UInt8] = [0, 1, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0]
-        for label in name.split(separator: ".") { query += [UInt8(clamping: label.utf8.count)] + label.utf8 }
-        query += [0, 0, 1, 0, 1]
-        guard connect(waited.fd, place.ai_addr, place.ai_addrlen) == 0 else { return nil }
-        guard send(waited.fd, query, query.count, 0) > 0, poll(&waited, 1, 1_000) > 0 else { return false }
-        var answer = [UInt8](repeating: 0, count: 512)
-        let length = recv(waited.fd, &answer, answer.count, 0)
-        return length > query.count && addresses.contains { $0.networkBytes[...] == answer[..<length].suffix(4) }
+    /// A real name with its IPv4 addresses.
+    static func sample(of names: [NameInfo]) -> (name: String, addresses: [IPv4Address])? {
+        let usable = names.filter { !$0.address.contains(":") }
+        guard let name = (usable.first { $0.liveness.isLive == true } ?? usable.first)?.fullName else { return nil }
+        return (name, usable.filter { $0.fullName == name }.compactMap { try? IPv4Address(parsing: $0.address) })
     }
+
+    /// Whether this machine's part works, so that a failure inside a container is that container's.
+    var isServed: Bool { status.divertedPort != nil && unresolved.map { $0.failure == .noRoute } != false }
 }

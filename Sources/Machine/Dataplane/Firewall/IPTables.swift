@@ -92,18 +92,6 @@ struct IPTables {
             }
     }
 
-    /// The conditions under which Docker drops packets to and from its internal networks within this one.
-    func isolation(in network: AnyIPBlock) -> [String] {
-        rules.compactMap { rule in
-            // CHAIN ! -s SUBNET -o BRIDGE -j DROP, and the same for the other direction.
-            let words = rule.text.split(separator: " ")
-            guard rule.table == "filter", rule.chain.hasPrefix("DOCKER"), words.count == 8, words[1] == "!",
-                rule.target == "DROP", let subnet = try? AnyIPBlock(parsing: words[3]), network.contains(subnet)
-            else { return nil }
-            return words[1...5].joined(separator: " ")
-        }
-    }
-
     /// The words of all rules that are not Felt's and do not concern packets to the machine itself.
     var otherForwardingWords: Set<Substring> {
         let input = chains(from: "INPUT")

@@ -122,7 +122,7 @@ package struct RuntimeRules: Hashable, Sendable {
         func accept(_ conditions: [String], in chain: String) -> [IPTables.Rule] {
             let ufw = "ufw-before-forward"
             let targets = tables.chains["filter"]?[ufw] == nil ? ["ACCEPT"] : [ufw, "ACCEPT"]
-            return tables.isolation(in: network).map { rule(chain, $0, to: "DROP") }
+            return IsolatedNetworks(in: network, tables).conditions.map { rule(chain, $0, to: "DROP") }
                 + conditions.flatMap { condition in targets.map { rule(chain, condition, to: $0) } }
         }
         var rules: [IPTables.Rule] = []

@@ -1,0 +1,146 @@
+internal import Addressing
+internal import ControlAPI
+
+/// Faults between an application and this machine's kernel: in a container's own routes and resolver.
+enum ContainerChecks {
+    private static let mostFindings = 8
+
+    static func routes(_ facts: Facts) -> [Finding] {
+        facts.containers.filter { !$0.wrongRoutes.isEmpty }.prefix(mostFindings).map { container in
+            let commands = container.wrongRoutes.map {
+                "nsenter --net=\(container.namespace.asShellWord) ip route replace \($0.network) via \($0.gateway)"
+            }
+            let fix = commands.joined(separator: " && ") + "   # until it restarts; " + lastingRoute(for: container)
+            guard let source = container.wrongRoutes[0].source else {
+                return Finding(
+                    "container-route", subject: container.name,
+                    what: "\(container.title) has no route to \(container.wrongRoutes[0].network)",
+                    why: "It reaches no other machine's containers, and cannot answer them.", fix: fix)
+            }
+            let network = container.network(of: source).map { ", on the network \($0.shown)" } ?? ""
+            return Finding(
+                "container-route", subject: container.name,
+                what: "\(container.title) sends to the cluster from \(source)\(network)",
+                why: "Other containers see this machine's address instead of its own. With strict rp_filter they do "
+                    + "not reach it.", fix: fix)
+        }
+    }
+
+    /// Docker routes through the network with the highest priority, then one with IPv6, then the first by name.
+    private static func lastingRoute(for container: ContainerFacts) -> String {
+        guard let own = container.network(of: .v4(container.address))?.shown else {
+            return "for good, let it add that route itself, or take it off its other networks"
+        }
+        return "for good, give its other networks names that sort after \(own), or \(own) `gw_priority: 1` (Docker 28)"
+    }
+
+    static func reversePath(_ facts: Facts) -> [Finding] {
+        func loosen(_ device: String) -> String { "sysctl -w \("net/ipv4/conf/\(device)/rp_filter".asShellWord)=2" }
+        return facts.containers.filter { !$0.filteredAddresses.isEmpty }.prefix(mostFindings).map { container in
+            let filtered = container.filteredAddresses
+            let inside = filtered.compactMap(\.interface).map {
+                "nsenter --net=\(container.namespace.asShellWord) \(loosen($0))"
+            }
+            return Finding(
+                "container-rp-filter", subject: container.name,
+                what: "other machines do not reach \(container.title) at \(filtered.map { "\($0.address)" }.listed(4))",
+                why: "It has several networks and answers through one of them, which a strict rp_filter forbids.",
+                fix: (inside + Set(filtered.compactMap(\.bridge)).map(loosen)).joined(separator: " && ")
+                    + "   # until it restarts; for good, make its other networks internal")
+        }
+    }
+
+    static func resolvers(_ facts: Facts) -> [Finding] {
+        facts.containers.filter { $0.unresolved != nil }.prefix(mostFindings).map { container in
+            let servers = container.resolver?.servers.map(\.shown).listed(3) ?? ""
+            return Finding(
+                "container-dns", subject: container.name,
+                what:
+                    "\(container.title) does not resolve \(container.unresolved ?? "") with its DNS server \(servers)",
+                why: "It finds no other container by name. Docker copies the machine's servers when a container "
+                    + "starts, and there may have been none.", fix: resolverCure(for: container, facts))
+        }
+    }
+
+    private static func resolverCure(for container: ContainerFacts, _ facts: Facts) -> String {
+        guard let docker = container.docker, !docker.hasOwnServers else {
+            return "# give it a DNS server outside itself, such as the site's: --dns ADDRESS, or its /etc/resolv.conf"
+        }
+        let server = facts.hasNameServer ? "" : "echo nameserver 127.0.0.1 >>/etc/resolv.conf && "
+        return
+            "\(server)docker restart \(docker.name.asShellWord)   # for good, give it --dns ADDRESS, in Compose `dns:`"
+    }
+
+    /// A service of a Compose project whose bare name leads to a container outside the project.
+    static func shadowedServices(_ facts: Facts) -> [Finding] {
+        let all = facts.containers.compactMap(\.docker)
+        let found = facts.containers.lazy.compactMap { container -> Finding? in
+            guard let docker = container.docker, let project = docker.project else { return nil }
+            let own = facts.dockerContainers.filter { $0.project == project }
+            let services = Set(own.compactMap { $0.service?.lowercased() })
+            func finding(_ service: String, _ other: String, fix: String) -> Finding {
+                Finding(
+                    "container-name-shadowed", subject: container.name,
+                    what:
+                        "in \(container.title), the name \(service.shown) leads to \(other.shown), outside its project",
+                    why: "Requests for the project's own service go to that container.", fix: fix)
+            }
+            if let suffix = facts.names?.status.suffix, container.resolver?.searchesFirst(suffix) == true,
+                let other = facts.names?.all.first(where: { name in
+                    services.contains(name.name) && !own.contains { $0.has(name) }
+                })
+            {
+                let fix = "# remove \(suffix) from its dns_search, write other machines' names in full, and recreate it"
+                return finding(other.name, other.fullName, fix: fix)
+            }
+            // Docker searches a container's networks in this order, and takes the first that has the name.
+            let ordered = docker.attachments.sorted {
+                ($0.isClosed ? 1 : 0, $0.network) < ($1.isClosed ? 1 : 0, $1.network)
+            }
+            .sorted { $0.priority > $1.priority }
+            let shared = Set(ordered.prefix { !$0.isPrivate }.map(\.network))
+            for other in all where other.project != project {
+                let names = other.attachments.filter { shared.contains($0.network) }.flatMap {
+                    $0.aliases + [other.name]
+                }
+                // A service rarely asks for itself.
+                guard let service = names.first(where: { services.contains($0) && $0 != docker.service }) else {
+                    continue
+                }
+                return finding(
+                    service, other.name, fix: "# rename one of the two, or ask for the container's full name")
+            }
+            return nil
+        }
+        return Array(found.prefix(mostFindings))
+    }
+}
+
+extension ContainerFacts {
+    fileprivate var title: String {
+        name == "\(address)" ? "the container at \(address)" : "the container \(name.shown) (\(address))"
+    }
+
+    fileprivate func network(of address: AnyIPAddress) -> String? {
+        docker?.attachments.first { $0.addresses.contains(address) }?.network
+    }
+}
+
+extension RuntimeContainer {
+    fileprivate func has(_ name: NameInfo) -> Bool { (try? AnyIPAddress(parsing: name.address)).map(has) == true }
+}
+
+extension Facts {
+    /// Conditions of iptables that together cover this machine's bridges in the cluster. One empty condition if no
+    /// network is closed.
+    /// - Parameter side: `-s` or `-d`.
+    func openNetworks(_ side: String) -> [String] {
+        guard let ownSubnet, !closedNetworks.isEmpty else { return [""] }
+        let open = Set(addresses.map(\.block)).filter { block in
+            ownSubnet.contains(block) && !closedNetworks.contains { $0.overlaps(AnyIPBlock(block)) }
+        }
+        return (open.isEmpty ? [AnyIPBlock(only: .v4(ownSubnet.base))] : open.map { AnyIPBlock($0) }).sorted().map {
+            " \(side) \($0)"
+        }
+    }
+}

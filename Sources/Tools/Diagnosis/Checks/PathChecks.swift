@@ -443,6 +443,8 @@ extension FirewallDrop {
         let program = isLegacy ? "iptables-legacy" : "iptables"
         let option = parts[1] == "filter" ? "" : " -t \(parts[1])"
         let place = option.isEmpty && parts[2].hasPrefix("DOCKER") ? "DOCKER-USER" : parts[2]
-        return "\(program)\(option) -I \(place) \(tables) -j ACCEPT"
+        // The rule precedes those that isolate Docker's internal networks, so it must leave these networks out.
+        let limits = isForwarded && option.isEmpty ? facts.openNetworks(traffic == .toContainers ? "-d" : "-s") : [""]
+        return limits.map { "\(program)\(option) -I \(place) \(tables)\($0) -j ACCEPT" }.joined(separator: "; ")
     }
 }

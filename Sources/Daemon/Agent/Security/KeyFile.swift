@@ -14,13 +14,23 @@ package struct KeyFile: Sendable {
     package func load() throws(KeyFileError) -> (keys: KeyRing, clusterID: UInt64?) {
         let text: String
         do { text = try InputFile.secret(path) } catch { throw KeyFileError(path: path, problem: .file(error.problem)) }
-        return (try parse(text), Self.clusterID(in: text))
+        let keys = try parse(text)
+        // The settings report this for a file, but cannot read a pipe.
+        if InputFile.isStream(path) { try checkCount(keys) }
+        return (keys, Self.clusterID(in: text))
     }
 
     /// The keys, for a running daemon, which cannot wait for a pipe.
     package func read() throws(KeyFileError) -> KeyRing {
         guard !InputFile.isStream(path) else { throw KeyFileError(path: path, problem: .file(.notAFile)) }
-        return try load().keys
+        let keys = try load().keys
+        try checkCount(keys)
+        return keys
+    }
+
+    private func checkCount(_ ring: KeyRing) throws(KeyFileError) {
+        guard ring.keys.count > KeyRingState.mostKeys else { return }
+        throw KeyFileError(path: path, problem: .tooMany(count: ring.keys.count))
     }
 
     private static func clusterID(in text: String) -> UInt64? {
@@ -56,6 +66,7 @@ package struct KeyFileError: Error, Hashable, Sendable, CustomStringConvertible 
     package enum Problem: Hashable, Sendable {
         case file(SecretFileError.Problem)
         case empty
+        case tooMany(count: Int)
         case notBase64(line: Int)
         case wrongLength(line: Int, length: Int)
     }
@@ -70,6 +81,8 @@ package struct KeyFileError: Error, Hashable, Sendable, CustomStringConvertible 
         case .file(.system(let failure)) where failure.code == ENOENT: return "\(name) does not exist; \(advice)"
         case .file(let problem): return "key file \(SecretFileError(path: shownPath(path), problem))"
         case .empty: return "\(name) holds no key; write one base64 key of 32 bytes a line"
+        case .tooMany(let count):
+            return "\(name) holds \(count) keys, and only the first \(KeyRingState.mostKeys) can be used; remove some"
         case .notBase64(let line):
             return "\(name), line \(line), is not base64; write one base64 key of 32 bytes a line"
         case .wrongLength(let line, let length):

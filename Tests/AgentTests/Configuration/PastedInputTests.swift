@@ -40,7 +40,10 @@ import Testing
     }
 
     @Test(arguments: [
-        (["--ip-masq", "false"], "belongs to no flag"), (["--netwrok=x"], "did you mean --network"),
+        (["--ip-masq", "false"], "write --ip-masq=false"), (["--ip-masq", "yes"], "write --ip-masq=true"),
+        (["status"], "`leasectl status`"), (["down"], "`systemctl stop feltd`"), (["--gbp", "up"], "first word"),
+        (["mtu=1400"], "write --mtu"), (["--bind", ":0"], "port outside"), (["--bind", ":65536"], "port outside"),
+        (["--netwrok=x"], "did you mean --network"),
         (["--name", "--gbp"], "needs a value"), (["--mtu"], "needs a value"), ([""], "belongs to no flag"),
         (["--gbp", "--gbp=false"], "one value"), (["--reclaim-after=1M"], "duration"),
         (["--reclaim-after=1h30"], "duration"), (["--reclaim-after=1e400"], "duration"),
@@ -62,6 +65,32 @@ import Testing
         let tolerated = try read(words)
         #expect(tolerated.warnings == [error])
         #expect(tolerated.request.vni == (word == "--config" ? 2 : nil))
+    }
+
+    @Test(arguments: [":8475", "*:8475", "8475"])
+    func `a port alone leaves the address of --bind at its default`(text: String) throws {
+        let result = try read(["--bind", text])
+        #expect(result.bindAddress == nil)
+        #expect(result.bindPort == 8475)
+    }
+
+    @Test func `an IPv6 address may be in brackets`() throws {
+        let result = try read(["--allow-from", "[fd01::1],[fd02::]/64,[fd03::/48]"])
+        #expect(result.allowedSources.map(\.description) == ["fd01::1/128", "fd02::/64", "fd03::/48"])
+    }
+
+    @Test func `a ninth key is refused on a new machine, and reported on others`() throws {
+        func file(keys count: Int) throws -> [String] {
+            let keys = (0..<count).map { "\($0)" + String(repeating: "A", count: 42) + "=\n" }
+            let path = try scratch.file("keys", keys.joined())
+            chmod(path, 0o600)
+            return ["--key-file", path]
+        }
+        #expect(try read(file(keys: 8)).warnings == [])
+        let error = try #require(#expect(throws: ConfigurationError.self) { try read(file(keys: 9)) })
+        #expect(error.problem.contains("holds 9 keys"))
+        try scratch.file("felt.db", "")
+        #expect(try read(file(keys: 9)).warnings == [error])
     }
 
     @Test func `a token is found however it was wrapped and quoted`() throws {

@@ -99,7 +99,8 @@ final class ConfigurationReader {
     func ipv6Network() throws(ConfigurationError) -> AnyIPBlock {
         let text = try text()
         let network =
-            text.contains(":") ? try parsed { text throws(AddressError) in try AnyIPBlock(parsing: text) } : nil
+            text.contains(":")
+            ? try parsed { text throws(AddressError) in try AnyIPBlock(parsing: Self.withoutBrackets(text)) } : nil
         guard let network, network.isRoutableIPv6 else {
             throw fail(
                 "\(quoted(text)) is neither a private nor a public IPv6 network; give one such as fd12:3456:789a::/48")
@@ -113,7 +114,9 @@ final class ConfigurationReader {
 
     /// Networks. An address stands for itself alone.
     func blocks() throws(ConfigurationError) -> [AnyIPBlock] {
-        let texts = try texts().map { $0.contains("/") ? $0 : $0 + ($0.contains(":") ? "/128" : "/32") }
+        let texts = try texts().map(Self.withoutBrackets).map {
+            $0.contains("/") ? $0 : $0 + ($0.contains(":") ? "/128" : "/32")
+        }
         do { return try texts.map { try AnyIPBlock(parsing: $0) } } catch { throw fail("\(error)") }
     }
 
@@ -126,7 +129,14 @@ final class ConfigurationReader {
     }
 
     func anyAddress() throws(ConfigurationError) -> AnyIPAddress {
-        try parsed { text throws(AddressError) in try AnyIPAddress(parsing: text) }
+        try parsed { text throws(AddressError) in try AnyIPAddress(parsing: Self.withoutBrackets(text)) }
+    }
+
+    /// URLs and --join put an IPv6 address in brackets: `[fd01::1]`, and by analogy `[fd01::]/64` or `[fd01::/64]`.
+    private static func withoutBrackets(_ text: String) -> String {
+        guard text.hasPrefix("["), let end = text.firstIndex(of: "]"), text[..<end].contains(":") else { return text }
+        let rest = text[end...].dropFirst()
+        return rest.isEmpty || rest.hasPrefix("/") ? String(text[..<end].dropFirst() + rest) : text
     }
 
     /// An address at which peers can reach this node.
@@ -210,6 +220,13 @@ final class ConfigurationReader {
         return exact
     }
 
+    /// Objects to a file with more keys than a cluster holds. Its other faults are reported when the keys are loaded.
+    func keyFile() throws(ConfigurationError) -> String {
+        let path = try path()
+        do { _ = try KeyFile(path: path).read() } catch { if case .tooMany = error.problem { object("\(error)") } }
+        return path
+    }
+
     /// A group's id, from its name or number.
     func group() throws(ConfigurationError) -> UInt32 {
         let text = try text()
@@ -232,7 +249,16 @@ final class ConfigurationReader {
         return values
     }
 
+    /// A port without an address, as in `:8475`, leaves the address at its default.
     func bind(defaultPort: UInt16) throws(ConfigurationError) -> (AnyIPAddress?, UInt16) {
+        let text = try text()
+        let digits = text.trimmingPrefix("*").trimmingPrefix(":")
+        if !digits.isEmpty, digits.allSatisfy(\.isNumber) {
+            guard let port = UInt16(digits), port > 0 else {
+                throw fail("\(quoted(text)) has a port outside 1 to 65535")
+            }
+            return (nil, port)
+        }
         let parsed = try parsed { text throws(AddressError) in try HostPort(parsing: text) }
         guard let address = try? AnyIPAddress(parsing: parsed.host) else {
             throw fail("\(quoted(parsed.host)) is not an address; write ADDRESS[:PORT], such as [::]:8473")

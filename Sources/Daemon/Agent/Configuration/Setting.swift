@@ -1,4 +1,5 @@
 internal import Addressing
+internal import ControlAPI
 
 /// A setting of feltd, by the name of its flag without the dashes. The keys of --config are the same. Environment
 /// variables have the name in upper snake case, after FELTD_.
@@ -50,11 +51,13 @@ package struct Setting: Hashable, CaseIterable, ExpressibleByStringLiteral, Send
     package static func flags(in words: some Sequence<String>) throws(ConfigurationError) -> [Setting: [String]] {
         var flags: [Setting: [String]] = [:]
         var words = words.makeIterator()
+        /// The switch just before this word, if that has no value.
+        var bareSwitch: Setting?
         while let word = words.next() {
             let parts = word.split(separator: "=", maxSplits: 1, omittingEmptySubsequences: false).map(String.init)
             let shown = JoinToken.isMentioned(in: parts[0]) ? "the token" : quoted(parts[0])
             guard word.hasPrefix("-") else {
-                throw ConfigurationError(shown, "belongs to no flag; write --FLAG=VALUE, and see feltd --help")
+                throw ConfigurationError(shown, problem(withStray: word, after: bareSwitch))
             }
             let name = String(parts[0].dropFirst(word.hasPrefix("--") ? 2 : 1))
             guard let row = Row(named: name) else {
@@ -65,9 +68,39 @@ package struct Setting: Hashable, CaseIterable, ExpressibleByStringLiteral, Send
                 parts.count == 2 || value == "-" || !value.hasPrefix("-")
             else { throw ConfigurationError(row.setting.flag, "needs a value; see feltd --help") }
             flags[row.setting, default: []].append(value)
+            bareSwitch = row.kind == .flag && parts.count == 1 ? row.setting : nil
         }
         return flags
     }
+
+    /// Says what a word outside any flag probably means.
+    private static func problem(withStray word: String, after bareSwitch: Setting?) -> String {
+        if let bareSwitch, let value = try? Bool(parsing: word) {
+            return "belongs to no flag; write \(bareSwitch.flag)=\(value)"
+        }
+        if JoinToken.isMentioned(in: word) { return "belongs to no flag; write --join before it" }
+        if let command = commands[word] { return "is no command of feltd; run `\(command)`" }
+        if word == "up" { return "must be the first word; write `feltd up` and then the flags" }
+        if word == "network" { return "is no command of feltd; run `leasectl network`, or write --network" }
+        if let row = Row(named: word.prefix { $0 != "=" }) { return "lacks its dashes; write \(row.setting.flag)" }
+        return "belongs to no flag; write --FLAG=VALUE, and see feltd --help"
+    }
+
+    /// What people mean who take feltd for the command line tool.
+    private static let commands: [String: String] = {
+        var commands = [
+            "down": "systemctl stop feltd", "stop": "systemctl stop feltd", "start": "feltd up", "init": "feltd up",
+            "restart": "systemctl restart feltd", "join": "feltd up --join -",
+            "log": "journalctl -u feltd", "logs": "journalctl -u feltd", "version": "feltd --version",
+            "ls": "leasectl list", "nodes": "leasectl members", "peers": "leasectl members",
+        ]
+        let others = """
+            access allow backup bundle cleanup doctor events explain export graph import invite key leave list members \
+            move names node ping release reserve revoke routes status token top trace
+            """
+        for name in others.split(separator: " ") { commands[String(name)] = "leasectl \(name)" }
+        return commands
+    }()
 
     /// The setting that a misspelt name probably means.
     static func nearest(to name: String) -> Setting? {

@@ -130,7 +130,7 @@ extension Setting {
             $0.allowsMulticast = try !$1.flag()
         },
         Row(.keyFile, .path("file"), "Cluster keys, one of 32 bytes in base64 a line; mode 0600.") {
-            $0.keyFile = try $1.path()
+            $0.keyFile = try $1.keyFile()
         },
         Row(.insecure, .flag, "No cluster key: anyone who can reach the port can join.") {
             $0.insecure = try $1.flag()

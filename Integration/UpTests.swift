@@ -3,6 +3,15 @@ import Testing
 extension Integration {
     /// `feltd up` on machines without systemd.
     @Suite(.serialized) struct UpTests {
+        @Test func `a wrong value is refused even where feltd has run`() async throws {
+            let node = try await Lab.cluster(nodes: 1).nodes[0]
+            try node.stop()
+            let run = try await Machine(node).run(
+                ["feltd", "up", "--join", "http://192.168.50.1:8473"], limit: .seconds(20))
+            #expect(run.status == .exited(64), "\(run)")
+            #expect(run.errors.hasPrefix("feltd: --join: \"http://192.168.50.1\" is not a host"), "\(run)")
+        }
+
         @Test func `the command that the first machine prints adds the second one`() async throws {
             let lab = try Lab(nodes: 2)
             let machines = [try await Machine(lab.nodes[0]), try await Machine(lab.nodes[1])]

@@ -27,6 +27,8 @@ struct Up: AsyncParsableCommand {
         try check(given, besides: files)
         let kept = files.presentSettings.map { [Setting.config: [$0]] } ?? [:]
         let settings = try Feltd.settings(given.merging(kept) { mine, _ in mine })
+        // Only values that an earlier release has stored are tolerated.
+        if let typed = settings.warnings.first(where: { given.keys.map(\.flag).contains($0.input) }) { throw typed }
         let newcomer = Newcomer(settings)
         if given.isEmpty, case .success(let greeting) = newcomer.look() {
             SystemdService.startNames(settings, anew: false)

@@ -211,11 +211,11 @@ struct Allow: ParsableCommand {
     @Argument(help: "A group, a machine, or all.", completion: Completion.nodes) var from: String
     @Argument(help: "A group, a machine, or all.", completion: Completion.nodes) var to: String
     @Argument(help: "Such as tcp/5432,udp/5000-5100,icmp. Without them, all traffic.")
-    var services: String?
+    var services: [String] = []
 
     func run() throws {
         let request = RuleRequest(
-            from: from, to: to, services: services.map(entries), remove: remove,
+            from: from, to: to, services: try TypedServices.parse(services), remove: remove,
             dryRun: operation.dryRun)
         try operation.run(ControlMethods.allow, request)
     }

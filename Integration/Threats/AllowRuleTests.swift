@@ -94,6 +94,9 @@ extension Integration {
                 if !isRunning { try shop.stop() }
                 #expect(try shop.leasectl.must("trace", "n1").output.contains(Company.rule))
                 #expect(try shop.leasectl.must("trace", "n3").output.contains("denied"))
+                let hq = pods[0].address
+                #expect(try shop.leasectl.must("trace", "\(hq):7000").output.contains("tcp/7000 is allowed by"))
+                #expect(try shop.leasectl.must("trace", "n1:7001").output.contains("tcp/7001 is denied"))
             }
         }
 

@@ -17,6 +17,19 @@ import Testing
         return trace
     }
 
+    @Test func `a machine's or a container's name is traced like its address`() throws {
+        let snapshot = Sample.snapshot(size: 9)
+        let owner = try #require(try trace("10.244.98.7").owner)
+        let names = [(Liveness.unreachable, "10.244.3.3"), (.alive, "10.244.98.7")].map {
+            NameInfo(name: "db", fullName: "db.x.felt.internal", address: $1, node: "x", nodeID: "", liveness: $0)
+        }
+        #expect(try TraceResult(owner.node, in: snapshot, names: names).address == "10.244.98.1")
+        for name in ["db", "DB.x", "db.felt.internal"] {
+            #expect(try TraceResult(name, in: snapshot, names: names).address == "10.244.98.7")
+        }
+        #expect(throws: ControlError.self) { try TraceResult("web", in: snapshot, names: names) }
+    }
+
     @Test func `the deciding allow rule is shown as text`() throws {
         let found = try trace("10.244.98.7") {
             $1.access = ["10.244.98.0/24": AccessVerdict(rules: ["allow shops <hq> tcp/5432"], unlimited: false)]

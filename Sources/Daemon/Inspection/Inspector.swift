@@ -6,7 +6,7 @@ package import Netlink
 /// Compares the kernel with what it should hold, in the network namespace of the calling thread. For one thread only.
 package struct Inspector {
     private let kernel: KernelReader
-    private let wanted: DataplaneInfo
+    package let wanted: DataplaneInfo
     private let leases: [LeaseInfo]
     private let isRunning: Bool
     private let networks: [AnyIPBlock]
@@ -338,6 +338,8 @@ package struct TraceInfo: Codable, Hashable, Sendable {
     package var path: PathInfo?
     /// Nil in an open cluster. A denial is no fault.
     package var access: AccessVerdict?
+    /// Nil unless a port was asked for.
+    package var port: PortVerdict?
 
     init(_ address: AnyIPAddress, kind: String, owner: LeaseInfo? = nil, steps: [TraceStep]) {
         self.address = address.description

@@ -19,6 +19,9 @@ package enum Section: String, CaseIterable, Sendable {
 
 /// The whole page. Without JavaScript it is complete, but does not change.
 enum Page {
+    /// The characters in the trace box: enough for a container's full name and a port.
+    static let longestTarget = 170
+
     /// - Parameter trace: the address in the trace box, and the answer as HTML.
     static func html(
         _ snapshot: ClusterSnapshot, _ sections: [Section: String], names: String = "",
@@ -42,8 +45,9 @@ enum Page {
             <section class="card full"><div class="bar"><h2>Table</h2><input id="filter" type="search" \
             aria-label="Filter the table" placeholder="Filter: name, address, state" hidden></div>\(part(.nodes))</section>
             <section class="card"><h2>Trace</h2><p class="hint">Where would a packet go?</p>
-            <form action="trace" method="get" role="search"><input name="address" aria-label="Address" inputmode="decimal" \
-            placeholder="10.244.7.9" maxlength="64" autocomplete="off" value="\((trace?.address ?? "").html)"><button>Trace\
+            <form action="trace" method="get" role="search"><input name="address" aria-label="Address or name" \
+            autocapitalize="none" placeholder="10.244.7.9 or db" maxlength="\(longestTarget)" \
+            autocomplete="off" value="\((trace?.address ?? "").html)"><button>Trace\
             </button></form><div id="trace" aria-live="polite">\(trace?.answer ?? "")</div></section>
             <section class="card"><h2>Events</h2><p class="hint">The newest first.</p>\(part(.events))</section>
             \(names)

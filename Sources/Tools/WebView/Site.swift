@@ -1,3 +1,4 @@
+internal import Addressing
 internal import ControlAPI
 
 /// The answer to an HTTP request, independent of the HTTP server.
@@ -186,13 +187,16 @@ package struct Site: Sendable {
             (html, status) = (TraceView.error(error.message), 400)
         }
         if isPart { return Answer(status, "text/html; charset=utf-8", text: html) }
-        return await page(trace: (String(address.prefix(64)), html), status: status)
+        return await page(trace: (String(address.prefix(Page.longestTarget)), html), status: status)
     }
 
     private func trace(_ address: String, _ snapshot: ClusterSnapshot) async throws(ControlError) -> TraceResult {
-        var trace = try TraceResult(address, in: snapshot)
+        let target = try TraceTarget(parsing: String(address.prefix(Page.longestTarget)))
+        let isAddress = (try? AnyIPAddress(parsing: target.host)) != nil
+        let known = isAddress ? [] : await names.names(matching: "", in: snapshot)
+        var trace = try TraceResult(target.host, in: snapshot, names: known)
         if snapshot.isUp, let subnet = trace.subnet {
-            trace.addSteps(await dataplane.answer(for: subnet), in: snapshot)
+            trace.addSteps(await dataplane.answer(for: subnet), port: target.port, in: snapshot)
         }
         return trace
     }

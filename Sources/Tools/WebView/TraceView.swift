@@ -24,10 +24,11 @@ enum TraceView {
         let list = facts.map { "<div><dt>\($0)</dt><dd>\($1.cut(64).html)</dd></div>" }.joined()
         let cause = owner.path?.message.map { owner.path?.fault == true ? error($0.cut(300)) : note($0.cut(300).html) }
         let access = trace.access.map { note("Access: \($0.words.cut(600).html)") } ?? ""
+        let port = trace.port.map { note($0.words.cut(600).html) } ?? ""
         let way = owner.isSelf ? "It is on this machine." : "A packet leaves to \(owner.nextHop)."
         return "<div class=\"result\"><p>\(state.icon(isSelf: owner.isSelf))<b>\(trace.address.html)</b> "
             + "belongs to <b>\(owner.node.cut(64).html)</b>, \(state.rawValue). \(way.html)</p>"
-            + "<dl>\(list)</dl>\(cause ?? "")\(access)\(steps(trace))</div>"
+            + "<dl>\(list)</dl>\(cause ?? "")\(access)\(port)\(steps(trace))</div>"
     }
 
     static func error(_ message: String) -> String { "<p class=\"result bad\">\(message.html)</p>" }
@@ -61,20 +62,44 @@ struct TraceResult: Codable, Sendable {
     /// Empty if the packet does not go through the overlay, or feltd did not answer.
     var steps: [TraceStep] = []
     var access: AccessVerdict?
+    /// Nil unless a port was asked for.
+    var port: PortVerdict?
     /// Why there is no owner or no step, in one sentence.
     var problem: String?
 
-    init(_ text: String, in snapshot: ClusterSnapshot) throws(ControlError) {
-        guard let address = try? AnyIPAddress(parsing: text) else {
-            throw ControlError(
-                .badRequest, "\(quoted(String(text.prefix(64)))) is not an address; write one such as 10.244.7.9")
-        }
+    /// - Parameter names: the containers' names. A machine counts before a container of the same name.
+    init(_ text: String, in snapshot: ClusterSnapshot, names: [NameInfo] = []) throws(ControlError) {
+        let address = try Self.address(of: text, in: snapshot, names)
         self.address = address.description
         do {
             owner = try LeaseSelection(address: address.description).pick(from: snapshot.leases)
         } catch {
             problem = error.message
         }
+    }
+
+    /// A machine stands for the gateway of its containers.
+    private static func address(of text: String, in snapshot: ClusterSnapshot, _ names: [NameInfo]) throws(ControlError)
+        -> AnyIPAddress
+    {
+        if let address = try? AnyIPAddress(parsing: text) { return address }
+        do {
+            let lease = try LeaseSelection(node: text).pick(from: snapshot.leases)
+            if let subnet = lease.block(in: .v4) { return subnet.base.advanced(by: 1) }
+        } catch  where error.code == .conflict {
+            throw ControlError(.badRequest, error.message)
+        } catch {}
+        var called = names.filter { $0.isCalled(text) }
+        if called.isEmpty { called = names.filter { $0.name == text.lowercased().replacing(".", with: "-") } }
+        let live = called.filter { $0.liveness.isLive == true }
+        let addresses = (live.isEmpty ? called : live).compactMap { try? AnyIPAddress(parsing: $0.address) }
+        guard let address = addresses.first(where: { $0.family == .v4 }) ?? addresses.first else {
+            throw ControlError(
+                .badRequest,
+                "\(quoted(String(text.prefix(64)))) is not an address, and no machine or container has that name; "
+                    + "write one such as 10.244.7.9")
+        }
+        return address
     }
 
     /// The owner's subnet if the address is in it. Its machine's public address is reached without the overlay.
@@ -87,11 +112,14 @@ struct TraceResult: Codable, Sendable {
     }
 
     /// - Parameter wanted: what the kernel should hold for the subnet.
-    mutating func addSteps(_ wanted: Result<DataplaneInfo, ControlError>, in snapshot: ClusterSnapshot) {
+    mutating func addSteps(
+        _ wanted: Result<DataplaneInfo, ControlError>, port: TracedPort? = nil, in snapshot: ClusterSnapshot
+    ) {
         guard let owner, let status = snapshot.status else { return }
         switch wanted {
         case .success(let wanted):
             access = wanted.access?[owner.subnet]
+            self.port = port.flatMap { wanted.verdict(on: $0, of: owner) }
             let member = snapshot.members.first { $0.nodeID == owner.nodeID }
             steps =
                 TraceSteps(

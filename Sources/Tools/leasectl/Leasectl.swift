@@ -59,6 +59,10 @@ internal import LeaseStore
             let text = fullMessage(for: error)
             switch exitCode(for: error) {
             case .validationFailure:
+                if !text.isEmpty, let advice = MeantCommand.advice(for: Array(CommandLine.arguments.dropFirst())) {
+                    Console.note(advice)
+                    Glibc.exit(Status.usage)
+                }
                 // It quotes the arguments, which may be hostile. It is empty if `validate` printed a message.
                 let lines = text.split(separator: "\n", omittingEmptySubsequences: false).map { String($0).shown }
                 if !text.isEmpty { Console.complain(lines.joined(separator: "\n") + "\n") }

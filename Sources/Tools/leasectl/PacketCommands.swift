@@ -27,6 +27,13 @@ extension GlobalOptions {
         return Site.address(of: lease, among: leases, database: path, isRunning: stored == nil)
     }
 
+    /// A node's own name counts before a reading as HOST:PORT.
+    fileprivate func target(_ text: String) throws -> (host: String, port: TracedPort?) {
+        if text.contains(":"), try leases().leases.contains(where: { $0.node == text }) { return (text, nil) }
+        let target = try TraceTarget(parsing: text)
+        return (target.host, target.port)
+    }
+
     /// Finds where packets for a node or a container go.
     /// - Parameter text: an address, a container's name, or what selects a lease: then its gateway's address is returned.
     /// - Returns: the address, and the lease that contains it. Nil if nobody holds it.
@@ -73,7 +80,8 @@ struct Trace: ParsableCommand {
         abstract: "Show the path of a packet to a node or container.",
         discussion: """
             Compares each step with what the kernel should do, and exits 5 if one differs. It reads the kernel of the \
-            network namespace in which it runs, so run it where feltd runs.
+            network namespace in which it runs, so run it where feltd runs. With a port, as in db:5432 or \
+            10.244.9.2:53/udp, it also says whether the allow rules permit that port.
 
             Example: leasectl trace shop3 --probe
             """)
@@ -88,11 +96,13 @@ struct Trace: ParsableCommand {
     var target: String
 
     func run() throws {
-        let (target, owner) = try options.destination(self.target, ipv6: ipv6)
+        let asked = try options.target(self.target)
+        let (target, owner) = try options.destination(asked.host, ipv6: ipv6)
         let machine = try owner.flatMap(options.machine)
         var inspector = try options.inspector(for: target)
         if let owner, machine == nil { inspector.peersElsewhere = [owner.nodeID] }
         var trace = try inspector.trace(target)
+        if let port = asked.port, let owner { trace.port = inspector.wanted.verdict(on: port, of: owner) }
         if probe {
             trace.probe = Progress.during("sending a packet to \(trace.owner ?? "\(target)")") {
                 self.probe(trace, target)
@@ -145,6 +155,7 @@ struct Trace: ParsableCommand {
         if let access = trace.access {
             facts.append(("Access", access.words, access.rules.isEmpty ? .doubtful : .good))
         }
+        if let port = trace.port { facts.append(("Port", port.words, port.allowed ? .good : .doubtful)) }
         if let probe = trace.probe {
             let text = "\(probe.ok ? "ok" : "FAILED")  \(probe.target) \(probe.words)"
             facts.append(("Probe", text, probe.ok ? .good : .bad))
@@ -158,7 +169,9 @@ struct Ping: ParsableCommand {
         abstract: "Ping a node or container through the overlay.",
         discussion: "Exits 5 if there is no reply. Example: leasectl ping shop3")
     @OptionGroup(visibility: .hidden) var options: GlobalOptions
-    @Option(name: .shortAndLong, help: ArgumentHelp("How many packets, one a second.", valueName: "number"))
+    @Option(
+        name: [.customShort("c", allowingJoined: true), .long],
+        help: ArgumentHelp("How many packets, one a second.", valueName: "number"))
     var count = 1
     @Flag(name: [.customShort("6"), .customLong("ipv6")], help: "Use the IPv6 address of the node or container.")
     var ipv6 = false
@@ -172,7 +185,12 @@ struct Ping: ParsableCommand {
     }
 
     func run() throws {
-        let (address, holder) = try options.destination(target, ipv6: ipv6)
+        let asked = try options.target(target)
+        guard asked.port == nil else {
+            throw ControlError(
+                .badRequest, "\(quoted(target)): a ping has no port; leave it out, or use `leasectl trace`")
+        }
+        let (address, holder) = try options.destination(asked.host, ipv6: ipv6)
         guard let lease = holder else {
             throw ControlError(.notFound, "nobody holds \(address); see `leasectl list`")
         }

@@ -1,0 +1,70 @@
+internal import Addressing
+
+/// What a person asks to trace: a machine, a container or an address, perhaps with a port.
+package struct TraceTarget: Sendable {
+    package let host: String
+    package let port: TracedPort?
+
+    /// Parses HOST, HOST:PORT and [IPV6]:PORT. The port may end in /tcp, which is the default, or in /udp.
+    package init(parsing text: String) throws(ControlError) {
+        let text = text.trimmed
+        let transport = ["tcp", "udp"].first { text.lowercased().hasSuffix("/\($0)") }
+        let place = text.dropLast(transport == nil ? 0 : 4)
+        // Without brackets, several colons make an IPv6 address or subnet. A node's name may have one, too.
+        let endsInNumber = place.split(separator: ":").dropFirst().last?.allSatisfy(\.isNumber) == true
+        guard place.hasPrefix("[") || place.count(where: { $0 == ":" }) == 1 && endsInNumber else {
+            (host, port) = (text, nil)
+            return
+        }
+        do {
+            let parsed = try HostPort(parsing: place)
+            host = parsed.host
+            port = parsed.port.map { TracedPort(transport: transport ?? "tcp", number: $0) }
+        } catch {
+            throw ControlError(.badRequest, error.description)
+        }
+    }
+}
+
+package struct TracedPort: Sendable {
+    let transport: String
+    let number: UInt16
+
+    /// - Parameter access: nil if no rules apply.
+    package func verdict(_ access: AccessVerdict?) -> PortVerdict {
+        let rules = access.map { $0.unlimited ? $0.rules : $0.rules.filter(isNamed) }
+        return PortVerdict(service: "\(transport)/\(number)", allowed: rules?.isEmpty != true, rules: rules ?? [])
+    }
+
+    /// - Parameter rule: one that ends with its services, such as `allow shops hq tcp/80-90,udp`.
+    private func isNamed(in rule: String) -> Bool {
+        (rule.split(separator: " ").last ?? "").split(separator: ",").contains { service in
+            let parts = service.split(separator: "/")
+            let ends = parts.dropFirst().flatMap { $0.split(separator: "-") }.compactMap { UInt16($0) }
+            return parts.first == transport[...] && ends.first ?? 0 <= number && number <= ends.last ?? .max
+        }
+    }
+}
+
+/// Whether the allow rules let this machine and its containers open a connection to one port.
+package struct PortVerdict: Codable, Hashable, Sendable {
+    /// Such as tcp/5432.
+    package var service: String
+    package var allowed: Bool
+    /// The rules that allow it. Empty if none does, or if none is needed.
+    package var rules: [String]
+
+    package var words: String {
+        guard allowed else { return "\(service) is denied: no rule allows it from this machine" }
+        guard !rules.isEmpty else { return "\(service) is allowed: no allow rules apply" }
+        return "\(service) is allowed by " + rules.map { "`\($0)`" }.joined(separator: ", ")
+    }
+}
+
+extension DataplaneInfo {
+    /// Nil if rules apply and feltd has no verdict on this peer.
+    package func verdict(on port: TracedPort, of owner: LeaseInfo) -> PortVerdict? {
+        guard let access, !owner.isSelf else { return port.verdict(nil) }
+        return access[owner.subnet].map(port.verdict)
+    }
+}

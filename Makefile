@@ -85,7 +85,7 @@ integration-test: test-deps build build-tests
 
 # The long proofs, which take hours. All of them run, even if one fails.
 DEEP = fresh-seeds wireguard-test former-release-test path-matrix former-paths crash-test sim fuzz chaos cold-demo test-deb \
-    newer-firewalls-test oldest-programs-test arm64-test
+    newer-firewalls-test applications-test oldest-programs-test arm64-test
 .PHONY: deep fresh-seeds
 deep:
 	@for target in $(DEEP); do $(MAKE) $$target MINUTES=20 || failed="$$failed $$target"; done; \
@@ -148,10 +148,27 @@ nat-sample: test-deps build
 	        $(SWIFT_OPTIMISED) $${object:+-Xlinker $$object} --product $$program || exit; \
 	    done
 
-# Runs the tests of container runtimes with what Debian lacks, or has in an old version: Nomad, and a podman of this year.
-# conda-forge has both (micromamba).
+# Runs the tests of container runtimes with what Debian lacks, or has in an old version: Nomad, Compose, and a podman of
+# this year. conda-forge has them (micromamba).
 newest-runtimes-test: test-deps build build-tests runtimes
-	FELT_RUNTIMES=$(CURDIR)/.build/runtimes/bin $(call TESTS,NomadTests /RuntimeTests /NameWatcherTests)
+	FELT_RUNTIMES=$(CURDIR)/.build/runtimes/bin $(call TESTS,NomadTests ComposeTests /RuntimeTests /NameWatcherTests)
+
+# Real applications through a power cut, with Debian's Docker and with Docker 28, and Kubernetes with its pods on Felt.
+APPLICATION_PACKAGES = mariadb-server-core mariadb-client-core redis-server nginx-light openssl
+DOCKER_SUITE = forky
+.PHONY: applications-test application-deps
+application-deps: test-deps runtimes
+	@{ $(call INSTALLED,$(APPLICATION_PACKAGES)); } || \
+	    RUNLEVEL=1 DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends $(APPLICATION_PACKAGES)
+	[ -x .build/kubernetes/bin/kubelet ] || \
+	    micromamba create --yes --quiet --prefix $(CURDIR)/.build/kubernetes --channel conda-forge kubernetes=1.34 etcd
+	Integration/Containers/unpack-debian $(DOCKER_SUITE) .build/new-docker docker
+	ln -sf $(CURDIR)/.build/runtimes/bin/docker-compose .build/new-docker/bin/
+
+applications-test: application-deps build build-tests
+	FELT_APPLICATIONS=1 FELT_RUNTIMES=$(CURDIR)/.build/runtimes/bin $(call TESTS,ApplicationTests)
+	FELT_APPLICATIONS=1 FELT_RUNTIMES=$(CURDIR)/.build/new-docker/bin $(call TESTS,ApplicationTests ComposeTests)
+	FELT_APPLICATIONS=1 FELT_RUNTIMES=$(CURDIR)/.build/kubernetes/bin $(call TESTS,KubernetesTests)
 
 # Who reaches what with every firewall and backend, with Docker, firewalld and Incus of a later Debian.
 SUITE = trixie
@@ -179,8 +196,9 @@ arm64-test:
 	Integration/arm64/run
 
 runtimes:
-	[ -x .build/runtimes/bin/nomad -a -x .build/runtimes/bin/podman ] || \
-	    micromamba create --yes --quiet --prefix $(CURDIR)/.build/runtimes --channel conda-forge nomad podman
+	[ -x .build/runtimes/bin/nomad -a -x .build/runtimes/bin/podman -a -x .build/runtimes/bin/docker-compose ] || \
+	    micromamba create --yes --quiet --prefix $(CURDIR)/.build/runtimes --channel conda-forge \
+	        nomad podman docker-compose
 
 # Searches every order of events in small clusters with the real LeaseLedger. `deep` takes longer. The search must find
 # the fault in each of the `mutants`.

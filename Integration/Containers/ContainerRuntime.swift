@@ -204,9 +204,11 @@ final class ContainerRuntime {
     }
 
     /// A finding of doctor on this machine.
-    func finding(_ id: String) throws -> DoctorReport.Finding? {
+    func finding(_ id: String) throws -> DoctorReport.Finding? { try doctor().finding(id) }
+
+    func doctor() throws -> DoctorReport {
         let run = try machine.run(["leasectl", "doctor", "-o", "json"], environment: environment)
-        return try JSONDecoder().decode(DoctorReport.self, from: Data(run.output.utf8)).finding(id)
+        return try JSONDecoder().decode(DoctorReport.self, from: Data(run.output.utf8))
     }
 
     /// Runs the remedy of a finding, which there must be.

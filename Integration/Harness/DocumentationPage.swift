@@ -42,6 +42,13 @@ struct DocumentationPage: Sendable {
         }
     }
 
+    /// The first fenced block in this language.
+    func block(in language: String) throws -> String {
+        let block = lines.drop { $0 != "```\(language)" }.dropFirst().prefix { $0 != "```" }
+        guard !block.isEmpty else { throw LabError("\(name) has no block of \(language)") }
+        return block.joined(separator: "\n") + "\n"
+    }
+
     /// The texts in `backticks` and the lines of fenced command blocks, with their line numbers.
     var code: [(line: Int, text: String)] {
         var found: [(Int, String)] = []

@@ -48,10 +48,13 @@ extension Daemon {
         func installation(_ record: NodeRecord) -> Installation {
             Installation(name: record.name, isLive: isLive(record.nodeID), lastHeard: ledger.lastHeard(record.nodeID))
         }
-        let latest = LatestInstallations(
-            ledger.table.all.lazy.map(\.record).filter { $0.role != .departed }.map(installation))
+        let lists = gossip.documents(of: .names)
+        // This runs at each change of a peer, so the table is searched only while a machine with names is down.
+        let down = Set(lists.map(\.stamp.id.author).filter { !isLive($0) }.compactMap { ledger.table[$0]?.record.name })
+        let namesakes = down.isEmpty ? [] : ledger.table.all.filter { down.contains($0.record.name) }.map(\.record)
+        let latest = LatestInstallations(namesakes.filter { $0.role != .departed }.map(installation))
         var machines: [NodeID: NameDirectory.Machine] = [:]
-        for list in gossip.documents(of: .names) {
+        for list in lists {
             let node = list.stamp.id.author
             guard let record = ledger.table[node]?.record else { continue }
             let subnet = ledger.table.standingClaim(of: node)?.claim.subnet

@@ -18,10 +18,10 @@ extension Integration {
             let former = try shop.leasectl.status()
             try await shop.waitStored()
             try shop.stop()
-            try shop.namespace.run(
+            try admin.namespace.run(
                 "nft",
                 """
-                table ip cut { chain leaving { type filter hook output priority 0; ip daddr \(admin.address) drop; }; }
+                table ip cut { chain arriving { type filter hook input priority 0; ip saddr \(shop.address) drop; }; }
                 """)
             try shop.changeHardware()
             try shop.start()
@@ -36,9 +36,10 @@ extension Integration {
             try await waitUntil("the admin shows it", admin.leasectl.roster().machines.last?.nodeID) { $0 == id }
             let waiting = try #require(try admin.leasectl.roster().machines.last)
             #expect(waiting.state == "waiting" && waiting.address == "\(shop.address):8473")
-            #expect(waiting.knock?.heardBy == "n2" && waiting.knock?.claimsToHaveBeen?.nodeID == former.nodeID)
+            #expect(waiting.knock?.heardBy == "n2")
+            #expect(waiting.knock?.claimsToHaveBeen?.nodeID == former.nodeID)
             #expect(try admin.leasectl.must("access").output.contains(waiting.nodeID))
-            try shop.namespace.run("nft", "delete table ip cut")
+            try admin.namespace.run("nft", "delete table ip cut")
             // The lab's board still has the former instance's routes, until this one holds a subnet.
             try await waitUntil("the shop has its subnet again", shop.leasectl.status()) {
                 $0.lease == former.lease && $0.dataplane.inSync

@@ -1,3 +1,4 @@
+internal import Addressing
 internal import ControlAPI
 internal import Glibc
 import Testing
@@ -94,6 +95,38 @@ extension Integration {
                 try await peer.expectNames("db")
             }
             #expect(servers.allSatisfy { $0.status == nil })
+        }
+
+        @Test func `a container that restarts loses its former address before the runtime reports anything`()
+            async throws
+        {
+            let lab = try await Lab.cluster(nodes: 1)
+            let node = lab.nodes[0]
+            let program = try BackgroundProcess(["sleep", "600"], log: "\(lab.folder)/program")
+            let network = #"{"felt": {"IPAddress": "\#(try node.subnetEnv().subnet.base.advanced(by: 9))"}}"#
+            let container = """
+                [{"Id": "1", "Name": "db", "State": {"Running": true, "Pid": \(program.pid)}, \
+                "NetworkSettings": {"Networks": \(network)}}]
+                """
+            // It has no events, so the next listing is due after 30 s.
+            let podman = """
+                #!/bin/sh
+                [ $1 = events ] && exec sleep 600
+                [ -e /proc/\(program.pid) ] && echo '\(container)' || echo []
+                """
+            try makeFolder("\(lab.folder)/bin")
+            try writeText(podman, to: "\(lab.folder)/bin/podman", mode: 0o755)
+            let watcher = try BackgroundProcess(
+                node.namespace.inside(
+                    ["env", "PATH=\(lab.folder)/bin:/usr/bin"] + node.leasectl.base + ["names", "watch", "podman"]),
+                log: "\(lab.folder)/watcher")
+            try await node.expectNames("db")
+            // The first listing is repeated at once.
+            try await Task.sleep(for: .seconds(2))
+            try program.stop(SIGKILL)
+            try node.namespace.ip("link add new0 type veth peer name new1")
+            try await waitUntil("the name is gone", within: .seconds(20)) { try node.names().isEmpty ? nil : "db" }
+            try watcher.stop()
         }
 
         @Test func `CNI's results count while their namespace exists, and doctor misses a dead watcher`() async throws {

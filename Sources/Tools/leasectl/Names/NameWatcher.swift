@@ -1,6 +1,7 @@
 internal import Addressing
 internal import ControlAPI
 internal import Glibc
+internal import Netlink
 internal import POSIX
 internal import Synchronization
 
@@ -35,6 +36,7 @@ final class Subscription {
     private static let child = Atomic<pid_t>(0)
 
     private let descriptor: Descriptor
+    private var veths: VethWatch? = try? VethWatch()
 
     init(_ descriptor: consuming Descriptor) { self.descriptor = descriptor }
 
@@ -60,10 +62,17 @@ final class Subscription {
         waitpid(process, nil, 0)
     }
 
+    /// - Parameter onChange: called at once for each event, and whenever a container is about to start.
     /// - Returns: whether there were events. Nil if the runtime has ended the subscription.
-    func wait(atMost limit: Duration) -> Bool? {
-        var waited = pollfd(fd: descriptor.number, events: Int16(POLLIN), revents: 0)
-        guard poll(&waited, 1, Int32(limit / .milliseconds(1))) > 0 else { return false }
+    func wait(atMost limit: Duration, onChange: () -> Void) -> Bool? {
+        let end = ContinuousClock.now + limit
+        var waited = [descriptor.number, veths?.number ?? -1].map { pollfd(fd: $0, events: Int16(POLLIN), revents: 0) }
+        repeat {
+            let remaining = Int32((end - .now) / .milliseconds(1))
+            guard remaining > 0, poll(&waited, 2, remaining) > 0 else { return false }
+            _ = veths?.consumeArrivals()
+            onChange()
+        } while waited[0].revents == 0
         // One start causes several events.
         usleep(50_000)
         var events = [UInt8](repeating: 0, count: 256 << 10)
@@ -149,7 +158,8 @@ final class NameWatcher {
                 (reported, pause) = ("\(error)", .seconds(1))
                 dropEnded()
             }
-            guard let hasEvents = events?.wait(atMost: pause), !isStopped else { return }
+            // A listing waits for a container that restarts, which would find its former address under its name.
+            guard let hasEvents = events?.wait(atMost: pause, onChange: dropEnded), !isStopped else { return }
             if hasEvents { lastEvent = .now }
         }
     }

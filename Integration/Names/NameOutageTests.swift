@@ -101,6 +101,10 @@ extension Integration {
                     $0.lines == [db, "not sent"]
                 }
             }
+            try await waitUntil(
+                "a link-local server seems to answer",
+                node.namespace.attempt(["python3", "-c", script, "fe80::1%eth0"])
+            ) { $0.lines.first == db }
             #expect(try !node.namespace.attempt(["ip", "route", "get", "192.0.2.53"]).succeeded)
             try server.stop()
             try node.stop()

@@ -60,6 +60,8 @@ package struct NameDiversion: Hashable, Sendable {
         let containers =
             ownSubnets.map { "\($0.family.keyword) saddr \($0)" } + Self.bridges.map { "iifname \"\($0)\"" }
         let redirect = ["udp dport 53 ct original zone \(port) redirect to :\(port)"]
+        // A socket for a link-local server is bound to its interface, from where it cannot reach ::1.
+        let linkLocal = "ip6 daddr fe80::/10 udp dport 53 ct original zone \(port) dnat ip6 to ip6 saddr : \(port)"
         let reverse = [AnyIPBlock(network), ipv6Network].compactMap(\.self).flatMap(QueryPattern.all(ofReverse:))
         let chains: [TableContents.Chain] = [
             .init(
@@ -72,7 +74,7 @@ package struct NameDiversion: Hashable, Sendable {
                 name: "divert", rules: ["ct original zone set \(port) accept"], notes: ["natpre and natout redirect it"]
             ),
             .init(name: "natpre", hook: "nat hook prerouting priority -110", rules: redirect),
-            .init(name: "natout", hook: "nat hook output priority -110", rules: redirect),
+            .init(name: "natout", hook: "nat hook output priority -110", rules: [linkLocal] + redirect),
             .init(
                 name: "unrouted", hook: "filter hook output priority filter", rules: LastQueryRoute.refusals,
                 notes: LastQueryRoute.refusals.map { _ in "no route to its server" }),

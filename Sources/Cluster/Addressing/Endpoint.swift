@@ -103,7 +103,8 @@ package struct HostPort: Hashable, Sendable, CustomStringConvertible {
         port = nil
         if let colon {
             guard let number = UInt16(text[text.index(after: colon)...]), number > 0 else {
-                throw AddressError(text, "has a port outside 1 to 65535")
+                let isURL = text.contains("/")
+                throw AddressError(text, isURL ? "is a URL; write HOST or HOST:PORT" : "has a port outside 1 to 65535")
             }
             port = number
         }

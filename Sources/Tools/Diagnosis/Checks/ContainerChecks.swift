@@ -29,7 +29,7 @@ enum ContainerChecks {
     /// Docker routes through the network with the highest priority, then one with IPv6, then the first by name.
     private static func lastingRoute(for container: ContainerFacts) -> String {
         guard let own = container.network(of: .v4(container.address))?.shown else {
-            return "for good, let it add that route itself, or take it off its other networks"
+            return "for good, let it add that route itself, or make its other networks --internal"
         }
         return "for good, give its other networks names that sort after \(own), or \(own) `gw_priority: 1` (Docker 28)"
     }
@@ -67,8 +67,9 @@ enum ContainerChecks {
             return "# give it a DNS server outside itself, such as the site's: --dns ADDRESS, or its /etc/resolv.conf"
         }
         let server = facts.hasNameServer ? "" : "echo nameserver 127.0.0.1 >>/etc/resolv.conf && "
+        let again = facts.hasNameServer ? "" : "other names need another restart once the site's server is back; "
         return
-            "\(server)docker restart \(docker.name.asShellWord)   # for good, give it --dns ADDRESS, in Compose `dns:`"
+            "\(server)docker restart \(docker.name.asShellWord)   # \(again)for good, give it --dns ADDRESS, in Compose `dns:`"
     }
 
     /// A service of a Compose project whose bare name leads to a container outside the project.

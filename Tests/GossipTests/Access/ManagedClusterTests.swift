@@ -255,6 +255,7 @@ extension SimulatedCluster {
             }
         }
         cluster.kill(3, power: true)
+        try cluster.change(.disallow(.everything), on: 0)
         try cluster.change(.remove(cluster.nodeID(at: 3)), on: 0)
         cluster.agree()
         #expect(cluster.records(at: 1).count == 3)

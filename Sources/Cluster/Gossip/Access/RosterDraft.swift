@@ -100,6 +100,7 @@ struct RosterDraft {
 
     private mutating func recover(removing removed: NodeID?, replacing former: NodeID?) throws(AccessError) {
         (roster.version, roster.earlierRemovals) = (0, 0)
+        (roster.edits, roster.earlierEdits) = ([], 0)
         roster.dropUnknownFields()
         if let removed { try remove(removed) }
         try approve(roster.admin, replacing: former)
@@ -435,6 +436,8 @@ struct RosterDraft {
         prune()
         // The last 4 KiB are kept for changes that shut a machine out.
         let room = Roster.longest - (keys == nil ? 0 : 4 << 10)
+        let narrows = keys == nil || newEdits.contains { if case .disallow = $0 { true } else { false } }
+        if narrows, SignedRecord.signatureLength + roster.encoded.count > max(room, formerLength) { shedDetails() }
         let keys = keys ?? [crypto.digest(AccessPurpose.newKey.message(crypto.entropy + roster.encoded))]
         roster.keyDigests = crypto.digests(ofKeys: keys)
         let bytes = SignedRoster(roster, crypto, sign: identity.sign).bytes
@@ -442,6 +445,13 @@ struct RosterDraft {
             throw .full
         }
         return Edition(signed, keys: keys)
+    }
+
+    /// A full roster must not prevent a change that takes access away, so it gives up what only helps after a mistake.
+    private mutating func shedDetails() {
+        roster.earlierEdits += UInt32(roster.edits.count)
+        roster.edits = []
+        roster.removals = roster.removals.map { Roster.Removal($0.nodeID, name: $0.name, invitation: $0.invitation) }
     }
 
     private mutating func prune() {

@@ -62,7 +62,7 @@ extension Roster {
         for removal in removals { write(.removal) { $0.removal(removal) } }
         if let laterCodes { write(.laterCodes) { laterCodes.write(to: &$0) } }
         if isRecoveryLineShown { write(.recoveryLine) { _ in } }
-        if !edits.isEmpty {
+        if !edits.isEmpty || earlierEdits > 0 {
             write(.edits) {
                 $0.integer(earlierEdits)
                 for edit in edits { $0.edit(edit) }

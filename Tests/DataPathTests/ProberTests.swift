@@ -133,6 +133,24 @@ import Testing
         return tested.count
     }
 
+    @Test func `an operator's test begins anew while a path's width is being measured`() {
+        var (prober, now) = (Prober(nodeID: Network.id(0), seed: 1), Instant.zero + .seconds(100))
+        let endpoint = Endpoint(address: .v4(Network.subnet(1).base), port: 1)
+        let target = Prober.Target(subnet: Network.subnet(1), endpoint: endpoint, mtu: 1_450)
+        _ = prober.handle(.targets([Network.id(1): target], routed: []), at: now)
+        for case .send(let probe, _) in prober.handle(.tick, at: now) {
+            _ = prober.handle(.received(probe.answer(by: Network.id(1))), at: now)
+        }
+        #expect(prober.outcome(for: Network.id(1))?.hasPassed == true)
+        #expect(prober.isTesting(Network.id(1)))
+        _ = prober.handle(.retest(nil), at: now)
+        while prober.isTesting(Network.id(1)), let due = prober.nextDeadline {
+            now = max(now, due)
+            _ = prober.handle(.tick, at: now)
+        }
+        #expect(prober.outcome(for: Network.id(1))?.hasPassed == false)
+    }
+
     @Test func `new paths are tested in turn, more slowly by a node that is behind, and at once for an operator`() {
         #expect((30...36).contains(pathsTested()))
         #expect((3...5).contains(pathsTested(timersLateBy: .milliseconds(60))))

@@ -147,6 +147,8 @@ package struct Prober: Sendable {
         case .retest(let node?): retest(node, now)
         case .retest(nil):
             for node in Array(peers.keys) {
+                // A search for the path's width rests on a test from before the request.
+                if peers[node]?.search.take() != nil { peers[node]?.number = nil }
                 retest(node, now)
                 skipQueue(node, now)
             }

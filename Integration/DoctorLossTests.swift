@@ -76,8 +76,8 @@ extension Integration {
                 ("meta l4proto udp reject", ["gossip-blocked", "udp-blocked"]),
                 ("udp dport 8473 drop", ["gossip-blocked"]),
             ] {
-                try router.run("nft", "flush chain inet trouble c")
-                try router.filter("forward", rule)
+                // In one step, or gossip would pass in between.
+                try router.run("nft", "flush chain inet trouble c; add rule inet trouble c \(rule)")
                 let report = try node.doctor()
                 #expect(report.ids.filter { $0 != "vxlan-blocked" } == ids, "\(report)")
             }
@@ -104,7 +104,9 @@ extension Integration {
             // feltd's own gossip is not counted: it is not empty.
             try stranger.filter("input", "icmp type echo-request counter; udp length 8 counter")
             try await lab.nodes.bringUp()
-            try await waitUntil("n1 sees the router", node.doctor()) { $0.ids.contains("path-nat") }
+            try await waitUntil("n1 sees the router", node.leasectl.run("members", "-o", "json")) {
+                $0.output.contains(#""nat""#)
+            }
             func expectDiscretion(finding id: String) throws {
                 let report = try node.doctor()
                 #expect(report.ids == [id], "\(report)")

@@ -59,7 +59,7 @@ import Testing
     private static let waiting: Set = [
         "reserve", "release", "revoke", "move", "leave", "node replace", "node forget", "key add", "key use",
         "key remove", "access enable", "access recover", "invite create", "invite cancel", "node remove",
-        "node approve", "node groups", "allow",
+        "node approve", "node groups", "allow", "access recovery-line",
     ]
 
     @Test(arguments: commands.indices)

@@ -22,7 +22,10 @@ import Testing
         (relayed.via, failed.fault) = ("<hub>", true)
         (snapshot.members[1].path, snapshot.members[2].path) = (relayed, failed)
         (snapshot.leases[1].path, snapshot.leases[2].path) = (relayed, failed)
-        snapshot.status?.paths = PathSummary([("a", relayed), ("b", failed), ("c", PathInfo(.missing, cause: .down))])
+        snapshot.status?.paths = PathSummary([
+            .init(node: "a", path: relayed), .init(node: "b", path: failed),
+            .init(node: "c", path: PathInfo(.missing, cause: .down)),
+        ])
         let lines = text(snapshot)
         #expect(lines.contains("felt_path_faults 1") && lines.contains(#"felt_paths{kind="none"} 1"#))
         #expect(lines.contains { $0.hasSuffix(#"kind="relayed",via="<hub>",cause=""} 1"#) })

@@ -15,6 +15,8 @@ package enum PeerRequest: Hashable, Sendable {
     case reportPathEnd
     /// The requesting node avoids its direct path to the peer for so long, and the peer is to do the same. 0: no longer.
     case avoidPath(seconds: UInt16)
+    /// How is the peer? An operator wants to know.
+    case reportStatus
 }
 
 package enum PeerAnswer: Hashable, Sendable {
@@ -23,6 +25,8 @@ package enum PeerAnswer: Hashable, Sendable {
     case count(UInt32)
     /// Where packets can be sent.
     case path(Endpoint)
+    /// An encoded `StatusReport`.
+    case status([UInt8])
 }
 
 /// How a request to a peer has ended.

@@ -803,7 +803,7 @@ package struct Gossip: Sendable {
                 feed(.command(command), now)
             }
             send([.answer(.outcome(outcome), number: number)], to: sender)
-        case .countContainers, .reportPathEnd, .avoidPath:
+        case .countContainers, .reportPathEnd, .avoidPath, .reportStatus:
             effects.append(.requested(request, number: number, by: sender))
         case .path(let node, _):
             guard ledger.table[node] != nil, node != nodeID, node != sender else { return }

@@ -95,6 +95,8 @@ package struct NodeRecord: Hashable, Sendable {
     package var provesPaths = false
     /// Whether the node passes WireGuard's packets on through gossip's port. Only together with `provesPaths`.
     package var relaysPackets = false
+    /// Whether the node's release answers `leasectl status --all`. Only together with `provesPaths`.
+    package var reportsStatus = false
     /// Whether a router translates the node's address, so that only nodes which it has written to reach it.
     package var isBehindNAT = false
     /// Whether the node's containers have IPv6 (--ipv6). `IPv6Pool` gives their subnet.

@@ -8,7 +8,8 @@ internal import Addressing
 ///     WireGuard: public key 32, port 2; auto: requires encryption 1] ·
 ///     8 claim: subnet 5, class 1, tenure 1, epoch 8 · 9 next claim · 10 pin: subnet 5 ·
 ///     11 security: X25519 key 32, ids of cluster keys 4 each · 12 the node is a relay: empty ·
-///     13 the node is behind NAT: empty · 14 the node proves paths: flags 1 (1: it relays packets) ·
+///     13 the node is behind NAT: empty · 14 the node proves paths: flags 1 (1: it relays packets,
+///     2: it reports its status) ·
 ///     15 its containers have IPv6: empty · 16 link-local address: family 1, address 16 ·
 ///     17 link: flags 1 (1: it has an IPv6 network, 2: no plain routes), hardware address 6 (zero: none) ·
 ///     18 public name 1+n ·
@@ -57,7 +58,7 @@ extension NodeRecord {
         if let access { write(.access) { $0.access(access) } }
         if isRelay { write(.relay) { _ in } }
         if isBehindNAT { write(.behindNAT) { _ in } }
-        if provesPaths { write(.paths) { $0.integer(UInt8(relaysPackets ? 1 : 0)) } }
+        if provesPaths { write(.paths) { $0.integer(UInt8(relaysPackets ? 1 : 0) | UInt8(reportsStatus ? 2 : 0)) } }
         if hasIPv6 { write(.ipv6) { _ in } }
         if let linkLocal { write(.linkLocal) { $0.address(linkLocal) } }
         if let link { write(.link) { $0.link(link) } }
@@ -107,7 +108,11 @@ extension NodeRecord {
             case .publicName:
                 publicName = (try? value.text(longest: Self.longestName)).flatMap { Self.isHostName($0) ? $0 : nil }
             case .link: link = try? value.link()
-            case .paths: (provesPaths, relaysPackets) = (true, (bytes.first ?? 0) & 1 != 0)
+            case .paths:
+                let flags = bytes.first ?? 0
+                provesPaths = true
+                relaysPackets = flags & 1 != 0
+                reportsStatus = flags & 2 != 0
             case nil: break
             }
         }

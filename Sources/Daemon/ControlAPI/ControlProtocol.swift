@@ -39,6 +39,8 @@ package enum ControlMethods {
     package static let get = ControlMethod<LeaseSelection, LeaseInfo>("get")
     package static let members = ControlMethod<NoParameters, [MemberInfo]>("members")
     package static let status = ControlMethod<NoParameters, StatusInfo>("status")
+    /// Asks every live member for its status, or one of them.
+    package static let fleet = ControlMethod<FleetRequest, [MachineReport]>("fleet")
     /// What this node's kernel should hold for its peers: for one subnet, or for all of them.
     package static let dataplane = ControlMethod<LeaseSelection, DataplaneInfo>("dataplane")
     /// Has a peer send test packets to containers of this machine.
@@ -87,7 +89,7 @@ package enum ControlMethods {
     /// and the daemon's own user.
     package static let forReaders: Set<String> = [
         hello.name, version.name, list.name, get.name, members.name, status.name, watch.name, dataplane.name,
-        explain.name, events.name, keyList.name, names.name, access.name,
+        explain.name, events.name, keyList.name, names.name, access.name, fleet.name,
     ]
 
     static func mayChangeState(_ method: String) -> Bool { !forReaders.contains(method) && method != token.name }

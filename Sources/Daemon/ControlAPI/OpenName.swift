@@ -72,6 +72,9 @@ package struct EventKind: OpenName {
     package static let memberUnreachable = EventKind(rawValue: "memberUnreachable")
     package static let memberLeft = EventKind(rawValue: "memberLeft")
     package static let addressChanged = EventKind(rawValue: "addressChanged")
+    /// Containers' packets no longer reach a live peer.
+    package static let pathLost = EventKind(rawValue: "pathLost")
+    package static let pathRegained = EventKind(rawValue: "pathRegained")
     package static let nameConflict = EventKind(rawValue: "nameConflict")
     package static let dataplaneRepaired = EventKind(rawValue: "dataplaneRepaired")
     package static let dataplaneFailed = EventKind(rawValue: "dataplaneFailed")
@@ -93,7 +96,7 @@ package struct EventKind: OpenName {
 
     package var severity: Severity {
         switch self {
-        case .lost, .revoked, .exhausted, .memberUnreachable, .dataplaneFailed, .storeProblem: .bad
+        case .lost, .revoked, .exhausted, .memberUnreachable, .dataplaneFailed, .storeProblem, .pathLost: .bad
         // These may end without help.
         case .memberSuspect, .isolated, .nameConflict, .identityChanged, .dataplaneRepaired: .warn
         default: .calm

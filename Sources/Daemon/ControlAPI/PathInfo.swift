@@ -50,6 +50,8 @@ package struct PathInfo: Codable, Hashable, Sendable {
     package var provenSeconds: Double?
     /// The largest packet of a container, in bytes.
     package var mtu: UInt32?
+    /// True if the network between the two carries smaller packets than their own links do.
+    package var narrow: Bool?
     /// What carries the packets: vxlan, wireguard, or host-gw for a plain route.
     package var tunnel: String?
     package var encrypted: Bool?
@@ -81,20 +83,26 @@ package struct PathInfo: Codable, Hashable, Sendable {
 
 /// The paths to all peers that are not down.
 package struct PathSummary: Codable, Hashable, Sendable {
-    package struct Fault: Codable, Hashable, Sendable {
+    package struct Entry: Codable, Hashable, Sendable {
         package var node: String
+        /// Nil from an older daemon.
+        package var nodeID: String?
         package var path: PathInfo
+
+        package init(node: String, nodeID: String? = nil, path: PathInfo) {
+            (self.node, self.nodeID, self.path) = (node, nodeID, path)
+        }
     }
 
     /// By kind.
     package var counts: [String: Int]
-    package var faults: [Fault] = []
+    package var faults: [Entry] = []
 
-    package init(_ paths: [(node: String, path: PathInfo)]) {
+    package init(_ paths: [Entry]) {
         counts = Dictionary(uniqueKeysWithValues: PathInfo.Kind.all.map { ($0.rawValue, 0) })
-        for (node, path) in paths where path.cause != .down {
-            counts[path.kind.rawValue, default: 0] += 1
-            if path.fault { faults.append(Fault(node: node, path: path)) }
+        for entry in paths where entry.path.cause != .down {
+            counts[entry.path.kind.rawValue, default: 0] += 1
+            if entry.path.fault { faults.append(entry) }
         }
         faults.sort { $0.node < $1.node }
     }

@@ -130,6 +130,8 @@ package struct StatusInfo: Codable, Hashable, Sendable {
     package var names: NamesStatus?
     /// Nil in an open cluster.
     package var access: AccessStatus?
+    /// True if the node has a new identity or subnet, and has heard none of the peers that it knows.
+    package var alone: Bool?
     /// Counters by name.
     package var gossip: [String: UInt64]
 
@@ -164,6 +166,12 @@ package struct MemberInfo: Codable, Hashable, Sendable {
     package var version: String
     /// Nil if no containers' packets travel to the node, or if feltd does not say.
     package var path: PathInfo?
+    /// Seconds since the node was last heard. Nil if that is unknown.
+    package var lastSeenSeconds: Double?
+    /// The machine's own address in the cluster, to which its name leads. Nil without a subnet.
+    package var machineAddress: String?
+    /// An address at which the answering node reaches the machine itself. Nil if none is known to work.
+    package var sshAddress: String?
 
     package init(
         node: String, nodeID: String, address: String, liveness: Liveness, incarnation: UInt64,

@@ -52,3 +52,15 @@ extension Double {
         return "\(sign)\(scaled / Int64(scale)).\(fraction)"
     }
 }
+
+/// A duration as 12s, 5m, 3h or 2d.
+package func shortAge(_ seconds: Int) -> String {
+    switch seconds {
+    case ..<120: "\(max(seconds, 0))s"
+    case ..<7_200: "\(seconds / 60)m"
+    case ..<172_800: "\(seconds / 3_600)h"
+    default: "\(seconds / 86_400)d"
+    }
+}
+
+package func shortAge(_ seconds: Double) -> String { shortAge(seconds > 0 ? Int(min(seconds, 1e9)) : 0) }

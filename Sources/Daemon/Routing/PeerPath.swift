@@ -110,6 +110,28 @@ struct PeerPath {
         return path
     }
 
+    // MARK: For the operator
+
+    /// The peer's own address outside the overlay. Nil if none is known to lead there: on this site, a private address of
+    /// another one belongs to a stranger.
+    private var outsideAddress: AnyIPAddress? {
+        if let last = status?.lastDirect?.address, peer.endpoints.contains(where: { $0.address == last }) {
+            return last
+        }
+        guard !peer.isBehindNAT, status?.rank != .translated, !peer.publicIP.isUnspecified else { return nil }
+        return peer.publicIP.isPrivate && own.isBehindNAT ? nil : peer.publicIP
+    }
+
+    /// Where ssh reaches the peer: outside the overlay if possible, otherwise inside it if the path works and the rules
+    /// allow that.
+    func sshAddress(_ gossip: Gossip) -> AnyIPAddress? {
+        if let outsideAddress { return outsideAddress }
+        guard isLive, case .passed = outcome else { return nil }
+        let rules = gossip.ledger?.table.policy?.rules(from: own.nodeID, to: peer.nodeID) ?? [.everything]
+        guard rules.contains(where: { $0.allows(.tcp(22...22)) }) else { return nil }
+        return gossip.machineAddress(of: peer.nodeID).map { .v4($0) }
+    }
+
     // MARK: For the probes
 
     /// The subnet at which the peer answers probes. Nil if its release answers none.

@@ -1,5 +1,4 @@
 package import Addressing
-package import ControlAPI
 internal import DataPath
 package import Dataplane
 package import Gossip
@@ -49,6 +48,8 @@ package struct Routing: Sendable {
     private var reportRequests: [UInt64: NodeID] = [:]
     /// What the kernel was last given, by peer.
     private var planned: [NodeID: [NetworkPlan.Peer]] = [:]
+    /// The peers whose path was reported as lost.
+    private var lostPaths: Set<NodeID> = []
     private var isStopping = false
     /// Collected while an input is handled.
     private var effects: [Effect] = []
@@ -164,27 +165,27 @@ package struct Routing: Sendable {
     /// Whether the kernel has the present routes and allow rules, or has refused them.
     package func hasCaughtUp(with gossip: Gossip) -> Bool { reconciler.hasCaughtUp(with: situation(gossip)) }
 
-    /// Whether and how containers' packets reach a peer. Nil if none travel between the two nodes.
-    /// - Parameter name: gives a node's name.
-    package func path(to node: NodeID, _ gossip: Gossip, at now: Instant, name: (NodeID) -> String) -> PathInfo? {
-        guard node != gossip.nodeID, let ledger = gossip.ledger,
-            var path = peerPath(to: node, Moment(gossip: gossip, now: now)),
+    /// Whether containers' packets reach a peer. Nil if none travel between the two nodes.
+    /// - Returns: no verdict until the kernel has a plan and gossip has a path.
+    func examinePath(to node: NodeID, _ gossip: Gossip, at now: Instant) -> (PathFinding, PathVerdict?)? {
+        guard node != gossip.nodeID, let ledger = gossip.ledger, var path = peerPath(to: node, gossip, at: now),
             gossip.settings?.backend.carriesPackets != false, path.peer.backend.kind.carriesPackets
         else { return nil }
         let subnet = ledger.table.standingClaim(of: node)?.claim.subnet
         guard subnet != nil || ledger.heldClaim != nil else { return nil }
         if subnet == nil { path.planned = nil }
         guard let plan = reconciler.report?.plan, let status = path.status else {
-            return path.isLive ? .underTest : .down
+            return (PathFinding(peer: node, state: path.isLive ? .testing : .down), nil)
         }
-        var info = withoutActuallyEscaping(name) { name in
-            PathVerdict(
-                path: path, status: status, plan: plan, peerHoldsSubnet: subnet != nil, gossip: gossip, now: now,
-                nodeName: name
-            ).info
-        }
-        info.testing = prober.isTesting(node)
-        return info
+        let verdict = PathVerdict(
+            path: path, status: status, plan: plan, peerHoldsSubnet: subnet != nil, gossip: gossip, now: now)
+        return (verdict.finding, verdict)
+    }
+
+    func isTestingPath(to node: NodeID) -> Bool { prober.isTesting(node) }
+
+    func peerPath(to node: NodeID, _ gossip: Gossip, at now: Instant) -> PeerPath? {
+        peerPath(to: node, Moment(gossip: gossip, now: now))
     }
 
     private func peerPath(to node: NodeID, _ moment: Moment) -> PeerPath? {
@@ -274,7 +275,8 @@ package struct Routing: Sendable {
                 feedProber(.targetsMayDiffer, moment)
             case .settled: for node in moment.gossip.members.all.keys.sorted() { routeFrames(to: node, moment) }
             case .translated: names.hasten(moment.gossip.nodeID, at: moment.now)
-            case .event(.liveness):
+            case .event(.liveness(let node, _)):
+                reviewPath(to: node, moment)
                 feedProber(.targetsMayDiffer, moment)
                 if hasChoiceOfUnderlay { feedUnderlayTrial(.peersChanged, moment) }
             case .requested(.reportPathEnd, let number, let node):
@@ -297,6 +299,7 @@ package struct Routing: Sendable {
 
     private mutating func pathChanged(to node: NodeID, _ moment: Moment) {
         routeFrames(to: node, moment)
+        reviewPath(to: node, moment)
         feedProber(.retest(node), moment)
         // Another relay does not change the plan.
         feedProber(.targetsMayDiffer, moment)
@@ -316,6 +319,7 @@ package struct Routing: Sendable {
         if route == nil {
             pathMemory.remove(node)
             links.remove(node)
+            lostPaths.remove(node)
         }
         if node != moment.gossip.nodeID { names.set(path?.peer.publicName, of: node, at: moment.now) }
         frames.setRoute(route, to: node)
@@ -406,6 +410,7 @@ package struct Routing: Sendable {
         if reconciler.hasSeenNarrowPath != wasNarrow { mayGoalDiffer = true }
         effects.append(.placeProbeSocket)
         feedProber(.targetsMayDiffer, moment)
+        for peer in reconciler.report?.skipped ?? [] { reviewPath(to: peer.nodeID, moment) }
     }
 
     private mutating func audit(_ hasSilentFirewall: Bool, _ moment: Moment) {
@@ -488,7 +493,7 @@ package struct Routing: Sendable {
             case .doubt(let node):
                 effects.append(.gossip(.doubtPath(node)))
                 feedLanes(.retest(node), moment)
-            case .changed(let node): effects.append(.notify(.tested(node)))
+            case .changed(let node): reviewPath(to: node, moment)
             case .blocked(let node) where hasEncryptedStandby(node):
                 // The peer may not see the pair as one link, as with another netmask, or a firewall admits only
                 // gossip's port.
@@ -532,6 +537,14 @@ package struct Routing: Sendable {
             effects.append(.sendProbe(probe.answer(by: moment.gossip.nodeID), to: source))
         }
         feedProber(.received(probe), moment)
+        if lostPaths.contains(probe.sender) { reviewPath(to: probe.sender, moment) }
+    }
+
+    /// Tells the operator once that a path is lost, and once that it is proven again.
+    private mutating func reviewPath(to node: NodeID, _ moment: Moment) {
+        guard !isStopping, let (finding, _) = examinePath(to: node, moment.gossip, at: moment.now) else { return }
+        if finding.isFault, lostPaths.insert(node).inserted { effects.append(.notify(.pathLost(node))) }
+        if finding.isProven, lostPaths.remove(node) != nil { effects.append(.notify(.pathRegained(node))) }
     }
 
     // MARK: Lanes

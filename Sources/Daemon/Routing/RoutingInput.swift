@@ -125,8 +125,9 @@ extension Routing {
         case underlayMoved(Underlay)
         /// Gossip reaches the peer elsewhere than at the first endpoint in its record.
         case reached(NodeID, Path)
-        /// The path has failed a test, or has passed one after a failure.
-        case tested(NodeID)
+        /// Containers' packets no longer reach a live peer.
+        case pathLost(NodeID)
+        case pathRegained(NodeID)
         /// Nil if the path is as wide as its tunnel again.
         case resized(NodeID, mtu: Int?)
         /// The path in use is given up. `loss`: in percent of the round trips.

@@ -176,7 +176,9 @@ package final class PathExperiment {
     }
 
     private func report(of machine: Machine, on peer: Machine) -> PathInfo? {
-        machine.process.flatMap { $0.routing.path(to: peer.nodeID, $0.gossip, at: world.now, name: \.short) }
+        machine.process.flatMap {
+            PathReporter($0.routing, $0.gossip, at: world.now, name: \.short).path(to: peer.nodeID)
+        }
     }
 
     /// The interface on which both kernels send to each other. Nil if they differ.

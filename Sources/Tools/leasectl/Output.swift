@@ -244,18 +244,6 @@ struct Table {
     }
 }
 
-/// A duration as 12s, 5m, 3h or 2d.
-func shortAge(_ seconds: Int) -> String {
-    switch seconds {
-    case ..<120: "\(max(seconds, 0))s"
-    case ..<7_200: "\(seconds / 60)m"
-    case ..<172_800: "\(seconds / 3_600)h"
-    default: "\(seconds / 86_400)d"
-    }
-}
-
-func shortAge(_ seconds: Double) -> String { shortAge(Int(min(seconds, 1e9))) }
-
 /// The number of columns that a text takes on a terminal.
 enum TextWidth {
     static func of(_ text: String) -> Int { text.reduce(0) { $0 + columns($1) } }

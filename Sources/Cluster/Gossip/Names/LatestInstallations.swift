@@ -1,8 +1,8 @@
 package import LeaseLedger
 
 /// A node, as far as it matters for telling whether another one has taken its place.
-package struct Installation: Sendable {
-    fileprivate let name: String
+package struct Installation: Equatable, Sendable {
+    let name: String
     fileprivate let isLive: Bool
     fileprivate let lastHeard: ClusterTime?
 

@@ -43,6 +43,9 @@ package struct NameDirectory: Sendable {
 
     package var count: Int { listings.values.reduce(0) { $0 + $1.entries.count } }
 
+    /// The names of all containers, without machine and suffix.
+    package var labels: Set<NameLabel> { Set(listings.values.lazy.flatMap { $0.entries.lazy.map(\.label) }) }
+
     /// What is left out, one sentence each.
     package var problems: [String] {
         var problems = listings.values.filter { $0.label == nil && !$0.entries.isEmpty }.map {

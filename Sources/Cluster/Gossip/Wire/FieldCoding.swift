@@ -102,6 +102,7 @@ extension ByteReader {
         case 3: .path(to: try nodeID(), relayed: try integer(UInt8.self) == 1)
         case 4: .reportPathEnd
         case 5: .avoidPath(seconds: try integer())
+        case 6: .reportStatus
         default: throw .valueOutOfRange
         }
     }

@@ -11,7 +11,7 @@ extension GossipMessage {
         case keyRing = 32
         case announcement
         case command = 48
-        case commandOutcome, question, answer, path
+        case commandOutcome, question, answer, path, status
         case pathChallenge = 64
         case pathResponse, pathProbe, pathProof, forward, twinChallenge, twinProof
         case document = 96
@@ -77,6 +77,8 @@ extension GossipMessage {
             (.question, [number, run, UInt8(3), node, relayed])
         case .request(.reportPathEnd, let number, let run): (.question, [number, run, UInt8(4)])
         case .request(.avoidPath(let seconds), let number, let run): (.question, [number, run, UInt8(5), seconds])
+        case .request(.reportStatus, let number, let run): (.question, [number, run, UInt8(6)])
+        case .answer(.status(let bytes), let number): (.status, ([number] as [any WireValue]) + bytes)
         case .answer(.outcome(let outcome), let number): (.commandOutcome, [number, outcome])
         case .answer(.count(let count), let number): (.answer, [number, count])
         case .answer(.path(let endpoint), let number): (.path, [number, endpoint])
@@ -217,6 +219,9 @@ extension GossipMessage {
         case .path:
             let number = try reader.integer(UInt64.self)
             return .answer(.path(try reader.endpoint()), number: number)
+        case .status:
+            let number = try reader.integer(UInt64.self)
+            return .answer(.status(Array(try reader.slice(reader.remaining))), number: number)
         }
     }
 }

@@ -120,4 +120,7 @@ package struct AllowRule: Hashable, Sendable {
     package init(from: Party, to: Party, services: [Service] = []) {
         (self.from, self.to, self.services) = (from, to, services)
     }
+
+    /// Whether the rule allows at least a part of the service.
+    package func allows(_ service: Service) -> Bool { services.isEmpty || services.contains(where: service.overlaps) }
 }

@@ -35,11 +35,15 @@ struct ClusterView: Sendable {
         reconciler.report?.plan?.configuration.hasIPv6 ?? context.firstRecord.hasIPv6 ? ipv6Pool : nil
     }
 
+    var paths: PathReporter { PathReporter(routing, gossip, at: now, name: name) }
+
     /// Nil if no containers' packets travel between the two nodes.
-    func path(to node: NodeID) -> PathInfo? { routing.path(to: node, gossip, at: now, name: name) }
+    func path(to node: NodeID) -> PathInfo? { paths.path(to: node) }
 
     private var pathSummary: PathSummary {
-        let paths = gossip.ledger?.table.all.compactMap { peer in path(to: peer.nodeID).map { (peer.record.name, $0) } }
+        let paths = gossip.ledger?.table.all.compactMap { peer in
+            path(to: peer.nodeID).map { PathSummary.Entry(node: peer.record.name, nodeID: "\(peer.nodeID)", path: $0) }
+        }
         return PathSummary(paths ?? [])
     }
 
@@ -108,7 +112,11 @@ struct ClusterView: Sendable {
                 address: record.record.endpoint.description, liveness: isSelf ? .alive : Self.liveness(member),
                 incarnation: isSelf ? gossip.incarnation : member?.incarnation ?? 0,
                 rttMilliseconds: isSelf ? nil : member?.roundTripTime?.inMilliseconds, version: record.record.software)
-            if withPaths { info.path = path(to: record.nodeID) }
+            guard withPaths else { return info }
+            info.path = path(to: record.nodeID)
+            info.lastSeenSeconds = isSelf ? 0 : member?.lastHeard.map { (now - $0).inSeconds }
+            info.machineAddress = gossip.machineAddress(of: record.nodeID)?.description
+            info.sshAddress = paths.sshAddress(of: record.nodeID)?.description
             return info
         }
         return (members + banned).sorted { ($0.node, $0.nodeID) < ($1.node, $1.nodeID) }
@@ -254,8 +262,21 @@ struct ClusterView: Sendable {
             settingWarnings: context.configuration.warnings.map { .init(subject: $0.input, message: $0.problem) },
             names: context.names.status)
         status.access = accessStatus
+        if isAlone { status.alone = true }
         if status.access?.refusal != nil { (status.ready, status.state) = (false, "refused") }
         return status
+    }
+
+    /// Whether the node knows peers, but none of them knows its subnet. Their containers cannot answer its own.
+    private var isAlone: Bool {
+        guard let ledger = gossip.ledger, let claim = ledger.heldClaim,
+            claim.claimClass == .isolated || context.hasNewIdentity,
+            gossip.members.all.values.allSatisfy({ $0.lastHeard == nil })
+        else { return false }
+        // A record with this node's name is that of its former identity.
+        return ledger.table.all.contains {
+            $0.record.name != ledger.own.name && ledger.table.standingClaim(of: $0.nodeID) != nil
+        }
     }
 
     static func unresolved(_ name: String) -> String {

@@ -22,6 +22,7 @@ struct ControlHandlers: Sendable {
         registry.on(ControlMethods.get) { selection in try selection.pick(from: await self.leases()) }
         registry.on(ControlMethods.members) { await daemon.view.membersWithPaths }
         registry.on(ControlMethods.status) { await daemon.view.status }
+        registry.on(ControlMethods.fleet) { try await daemon.surveyFleet($0) }
         registry.on(ControlMethods.explain) { try await daemon.view.explain($0) }
         registry.on(ControlMethods.events) { try await events($0) }
         registry.on(ControlMethods.dataplane) { try await dataplane($0) }

@@ -25,7 +25,7 @@ extension Daemon {
     func reviewNames(after effects: [GossipEffect]) {
         let mayDiffer = effects.contains { effect in
             switch effect {
-            case .documentsChanged, .peersChanged, .ownersChanged, .commit: true
+            case .documentsChanged, .peersChanged, .ownersChanged, .commit, .rosterChanged: true
             default: false
             }
         }
@@ -64,11 +64,21 @@ extension Daemon {
                 list: list, name: record.name, subnets: subnets(counts ? subnet : nil, of: record), isLive: isLive(node)
             )
         }
+        var machineNames = MachineNames()
+        let listed = gossip.access?.roster?.machines
+        for signed in ledger.table.all {
+            guard let address = gossip.machineAddress(of: signed.nodeID) else { continue }
+            // In a managed cluster, no machine gets another's connections by taking its name.
+            guard let name = listed == nil ? signed.record.name : listed?[signed.nodeID]?.name else { continue }
+            let isUp = isLive(signed.nodeID)
+            let lastHeard = isUp ? nil : ledger.lastHeard(signed.nodeID)
+            machineNames.add(Installation(name: name, isLive: isUp, lastHeard: lastHeard), at: address)
+        }
         context.names.update(
             NameKeeper.Situation(
                 network: ledger.pool.network, ipv6Network: pool?.network, ownName: ledger.own.name,
                 ownSubnets: subnets(ledger.heldClaim?.subnet, of: ledger.own),
                 underlay: routing.reconciler.underlay.name,
-                machines: machines))
+                machines: machines, machineNames: machineNames))
     }
 }

@@ -19,6 +19,7 @@ struct NameKeeper {
         var ownSubnets: [AnyIPBlock]
         var underlay: String
         var machines: [NodeID: NameDirectory.Machine]
+        var machineNames: MachineNames
     }
 
     private let instance: Instance
@@ -28,6 +29,8 @@ struct NameKeeper {
     private var store: NameStore
     private var watch: FolderWatch?
     private var last: Situation?
+    /// The hosts files with the machines' own names.
+    private var machineHosts: [String: String] = [:]
     private var sourceProblems: [String] = []
     private var hasFailed = false
     private var diversion: NameDiversion?
@@ -64,7 +67,11 @@ struct NameKeeper {
             if mayDiffer { try readSources(situation) }
             let changed = directory.update(situation.machines)
             if !changed.isEmpty { status.revision = .random(in: .min ... .max) }
-            try store.write(directory, changed: changed)
+            if !changed.isEmpty || situation.machineNames != last?.machineNames {
+                let labels = directory.labels
+                machineHosts = situation.machineNames.hosts(suffix: status.suffix, isTaken: labels.contains)
+            }
+            try store.write(directory, changed: changed, machines: machineHosts)
         } catch {
             problems = ["names cannot be written in \(Files.parent(of: files.hosts)): \(error); trying again"]
         }

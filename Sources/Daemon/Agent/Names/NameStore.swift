@@ -12,6 +12,8 @@ struct NameStore {
     private var savedLists: [NodeID: DocumentStamp] = [:]
     /// The names of each machine's hosts files, unless they have to be written.
     private var hostsFiles: [NodeID: [String]] = [:]
+    /// What was last written to the hosts files with the machines' own names.
+    private var machineFiles: [String: String] = [:]
 
     private static let mostSources = 1_024
     /// Bytes of all sources together.
@@ -54,7 +56,10 @@ struct NameStore {
     }
 
     /// Makes the saved lists and the hosts files equal to the directory. After a failure, the next call does the rest.
-    mutating func write(_ directory: NameDirectory, changed: Set<NodeID>) throws(SystemFailure) {
+    /// - Parameter machines: the texts of the hosts files with the machines' own names.
+    mutating func write(_ directory: NameDirectory, changed: Set<NodeID>, machines: [String: String])
+        throws(SystemFailure)
+    {
         for node in changed { hostsFiles[node] = nil }
         let (hosts, lists) = (Set(Files.entries(of: files.hosts)), Set(Files.entries(of: files.lists)))
         // Live machines first, so that a name is never without an address while it passes to one of them.
@@ -69,7 +74,13 @@ struct NameStore {
             }
         }
         savedLists = directory.listings.mapValues(\.machine.list.stamp)
-        for name in hosts.subtracting(hostsFiles.values.joined()) { unlink("\(files.hosts)/\(name)") }
+        for (name, text) in machines where machineFiles[name] != text || !hosts.contains(name) {
+            try NameFiles.replace("\(files.hosts)/\(name)", with: Array(text.utf8))
+        }
+        machineFiles = machines
+        for name in hosts.subtracting(hostsFiles.values.joined()).subtracting(machines.keys) {
+            unlink("\(files.hosts)/\(name)")
+        }
         for name in lists.subtracting(savedLists.keys.map(\.description)) { unlink("\(files.lists)/\(name)") }
     }
 }

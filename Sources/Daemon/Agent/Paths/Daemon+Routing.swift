@@ -123,6 +123,15 @@ extension Daemon {
 
     // MARK: Messages for the operator
 
+    private func notify(_ kind: EventKind, to node: NodeID, level: Logger.Level, id: String) {
+        guard let path = view.path(to: node) else { return }
+        let event = EventInfo(
+            kind: kind, node: name(of: node), nodeID: "\(node)",
+            message: "the path to \(name(of: node)) is now \(path.details)")
+        log.log(level, event.message, id: id, ["node": name(of: node)])
+        if pathEventBudget.spend(at: clock.now) { store(event) } else { context.publish(event) }
+    }
+
     private func notify(_ notice: Routing.Notice) {
         switch notice {
         case .underlayMoved(let underlay):
@@ -133,17 +142,14 @@ extension Daemon {
             let (peer, endpoint) = (name(of: node), path.endpoint?.description ?? "")
             let place = path.relay.map { "via \(name(of: $0))" } ?? "at \(endpoint)"
             log.info("reaches \(peer) \(place)", id: "nat-path", ["node": peer, "endpoint": endpoint])
-        case .tested(let node):
-            guard let path = view.path(to: node) else { return }
-            let message = "the path to \(name(of: node)) is now \(path.details)"
-            if path.fault { log.warning(message, id: "path-failed") }
-            if path.isProven { log.notice(message, id: "path-restored") }
+        case .pathLost(let node): notify(.pathLost, to: node, level: .warning, id: "path-failed")
+        case .pathRegained(let node): notify(.pathRegained, to: node, level: .notice, id: "path-restored")
         case .resized(let node, let mtu):
             let size = mtu.map { "at most \($0) bytes" } ?? "the full size again"
             log.notice("the path to \(name(of: node)) carries packets of \(size); its route follows", id: "path-mtu")
         case .gaveUp(let node, let loss):
             log.warning(
-                "the path to \(name(of: node)) answers gossip, but loses \(loss) % of the containers' round trips; "
+                "the path to \(name(of: node)) loses \(loss) % of the containers' round trips; "
                     + "another one is preferred for a while", id: "path-given-up")
         case .nameUnresolved(let name):
             log.warning("--public-ip: \(ClusterView.unresolved(name))", id: "public-name-unresolved", ["name": name])

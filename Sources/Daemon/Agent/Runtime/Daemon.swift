@@ -43,6 +43,13 @@ actor Daemon {
     /// The latest write of the file of paths.
     var storingPaths: Task<Void, Never>?
 
+    // Reports
+    let startedAt = BootClock().now
+    var fleetSurvey = FleetSurvey()
+    var lastReport: (bytes: [UInt8], at: Instant)?
+    /// Limits the events of paths in the journal, so that a path that comes and goes does not wear out the disk.
+    var pathEventBudget = WorkBudget(burst: 32, interval: .seconds(600))
+
     private(set) var isStopping = false
     private let ended: AsyncStream<DaemonEnd>
     private let end: AsyncStream<DaemonEnd>.Continuation
@@ -347,6 +354,7 @@ extension Daemon {
     private func answer(to request: PeerRequest, of peer: NodeID) async -> PeerAnswer? {
         switch request {
         case .command, .reportPathEnd, .avoidPath: nil
+        case .reportStatus: .status(ownReport())
         case .countContainers(let subnet): .count(UInt32(clamping: await countEndpoints(in: subnet)))
         case .sendPacket(let target):
             // Sent from the address of a container on this machine, whether or not one runs there.

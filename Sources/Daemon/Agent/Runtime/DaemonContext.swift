@@ -21,6 +21,8 @@ struct DaemonContext: Sendable {
     let wireGuardKey: WireGuardKey?
     /// The WireGuard device's port, if its packets travel through gossip's port.
     let hiddenWireGuardPort: UInt16?
+    /// Whether the disk belonged to another identity at the start.
+    let hasNewIdentity: Bool
     /// The node's record until the ledger starts.
     let firstRecord: NodeRecord
     let storePath: String

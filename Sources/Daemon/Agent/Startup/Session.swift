@@ -68,7 +68,7 @@ extension Launcher {
             configuration: warningOfKeyFile(naming: session.keyFileCluster, in: clusterID), log: log,
             clusterID: clusterID, keyRing: keyRing, keySealing: keySealing,
             seeds: seeds, vtepMAC: vtepMAC, wireGuardKey: WireGuardKey(identity: identity),
-            hiddenWireGuardPort: hiddenPort,
+            hiddenWireGuardPort: hiddenPort, hasNewIdentity: isAnother,
             firstRecord: firstRecord(
                 identity, own, session, settings.settings, vtepMAC, fingerprint, sequence: published,
                 security: keyRing.flatMap { keyRing in
@@ -176,6 +176,7 @@ extension Launcher {
         if configuration.wantsIPv6 { (record.hasIPv6, record.linkLocal) = (true, session.attachment.linkLocal) }
         record.isRelay = session.relay != nil
         (record.provesPaths, record.relaysPackets) = (true, configuration.relays)
+        record.reportsStatus = true
         record.publicName = configuration.publicName
         record.isBehindNAT = former?.isBehindNAT == true && former?.publicIP == publicIP
         return record

@@ -1,0 +1,77 @@
+internal import ControlAPI
+internal import Gossip
+internal import LeaseLedger
+internal import Routing
+
+/// Asks the machines for their reports, and answers such requests.
+extension Daemon {
+    private static let usualPatience = 4.0
+    private static let longestPatience = 30.0
+
+    /// Waits until each live machine has answered or has been given up, or until the client's time is over.
+    func surveyFleet(_ request: FleetRequest) async throws -> [MachineReport] {
+        let patience = request.timeoutSeconds ?? Self.usualPatience
+        guard patience >= 0 else { throw ControlError(.badRequest, "\"timeoutSeconds\" must not be negative") }
+        let only = try request.node.map { try view.node($0, prefersLive: true) }
+        let (start, nodes) = (clock.now, try view.reporters.filter { only == nil || $0 == only })
+        let end = start + .seconds(min(patience, Self.longestPatience))
+        askForReports(of: fleetSurvey.want(nodes, at: start))
+        while clock.now < end, !isStopping, !nodes.allSatisfy({ fleetSurvey.hasResult(of: $0, wantedAt: start) }) {
+            try await Task.sleep(for: .milliseconds(10))
+        }
+        return view.machineReports(of: only, uptime: clock.now - startedAt) {
+            fleetSurvey.report(of: $0, wantedAt: start)
+        }
+    }
+
+    private func askForReports(of nodes: [NodeID]) {
+        for node in nodes {
+            Task {
+                var report: [UInt8]?
+                if case .answered(.status(let bytes)) = await ask(.reportStatus, of: node) { report = bytes }
+                askForReports(of: fleetSurvey.ended(node, report: report, at: clock.now))
+            }
+        }
+    }
+
+    /// Built at most once a second and without a test, so that nobody can make this node work by asking.
+    func ownReport() -> [UInt8] {
+        let now = clock.now
+        if let lastReport, now - lastReport.at < FleetSurvey.freshness { return lastReport.bytes }
+        let bytes = view.report(uptime: now - startedAt).encoded
+        lastReport = (bytes, now)
+        return bytes
+    }
+}
+
+extension ClusterView {
+    /// The live peers whose release can report. Suspects come last, because each may hold a place for seconds.
+    fileprivate var reporters: [NodeID] {
+        get throws(ControlError) {
+            let nodes = try ledger.table.all.filter { $0.record.reportsStatus }.map(\.nodeID)
+            return [MemberLiveness.alive, .suspect].flatMap { state in
+                nodes.filter { gossip.members[$0]?.liveness == state }
+            }
+        }
+    }
+
+    fileprivate func report(uptime: Duration) -> StatusReport { paths.report(status, uptime: uptime) }
+
+    /// - Parameters:
+    ///   - only: nil for all members.
+    ///   - answer: gives a peer's encoded report.
+    fileprivate func machineReports(of only: NodeID?, uptime: Duration, answer: (NodeID) -> [UInt8]?) -> [MachineReport]
+    {
+        guard let table = gossip.ledger?.table else { return [] }
+        let (nodes, paths) = (NodesByPrefix(table.all.map(\.nodeID)), paths)
+        return members.compactMap { member in
+            guard let node = NodeID(hexadecimal: member.nodeID), only == nil || node == only else { return nil }
+            var row = MachineReport(member, canReport: table[node]?.record.reportsStatus == true)
+            let report =
+                node == gossip.nodeID
+                ? report(uptime: uptime) : answer(node).flatMap { try? StatusReport(encoded: $0, nodes: nodes) }
+            if let report { paths.add(report, by: node, to: &row) }
+            return row
+        }
+    }
+}

@@ -1,0 +1,94 @@
+internal import Addressing
+
+/// All machines as one node sees them: a row for each, and each fault once.
+package struct Fleet: Sendable {
+    /// The machines with a subnet in the order of their subnets, then the others by name.
+    package private(set) var rows: [MachineRow]
+    /// The missing paths first, then the machines' own problems.
+    package private(set) var faults: [FleetFault] = []
+
+    /// - Parameters:
+    ///   - status: nil while feltd is down.
+    ///   - leases: in the order of `list`.
+    ///   - access: nil if it is unknown.
+    ///   - reports: nil unless the machines were asked.
+    package init(
+        status: StatusInfo?, leases: [LeaseInfo], members: [MemberInfo], access: AccessInfo? = nil,
+        reports: [MachineReport]? = nil
+    ) {
+        rows = Self.join(leases, members, own: status?.nodeID)
+        let reports = Dictionary((reports ?? []).map { ($0.nodeID, $0) }) { first, _ in first }
+        let listed = Dictionary((access?.machines ?? []).map { ($0.nodeID, $0) }) { first, _ in first }
+        for index in rows.indices {
+            let machine = listed[rows[index].nodeID]
+            rows[index].report = reports[rows[index].nodeID]
+            rows[index].groups = machine?.groups
+            rows[index].isAdmin = machine?.state == "admin"
+        }
+        let missing = MissingPaths(among: rows)
+        let conflicted = Self.conflicts(among: rows)
+        let behind = Set((access?.version.flatMap { access?.machines(behind: $0) } ?? []).map(\.nodeID))
+        for index in rows.indices {
+            let row = rows[index]
+            var problems = Self.problems(of: row, status: status, withoutPathTo: missing.peers(of: row.nodeID))
+            if conflicted.contains(index) { problems.append(.init(.conflict)) }
+            if behind.contains(row.nodeID), row.liveness.isLive == true { problems.append(.init(.oldRoster)) }
+            rows[index].problems = problems
+        }
+        faults = missing.faults + FleetFault.ownProblems(of: rows)
+    }
+
+    /// The machines with a problem first, then by name.
+    package var rowsByHealth: [MachineRow] {
+        rows.sorted { ($0.health, $0.node, $0.nodeID) < ($1.health, $1.node, $1.nodeID) }
+    }
+
+    private static func join(_ leases: [LeaseInfo], _ members: [MemberInfo], own: String?) -> [MachineRow] {
+        let known = Dictionary(members.map { ($0.nodeID, $0) }) { first, _ in first }
+        let holders = leases.map { lease in
+            MachineRow(
+                node: lease.node, nodeID: lease.nodeID, isSelf: lease.isSelf, liveness: lease.liveness,
+                member: known[lease.nodeID], lease: lease, path: lease.path)
+        }
+        let held = Set(leases.map(\.nodeID))
+        let others = members.filter { !held.contains($0.nodeID) }.map { member in
+            MachineRow(
+                node: member.node, nodeID: member.nodeID, isSelf: member.nodeID == own, liveness: member.liveness,
+                member: member, path: member.path)
+        }
+        return holders + others.sorted { ($0.node, $0.nodeID) < ($1.node, $1.nodeID) }
+    }
+
+    private static func problems(
+        of row: MachineRow, status: StatusInfo?, withoutPathTo peers: [String]
+    ) -> [MachineRow.Problem] {
+        if row.liveness == .unreachable {
+            let words = row.lastSeenSeconds.map { "was last heard \(shortAge($0)) ago" }
+            return [MachineRow.Problem(.down, words)]
+        }
+        var own = row.report?.problems ?? (row.isSelf ? status?.ownProblems : nil) ?? []
+        if row.report?.isOverdue == true { own.append(.unanswered) }
+        guard !peers.isEmpty else { return own.map { MachineRow.Problem($0) } }
+        let isComplete = row.report?.omittedPaths ?? 0 == 0
+        let names = isComplete ? peers.listed(3) : "\(max(peers.count, row.report?.paths?[.missing] ?? 0)) machines"
+        return [MachineRow.Problem(.noPath, "has no path to \(names)")]
+            + own.filter { $0 != .noPath }.map { MachineRow.Problem($0) }
+    }
+
+    /// The indices of the rows whose subnets overlap. Of two such blocks one contains the other, so one pass in the
+    /// order of their first addresses finds all.
+    private static func conflicts(among rows: [MachineRow]) -> Set<Int> {
+        let blocks = rows.enumerated().compactMap { index, row in row.block.map { (index: index, block: $0) } }
+            .sorted { ($0.block.base, $0.block.prefixLength) < ($1.block.base, $1.block.prefixLength) }
+        var found: Set<Int> = []
+        var widest: (index: Int, block: IPv4Block)?
+        for entry in blocks {
+            if let widest, entry.block.base <= widest.block.last {
+                found.formUnion([entry.index, widest.index])
+            } else {
+                widest = entry
+            }
+        }
+        return found
+    }
+}

@@ -1,0 +1,107 @@
+/// One cause, however many machines suffer from it.
+package struct FleetFault: Hashable, Sendable {
+    package var id: MachineProblem
+    /// The machines, such as "shop2 and shop3".
+    package var subject: String
+    package var nodeIDs: [String]
+    package var message: String
+    /// A shell command for this machine that leads to the cure. It contains no text that a peer has chosen.
+    package var fix: String?
+
+    /// The problems of single machines. Machines with the same problem share a fault.
+    static func ownProblems(of rows: [MachineRow]) -> [FleetFault] {
+        var order: [MachineProblem] = []
+        var sufferers: [MachineProblem: [MachineRow]] = [:]
+        for row in rows.sorted(by: { ($0.health, $0.node) < ($1.health, $1.node) }) {
+            for problem in row.problems where problem.id != .noPath {
+                if sufferers[problem.id] == nil { order.append(problem.id) }
+                sufferers[problem.id, default: []].append(row)
+            }
+        }
+        return order.map { id in
+            let rows = sufferers[id] ?? []
+            return FleetFault(
+                id: id, subject: rows.map(\.node).listed(3), nodeIDs: rows.map(\.nodeID),
+                message: (rows.count > 1 ? "each " : "") + id.words, fix: rows.first.flatMap { fix(of: id, on: $0) })
+        }
+    }
+
+    private static func fix(of problem: MachineProblem, on row: MachineRow) -> String? {
+        // This machine's doctor finds out whether a silent one is off.
+        if row.isSelf || problem == .down { return "leasectl doctor" }
+        if problem == .conflict { return row.lease.map { "leasectl explain \($0.subnet)" } }
+        return "leasectl doctor".onMachine(row.node, at: row.member?.sshAddress)
+    }
+}
+
+extension String {
+    /// This shell command for another machine.
+    /// - Parameter address: where ssh reaches that machine. Without one, the result is a comment.
+    package func onMachine(_ name: String, at address: String?) -> String {
+        if let address { return "ssh \(address) \(self)" }
+        // Not every interactive shell knows comments.
+        let harmless = name.map { $0.isASCII && ($0.isLetter || $0.isNumber || "-._".contains($0)) ? $0 : "_" }
+        return "# on \(String(harmless)): \(self)"
+    }
+}
+
+/// The pairs of live machines without a path, as either end has reported them.
+struct MissingPaths {
+    private struct Pair: Hashable {
+        let ends: [String]
+
+        init(_ first: String, _ second: String) { ends = [first, second].sorted() }
+    }
+
+    private var paths: [Pair: PathInfo] = [:]
+    private var peers: [String: Set<String>] = [:]
+    private let names: [String: String]
+
+    init(among rows: [MachineRow]) {
+        names = Dictionary(rows.map { ($0.nodeID, $0.node) }) { first, _ in first }
+        for row in rows {
+            for fault in row.report?.paths?.faults ?? [] {
+                if let peer = fault.nodeID { add(fault.path, between: row.nodeID, and: peer) }
+            }
+        }
+        guard let own = rows.first(where: \.isSelf) else { return }
+        for row in rows where row.liveness == .alive {
+            if let path = row.path, path.kind == .missing { add(path, between: own.nodeID, and: row.nodeID) }
+        }
+    }
+
+    private mutating func add(_ path: PathInfo, between first: String, and second: String) {
+        guard names[second] != nil else { return }
+        peers[first, default: []].insert(second)
+        peers[second, default: []].insert(first)
+        // The report that names a side says more.
+        let pair = Pair(first, second)
+        if paths[pair] == nil || paths[pair]?.side == nil && path.side != nil { paths[pair] = path }
+    }
+
+    /// The names of the machines to which this one has no path.
+    func peers(of nodeID: String) -> [String] { (peers[nodeID] ?? []).compactMap { names[$0] }.sorted() }
+
+    /// Pairs that have a machine and a message in common share a fault, so one closed firewall is one line.
+    var faults: [FleetFault] {
+        struct Cause: Hashable {
+            let hub: String
+            let message: String
+        }
+        var causes: [Cause: [(other: String, path: PathInfo)]] = [:]
+        for (pair, path) in paths {
+            let ends = pair.ends.sorted { (-count($0), name($0), $0) < (-count($1), name($1), $1) }
+            causes[Cause(hub: ends[0], message: path.message ?? "there is no path"), default: []].append(
+                (ends[1], path))
+        }
+        return causes.map { cause, pairs in
+            let pairs = pairs.sorted { (name($0.other), $0.other) < (name($1.other), $1.other) }
+            return FleetFault(
+                id: .noPath, subject: "\(name(cause.hub)) and \(pairs.map { name($0.other) }.listed(3))",
+                nodeIDs: [cause.hub] + pairs.map(\.other), message: cause.message, fix: pairs.first?.path.fix)
+        }.sorted { (-$0.nodeIDs.count, $0.subject, $0.message) < (-$1.nodeIDs.count, $1.subject, $1.message) }
+    }
+
+    private func name(_ nodeID: String) -> String { names[nodeID] ?? nodeID }
+    private func count(_ nodeID: String) -> Int { peers[nodeID]?.count ?? 0 }
+}

@@ -1,0 +1,81 @@
+/// A reason why a machine does not work as it should.
+package struct MachineProblem: OpenName {
+    package let rawValue: String
+    package init(rawValue: String) { self.rawValue = rawValue }
+
+    // A machine knows these of itself.
+    package static let notReady = MachineProblem(rawValue: "not-ready")
+    package static let noSubnet = MachineProblem(rawValue: "no-subnet")
+    package static let store = MachineProblem(rawValue: "store")
+    package static let dataplane = MachineProblem(rawValue: "dataplane")
+    package static let unenforced = MachineProblem(rawValue: "rules-unenforced")
+    package static let names = MachineProblem(rawValue: "names")
+    package static let noPath = MachineProblem(rawValue: "no-path")
+    package static let departed = MachineProblem(rawValue: "departed")
+    package static let refused = MachineProblem(rawValue: "refused")
+    package static let banned = MachineProblem(rawValue: "banned")
+    package static let trustsRemoved = MachineProblem(rawValue: "trusts-removed")
+    package static let alone = MachineProblem(rawValue: "alone")
+    package static let split = MachineProblem(rawValue: "access-split")
+    /// A later release has reported it.
+    package static let unknown = MachineProblem(rawValue: "unknown")
+
+    // Other machines see these.
+    package static let down = MachineProblem(rawValue: "down")
+    package static let unanswered = MachineProblem(rawValue: "unanswered")
+    package static let conflict = MachineProblem(rawValue: "subnet-conflict")
+    package static let oldRoster = MachineProblem(rawValue: "roster-behind")
+
+    /// Whether `leasectl status` exits with 5 for it. A machine that is off changes nothing, and neither does a problem
+    /// that ends by itself or leaves the containers connected.
+    package var failsStatus: Bool { ![.names, .split, .down, .conflict, .oldRoster].contains(self) }
+
+    /// Completes a sentence that begins with the machine's name.
+    package var words: String {
+        switch self {
+        case .notReady: "is still starting"
+        case .noSubnet: "has no subnet"
+        case .store: "cannot write its store"
+        case .dataplane: "cannot set up its routes or firewall"
+        case .unenforced: "cannot enforce the allow rules"
+        case .names: "cannot serve all names"
+        case .noPath: "has no path to some machines"
+        case .departed: "has left the cluster"
+        case .refused: "is refused by the members"
+        case .banned: "is banned"
+        case .trustsRemoved: "still trusts a removed machine"
+        case .alone: "has a new subnet, and has found no peer to tell"
+        case .split: "hears a member that follows another admin"
+        case .down: "does not answer"
+        case .unanswered: "is running, but did not report"
+        case .conflict: "claims the same subnet as another machine"
+        case .oldRoster: "has not applied the latest groups and rules"
+        default: "has a problem that this release does not know"
+        }
+    }
+}
+
+extension StatusInfo {
+    /// The problems of this node, which decide the exit status of `leasectl status`. Its peers get the same list.
+    package var ownProblems: [MachineProblem] {
+        var found: [MachineProblem] = []
+        if state == "banned" { found.append(.banned) }
+        if state == "departed" { found.append(.departed) }
+        if access?.refusal != nil { found.append(.refused) }
+        if alone == true { found.append(.alone) }
+        let isExplained = !found.isEmpty
+        if access?.restored != nil { found.append(.trustsRemoved) }
+        if store.problem != nil { found.append(.store) }
+        if dataplane.failures.contains(where: { $0.subject == "access" }) { found.append(.unenforced) }
+        if dataplane.failures.contains(where: { $0.subject != "access" }) { found.append(.dataplane) }
+        if !isExplained, !ready, lease == nil, ["exhausted", "joining"].contains(state) { found.append(.noSubnet) }
+        if found.isEmpty, !ready || !dataplane.inSync { found.append(.notReady) }
+        if paths?.faults.isEmpty == false { found.append(.noPath) }
+        if access?.rival != nil { found.append(.split) }
+        if names?.diversionProblem != nil || names?.problems.isEmpty == false { found.append(.names) }
+        return found
+    }
+
+    /// The backend as the operator chose it. `backend` is vxlan in a cluster that was made with auto or WireGuard.
+    package var chosenBackend: String { dataplane.automatic == true ? "auto" : backend }
+}

@@ -1,0 +1,47 @@
+/// The parameters of `fleet`.
+package struct FleetRequest: Codable, Hashable, Sendable {
+    /// Asks only this node: "self", a name, a nodeID or its beginning.
+    package var node: String?
+    /// feltd answers after this time with the reports that it has. At most 30, and 4 by default.
+    package var timeoutSeconds: Double?
+
+    package init(node: String? = nil, timeoutSeconds: Double? = nil) {
+        self.node = node
+        self.timeoutSeconds = timeoutSeconds
+    }
+}
+
+/// What a member has said about itself. The keys are those of `leasectl status --all -o json`.
+package struct MachineReport: Codable, Hashable, Sendable {
+    package var node: String
+    package var nodeID: String
+    package var liveness: Liveness
+    /// Its release.
+    package var version: String
+    /// False for a release that sends no reports.
+    package var canReport: Bool
+    /// The properties below are nil unless this is true.
+    package var answered = false
+
+    package var ready: Bool?
+    package var problems: [MachineProblem]?
+    package var paths: PathSummary?
+    /// Its paths that are relayed, narrow, unproven or missing, the faults first.
+    package var unusualPaths: [PathSummary.Entry]?
+    /// How many more of these did not fit into the report.
+    package var omittedPaths: Int?
+    package var uptimeSeconds: Int?
+    /// Nil in an open cluster.
+    package var rosterVersion: UInt64?
+
+    package init(_ member: MemberInfo, canReport: Bool) {
+        (node, nodeID, liveness, version) = (member.node, member.nodeID, member.liveness, member.version)
+        self.canReport = canReport
+    }
+
+    /// Whether the machine runs and could have answered, but has not.
+    package var isOverdue: Bool { !answered && canReport && liveness.isLive == true }
+
+    /// Whether `leasectl status --all` exits with 5 because of this machine.
+    package var fails: Bool { isOverdue || problems?.contains(where: \.failsStatus) == true }
+}

@@ -1,0 +1,121 @@
+package import Addressing
+
+/// Everything that is shown about one machine. `Fleet` makes the rows, and every view prints them.
+package struct MachineRow: Hashable, Sendable {
+    /// From the worst to the best.
+    package enum Health: String, CaseIterable, Comparable, Sendable {
+        /// It runs, and something does not work.
+        case broken
+        /// It does not answer.
+        case down
+        /// It works as far as is known, but needs attention or has no proof.
+        case doubtful
+        /// It was asked, and its release cannot report.
+        case unknown
+        /// Its feltd was stopped, or it is banned.
+        case stopped
+        case working
+
+        package static func < (left: Health, right: Health) -> Bool {
+            allCases.firstIndex(of: left) ?? 0 < allCases.firstIndex(of: right) ?? 0
+        }
+    }
+
+    package struct Problem: Hashable, Sendable {
+        package var id: MachineProblem
+        /// Completes a sentence that begins with the machine's name.
+        package var words: String
+
+        init(_ id: MachineProblem, _ words: String? = nil) {
+            self.id = id
+            self.words = words ?? id.words
+        }
+    }
+
+    package var node: String
+    package var nodeID: String
+    package var isSelf: Bool
+    package var liveness: Liveness
+    /// Nil for a machine that is no member, such as one that still runs flannel.
+    package var member: MemberInfo?
+    package var lease: LeaseInfo?
+    /// The path from this node. Nil for the node itself, and if no containers' packets travel between the two.
+    package var path: PathInfo?
+    /// Nil in an open cluster.
+    package var groups: [String]?
+    package var isAdmin = false
+    /// Nil unless the machines were asked.
+    package var report: MachineReport?
+    /// Without a report, only the problems that this node sees.
+    package var problems: [Problem] = []
+
+    package var block: IPv4Block? { lease?.block }
+    /// Its address outside the overlay.
+    package var address: String { lease?.publicIP ?? member?.address ?? "-" }
+    package var release: String? { member?.version }
+    package var roundTripMilliseconds: Double? { member?.rttMilliseconds.flatMap { $0.isFinite && $0 >= 0 ? $0 : nil } }
+    package var lastSeenSeconds: Double? { member?.lastSeenSeconds ?? lease?.lastSeenSeconds }
+
+    package func has(_ problem: MachineProblem) -> Bool { problems.contains { $0.id == problem } }
+
+    package var health: Health {
+        if liveness == .left || liveness == .banned { return .stopped }
+        if liveness.isLive == false { return .down }
+        if problems.contains(where: \.id.failsStatus) { return .broken }
+        let lacksProof = path.map { $0.kind == .unproven && $0.cause != .testing } ?? false
+        if liveness == .suspect || !problems.isEmpty || lacksProof { return .doubtful }
+        return report?.answered == false ? .unknown : .working
+    }
+
+    // MARK: In words
+
+    /// LAN, direct, via NODE, unproven or none. A dash if there is no path to speak of.
+    package var pathWords: String { path?.words ?? "-" }
+
+    /// Whether the packets from this node are encrypted.
+    package var encryptionWords: String { path?.encrypted.map { $0 ? "encrypted" : "unencrypted" } ?? "-" }
+
+    package var groupWords: String { groups.flatMap { $0.isEmpty ? nil : $0.joined(separator: ",") } ?? "-" }
+
+    /// The machine's own paths, such as "3 direct, 1 none". A question mark without its report.
+    package var pathCountWords: String {
+        report?.paths.map { $0.words.isEmpty ? "-" : $0.words } ?? "?"
+    }
+
+    /// Never a dash for a machine that was asked and has not answered.
+    package var problemWords: String {
+        var parts = problems.map(\.words)
+        if liveness == .left { parts.append("its feltd was stopped") }
+        if let report, !report.canReport, liveness.isLive == true { parts.append("its release cannot report") }
+        guard report?.answered == false else { return parts.isEmpty ? "-" : parts.joined(separator: "; ") }
+        return parts.isEmpty ? "unknown" : "unknown: " + parts.joined(separator: "; ")
+    }
+}
+
+extension Liveness {
+    /// For prose. Tables and JSON keep the raw value.
+    package var words: String {
+        switch self {
+        case .alive: "running"
+        case .suspect: "slow to answer"
+        case .left: "stopped"
+        case .unknown: "not a member"
+        default: rawValue
+        }
+    }
+}
+
+extension LeaseClass {
+    /// For prose. Tables and JSON keep the raw value.
+    package var words: String {
+        switch self {
+        case .pinned: "reserved"
+        case .used: "in use"
+        case .confirmed: "no containers yet"
+        case .isolated: "not confirmed by a peer"
+        case .tentative: "being claimed"
+        case .flannel: "held by flannel"
+        default: rawValue
+        }
+    }
+}

@@ -1,0 +1,58 @@
+internal import ControlAPI
+internal import DataPath
+internal import LeaseLedger
+
+/// Whether containers' packets reach a peer, and if not, why. It holds no words, so it can travel to the operator's
+/// machine, where `PathWords` describes it.
+struct PathFinding: Hashable, Sendable {
+    /// The numbers travel in a `StatusReport`.
+    enum State: UInt8, CaseIterable, Sendable {
+        /// A later release has reported a state that this one does not know.
+        case unknown = 0
+        case lan, direct, relayed
+
+        // Unproven.
+        case testing = 16
+        case oldRelease, filtered, noOwnAddress, noAddress
+
+        // Missing.
+        case down = 32
+        case skipped, unprovenLink, cannotEncrypt, noCommonFamily, notEncrypted, notOnLink
+        case noRoute, nat, noRelay, noPath, diverted, blocked
+
+        var kind: PathInfo.Kind {
+            switch self {
+            case .lan: .lan
+            case .direct: .direct
+            case .relayed: .relayed
+            case .unknown, .testing, .oldRelease, .filtered, .noOwnAddress, .noAddress: .unproven
+            default: .missing
+            }
+        }
+    }
+
+    var peer: NodeID
+    var state: State
+    /// The machine at fault. Nil if that is unknown.
+    var side: PathSide?
+    /// Whether the peer is alive and should have a path, and the search for one has failed.
+    var isFault = false
+    /// Nil if the peer has no route.
+    var tunnel: BackendKind?
+    var isEncrypted = false
+    /// The UDP port at which the tunnel's packets arrive. Nil for a plain route.
+    var port: UInt16?
+    var mtu: UInt32?
+    var isNarrow = false
+    /// The member that relays the packets, or that declines to.
+    var relay: NodeID?
+    /// Whether a router changes the address of either machine.
+    var isAcrossNAT = false
+    /// Why the plan skips the peer. It does not travel.
+    var skipReason: String?
+
+    var isProven: Bool { [.lan, .direct, .relayed].contains(state) }
+
+    /// Whether an operator would want to know more than that the path works.
+    var isUnusual: Bool { isNarrow || ![.lan, .direct, .down].contains(state) }
+}

@@ -1,0 +1,134 @@
+internal import Addressing
+internal import ControlAPI
+internal import DataPath
+internal import Dataplane
+internal import LeaseLedger
+
+/// Describes a `PathFinding`, and names the command that leads to its cure. The finding may be this node's or a peer's.
+///
+/// Root pastes the commands, so they contain no text that a peer has chosen, except a harmless name in a comment.
+struct PathWords {
+    struct End {
+        let record: NodeRecord
+        /// What a sentence calls the machine.
+        let name: String
+        /// Whether the operator is at this machine.
+        let isLocal: Bool
+        let sshAddress: AnyIPAddress?
+    }
+
+    let finding: PathFinding
+    /// The machine that has made the finding.
+    let here: End
+    let there: End
+    let network: IPv4Block
+    /// Of `finding.relay`.
+    let relayName: String?
+
+    var info: PathInfo {
+        var info = PathInfo(finding.state.kind, cause: cause, message: message)
+        info.fault = finding.isFault
+        info.side = finding.side?.rawValue
+        info.fix = fix
+        info.via = finding.state == .relayed ? relayName : nil
+        info.tunnel = finding.tunnel?.tunnelLabel
+        info.encrypted = finding.tunnel == nil ? nil : finding.isEncrypted
+        info.mtu = finding.mtu
+        info.narrow = finding.isNarrow ? true : nil
+        return info
+    }
+
+    /// The machine at fault, or the one that has made the finding if that is unknown.
+    private var culprit: End { finding.side == .there ? there : here }
+    private var other: End { finding.side == .there ? here : there }
+
+    private var cause: PathInfo.Cause? {
+        switch finding.state {
+        case .lan, .direct, .relayed, .unknown: nil
+        case .testing: .testing
+        case .oldRelease: .oldRelease
+        case .filtered: .filtered
+        case .noOwnAddress, .noAddress: .untestable
+        case .down: .down
+        case .skipped, .unprovenLink, .cannotEncrypt, .noCommonFamily, .notEncrypted, .notOnLink: .skipped
+        case .noRoute: .noRoute
+        case .nat: .nat
+        case .noRelay: .noRelay
+        case .noPath: .noPath
+        case .diverted: .diverted
+        case .blocked: .blocked
+        }
+    }
+
+    private var message: String? {
+        switch finding.state {
+        case .lan, .direct, .relayed: nil
+        case .unknown: "a problem that this release does not know"
+        case .testing: "it is being tested"
+        case .oldRelease: "its release answers no probes"
+        case .filtered:
+            "the firewall of \(culprit.name) drops feltd's probes; to have the path tested, admit UDP port "
+                + "\(culprit.record.endpoint.port) within \(network)"
+        case .noOwnAddress: "\(here.name) has no address in the overlay"
+        case .noAddress: "one of the two has no address in the overlay"
+        case .down: "its feltd does not answer; its routes stay"
+        case .skipped, .unprovenLink, .cannotEncrypt, .noCommonFamily, .notEncrypted, .notOnLink:
+            finding.skipReason.map { "it gets no route: \($0)" } ?? skipMessage
+        case .noRoute: "\(culprit.name) has no route to the containers of \(other.name)"
+        case .nat: "\(culprit.name) is behind NAT, which only WireGuard can pass"
+        case .noRelay: "there is no direct path, and \(relayName ?? "a member"), which reaches both, has --no-relay"
+        case .noPath: "other machines hear both, but the two reach each other neither directly nor through a relay"
+        case .diverted:
+            "a routing rule or blackhole on \(culprit.name), such as a VPN's, takes the containers' packets"
+        case .blocked: blockedMessage
+        }
+    }
+
+    private var skipMessage: String {
+        switch finding.state {
+        case .unprovenLink: "they are not on one link, and without WireGuard only neighbours exchange packets"
+        case .cannotEncrypt: "their packets must be encrypted, and the kernel of \(culprit.name) lacks WireGuard"
+        case .noCommonFamily: "one has only IPv4 and the other only IPv6"
+        case .notEncrypted: "\(there.name) offers no encryption, which --require-encryption demands"
+        case .notOnLink: "they are not on one link, which host-gw needs"
+        default: "\(here.name) refuses to add a route to \(there.name)"
+        }
+    }
+
+    private var blockedMessage: String {
+        let loss = finding.side == nil ? "are lost in both directions" : "do not arrive at \(culprit.name)"
+        guard let port = finding.port else {
+            return "both are running, but packets with containers' addresses \(loss); a network that checks source "
+                + "addresses, as clouds do, needs --backend vxlan"
+        }
+        return "both are running, but \(finding.isEncrypted ? "WireGuard" : "VXLAN") packets (UDP port \(port)) \(loss)"
+    }
+
+    private var fix: String? {
+        switch finding.state {
+        case .unprovenLink: "modprobe wireguard   # on both machines, with Linux 5.6 or later; then restart feltd"
+        case .cannotEncrypt: command("modprobe wireguard") + "   # Linux 5.6 or later; then restart feltd"
+        case .noCommonFamily: "feltd up --backend wireguard   # on both machines"
+        case .skipped, .notEncrypted, .notOnLink: command("leasectl trace \(there.record.nodeID)")
+        case .noRoute: command("leasectl doctor")
+        case .nat:
+            "feltd up --backend wireguard   # on all machines: WireGuard passes NAT. Behind 1:1 NAT, --public-ip is enough"
+        case .noRelay: "leasectl members   # start feltd without --no-relay on node \(finding.relay?.short ?? "")"
+        case .noPath:
+            "leasectl members   # open UDP port \(there.record.endpoint.port) to one of the two, or to a third machine"
+        case .diverted: command("ip rule add pref 1 to \(network) lookup main") + "   # and at each boot"
+        case .blocked: command("leasectl doctor\(source)")
+        default: nil
+        }
+    }
+
+    /// Beyond a router, packets do not come from a private address.
+    private var source: String {
+        finding.isAcrossNAT && other.record.publicIP.isPrivate ? "" : " --from \(other.record.publicIP)"
+    }
+
+    /// A command for the machine at fault.
+    private func command(_ text: String) -> String {
+        culprit.isLocal ? text : text.onMachine(culprit.name, at: culprit.sshAddress?.description)
+    }
+}

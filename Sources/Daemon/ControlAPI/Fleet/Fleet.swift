@@ -17,11 +17,13 @@ package struct Fleet: Sendable {
         reports: [MachineReport]? = nil
     ) {
         rows = Self.join(leases, members, own: status?.nodeID)
+        let isAsked = reports != nil
         let reports = Dictionary((reports ?? []).map { ($0.nodeID, $0) }) { first, _ in first }
         let listed = Dictionary((access?.machines ?? []).map { ($0.nodeID, $0) }) { first, _ in first }
         for index in rows.indices {
             let machine = listed[rows[index].nodeID]
             rows[index].report = reports[rows[index].nodeID]
+            rows[index].lacksReport = isAsked && !rows[index].isSelf && rows[index].report?.answered != true
             rows[index].groups = machine?.groups
             rows[index].isAdmin = machine?.state == "admin"
         }

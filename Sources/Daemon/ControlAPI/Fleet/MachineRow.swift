@@ -10,7 +10,7 @@ package struct MachineRow: Hashable, Sendable {
         case down
         /// It works as far as is known, but needs attention or has no proof.
         case doubtful
-        /// It was asked, and its release cannot report.
+        /// Its report is wanted and missing, for example because its release cannot report.
         case unknown
         /// Its feltd was stopped, or it is banned.
         case stopped
@@ -46,6 +46,8 @@ package struct MachineRow: Hashable, Sendable {
     package var isAdmin = false
     /// Nil unless the machines were asked.
     package var report: MachineReport?
+    /// True if the machines were asked and this one has not answered, or has joined since.
+    package var lacksReport = false
     /// Without a report, only the problems that this node sees.
     package var problems: [Problem] = []
 
@@ -64,7 +66,7 @@ package struct MachineRow: Hashable, Sendable {
         if problems.contains(where: \.id.failsStatus) { return .broken }
         let lacksProof = path.map { $0.kind == .unproven && $0.cause != .testing } ?? false
         if liveness == .suspect || !problems.isEmpty || lacksProof { return .doubtful }
-        return report?.answered == false ? .unknown : .working
+        return lacksReport ? .unknown : .working
     }
 
     // MARK: In words
@@ -87,7 +89,7 @@ package struct MachineRow: Hashable, Sendable {
         var parts = problems.map(\.words)
         if liveness == .left { parts.append("its feltd was stopped") }
         if let report, !report.canReport, liveness.isLive == true { parts.append("its release cannot report") }
-        guard report?.answered == false else { return parts.isEmpty ? "-" : parts.joined(separator: "; ") }
+        guard lacksReport else { return parts.isEmpty ? "-" : parts.joined(separator: "; ") }
         return parts.isEmpty ? "unknown" : "unknown: " + parts.joined(separator: "; ")
     }
 }

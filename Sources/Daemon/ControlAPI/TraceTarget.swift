@@ -1,4 +1,4 @@
-internal import Addressing
+package import Addressing
 
 /// What a person asks to trace: a machine, a container or an address, perhaps with a port.
 package struct TraceTarget: Sendable {
@@ -23,6 +23,57 @@ package struct TraceTarget: Sendable {
         } catch {
             throw ControlError(.badRequest, error.description)
         }
+    }
+
+    private init(node: String) { (host, port) = (node, nil) }
+
+    /// A node's own name counts before a reading as HOST:PORT.
+    package init(parsing text: String, among leases: [LeaseInfo]) throws(ControlError) {
+        if leases.contains(where: { $0.node == text }) {
+            self.init(node: text)
+        } else {
+            try self.init(parsing: text)
+        }
+    }
+
+    /// Finds where packets for a node or a container go.
+    /// - Parameters:
+    ///   - text: an address, a container's name, or what selects a lease: then its gateway's address is returned.
+    ///   - containers: the containers of a name. Nil if names are unknown.
+    /// - Returns: the address, and the lease that contains it. Nil if nobody holds it.
+    package static func destination(
+        of text: String, among leases: [LeaseInfo], ipv6: Bool, containers: (String) -> [NameInfo]?
+    ) throws(ControlError) -> (address: AnyIPAddress, lease: LeaseInfo?) {
+        if let address = try? AnyIPAddress(parsing: text),
+            address.family == .v4 || leases.contains(where: { $0.ipv6Subnet != nil })
+        {
+            return (address, leases.first { $0.contains(address) })
+        }
+        let lease: LeaseInfo
+        do {
+            lease = try LeaseSelection(parsing: text).pick(from: leases)
+        } catch {
+            guard error.code != .conflict, let containers = containers(text) else { throw error }
+            guard !containers.isEmpty else {
+                throw error.code == .notFound
+                    ? ControlError(.notFound, "\(error), and for containers `leasectl names`") : error
+            }
+            guard let address = address(of: containers, ipv6: ipv6) else {
+                throw ControlError(.notFound, "\(quoted(text)) has no IPv6 address; see `leasectl names`")
+            }
+            return (address, leases.first { $0.contains(address) })
+        }
+        guard let subnet = lease.block(in: ipv6 || text == lease.ipv6Subnet ? .v6 : .v4) else {
+            throw ControlError(.conflict, "\(lease.node) has no IPv6 subnet; run `feltd up --ipv6` there")
+        }
+        return (subnet.base.advanced(by: 1), lease)
+    }
+
+    /// Prefers a container on a live machine.
+    private static func address(of containers: [NameInfo], ipv6: Bool) -> AnyIPAddress? {
+        let ranked = containers.filter { $0.liveness.isLive == true } + containers.filter { $0.liveness.isLive != true }
+        let addresses = ranked.compactMap { try? AnyIPAddress(parsing: $0.address) }
+        return addresses.first { $0.family == (ipv6 ? .v6 : .v4) } ?? (ipv6 ? nil : addresses.first)
     }
 }
 

@@ -27,44 +27,12 @@ extension GlobalOptions {
         return Site.address(of: lease, among: leases, database: path, isRunning: stored == nil)
     }
 
-    /// A node's own name counts before a reading as HOST:PORT.
-    fileprivate func target(_ text: String) throws -> (host: String, port: TracedPort?) {
-        if text.contains(":"), try leases().leases.contains(where: { $0.node == text }) { return (text, nil) }
-        let target = try TraceTarget(parsing: text)
-        return (target.host, target.port)
+    fileprivate func target(_ text: String) throws -> TraceTarget {
+        try TraceTarget(parsing: text, among: text.contains(":") ? leases().leases : [])
     }
 
-    /// Finds where packets for a node or a container go.
-    /// - Parameter text: an address, a container's name, or what selects a lease: then its gateway's address is returned.
-    /// - Returns: the address, and the lease that contains it. Nil if nobody holds it.
     fileprivate func destination(_ text: String, ipv6: Bool) throws -> (address: AnyIPAddress, lease: LeaseInfo?) {
-        let leases = try leases().leases
-        if let address = try? AnyIPAddress(parsing: text),
-            address.family == .v4 || leases.contains(where: { $0.ipv6Subnet != nil })
-        {
-            return (address, leases.first { $0.contains(address) })
-        }
-        do {
-            let lease = try LeaseSelection(parsing: text).pick(from: leases)
-            guard let subnet = lease.block(in: ipv6 || text == lease.ipv6Subnet ? .v6 : .v4) else {
-                throw ControlError(.conflict, "\(lease.node) has no IPv6 subnet; run `feltd up --ipv6` there")
-            }
-            return (subnet.base.advanced(by: 1), lease)
-        } catch let error as ControlError where error.code != .conflict {
-            guard let containers = try? containers(called: text) else { throw error }
-            guard let container = containers.first else {
-                throw error.code == .notFound
-                    ? ControlError(.notFound, "\(error), and for containers `leasectl names`") : error
-            }
-            guard
-                let address = containers.map(\.address).first(where: { $0.contains(":") == ipv6 })
-                    ?? (ipv6 ? nil : container.address)
-            else {
-                throw ControlError(.notFound, "\(quoted(text)) has no IPv6 address; see `leasectl names`")
-            }
-            let found = try AnyIPAddress(parsing: address)
-            return (found, leases.first { $0.contains(found) })
-        }
+        try TraceTarget.destination(of: text, among: leases().leases, ipv6: ipv6) { try? containers(called: $0) }
     }
 }
 

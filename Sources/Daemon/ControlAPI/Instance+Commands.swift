@@ -1,0 +1,10 @@
+package import Addressing
+
+extension Instance {
+    /// Changes shell commands for the unnamed instance so that they apply to this one.
+    package func qualified(_ commands: String) -> String {
+        guard let name else { return commands }
+        return commands.replacing("leasectl ", with: "leasectl --instance \(name) ")
+            .replacing("start feltd", with: "start \(unit)").replacing("-u feltd", with: "-u \(unit)")
+    }
+}

@@ -7,7 +7,9 @@ extension Integration {
     @Suite(.serialized) struct WebPageTests {
         @Test(arguments: [3, 200]) func `the page is drawn, light and dark, wide and on a phone`(size: Int) async throws
         {
-            let web = try await WebServer(showing: FakeCluster(size: size))
+            var cluster = FakeCluster(size: size)
+            (cluster.isManaged, cluster.blocked) = (true, [[1, 2]])
+            let web = try await WebServer(showing: cluster)
             // One trace without a problem, and one with a problem.
             let trace = "/trace?address=\(size == 3 ? "10.244.98.5" : "10.244.170.5")"
             for (name, page, width, height) in [
@@ -41,6 +43,24 @@ extension Integration {
             #expect(browser.complaints == [])
         }
 
+        @Test(arguments: [5, 200], [(1_280, 720), (390, 800)])
+        func `the first screen has the verdict, the fault with its cure, and a broken machine`(
+            size: Int, screen: (width: Int, height: Int)
+        ) async throws {
+            var cluster = FakeCluster(size: size)
+            (cluster.isHealthy, cluster.isManaged, cluster.blocked) = (true, true, [[size - 2, size - 1]])
+            let web = try await WebServer(showing: cluster)
+            let browser = try Browser(web)
+            try browser.resize(width: screen.width, height: screen.height)
+            try await browser.waitUntil(
+                "document.querySelector('.verdict h2')?.textContent === '1 fault affects 2 of \(size) machines'")
+            for part in [".verdict", ".cure code", "#nodes tr.broken"] {
+                try await browser.waitUntil(
+                    "document.querySelector('\(part)').getBoundingClientRect().bottom < \(screen.height)")
+            }
+            #expect(try browser.value("document.documentElement.scrollWidth <= \(screen.width)") == .bool(true))
+        }
+
         @Test func `selecting a node, the filter and the trace box work`() async throws {
             let web = try await WebServer(showing: FakeCluster(size: 30))
             let browser = try Browser(web)
@@ -51,7 +71,7 @@ extension Integration {
             // The node's row, its mark and link on the map, and its subnet.
             #expect(try browser.value("document.querySelectorAll('.chosen').length") == .number(4))
             let type =
-                "(() => { const box = document.getElementById('filter'); box.value = 'shop2 suspect'; "
+                "(() => { const box = document.getElementById('filter'); box.value = 'shop2 slow'; "
                 + "box.dispatchEvent(new Event('input')) })()"
             _ = try browser.value(type)
             let seen = "[...document.querySelectorAll('#nodes tbody tr')].filter((row) => !row.hidden).length"

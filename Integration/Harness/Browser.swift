@@ -50,6 +50,13 @@ final class Browser {
         return answer["result"]?["value"] ?? .null
     }
 
+    /// Sets the size of the visible area, in CSS pixels.
+    func resize(width: Int, height: Int) throws {
+        try call(
+            "Emulation.setDeviceMetricsOverride",
+            #"{"width":\#(width),"height":\#(height),"deviceScaleFactor":1,"mobile":false}"#)
+    }
+
     /// Waits until an expression is true.
     func waitUntil(_ expression: String) async throws {
         try await IntegrationTests.waitUntil(expression) {

@@ -11,9 +11,10 @@ final class WebServer {
     private let wrapper: [String]
 
     /// Starts felt-web for a node's feltd.
-    convenience init(beside node: Node) async throws {
+    /// - Parameter socket: another way to that feltd than its own socket.
+    convenience init(beside node: Node, socket: String? = nil) async throws {
         try await self.init(
-            socket: "\(node.runFolder)/feltd.sock", port: 8474, folder: node.folder,
+            socket: socket ?? "\(node.runFolder)/feltd.sock", port: 8474, folder: node.folder,
             wrapper: node.namespace.inside([]), feltd: FakeFeltd(.none))
     }
 
@@ -52,6 +53,12 @@ final class WebServer {
         let end = command.output.lastIndex(of: "\n") ?? command.output.startIndex
         guard let status = Int(command.output[end...].dropFirst()) else { throw LabError(command.report) }
         return (status, String(command.output[..<end]))
+    }
+
+    /// Follows the page as a browser does, until the process is released. Its log has the sections.
+    func follow(_ name: String) throws -> BackgroundProcess {
+        try BackgroundProcess(
+            wrapper + ["curl", "-sN", "-m", "200", "http://\(address)/stream"], log: "\(folder)/\(name)")
     }
 
     /// Sends these bytes unchanged and returns the answer, until the server closes the connection or pauses.

@@ -1,12 +1,17 @@
 internal import Addressing
 package import ControlAPI
 
-/// The answers of a feltd in an invented cluster of any size. It is node 1. Every twentieth node is suspect, every
-/// twenty-fifth unreachable, and the last one claims the subnet of the one before it.
+/// The answers of a feltd in an invented cluster of any size. It is node 1. Unless the cluster is healthy, every
+/// twentieth node is suspect, every twenty-fifth unreachable, and the last one claims the subnet of the one before it.
 package struct FakeCluster: Sendable {
     package let size: Int
     /// The names of the containers, which are spread over the nodes.
     package var containers = ["web", "db", "till"]
+    package var isHealthy = false
+    /// Whether it has a roster, with groups, rules, an invitation and a waiting machine.
+    package var isManaged = false
+    /// Pairs of indices between which there is no path.
+    package var blocked: [Set<Int>] = []
     /// The name of each node, by index from 0.
     private let name: @Sendable (Int) -> String
 
@@ -22,7 +27,7 @@ package struct FakeCluster: Sendable {
         }
         return [
             "status": result(status), "list": result(leases), "members": result(members), "version": result(version),
-            "names": result(NamePage(names: names)),
+            "names": result(NamePage(names: names)), "fleet": result(reports), "access": result(access),
             "dataplane": result(dataplane), "watch": result(EventInfo(kind: .watching, message: "from here on")),
         ]
     }
@@ -43,26 +48,93 @@ package struct FakeCluster: Sendable {
         func count(_ liveness: Liveness) -> Int { peers.count { self.liveness($0) == liveness } }
         var names = NamesStatus(suffix: "felt.internal", port: 8453)
         (names.total, names.revision) = (containers.count, UInt32(containers.count))
-        return StatusInfo(
+        var status = StatusInfo(
             cluster: "0123456789abcdef", node: name(0), nodeID: id(0), ready: true, lease: "\(subnet(0))",
             backend: "vxlan", state: "confirmed",
             peers: .init(alive: count(.alive), suspect: count(.suspect), unreachable: count(.unreachable)),
+            paths: paths(from: 0),
             pool: .init(
                 total: 255, used: size, network: "10.244.0.0/16", first: "10.244.1.0/24", last: "10.244.255.0/24"),
             dataplane: .init(inSync: true, desired: size * 3 - 1, lastRepairSeconds: 4_210.5),
             store: .init(path: "/var/lib/felt/felt.db", writes: 17),
             gossip: ["datagramsSent": 5_120, "bytesSent": 418_200, "probes": 2_400, "probesFailed": 3], names: names)
+        if isManaged {
+            status.access = AccessStatus(admin: name(0), version: 7, refusal: nil)
+            status.access?.waiting = [waitingMachine]
+        }
+        return status
+    }
+
+    package var reports: [MachineReport] {
+        members.enumerated().map { index, member in
+            var report = MachineReport(member, canReport: true)
+            guard member.liveness.isLive == true else { return report }
+            (report.answered, report.ready, report.paths) = (true, true, paths(from: index))
+            report.problems = report.paths?.faults.isEmpty == true ? [] : [.noPath]
+            return report
+        }
+    }
+
+    package var access: AccessInfo {
+        var access = AccessInfo(managed: isManaged)
+        guard isManaged else { return access }
+        (access.admin, access.generation, access.version) = (name(0), 1, 7)
+        access.machines = (0..<size).map { index in
+            var machine = AccessInfo.Machine(
+                node: name(index), nodeID: id(index), state: index == 0 ? "admin" : "listed")
+            (machine.groups, machine.liveness, machine.version) = (
+                [index == 0 ? "office" : "shops"], liveness(index), 7
+            )
+            return machine
+        }
+        access.machines.append(waitingMachine)
+        access.rules = [
+            .init(from: "office", to: "shops", services: []), .init(from: "shops", to: name(0), services: ["tcp/5432"]),
+        ]
+        access.invitations = [.init(id: "5d41402a", groups: ["shops"], uses: 5, used: 2, expiresInSeconds: 80_000)]
+        return access
+    }
+
+    private var waitingMachine: AccessInfo.Machine {
+        var machine = AccessInfo.Machine(node: name(size), nodeID: id(size), state: "pending")
+        machine.address = "\(address(size)):8473"
+        machine.knock = AccessInfo.Knock(reason: "expired", heardBy: name(0), ageSeconds: 12)
+        return machine
+    }
+
+    private func paths(from index: Int) -> PathSummary {
+        PathSummary(
+            (0..<size).compactMap { peer in
+                path(from: index, to: peer).map { PathSummary.Entry(node: name(peer), nodeID: id(peer), path: $0) }
+            })
+    }
+
+    private func path(from index: Int, to peer: Int) -> PathInfo? {
+        guard index != peer else { return nil }
+        guard liveness(peer).isLive == true else { return PathInfo(.missing, cause: .down) }
+        guard blocked.contains([index, peer]) else {
+            var path = PathInfo(.direct)
+            (path.tunnel, path.encrypted, path.mtu) = ("vxlan", false, 1_450)
+            return path
+        }
+        let closed = max(index, peer)
+        let message = "VXLAN packets (UDP port 8472) do not arrive at \(name(closed))"
+        var path = PathInfo(.missing, cause: .blocked, message: message)
+        (path.fault, path.fix) = (true, "ssh \(address(closed)) leasectl doctor")
+        return path
     }
 
     package var leases: [LeaseInfo] {
         (0..<size).map { (index: Int) in
             let leaseClass: LeaseClass = index % 11 == 5 ? .pinned : .confirmed
             let heldSeconds = 3_600 + index * 977
-            return LeaseInfo(
+            var lease = LeaseInfo(
                 subnet: subnet(index), node: name(index), nodeID: id(index), publicIP: .v4(address(index)),
                 backend: "vxlan", vtepMAC: mac(index), leaseClass: leaseClass,
                 liveness: liveness(index), isSelf: index == 0, seq: UInt64(7 + index), claimEpoch: 3, tenure: 0,
                 heldSeconds: heldSeconds, lastSeenSeconds: index == 0 ? 0 : 1)
+            lease.path = path(from: 0, to: index)
+            return lease
         }
     }
 
@@ -70,9 +142,11 @@ package struct FakeCluster: Sendable {
         (0..<size).map { index in
             // From 0.3 ms to 40 ms.
             let microseconds = 300 + index * 7_919 % 1_500 + (index % 5 == 4 ? 14_000 + index * 331 % 23_000 : 0)
-            return MemberInfo(
+            var member = MemberInfo(
                 node: name(index), nodeID: id(index), address: "\(address(index)):8473", liveness: liveness(index),
                 incarnation: 1, rttMilliseconds: index == 0 ? nil : Double(microseconds) / 1_000, version: "felt 0.1.0")
+            member.path = path(from: 0, to: index)
+            return member
         }
     }
 
@@ -101,7 +175,7 @@ package struct FakeCluster: Sendable {
     private var peers: Range<Int> { 1..<max(size, 1) }
 
     private func liveness(_ index: Int) -> Liveness {
-        index == 0 ? .alive : index % 25 == 7 ? .unreachable : index % 20 == 3 ? .suspect : .alive
+        index == 0 || isHealthy ? .alive : index % 25 == 7 ? .unreachable : index % 20 == 3 ? .suspect : .alive
     }
 
     private func id(_ index: Int) -> String {
@@ -111,7 +185,7 @@ package struct FakeCluster: Sendable {
 
     /// Spreads the subnets over the network, as Felt does.
     private func subnet(_ index: Int) -> IPv4Block {
-        let holder = size > 9 && index == size - 1 ? index - 1 : index
+        let holder = !isHealthy && size > 9 && index == size - 1 ? index - 1 : index
         return block(UInt32(holder * 97 % 255 + 1), 24)
     }
 

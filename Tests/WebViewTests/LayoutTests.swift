@@ -6,11 +6,11 @@ import Testing
 @testable import WebView
 
 @Suite struct LayoutTests {
-    private func peers(_ roundTrips: [Double?]) -> [NodeRow] {
+    private func peers(_ roundTrips: [Double?]) -> [MachineRow] {
         roundTrips.enumerated().map { index, roundTrip in
-            NodeRow(
-                name: "n\(index)", nodeID: "\(index)", address: "192.0.2.1", state: .alive, isSelf: false,
-                roundTrip: roundTrip)
+            MachineRow(
+                node: "n\(index)", nodeID: "\(index)", isSelf: false, liveness: .alive,
+                member: Sample.member(index, roundTrip: roundTrip))
         }
     }
 
@@ -53,10 +53,10 @@ import Testing
     {
         var status = Sample.snapshot(size: 1).status
         status?.pool = StatusInfo.Pool(total: total, used: subnets.count, network: network, first: first, last: last)
-        let rows = subnets.enumerated().map { index, subnet in
-            NodeRow(
-                name: "n\(index)", nodeID: "\(index)", address: "", state: .alive, isSelf: false, lease: nil,
-                block: try? IPv4Block(parsing: subnet))
+        let rows = subnets.map { subnet in
+            var row = Sample.snapshot(size: 1).fleet().rows[0]
+            row.lease?.subnet = subnet
+            return row
         }
         return status.flatMap { PoolLayout(status: $0, rows: rows) }
     }

@@ -1,3 +1,4 @@
+import TestSupport
 import Testing
 
 @testable import ControlAPI
@@ -29,9 +30,38 @@ import Testing
         let lines = text(snapshot)
         #expect(lines.contains("felt_path_faults 1") && lines.contains(#"felt_paths{kind="none"} 1"#))
         #expect(lines.contains { $0.hasSuffix(#"kind="relayed",via="<hub>",cause=""} 1"#) })
-        let page = Section.render(snapshot, [])
-        #expect(page[.nodes]?.contains(">via &lt;hub&gt;<") == true)
-        #expect(page[.summary]?.contains("No path to b: &lt;b&gt; is behind NAT") == true)
+        let page = Section.render(snapshot, .pending, [])
+        #expect(page[.nodes]?.contains(">via &lt;hub&gt; <") == true)
+        #expect(page[.faults]?.contains("shop1 and shop3</b>: &lt;b&gt; is behind NAT") == true)
+    }
+
+    @Test func `each machine has its row, and this node its problems and its roster`() {
+        var snapshot = Sample.snapshot(of: Sample.cluster(size: 3, blocked: [0, 2]))
+        snapshot.status?.dataplane.automatic = true
+        snapshot.access?.machines[1].version = 6
+        let lines = text(snapshot)
+        let shop3 = #"{peer="shop3",peer_id="\#(snapshot.members[2].nodeID)","#
+        for line in [
+            "felt_machine_info" + shop3 + #"health="broken",liveness="alive",path="none",encrypted="",groups="shops","#
+                + #"release="felt 0.1.0",subnet="10.244.195.0/24"} 1"#,
+            "felt_machine_problem" + shop3 + #"problem="no-path"} 1"#, #"felt_machines{health="broken"} 2"#,
+            #"felt_problem{problem="no-path"} 1"#, "felt_problems 1", "felt_roster_version 7",
+            "felt_roster_machines_behind 1", "felt_roster_machines_waiting 1", "felt_roster_invitations_open 1",
+        ] {
+            #expect(lines.contains(line), "\(line) is not in \(lines)")
+        }
+        #expect(lines.contains { $0.hasPrefix("felt_node_info") && $0.contains(#"backend="auto""#) })
+    }
+
+    @Test func `of too many machines those with a problem keep their series`() {
+        var snapshot = Sample.snapshot(size: 3)
+        snapshot.members += (0..<300).map { Sample.member($0, roundTrip: nil) }
+        snapshot.members.append(Sample.member(300, roundTrip: nil, name: "zurich"))
+        snapshot.members[303].liveness = .unreachable
+        let lines = text(snapshot)
+        #expect(lines.count { $0.hasPrefix("felt_machine_info{") } == 256)
+        #expect(lines.contains("felt_machines_omitted 48"))
+        #expect(lines.contains { $0.hasPrefix(#"felt_machine_problem{peer="zurich""#) })
     }
 
     @Test func `each line is a family's heading or a sample of the family above it`() {

@@ -1,3 +1,4 @@
+import TestSupport
 import Testing
 
 @testable import ControlAPI
@@ -7,11 +8,18 @@ import Testing
     private static let hostile = "<img src=x onerror=alert(1)>\"'&\u{202E}\u{1B}[2J</script>"
 
     private func page(_ snapshot: ClusterSnapshot, _ events: [EventInfo] = []) -> String {
-        Page.html(snapshot, Section.render(snapshot, events))
+        Page.html(snapshot, Section.render(snapshot, .pending, events))
     }
 
     @Test func `a node's name is shown as text, whatever it contains`() {
-        var snapshot = Sample.snapshot(size: 12, name: { _ in Self.hostile })
+        var cluster = FakeCluster(size: 12, name: { _ in Self.hostile })
+        (cluster.isManaged, cluster.blocked) = (true, [[0, 1]])
+        var snapshot = Sample.snapshot(of: cluster)
+        snapshot.access?.machines[1].groups = [Self.hostile]
+        snapshot.access?.machines[12].knock?.reason = Self.hostile
+        snapshot.access?.rules = [.init(from: Self.hostile, to: Self.hostile, services: [Self.hostile])]
+        snapshot.status?.access?.refusal = Self.hostile
+        snapshot.leases[1].path?.fix = Self.hostile
         snapshot.status?.backend = Self.hostile
         snapshot.status?.state = Self.hostile
         snapshot.status?.cluster = Self.hostile
@@ -39,7 +47,7 @@ import Testing
             "a", "b", "body", "button", "circle", "code", "dd", "div", "dl", "dt", "footer", "form", "g", "h1", "h2",
             "head", "header", "html", "input", "label", "li", "line", "link", "main", "meta", "meter", "ol", "p",
             "path", "rect", "script", "section", "span", "svg", "table", "tbody", "td", "text", "th", "thead", "time",
-            "title", "tr", "ul", "!doctype",
+            "title", "tr", "ul", "br", "details", "h3", "small", "summary", "!doctype",
         ]
         for tag in text.split(separator: "<").dropFirst() {
             let name = tag.drop { $0 == "/" }.prefix { $0.isLetter || $0.isNumber || $0 == "!" }
@@ -51,7 +59,7 @@ import Testing
 
     @Test(arguments: [0, 1, 3, 200]) func `tags are balanced, and nothing is loaded from elsewhere`(size: Int) {
         let text = page(size == 0 ? ClusterSnapshot() : Sample.snapshot(size: size))
-        let void: Set = ["meta", "link", "input", "!doctype"]
+        let void: Set = ["br", "meta", "link", "input", "!doctype"]
         var open: [Substring] = []
         var rest = text[...]
         while let start = rest.firstIndex(of: "<"), let end = rest[start...].firstIndex(of: ">") {
@@ -70,31 +78,31 @@ import Testing
 
     @Test func `without JavaScript the table shows every node with its subnet and state`() {
         let snapshot = Sample.snapshot(size: 200)
-        let table = NodeTable.html(NodeRow.rows(of: snapshot))
+        let table = MachineTable.html(snapshot.fleet())
         #expect(table.split(separator: "<tr").count - 2 == 200)
         for lease in snapshot.leases {
-            #expect(table.contains(">\(lease.node)<") && table.contains(">\(lease.subnet)<"))
+            #expect(table.contains("</svg>\(lease.node)<") && table.contains(">\(lease.subnet)<"))
         }
     }
 
     @Test func `a subnet that is claimed twice marks both claims, and no others`() {
-        let rows = NodeRow.rows(of: Sample.snapshot(size: 200))
-        #expect(rows.filter(\.isConflicted).map(\.name).sorted() == ["shop199", "shop200"])
-        #expect(NodeRow.rows(of: Sample.snapshot(size: 9)).allSatisfy { !$0.isConflicted })
+        let rows = Sample.snapshot(size: 200).fleet().rows
+        #expect(rows.filter { $0.has(.conflict) }.map(\.node).sorted() == ["shop199", "shop200"])
+        #expect(Sample.snapshot(size: 9).fleet().rows.allSatisfy { !$0.has(.conflict) })
     }
 
     @Test func `members without a lease have rows too`() {
         var snapshot = Sample.snapshot(size: 3)
         snapshot.members.append(Sample.member(99, roundTrip: nil, name: "observer"))
-        let rows = NodeRow.rows(of: snapshot)
-        #expect(rows.count == 4 && rows.last?.name == "observer" && rows.last?.lease == nil)
+        let rows = snapshot.fleet().rows
+        #expect(rows.count == 4 && rows.last?.node == "observer" && rows.last?.lease == nil)
     }
 
     @Test func `of too many rows those with a problem are kept, in their order`() {
-        let rows = NodeRow.rows(of: Sample.snapshot(size: 200))
-        let chosen = NodeRow.chosen(rows, most: 30)
+        let rows = Sample.snapshot(size: 200).fleet().rows
+        let chosen = rows.worst(30)
         #expect(chosen.count == 30)
-        let troubled = rows.filter { $0.state != .alive || $0.isConflicted || $0.isSelf }.map(\.nodeID)
+        let troubled = rows.filter { $0.health != .working }.map(\.nodeID)
         #expect(Set(chosen.map(\.nodeID)).isSuperset(of: troubled))
         let order = rows.map(\.nodeID)
         let places = chosen.compactMap { order.firstIndex(of: $0.nodeID) }
@@ -127,11 +135,11 @@ import Testing
 
     @Test func `the table shows each peer's last WireGuard handshake and bytes`() throws {
         var snapshot = Sample.snapshot(size: 3)
-        #expect(!NodeTable.html(NodeRow.rows(of: snapshot)).contains("WireGuard"))
-        snapshot.leases[0].wireGuard = WireGuardPeerInfo(
+        #expect(!MachineTable.html(snapshot.fleet()).contains("WireGuard"))
+        snapshot.leases[1].wireGuard = WireGuardPeerInfo(
             publicKey: "", endpoint: "192.0.2.9:8473", subnets: [], handshakeSeconds: 57, receivedBytes: 1_234,
             sentBytes: 567)
-        let table = NodeTable.html(NodeRow.rows(of: snapshot))
-        #expect(table.contains("57 s ago, 1234 bytes in, 567 out") && snapshot.leases[0].nextHop == "192.0.2.9")
+        let table = MachineTable.html(snapshot.fleet())
+        #expect(table.contains("57s ago, 1234 bytes in, 567 out") && snapshot.leases[1].nextHop == "192.0.2.9")
     }
 }

@@ -8,10 +8,20 @@ enum Sample {
     static func snapshot(
         size: Int, name: @escaping @Sendable (Int) -> String = { "shop\($0 + 1)" }
     ) -> ClusterSnapshot {
-        let cluster = FakeCluster(size: size, name: name)
-        return ClusterSnapshot(
+        snapshot(of: FakeCluster(size: size, name: name))
+    }
+
+    static func snapshot(of cluster: FakeCluster) -> ClusterSnapshot {
+        ClusterSnapshot(
             version: cluster.version, status: cluster.status, leases: cluster.leases, members: cluster.members,
-            isUp: true, ageSeconds: 0)
+            access: cluster.isManaged ? cluster.access : nil, isUp: true, ageSeconds: 0)
+    }
+
+    /// A managed cluster in which only these pairs of indices have no path.
+    static func cluster(size: Int, blocked: Set<Int>...) -> FakeCluster {
+        var cluster = FakeCluster(size: size)
+        (cluster.isHealthy, cluster.isManaged, cluster.blocked) = (true, true, blocked)
+        return cluster
     }
 
     static func member(_ number: Int, roundTrip: Double?, name: String? = nil) -> MemberInfo {

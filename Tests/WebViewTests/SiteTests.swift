@@ -1,3 +1,4 @@
+import Addressing
 import TestSupport
 import Testing
 
@@ -7,7 +8,8 @@ import Testing
 @Suite struct SiteTests {
     private func site(_ snapshot: ClusterSnapshot = Sample.snapshot(size: 3), isLocal: Bool = true) -> Site {
         let dataplane = DataplaneFeed { _ in .success(FakeCluster(size: 3).dataplane) }
-        return Site(feed: Feed { snapshot }, dataplane: dataplane, isLocal: isLocal)
+        return Site(
+            feed: Feed { snapshot }, dataplane: dataplane, reports: ReportFeed { .success([]) }, isLocal: isLocal)
     }
 
     private func get(_ target: String, _ site: Site? = nil, method: String = "GET", host: String? = "localhost:8474")
@@ -62,7 +64,7 @@ import Testing
         arguments: [
             ("10.244.1.77", 200, "shop1"), ("+10.244.1.77%20", 200, "shop1"), ("192.168.50.2", 200, "shop2"),
             ("10.244.9.1", 200, "no lease contains"), ("", 400, "is not an address"), ("%00", 400, "is not an address"),
-            ("10.244.1.0%2F24", 400, "is not an address"), ("<b>", 400, "is not an address"),
+            ("10.244.1.0%2F24", 200, "shop1"), ("shop2:80", 200, "tcp/80"), ("<b>", 400, "is not an address"),
             ("%ff%zz%", 400, "is not an address"),
         ])
     func `a trace says who owns the address, or why there is no answer`(address: String, status: Int, word: String)
@@ -98,7 +100,7 @@ import Testing
     @Test func `a client gets what changed, a slow one only the latest version, and there are at most 32`() async throws
     {
         let feed = Feed { ClusterSnapshot(status: Sample.snapshot(size: 3).status) }
-        let live = LiveView(feed: feed)
+        let live = LiveView(feed: feed, reports: ReportFeed { .success([]) }, instance: .unnamed)
         let task = Task { await live.run() }
         defer { task.cancel() }
         var clients: [LiveView.Client] = []
@@ -111,10 +113,13 @@ import Testing
         #expect(Section.allCases.allSatisfy { first.contains("event: \($0.rawValue)\ndata: \"") })
         #expect(await live.changes(since: &seen) == ":\n\n")
         for number in 0..<5 { await feed.record(EventInfo(kind: .lost, message: "number \(number)")) }
-        await live.touch()
-        await signals?.next()
-        let second = await live.changes(since: &seen)
-        #expect(second.contains("event: events\n") && second.contains("number 4") && !second.contains("event: map"))
+        live.touch()
+        var second = ""
+        while !second.contains("number 4") {
+            await signals?.next()
+            second = await live.changes(since: &seen)
+        }
+        #expect(second.contains("event: events\n") && !second.contains("event: map"))
         #expect(second.split(separator: "\n").allSatisfy { $0.hasPrefix("event: ") || $0.hasPrefix("data: \"") })
         signals = nil
         clients = []

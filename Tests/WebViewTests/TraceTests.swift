@@ -89,7 +89,7 @@ import Testing
 
     @Test func `the underlay step reports a machine that does not answer, and an MTU that is too small`() throws {
         let silent = try trace("10.244.98.7") { snapshot, _ in snapshot.leases[1].liveness = .unreachable }.steps
-        #expect(silent.last?.problem == "shop2 is unreachable: it does not answer")
+        #expect(silent.last?.problem == "shop2 is unreachable: packets may not arrive")
         #expect(silent.last?.actual?.contains("round trip") == false)
         let small = try trace("10.244.98.7") { _, wanted in wanted.underlay.mtu = 1_499 }.steps
         #expect(small.last?.problem == "eth0 carries at most 1499 bytes: large packets are lost")

@@ -9,12 +9,19 @@ struct ClusterSnapshot: Sendable {
     /// Sorted by subnet. Of overlapping claims the winner comes first.
     var leases: [LeaseInfo] = []
     var members: [MemberInfo] = []
+    /// Nil in an open cluster.
+    var access: AccessInfo?
     /// Why something is missing or old, in one sentence.
     var problem: String?
     /// Whether feltd answered the last time. If not, the rest is from an earlier answer.
     var isUp = false
     /// The age of that answer. Nil before the first one.
     var ageSeconds: Double?
+
+    /// - Parameter reports: nil for the machines as this node alone sees them.
+    func fleet(reports: [MachineReport]? = nil) -> Fleet {
+        Fleet(status: status, leases: leases, members: members, access: access, reports: reports)
+    }
 
     /// Why the node is not ready, in one sentence. Nil if it is.
     var unreadiness: String? {
@@ -64,6 +71,7 @@ struct ControlReader: Sendable {
                 snapshot.leases = try ask(client, ControlMethods.list) ?? []
                 snapshot.members = try ask(client, ControlMethods.members) ?? []
                 snapshot.version = try ask(client, ControlMethods.version)
+                if snapshot.status?.access != nil { snapshot.access = try ask(client, ControlMethods.access) }
             } catch {
                 snapshot.problem = "\(error)"
             }
@@ -73,12 +81,13 @@ struct ControlReader: Sendable {
 
     func names() async -> [NameInfo]? { await run { try? ControlClient(path: path, timeout: timeout).names() } }
 
-    /// What the kernel should hold for one subnet.
-    func dataplane(_ subnet: String) async -> DataplaneFeed.Answer {
+    /// Asks feltd one question.
+    func call<Parameters, Value>(
+        _ method: ControlMethod<Parameters, Value>, _ parameters: Parameters
+    ) async -> Result<Value, ControlError> {
         await run {
             do throws(ControlClientError) {
-                let client = try ControlClient(path: path, timeout: timeout)
-                return .success(try client.call(ControlMethods.dataplane, LeaseSelection(subnet: subnet)))
+                return .success(try ControlClient(path: path, timeout: timeout).call(method, parameters))
             } catch .refused(let error) {
                 return .failure(error)
             } catch {

@@ -30,3 +30,17 @@ func age(_ seconds: Double) -> String {
 
 /// A paragraph below a picture or table.
 func note(_ html: String) -> String { "<p class=\"note\">\(html)</p>" }
+
+/// A remark in a line of text.
+func aside(_ text: String) -> String { " <small>\(text.html)</small>" }
+
+/// The head of a table.
+func headings(_ titles: [String]) -> String {
+    "<thead><tr>\(titles.map { "<th scope=\"col\">\($0)</th>" }.joined())</tr></thead>"
+}
+
+/// Such as "1 machine" or "2 machines".
+func counted(_ count: Int, _ noun: String) -> String { "\(count) \(noun)\(count == 1 ? "" : "s")" }
+
+/// The text with a full stop.
+func sentence(_ text: String) -> String { text.hasSuffix(".") ? text : text + "." }

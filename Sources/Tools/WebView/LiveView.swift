@@ -1,3 +1,4 @@
+internal import Addressing
 internal import ControlAPI
 
 /// Keeps the pages of all browsers current. Each section is rendered once for all of them, and only while a browser is
@@ -18,6 +19,8 @@ package actor LiveView {
     }
 
     private let feed: Feed
+    private let reports: ReportFeed
+    private let instance: Instance
     private let wakeups: AsyncStream<Void>
     private let wake: AsyncStream<Void>.Continuation
     private var sections: [Section: (text: String, version: Int)] = [:]
@@ -25,8 +28,10 @@ package actor LiveView {
     private var lastNumber: UInt64 = 0
     private var ticker: Task<Void, Never>?
 
-    init(feed: Feed) {
+    init(feed: Feed, reports: ReportFeed, instance: Instance) {
         self.feed = feed
+        self.reports = reports
+        self.instance = instance
         (wakeups, wake) = AsyncStream.makeStream(bufferingPolicy: .bufferingNewest(1))
     }
 
@@ -61,14 +66,16 @@ package actor LiveView {
     }
 
     /// Causes the page to be rendered soon.
-    func touch() { wake.yield() }
+    nonisolated func touch() { wake.yield() }
 
     /// Renders the page and signals the clients, until the task is cancelled.
     package func run() async {
         for await _ in wakeups {
             guard !clients.isEmpty else { continue }
             let snapshot = await feed.snapshot(maxAge: Self.shortestPeriod / 2)
-            for (section, text) in Section.render(snapshot, await feed.events) where sections[section]?.text != text {
+            let reports = await reports.reports { self.touch() }
+            let rendered = Section.render(snapshot, reports, await feed.events, instance: instance)
+            for (section, text) in rendered where sections[section]?.text != text {
                 sections[section] = (text, (sections[section]?.version ?? 0) + 1)
             }
             for client in clients.values { client.yield() }

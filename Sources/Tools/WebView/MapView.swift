@@ -1,18 +1,18 @@
 internal import ControlAPI
 internal import Glibc
 
-/// Draws the nodes, and the links from this one, as SVG.
+/// Draws the machines, the paths from this one, and the missing paths between the others, as SVG.
 enum MapView {
     static let mostNodes = 400
-    /// With more nodes, only those with a problem are labelled. All have a tooltip.
+    /// With more machines, only those with a problem are labelled. All have a tooltip.
     private static let mostNames = 28
     private static let mostRoundTrips = 14
 
-    static func html(_ rows: [NodeRow]) -> String {
-        var seen: Set<String> = []
-        let nodes = rows.filter { seen.insert($0.nodeID).inserted }
+    static func html(_ fleet: Fleet) -> String {
+        let nodes = fleet.rows.distinct
         let all = nodes.filter { !$0.isSelf }
-        let peers = NodeRow.chosen(all, most: mostNodes)
+        let peers = all.worst(mostNodes)
+        let named = labelled(peers, fleet.faults)
         let layout = MapLayout(peers: peers)
         let centre = MapLayout.centre
         var svg = """
@@ -20,32 +20,63 @@ enum MapView {
             aria-label="\(description(nodes).html)">
             """
         for ring in layout.rings { svg += circle(ring.radius, "scale") }
-        if peers.contains(where: { $0.state == .unreachable || $0.state == .left }) {
+        if peers.contains(where: { $0.liveness.isLive == false }) {
             svg += circle(MapLayout.rim, "rim")
         }
         for (peer, place) in zip(peers, layout.places) { svg += link(peer, place) }
+        svg += missingPaths(fleet.faults, Dictionary(zip(peers.map(\.nodeID), layout.places)) { first, _ in first })
         for ring in layout.rings {
             svg += text(centre.x, centre.y - ring.radius + 3.5, mark(ring.milliseconds), "scale", "middle")
         }
         if peers.count <= mostRoundTrips {
             for (peer, place) in zip(peers, layout.places) { svg += roundTrip(peer, place) }
         }
-        for (peer, place) in zip(peers, layout.places) { svg += node(peer, place, peers.count) }
+        // Labelled machines are drawn last, so that no other hides their names.
+        for isNamed in [false, true] {
+            for (peer, place) in zip(peers, layout.places) where named.contains(peer.nodeID) == isNamed {
+                svg += node(peer, place, peers.count, isNamed: isNamed)
+            }
+        }
         if let own = nodes.first(where: \.isSelf) {
             svg += group(own, centre.x, centre.y, 7)
-            svg += text(centre.x, centre.y + 32, own.name.cut(16), "name own", "middle") + "</g>"
+            svg += text(centre.x, centre.y + 32, own.node.cut(16), "name own", "middle") + "</g>"
         }
         svg += "</svg>"
         if all.count > peers.count {
-            svg += note("\(all.count - peers.count) more nodes, all alive, are not drawn.")
+            svg += note("\(all.count - peers.count) more machines are not drawn.")
         }
-        if peers.isEmpty { svg += note("No other node is known yet.") }
+        if peers.isEmpty { svg += note("No other machine is known yet.") }
         return svg
     }
 
-    private static func link(_ peer: NodeRow, _ place: MapLayout.Place) -> String {
-        "<line class=\"link \(peer.state.rawValue)\" data-node=\"\(peer.nodeID.html)\" x1=\"\(n(MapLayout.centre.x))\" "
+    /// The IDs of the machines with a label. If too many have a problem, only the first one of each fault.
+    private static func labelled(_ peers: [MachineRow], _ faults: [FleetFault]) -> Set<String> {
+        let choices = [peers.map(\.nodeID), peers.filter { !$0.problems.isEmpty }.map(\.nodeID)]
+        let fitting = choices.first { $0.count <= mostNames }
+        return Set(fitting ?? faults.prefix(mostNames).compactMap(\.nodeIDs.first))
+    }
+
+    /// Only a proven path is a solid line.
+    private static func link(_ peer: MachineRow, _ place: MapLayout.Place) -> String {
+        let isMissing = peer.liveness.isLive == true && peer.path?.kind == .missing
+        let isProven = peer.liveness.isLive == true && peer.path?.isProven == true
+        let style = isMissing ? "missing" : isProven ? "proven" : "unproven"
+        return "<line class=\"link \(style)\" data-node=\"\(peer.nodeID.html)\" x1=\"\(n(MapLayout.centre.x))\" "
             + "y1=\"\(n(MapLayout.centre.y))\" x2=\"\(n(place.x))\" y2=\"\(n(place.y))\"/>"
+    }
+
+    /// Each is bent, so that it does not run through this machine.
+    private static func missingPaths(_ faults: [FleetFault], _ places: [String: MapLayout.Place]) -> String {
+        let pairs = faults.filter { $0.id == .noPath }.flatMap { fault -> [(MapLayout.Place, MapLayout.Place)] in
+            guard let hub = fault.nodeIDs.first.flatMap({ places[$0] }) else { return [] }
+            return fault.nodeIDs.dropFirst().compactMap { places[$0] }.map { (hub, $0) }
+        }
+        return pairs.prefix(mostNodes).map { from, to in
+            let isClockwise = (to.turn - from.turn + 1).truncatingRemainder(dividingBy: 1) < 0.5
+            let radius = n(hypot(to.x - from.x, to.y - from.y) * 0.9)
+            return "<path class=\"link missing\" d=\"M\(n(from.x)) \(n(from.y))"
+                + "A\(radius) \(radius) 0 0 \(isClockwise ? 1 : 0) \(n(to.x)) \(n(to.y))\"/>"
+        }.joined()
     }
 
     /// A label of the scale, without trailing zeros.
@@ -56,40 +87,38 @@ enum MapView {
         return text + " ms"
     }
 
-    private static func roundTrip(_ peer: NodeRow, _ place: MapLayout.Place) -> String {
-        guard peer.state == .alive || peer.state == .suspect, let roundTrip = peer.roundTrip else { return "" }
+    private static func roundTrip(_ peer: MachineRow, _ place: MapLayout.Place) -> String {
+        guard peer.liveness.isLive == true else { return "" }
+        let label = peer.path?.kind == .missing ? "no path" : peer.roundTripMilliseconds.map(milliseconds)
         let (x, y) = (MapLayout.centre.x, MapLayout.centre.y)
-        return text(x + (place.x - x) * 0.58, y + (place.y - y) * 0.58 + 4, milliseconds(roundTrip), "rtt", "middle")
+        return label.map { text(x + (place.x - x) * 0.58, y + (place.y - y) * 0.58 + 4, $0, "rtt", "middle") } ?? ""
     }
 
-    private static func node(_ peer: NodeRow, _ place: MapLayout.Place, _ count: Int) -> String {
+    private static func node(_ peer: MachineRow, _ place: MapLayout.Place, _ count: Int, isNamed: Bool) -> String {
         let isCrowded = count > MapLayout.sparse
-        var svg = group(peer, place.x, place.y, isCrowded ? peer.state == .alive ? 3.6 : 5.2 : 6)
-        let isAtRim = peer.state == .unreachable || peer.state == .left
-        let isNamed = count <= mostNames || isAtRim || peer.isConflicted || (!isCrowded && peer.state != .alive)
+        var svg = group(peer, place.x, place.y, isCrowded ? peer.problems.isEmpty ? 3.6 : 5.2 : 6)
         if isNamed {
             // The label is on the side away from the middle.
             let isBelow = abs(place.turn - 0.5) < 0.03
             let direction = place.turn < 0.5 ? 1.0 : -1.0
             let (x, y) = isBelow ? (place.x, place.y + 22) : (place.x + direction * 12, place.y + 4)
             svg += text(
-                x, y, peer.name.cut(14), isCrowded ? "name small" : "name",
+                x, y, peer.node.cut(14), isCrowded ? "name small" : "name",
                 isBelow ? "middle" : direction > 0 ? "start" : "end")
         }
         return svg + "</g>"
     }
 
-    private static func group(_ row: NodeRow, _ x: Double, _ y: Double, _ size: Double) -> String {
+    private static func group(_ row: MachineRow, _ x: Double, _ y: Double, _ size: Double) -> String {
         "<g class=\"node \(row.classes)\" data-node=\"\(row.nodeID.html)\"><title>\(row.title.html)</title>"
             + "<g transform=\"translate(\(n(x)) \(n(y)))\">"
-            + (row.isConflicted ? "<circle class=\"halo\" r=\"\(n(size * 2.1))\"/>" : "")
-            + "\(row.state.mark(size, isSelf: row.isSelf))</g>"
+            + (row.has(.conflict) ? "<circle class=\"halo\" r=\"\(n(size * 2.1))\"/>" : "")
+            + "\(row.health.mark(size, isSelf: row.isSelf))</g>"
     }
 
-    private static func description(_ nodes: [NodeRow]) -> String {
-        let counts = NodeState.allCases.map { state in (state, nodes.count { $0.state == state }) }
-        let words = counts.filter { $0.1 > 0 }.map { "\($0.1) \($0.0.rawValue)" }
-        return "Map of \(nodes.count) nodes: \(words.joined(separator: ", ")). The table below says the same."
+    private static func description(_ nodes: [MachineRow]) -> String {
+        let words = nodes.countsByHealth.filter { $0.count > 0 }.map { "\($0.count) \($0.health.rawValue)" }
+        return "Map of \(counted(nodes.count, "machine")): \(words.joined(separator: ", ")). The table says the same."
     }
 
     private static func circle(_ radius: Double, _ name: String) -> String {
@@ -135,8 +164,8 @@ struct MapLayout {
     private var nearest = 0.0
     private var farthest = 1.0
 
-    init(peers: [NodeRow]) {
-        let measured = peers.compactMap { $0.state == .alive || $0.state == .suspect ? $0.roundTrip : nil }
+    init(peers: [MachineRow]) {
+        let measured = peers.compactMap { $0.liveness.isLive == true ? $0.roundTripMilliseconds : nil }
         scale(measured.map(Self.bounded))
         for (index, peer) in peers.enumerated() {
             // Two peers are side by side.
@@ -167,11 +196,9 @@ struct MapLayout {
         }.map { Ring(radius: radius(milliseconds: $0), milliseconds: $0) }
     }
 
-    private func radius(_ peer: NodeRow) -> Double {
-        switch peer.state {
-        case .unreachable, .left: Self.rim
-        case .alive, .suspect: peer.roundTrip.map(radius(milliseconds:)) ?? Self.unmeasured
-        }
+    private func radius(_ peer: MachineRow) -> Double {
+        guard peer.liveness.isLive != false else { return Self.rim }
+        return peer.roundTripMilliseconds.map(radius(milliseconds:)) ?? Self.unmeasured
     }
 
     private func radius(milliseconds: Double) -> Double {

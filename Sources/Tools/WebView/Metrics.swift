@@ -19,8 +19,12 @@ enum ClusterMetrics {
         if let version = snapshot.version {
             metrics.add("felt_build_info", "The release of feltd.", info: [("version", version.version)])
         }
+        let fleet = snapshot.fleet()
         node(status, snapshot, &metrics)
-        cluster(status, snapshot, &metrics)
+        problems(status, &metrics)
+        cluster(status, snapshot, fleet, &metrics)
+        machines(fleet, &metrics)
+        if let access = snapshot.access { roster(access, status, fleet, &metrics) }
         dataplane(status, &metrics)
         counters(status, &metrics)
         roundTrips(snapshot, &metrics)
@@ -35,7 +39,7 @@ enum ClusterMetrics {
             "felt_node_info", "This node.",
             info: [
                 ("cluster", status.cluster), ("node", status.node), ("node_id", status.nodeID),
-                ("backend", status.backend), ("state", status.state),
+                ("backend", status.chosenBackend), ("state", status.state),
             ])
         metrics.add(
             "felt_ready", "Whether the lease is held, the data plane stands and subnet.env is written.", status.ready)
@@ -51,7 +55,56 @@ enum ClusterMetrics {
         }
     }
 
-    private static func cluster(_ status: StatusInfo, _ snapshot: ClusterSnapshot, _ metrics: inout MetricsText) {
+    private static func problems(_ status: StatusInfo, _ metrics: inout MetricsText) {
+        let problems = status.ownProblems
+        metrics.add("felt_problems", .gauge, "How many problems this node has.", problems.count)
+        metrics.add(
+            "felt_problem", .gauge, "A problem that this node has.", problems.map { ([("problem", $0.rawValue)], "1") })
+    }
+
+    /// A scrape asks no other machine, so the rows have only what this node knows.
+    private static func machines(_ fleet: Fleet, _ metrics: inout MetricsText) {
+        let all = fleet.rowsByHealth.distinct
+        metrics.add(
+            "felt_machines", .gauge, "All machines, by their health as this node sees it.",
+            all.countsByHealth.map { ([("health", $0.health.rawValue)], "\($0.count)") })
+        let rows = all.prefix(mostPeers)
+        func identity(_ row: MachineRow) -> [(String, String)] { [("peer", row.node), ("peer_id", row.nodeID)] }
+        metrics.add(
+            "felt_machine_info", .gauge, "A machine as this node sees it.",
+            rows.map { row in
+                let labels = [
+                    ("health", row.health.rawValue), ("liveness", row.liveness.rawValue),
+                    ("path", row.path?.kind.rawValue ?? ""), ("encrypted", row.path?.encrypted?.description ?? ""),
+                    ("groups", row.groups?.joined(separator: ",") ?? ""), ("release", row.release ?? ""),
+                    ("subnet", row.lease?.subnet ?? ""),
+                ]
+                return (identity(row) + labels, "1")
+            })
+        metrics.add(
+            "felt_machine_problem", .gauge, "A machine's problem that this node sees.",
+            rows.flatMap { row in row.problems.map { (identity(row) + [("problem", $0.id.rawValue)], "1") } })
+        metrics.add(
+            "felt_machines_omitted", .gauge, "Machines beyond the \(mostPeers) with series of their own.",
+            all.count - rows.count)
+    }
+
+    private static func roster(_ access: AccessInfo, _ status: StatusInfo, _ fleet: Fleet, _ metrics: inout MetricsText)
+    {
+        guard let version = access.version else { return }
+        metrics.add("felt_roster_version", .gauge, "The version of this node's groups and rules.", version)
+        metrics.add(
+            "felt_roster_machines_behind", .gauge, "Live machines that have not applied that version.",
+            fleet.rows.distinct.count { $0.has(.oldRoster) })
+        metrics.add(
+            "felt_roster_machines_waiting", .gauge, "On the admin: machines that wait for approval.",
+            status.access?.waiting?.count ?? 0)
+        metrics.add("felt_roster_invitations_open", .gauge, "Invitations that are open.", access.invitations.count)
+    }
+
+    private static func cluster(
+        _ status: StatusInfo, _ snapshot: ClusterSnapshot, _ fleet: Fleet, _ metrics: inout MetricsText
+    ) {
         let peers = status.peers
         metrics.add(
             "felt_peers", .gauge, "The other nodes, by their state as this node sees it.",
@@ -66,7 +119,7 @@ enum ClusterMetrics {
             classes.prefix(16).map { ([("class", $0.key)], "\($0.value.count)") })
         metrics.add(
             "felt_lease_conflicts", .gauge, "Claims that overlap another's.",
-            NodeRow.rows(of: snapshot).count { $0.isConflicted })
+            fleet.rows.count { $0.has(.conflict) })
         metrics.add("felt_pool_subnets", .gauge, "Subnets of the network that may be leased.", status.pool.total)
         metrics.add("felt_pool_subnets_used", .gauge, "Subnets that are held.", status.pool.used)
         metrics.add("felt_pool_subnets_free", .gauge, "Subnets that are free.", status.pool.free)

@@ -23,7 +23,8 @@ actor NameFeed {
             var name = name
             name.liveness = states[name.nodeID] ?? name.liveness
             guard !words.isEmpty else { return name }
-            let text = "\(name.name).\(status.suffix) \(name.fullName) \(name.address) \(name.node) \(name.liveness)"
+            let state = "\(name.liveness) \(name.liveness.words)"
+            let text = "\(name.name).\(status.suffix) \(name.fullName) \(name.address) \(name.node) \(state)"
                 .lowercased()
             return words.allSatisfy { text.contains($0) } ? name : nil
         }
@@ -41,15 +42,15 @@ enum NameView {
 
     static func card(search: String, table: String) -> String {
         """
-        <section class="card full"><div class="bar"><h2>Names</h2><form action="names" method="get" role="search">\
+        <section class="card"><div class="bar"><h2>Containers</h2><form action="names" method="get" role="search">\
         <input id="search" name="search" type="search" aria-label="Search the names" maxlength="200" autocomplete="off" \
-        placeholder="Search: name, address, node" value="\(search.cut(200).html)"></form></div>\
+        placeholder="Name or address" value="\(search.cut(200).html)"></form></div>\
         <div id="names">\(table)</div></section>
         """
     }
 
     static func table(_ names: [NameInfo], _ status: NamesStatus?) -> String {
-        guard let status else { return note("This node knows no names: feltd is down, or runs with --no-names.") }
+        guard let status else { return note("This machine knows no names: feltd is down, or runs with --no-names.") }
         let problems = status.problems.prefix(8).map { note($0.cut(400).html) }.joined()
         guard !names.isEmpty else {
             return note(status.total == 0 ? "No container has a name yet." : "No name matches.") + problems
@@ -57,13 +58,13 @@ enum NameView {
         let rows = names.prefix(mostRows).map { name in
             """
             <tr><td>\(name.fullName.html)</td><td class="subnet">\(name.address.html)</td>\
-            <td class="wide node">\(name.node.cut(64).html)</td><td>\(name.liveness.rawValue.html)</td></tr>
+            <td class="wide node">\(name.node.cut(64).html)</td><td>\(name.liveness.words.html)</td></tr>
             """
         }
         let more = names.count > mostRows ? note("\(names.count - mostRows) more: search to find them.") : ""
         return """
-            <table><thead><tr><th scope="col">Name</th><th scope="col">Address</th><th scope="col" class="wide">Node</th>\
-            <th scope="col">State</th></tr></thead><tbody>\(rows.joined())</tbody></table>\(more)\(problems)
+            <table><thead><tr><th scope="col">Name</th><th scope="col">Address</th><th scope="col" class="wide">Machine</th>\
+            <th scope="col">Its machine is</th></tr></thead><tbody>\(rows.joined())</tbody></table>\(more)\(problems)
             """
     }
 }

@@ -6,7 +6,7 @@ enum PoolView {
     private static let gutter = 92.0
     private static let width = 720.0
 
-    static func html(_ status: StatusInfo?, _ rows: [NodeRow]) -> String {
+    static func html(_ status: StatusInfo?, _ rows: [MachineRow]) -> String {
         guard let status, let layout = PoolLayout(status: status, rows: rows) else {
             return note("The network is not known yet.")
         }
@@ -38,25 +38,24 @@ enum PoolView {
             }
         }
         svg += "<path class=\"free\" d=\"\(free)\"/><path class=\"reserved\" d=\"\(reserved)\"/>\(held)</svg>"
-        return svg + legend(layout, rows)
+        let figures = "\(status.pool.used) of \(status.pool.total) are held, and \(status.pool.free) are free."
+        return "<p class=\"hint\">\(figures)</p>" + svg + legend(layout, rows)
     }
 
     private static func drawn(
-        _ cell: PoolLayout.Cell, _ layout: PoolLayout, _ rows: [NodeRow], _ x: Double, _ y: Double, _ side: Double
+        _ cell: PoolLayout.Cell, _ layout: PoolLayout, _ rows: [MachineRow], _ x: Double, _ y: Double, _ side: Double
     ) -> String {
         let claims = cell.claims.map { rows[$0] }
         guard let first = claims.first else { return "" }
-        let isConflicted = claims.contains(where: \.isConflicted)
-        // The worst state counts.
-        let states = claims.map(\.state)
-        let state = [NodeState.unreachable, .suspect, .left].first { states.contains($0) } ?? .alive
+        let isConflicted = claims.contains { $0.has(.conflict) }
+        let health = claims.map(\.health).min() ?? first.health
         let isSelf = claims.contains(where: \.isSelf)
         let names = claims.prefix(8).map { $0.title }.joined(separator: "\n")
         let title =
             layout.subnetsPerCell == 1
             ? names : "\(cell.block): \(claims.count) of \(layout.subnetsPerCell) held\n\(names)"
         var svg =
-            "<g class=\"cell \(state.rawValue)\(isSelf ? " self" : "")\(isConflicted ? " conflict" : "")\" "
+            "<g class=\"cell \(health.rawValue)\(isSelf ? " self" : "")\(isConflicted ? " conflict" : "")\" "
             + "data-node=\"\(first.nodeID.html)\" transform=\"translate(\(n(x)) \(n(y)))\"><title>\(title.html)</title>"
         let round = min(side / 6, 4)
         svg += "<rect width=\"\(n(side))\" height=\"\(n(side))\" rx=\"\(n(round))\"/>"
@@ -71,10 +70,10 @@ enum PoolView {
             svg +=
                 "<path class=\"split\" d=\"M0 \(n(side))L\(n(side)) 0V\(n(side))z\"/>"
                 + "<path class=\"bar\" d=\"M0 \(n(side))L\(n(side)) 0\"/>"
+        } else if health != .working {
+            svg += "<g class=\"sign\" transform=\"translate(\(middle) \(middle))\">\(health.mark(side / 5))</g>"
         } else if isSelf {
             svg += "<circle class=\"dot\" cx=\"\(middle)\" cy=\"\(middle)\" r=\"\(n(side / 5))\"/>"
-        } else if state != .alive {
-            svg += "<g class=\"sign\" transform=\"translate(\(middle) \(middle))\">\(state.mark(side / 5))</g>"
         }
         if claims.contains(where: { $0.lease?.leaseClass == .pinned }) {
             svg += "<path class=\"pin\" d=\"M0 0H\(n(side / 3))L0 \(n(side / 3))z\"/>"
@@ -82,7 +81,7 @@ enum PoolView {
         return svg + "</g>"
     }
 
-    private static func legend(_ layout: PoolLayout, _ rows: [NodeRow]) -> String {
+    private static func legend(_ layout: PoolLayout, _ rows: [MachineRow]) -> String {
         var text = "\(layout.network), a cell is "
         text +=
             layout.subnetsPerCell == 1
@@ -90,7 +89,7 @@ enum PoolView {
         if !layout.cells.allSatisfy(\.isLeasable) { text += "; dotted ones are not leased" }
         text += "."
         if !layout.outside.isEmpty {
-            let names = layout.outside.prefix(4).map { "\(rows[$0].name) \(rows[$0].lease?.subnet ?? "")" }
+            let names = layout.outside.prefix(4).map { "\(rows[$0].node) \(rows[$0].lease?.subnet ?? "")" }
             text += " Outside of it: \(names.joined(separator: ", ").html)."
         }
         return note(text)
@@ -128,7 +127,7 @@ struct PoolLayout {
     private let cellLength: Int
 
     /// - Returns: Nil if the network is unknown.
-    init?(status: StatusInfo, rows: [NodeRow]) {
+    init?(status: StatusInfo, rows: [MachineRow]) {
         let blocks = rows.compactMap(\.block)
         guard let span = Self.span(status.pool, blocks) else { return nil }
         network = span.network

@@ -1,4 +1,4 @@
-internal import Addressing
+package import Addressing
 internal import ControlAPI
 
 /// The answer to an HTTP request, independent of the HTTP server.
@@ -52,20 +52,34 @@ package struct Site: Sendable {
     package let live: LiveView
     private let dataplane: DataplaneFeed
     private let names: NameFeed
+    private let reports: ReportFeed
+    private let instance: Instance
     /// Whether only this machine can connect. Then a request for another host name comes from a tricked browser.
     private let isLocal: Bool
 
-    /// - Parameter socket: feltd's control socket.
-    package init(socket: String, isLocal: Bool) {
+    /// - Parameters:
+    ///   - socket: feltd's control socket.
+    ///   - instance: the feltd for which the page prints commands.
+    package init(socket: String, instance: Instance, isLocal: Bool) {
         let reader = ControlReader(path: socket)
+        // The machines may take long to report, so other questions do not share this reader's thread.
+        let patient = ControlReader(path: socket, timeout: ReportFeed.timeoutSeconds + reader.timeout)
+        let request = FleetRequest(timeoutSeconds: ReportFeed.timeoutSeconds)
         self.init(
-            feed: Feed { await reader.read() }, dataplane: DataplaneFeed { await reader.dataplane($0) },
-            names: NameFeed { await reader.names() }, isLocal: isLocal)
+            feed: Feed { await reader.read() },
+            dataplane: DataplaneFeed { await reader.call(ControlMethods.dataplane, LeaseSelection(subnet: $0)) },
+            names: NameFeed { await reader.names() },
+            reports: ReportFeed { await patient.call(ControlMethods.fleet, request) }, instance: instance,
+            isLocal: isLocal)
     }
 
-    init(feed: Feed, dataplane: DataplaneFeed, names: NameFeed = NameFeed { nil }, isLocal: Bool) {
-        (self.feed, self.dataplane, self.names, self.isLocal) = (feed, dataplane, names, isLocal)
-        live = LiveView(feed: feed)
+    init(
+        feed: Feed, dataplane: DataplaneFeed, names: NameFeed = NameFeed { nil }, reports: ReportFeed,
+        instance: Instance = .unnamed, isLocal: Bool
+    ) {
+        (self.feed, self.dataplane, self.names, self.reports) = (feed, dataplane, names, reports)
+        (self.instance, self.isLocal) = (instance, isLocal)
+        live = LiveView(feed: feed, reports: reports, instance: instance)
     }
 
     /// Follows feltd's events until the task is cancelled.
@@ -77,7 +91,7 @@ package struct Site: Sendable {
             case .lost(let reason): log("\(reason); trying again", true)
             case .happened(let event): await feed.record(event)
             }
-            await live.touch()
+            live.touch()
         }
     }
 
@@ -156,7 +170,8 @@ package struct Site: Sendable {
         -> Answer
     {
         let snapshot = await feed.snapshot()
-        let sections = Section.render(snapshot, await feed.events)
+        let reports = await reports.reports(within: .milliseconds(500)) { live.touch() }
+        let sections = Section.render(snapshot, reports, await feed.events, instance: instance)
         let names = NameView.card(search: search, table: await nameTable(search, snapshot))
         return Answer(
             status, "text/html; charset=utf-8", text: Page.html(snapshot, sections, names: names, trace: trace))
@@ -191,7 +206,7 @@ package struct Site: Sendable {
     }
 
     private func trace(_ address: String, _ snapshot: ClusterSnapshot) async throws(ControlError) -> TraceResult {
-        let target = try TraceTarget(parsing: String(address.prefix(Page.longestTarget)))
+        let target = try TraceTarget(parsing: String(address.prefix(Page.longestTarget)), among: snapshot.leases)
         let isAddress = (try? AnyIPAddress(parsing: target.host)) != nil
         let known = isAddress ? [] : await names.names(matching: "", in: snapshot)
         var trace = try TraceResult(target.host, in: snapshot, names: known)

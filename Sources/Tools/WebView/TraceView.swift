@@ -7,28 +7,34 @@ enum TraceView {
         guard let owner = trace.owner else {
             return error(trace.problem ?? "No lease contains \(trace.address).")
         }
-        let state = NodeState(owner.liveness)
-        let roundTrip = snapshot.members.first { $0.nodeID == owner.nodeID }?.rttMilliseconds
-        var facts = [
-            ("Subnet", trace.prefix ?? owner.subnet), ("Owner", owner.node), ("Endpoint", owner.publicIP),
-            ("Backend", owner.backend),
-            ("Class", owner.leaseClass.rawValue),
-        ]
+        let row = snapshot.fleet().rows.first { $0.nodeID == owner.nodeID }
+        let roundTrip = row?.roundTripMilliseconds
+        var facts = [("Subnet", trace.prefix ?? owner.subnet), ("Machine's address", owner.publicIP)]
+        if let tunnel = owner.path?.tunnel { facts.append(("Tunnel", tunnel)) }
         if let path = owner.path { facts.append(("Path", path.isProven ? path.details : path.words)) }
         if let roundTrip { facts.append(("Round trip", milliseconds(roundTrip))) }
         if let peer = owner.wireGuard {
             let age = peer.handshakeSeconds.map { "handshake \($0) s ago" } ?? "no handshake yet"
             facts.append(("WireGuard", "\(age), \(peer.receivedBytes) bytes received, \(peer.sentBytes) sent"))
         }
-        if let address = owner.vtepMAC { facts.append(("VTEP", address)) }
         let list = facts.map { "<div><dt>\($0)</dt><dd>\($1.cut(64).html)</dd></div>" }.joined()
         let cause = owner.path?.message.map { owner.path?.fault == true ? error($0.cut(300)) : note($0.cut(300).html) }
-        let access = trace.access.map { note("Access: \($0.words.cut(600).html)") } ?? ""
-        let port = trace.port.map { note($0.words.cut(600).html) } ?? ""
-        let way = owner.isSelf ? "It is on this machine." : "A packet leaves to \(owner.nextHop)."
-        return "<div class=\"result\"><p>\(state.icon(isSelf: owner.isSelf))<b>\(trace.address.html)</b> "
-            + "belongs to <b>\(owner.node.cut(64).html)</b>, \(state.rawValue). \(way.html)</p>"
-            + "<dl>\(list)</dl>\(cause ?? "")\(access)\(port)\(steps(trace))</div>"
+        let access = trace.access.map { note("Access: \(quotingCode($0.words))") } ?? ""
+        let port = trace.port.map { "<p class=\"port\($0.allowed ? "" : " problem")\">\(quotingCode($0.words))</p>" }
+        let way =
+            owner.isSelf
+            ? "It is on this machine."
+            : owner.path?.kind == .missing ? "There is no path to it." : "A packet leaves to \(owner.nextHop)."
+        return "<div class=\"result\"><p><b>\(trace.address.html)</b> belongs to <b>\(owner.node.cut(64).html)</b>, "
+            + "which is \(owner.liveness.words.html). \(way.html)</p>"
+            + "\(port ?? "")<dl>\(list)</dl>\(cause ?? "")\(access)\(steps(trace))</div>"
+    }
+
+    /// Escapes a sentence, and sets its `quoted` parts as code.
+    private static func quotingCode(_ text: String) -> String {
+        text.cut(600).split(separator: "`", omittingEmptySubsequences: false).enumerated().map { index, part in
+            index.isMultiple(of: 2) ? String(part).html : "<code>\(String(part).html)</code>"
+        }.joined()
     }
 
     static func error(_ message: String) -> String { "<p class=\"result bad\">\(message.html)</p>" }
@@ -38,7 +44,7 @@ enum TraceView {
         guard !trace.steps.isEmpty else { return "" }
         let items = trace.steps.prefix(16).map { step in
             // A hollow shape marks a step that was not checked.
-            let state: NodeState = !step.ok ? .unreachable : step.actual == nil ? .left : .alive
+            let state: MachineRow.Health = !step.ok ? .down : step.actual == nil ? .unknown : .working
             var text =
                 "<li>\(state.icon())<b>\(step.heading.html)</b> <code>\(step.expected.cut(200).html)</code>"
             if let actual = step.actual, actual != step.expected {
@@ -78,28 +84,23 @@ struct TraceResult: Codable, Sendable {
         }
     }
 
-    /// A machine stands for the gateway of its containers.
     private static func address(of text: String, in snapshot: ClusterSnapshot, _ names: [NameInfo]) throws(ControlError)
         -> AnyIPAddress
     {
         if let address = try? AnyIPAddress(parsing: text) { return address }
         do {
-            let lease = try LeaseSelection(node: text).pick(from: snapshot.leases)
-            if let subnet = lease.block(in: .v4) { return subnet.base.advanced(by: 1) }
+            return try TraceTarget.destination(of: text, among: snapshot.leases, ipv6: false) { name in
+                let called = names.filter { $0.isCalled(name) }
+                return called.isEmpty ? names.filter { $0.name == name.lowercased().replacing(".", with: "-") } : called
+            }.address
         } catch  where error.code == .conflict {
             throw ControlError(.badRequest, error.message)
-        } catch {}
-        var called = names.filter { $0.isCalled(text) }
-        if called.isEmpty { called = names.filter { $0.name == text.lowercased().replacing(".", with: "-") } }
-        let live = called.filter { $0.liveness.isLive == true }
-        let addresses = (live.isEmpty ? called : live).compactMap { try? AnyIPAddress(parsing: $0.address) }
-        guard let address = addresses.first(where: { $0.family == .v4 }) ?? addresses.first else {
+        } catch {
             throw ControlError(
                 .badRequest,
                 "\(quoted(String(text.prefix(64)))) is not an address, and no machine or container has that name; "
                     + "write one such as 10.244.7.9")
         }
-        return address
     }
 
     /// The owner's subnet if the address is in it. Its machine's public address is reached without the overlay.
@@ -195,7 +196,7 @@ private struct TraceSteps {
             if device.mtu < needed {
                 "\(device.name) carries at most \(device.mtu) bytes: large packets are lost"
             } else if owner.liveness != .alive {
-                "\(owner.node) is \(NodeState(owner.liveness).rawValue): it does not answer"
+                "\(owner.node) is \(owner.liveness.words): packets may not arrive"
             } else {
                 nil
             }

@@ -47,7 +47,7 @@ internal import Logging
                 "--listen \(quoted(listen)) is not ADDRESS:PORT; write one such as 127.0.0.1:8474 or [::1]:8474",
                 status: 64)
         }
-        let socket = try socketPath()
+        let (socket, instance) = try daemon()
         guard UnixSocketAddress(path: socket) != nil else {
             throw Self.end(
                 "--socket \(quoted(socket)) is no path of a socket: it must have 1 to \(UnixSocketAddress.longestPath) bytes",
@@ -59,19 +59,22 @@ internal import Logging
             return handler
         }
         do {
-            try await Server(host: host, port: port, socket: socket, log: Logger(label: "felt-web")).run()
+            try await Server(host: host, port: port, socket: socket, instance: instance, log: Logger(label: "felt-web"))
+                .run()
         } catch {
             throw Self.end("cannot listen on \(address): \(error)", status: 1)
         }
     }
 
-    /// Options precede the environment.
-    private func socketPath() throws -> String {
-        if let socket { return socket }
-        if instance == nil, let socket = Self.environment("FELT_WEB_SOCKET") { return socket }
-        guard let name = instance ?? Self.environment("FELT_WEB_INSTANCE") else { return Instance.unnamed.socket }
+    /// The feltd to ask. Options precede the environment.
+    private func daemon() throws -> (socket: String, instance: Instance) {
+        let given = socket ?? (instance == nil ? Self.environment("FELT_WEB_SOCKET") : nil)
+        guard let name = instance ?? (given == nil ? Self.environment("FELT_WEB_INSTANCE") : nil) else {
+            return (given ?? Instance.unnamed.socket, .unnamed)
+        }
         do {
-            return try Instance(parsing: name).socket
+            let instance = try Instance(parsing: name)
+            return (given ?? instance.socket, instance)
         } catch {
             throw Self.end("--instance: \(error)", status: 64)
         }

@@ -13,6 +13,7 @@ struct Server {
     let host: AnyIPAddress
     let port: UInt16
     let socket: String
+    let instance: Instance
     let log: Logger
 
     /// Serves until the process ends.
@@ -24,7 +25,7 @@ struct Server {
             case .v4(let address): address.isLoopback
             case .v6(let address): address.isLoopback
             }
-        let site = Site(socket: socket, isLocal: isLoopback)
+        let site = Site(socket: socket, instance: instance, isLocal: isLoopback)
         let application = Application(
             responder: CallbackResponder<BasicRequestContext> { request, _ in await respond(to: request, site) },
             server: .http1(configuration: ConnectionLimits.http),

@@ -4,34 +4,47 @@
 "use strict";
 (() => {
   const byID = (id) => document.getElementById(id);
-  const sections = ["summary", "map", "pool", "nodes", "events"];
+  const sections = ["summary", "faults", "nodes", "access", "map", "own", "events", "pool"];
   const live = byID("live");
   let source = null;
   let retry = 0;
   let chosen = null;
+  const postponed = new Map();
 
   function say(state, text) {
     live.hidden = false;
     live.className = "live " + state;
     live.textContent = text;
+    // An old verdict must not look like a current one.
+    document.body.classList.toggle("lost", state === "off");
   }
 
   function show(section, html) {
     const place = byID(section);
     // The user may be selecting text to copy it.
     const selection = getSelection();
-    if (section !== "summary" && !selection.isCollapsed && place.contains(selection.anchorNode)) return;
+    if (section !== "summary" && !selection.isCollapsed && place.contains(selection.anchorNode)) {
+      postponed.set(section, html);
+      return;
+    }
+    postponed.delete(section);
     const scroll = place.scrollTop;
+    const isOpen = place.querySelector("details[open]") !== null;
     place.innerHTML = html;
+    place.querySelector("details")?.toggleAttribute("open", isOpen);
     place.scrollTop = scroll;
     if (section === "nodes") filter();
     if (chosen) mark(chosen, true);
     if (section === "summary") {
-      const old = place.querySelector(".banner") !== null && place.querySelector(".pill.alive") === null;
-      for (const other of ["map", "pool", "nodes", "names"]) byID(other).classList.toggle("old", old);
+      const old = place.querySelector(".counts") === null;
+      for (const other of [...sections.slice(1), "names"]) byID(other).classList.toggle("old", old);
       searchNames();
     }
   }
+
+  document.addEventListener("selectionchange", () => {
+    for (const [section, html] of [...postponed]) show(section, html);
+  });
 
   function follow() {
     clearTimeout(retry);
@@ -65,7 +78,7 @@
   function filter() {
     const words = input.value.toLowerCase().split(/\s+/).filter(Boolean);
     for (const row of byID("nodes").querySelectorAll("tbody tr")) {
-      const text = row.textContent.toLowerCase();
+      const text = `${row.textContent} ${row.dataset.address}`.toLowerCase();
       row.hidden = !words.every((word) => text.includes(word));
     }
   }

@@ -1,0 +1,61 @@
+internal import ControlAPI
+
+/// The table of machines, those with problems first.
+enum MachineTable {
+    static let mostRows = 1_000
+
+    static func html(_ fleet: Fleet) -> String {
+        let all = fleet.rowsByHealth.distinct
+        guard !all.isEmpty else { return note("No machine is known yet.") }
+        let hasGroups = all.contains { $0.groups != nil }
+        let head = headings(
+            ["Machine", "State", "Path from here", "Encryption", "Its own paths"] + (hasGroups ? ["Groups"] : [])
+                + ["Release", "Subnet", "Problems"])
+        let rows = all.prefix(mostRows).map { line($0, hasGroups: hasGroups) }
+        let rest = "\(all.count - mostRows) more: <code>leasectl status --all</code> shows them."
+        return "<table class=\"machines\">\(head)<tbody>\(rows.joined())</tbody></table>"
+            + (all.count > mostRows ? note(rest) : "")
+    }
+
+    private static func line(_ row: MachineRow, hasGroups: Bool) -> String {
+        let name = row.health.icon(isSelf: row.isSelf) + row.node.cut(64).html + (row.isAdmin ? aside("admin") : "")
+        let subnets = row.lease.map { $0.subnet.html + ($0.ipv6Subnet.map(aside) ?? "") }
+        let claim = row.lease.map { "\($0.leaseClass.words), held for \(shortAge($0.tenureSeconds))" }
+        let cells = [
+            cell("node", name, title: row.address),
+            cell("state", row.health.rawValue + state(row)),
+            path(row),
+            cell("encryption", row.encryptionWords, title: row.lease?.wireGuard.map(traffic)),
+            cell("paths", row.report?.paths == nil ? "-" : row.pathCountWords.html),
+            hasGroups ? cell("groups", row.groupWords.cut(200).html) : "",
+            cell("release", (row.release ?? "-").cut(24).html),
+            cell("subnet", subnets ?? "-", title: claim),
+            cell("problems", row.problemWords.cut(400).html),
+        ]
+        return "<tr class=\"\(row.classes)\" data-node=\"\(row.nodeID.html)\" data-address=\"\(row.address.html)\">"
+            + cells.joined(separator: " ") + "</tr>"
+    }
+
+    /// What gossip adds to the health.
+    private static func state(_ row: MachineRow) -> String {
+        [.alive, .unreachable, .left].contains(row.liveness) ? "" : aside(row.liveness.words.cut(24))
+    }
+
+    private static func path(_ row: MachineRow) -> String {
+        guard let path = row.path else { return cell("path", row.isSelf ? "<small>this machine</small>" : "-") }
+        guard path.kind != .missing else { return cell("path missing", "no path", title: path.details) }
+        let roundTrip = row.roundTripMilliseconds.map { aside(milliseconds($0)) } ?? ""
+        return cell("path", path.words.cut(40).html + roundTrip, title: path.details)
+    }
+
+    private static func traffic(_ peer: WireGuardPeerInfo) -> String {
+        let handshake = peer.handshakeSeconds.map { "handshake \(shortAge($0)) ago" } ?? "no handshake"
+        return "WireGuard: \(handshake), \(peer.receivedBytes) bytes in, \(peer.sentBytes) out"
+    }
+
+    /// A phone leaves out the cells that have only a dash.
+    private static func cell(_ name: String, _ html: String, title: String? = nil) -> String {
+        let tooltip = title.map { " title=\"\($0.cut(300).html)\"" } ?? ""
+        return html == "-" ? "<td class=\"empty\">–</td>" : "<td class=\"\(name)\"\(tooltip)>\(html)</td>"
+    }
+}

@@ -54,6 +54,18 @@ extension Integration {
             try await waitUntil("felt-web is ready again", web.get("/readyz").status) { $0 == 200 }
         }
 
+        @Test func `the alert rules are valid, fire for lasting faults, and ignore passing ones`() throws {
+            let folder = "\(DocumentationPage.packageFolder)/Packaging/prometheus"
+            try Command.mustRun(["promtool", "check", "rules", "--lint-fatal", "\(folder)/alerts.yml"])
+            try Command.mustRun(["promtool", "test", "rules", "\(folder)/alerts.test.yml"])
+            let tests = try readText("\(folder)/alerts.test.yml")
+            let listed = try DocumentationPage(topic: "reference/metrics").terms(under: "Alerts")
+            let alerts = try readText("\(folder)/alerts.yml").split(separator: "- alert: ").dropFirst()
+                .map { String($0.prefix { $0.isLetter }) }
+            #expect(difference("alerts", expected: alerts, observed: listed) == nil)
+            for alert in alerts { #expect(tests.contains("- alertname: \(alert)\n"), "\(alert) has no test") }
+        }
+
         private struct Trace: Decodable {
             struct Step: Decodable {
                 var name: String
@@ -123,10 +135,7 @@ extension Integration {
             let request = "printf 'GET /stream HTTP/1.1\\r\\nHost: localhost\\r\\n\\r\\n'; sleep 100"
             let idle = try BackgroundProcess(
                 ["sh", "-c", "(\(request)) | socat -u - TCP:\(web.address)"], log: "\(web.folder)/idle")
-            var others = try (1..<32).map { number in
-                try BackgroundProcess(
-                    ["curl", "-sN", "-m", "100", "http://\(web.address)/stream"], log: "\(web.folder)/stream-\(number)")
-            }
+            var others = try (1..<32).map { try web.follow("stream-\($0)") }
             let full = "felt_web_stream_clients 32\n"
             try await waitUntil("all follow", web.get("/metrics").body) { $0.contains(full) }
             let refused = try web.get("/stream")

@@ -37,6 +37,8 @@ ln -sf ../felt-dns.service ../felt-subnet.path "$root/usr/lib/systemd/system/fel
 if [ -x "$binaries/felt-web" ]; then
     program felt-web bin
     file Packaging/systemd/felt-web.service /usr/lib/systemd/system/felt-web.service
+    file Packaging/grafana/felt.json /usr/share/felt/grafana-dashboard.json
+    file Packaging/prometheus/alerts.yml /usr/share/felt/prometheus-alerts.yml
     Packaging/scripts/manual.py "$binaries/felt-web" 8 "$release" | page felt-web.8
 fi
 setting Packaging/default/feltd /etc/default/feltd

@@ -21,6 +21,7 @@ step "the rpm requires only what RHEL 9 and Fedora provide"
 
 main_process() { on 1 'systemctl show --value --property MainPID feltd'; }
 on 1 'rpm --install --nodeps /root/older/*.rpm | grep -q "feltd up"; getent group felt >/dev/null'
+on 1 'test -s /usr/share/felt/grafana-dashboard.json; test -s /usr/share/felt/prometheus-alerts.yml'
 on 1 '! systemctl is-active --quiet feltd'
 on 1 'feltd up --name packaged >/dev/null; stat -c %a /etc/felt/feltd.json /etc/default/feltd | uniq | grep -qx 600'
 step "it installs, and feltd up starts the service"

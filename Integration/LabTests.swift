@@ -38,6 +38,18 @@ extension Integration {
             try await lab.stream(from: pods[0], to: pods[1]).finishWithoutLoss()
         }
 
+        @Test(arguments: Backend.allCases)
+        func `each method of the stranger reaches a container once the filter is gone`(backend: Backend) async throws {
+            let lab = try await Lab.cluster(nodes: 2, backend: backend)
+            try await lab.checkPackets()
+            for node in lab.nodes {
+                try node.stop()
+                try node.namespace.run("nft", "flush ruleset")
+            }
+            try await lab.checkPackets(PacketCheck(connected: lab.nodes, admitsStrangers: true))
+            await #expect(throws: LabError.self) { try await lab.checkPackets(.among(lab.nodes)) }
+        }
+
         @Test func `the monitor reports changes of the overlay, and no others`() async throws {
             let lab = try await abandonedCluster()
             let (space, subnet) = (lab.nodes[0].namespace, try lab.nodes[1].subnetEnv().subnet)

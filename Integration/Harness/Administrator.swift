@@ -36,17 +36,23 @@ final class Administrator {
         return finding
     }
 
-    /// Expects a finding, then follows doctor's instructions until it is gone. The parameters are those of `find`.
+    /// Expects a finding, follows doctor's instructions, waits until the finding is gone, and checks by packets that
+    /// containers reach each other and strangers reach none. The first parameters are those of `find`.
+    /// - Parameters:
+    ///   - packets: what packets must show afterwards.
+    ///   - byHand: does what the remedy's comment says. It gets the remedy and the output of its commands.
     func cure(
         _ id: String, of subject: String? = nil, saying words: [String] = [], isAlone: Bool = false,
-        on node: Node? = nil
+        on node: Node? = nil, packets: PacketCheck = PacketCheck(),
+        byHand: (_ fix: String, _ output: String) async throws -> Void = { _, _ in }
     ) async throws {
         let node = node ?? lab.nodes[0]
         let finding = try find(id, of: subject, saying: words, isAlone: isAlone, on: node)
-        try await carryOut(finding.fix, on: node)
+        try await byHand(finding.fix, carryOut(finding.fix, on: node).output)
         try await waitUntil("\(id) is cured by: \(finding.fix)", node.doctor()) {
             $0.finding(id).map { $0.subject != finding.subject } ?? true
         }
+        try await lab.checkPackets(packets)
     }
 
     /// Runs a remedy on a node, including what it asks of systemd and of other nodes.
@@ -80,12 +86,26 @@ final class Administrator {
             try await node.bringUp()
         case "hostnamectl": node.calledName = words.last
         case "ssh":
-            guard let peer = lab.nodes.first(where: { words.count == 3 && $0.address == words[1] }) else {
-                throw LabError("\(call): no node has that address")
-            }
-            try await answer(words[2], on: peer)
+            guard words.count == 3 else { throw LabError("\(call): no command") }
+            try await answer(words[2], on: peer(at: words[1], from: node))
         default: calls.append(call)
         }
+    }
+
+    /// The machine at which a packet from a node to this address arrives. Its own firewall may drop the packet: an
+    /// operator would have opened ssh there.
+    private func peer(at address: String, from node: Node) throws -> Node {
+        let owners = try lab.nodes.filter { try !$0.namespace.ip("-o address show to \(address)").lines.isEmpty }
+        let taps = try owners.map { try PacketTap(in: $0.namespace) }
+        let ping = try node.namespace.attempt(["ping", "-n", "-c", "1", "-w", "2", address])
+        let reached = zip(owners, taps).first { _, tap in
+            tap.take().contains { $0.target == address && $0.bytes.starts(with: [0x45, 0, 0, 84]) }
+        }
+        // A tap reads only IPv4.
+        guard let peer = reached?.0 ?? (ping.succeeded && address.contains(":") ? owners.first : nil) else {
+            throw LabError("ssh \(address): from \(node.name), that address leads to no machine of the lab")
+        }
+        return peer
     }
 
     /// Runs a remedy on a peer. If it runs doctor there, the remedies that doctor finds are carried out as well.

@@ -10,13 +10,15 @@ final class Echoes {
     private let identifier = UInt16.random(in: .min ... .max)
 
     /// Sends one request to each address.
-    init(from pod: Pod, to addresses: [String]) throws {
+    /// - Parameter bytes: the size of each IP packet.
+    init(from pod: Pod, to addresses: [String], bytes: Int = 28) throws {
         socket = try pod.namespace.socket(AF_INET, SOCK_RAW, Int32(IPPROTO_ICMP))
         awaited = Set(try addresses.map { try IPv4Address(parsing: $0) })
         // Type 8, code 0, the checksum, the identifier, and 0 as the number.
         let sum = UInt32(0x0800) + UInt32(identifier)
         let checksum = ~UInt16(sum & 0xFFFF + sum >> 16)
-        let request = [0x0800, checksum, identifier, 0].flatMap { [UInt8($0 >> 8), UInt8($0 & 255)] }
+        let header = [0x0800, checksum, identifier, 0].flatMap { [UInt8($0 >> 8), UInt8($0 & 255)] }
+        let request = header + [UInt8](repeating: 0, count: bytes - 28)
         for target in awaited {
             var address = sockaddr_in()
             address.sin_family = sa_family_t(AF_INET)

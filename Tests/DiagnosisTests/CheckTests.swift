@@ -73,6 +73,14 @@ import Testing
         }
     }
 
+    @Test func `no remedy removes the address at which the machine is reached`() throws {
+        var facts = Facts()
+        facts.network = try IPv4Block(parsing: "10.244.0.0/16")
+        facts.underlay = .init(name: "eth0", mtu: 1_500)
+        facts.addresses = [.init(block: try IPv4Block(parsing: "10.244.8.0/22"), device: "eth0", text: "10.244.8.5/22")]
+        #expect(Diagnosis.findings(of: facts).map { $0.fix.hasPrefix("# move") } == [true])
+    }
+
     @Test func `a route that hides the own containers is reported, but not one within the own subnet`() throws {
         func ids(leadsAway: Bool) throws -> [String] {
             try Self.ids { facts in

@@ -44,6 +44,14 @@ package struct Finding: Encodable, Sendable {
         return finding
     }
 
+    /// The same finding with the command for what `--fix` does, if the advice is another.
+    package var withRemedyAsFix: Finding {
+        guard let command = remedy?.command, !fix.hasPrefix(command) else { return self }
+        var finding = self
+        finding.fix = command
+        return finding
+    }
+
     /// A fault that `--fix` can repair.
     /// - Parameter reload: the command that makes a service read the changed file.
     init(_ id: String, subject: String? = nil, what: String, why: String, remedy: Remedy, reload: String? = nil) {

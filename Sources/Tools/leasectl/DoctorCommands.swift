@@ -69,6 +69,7 @@ struct Doctor: ParsableCommand {
         let facts = try collector.facts { progress.show($0) }
         progress.clear()
         var findings = Diagnosis.findings(of: facts).map { $0.of(options.instance) }
+        if fix { findings = findings.map(\.withRemedyAsFix) }
         if fix, !dryRun { findings = findings.map { fixed($0, files) } }
         let isOK = findings.allSatisfy { $0.fixed == true }
         let report = Report(

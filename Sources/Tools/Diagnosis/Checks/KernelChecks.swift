@@ -5,11 +5,13 @@ internal import Inspection
 /// How the kernel forwards containers' packets.
 enum KernelChecks {
     static func forwarding(_ facts: Facts) -> Finding? {
-        guard facts.forwards == false, facts.carriesPackets else { return nil }
+        // With --forward-containers, feltd turns it on at its start.
+        guard facts.forwards == false, facts.carriesPackets, facts.isRunning else { return nil }
         return Finding(
             "ip-forward", what: "net.ipv4.ip_forward is 0",
-            why: "The kernel drops packets for containers instead of forwarding them. This setting makes the machine "
-                + "a router; feltd --forward-containers forwards only the containers' packets.",
+            why: "The kernel drops packets for containers instead of forwarding them. With --forward-containers, feltd "
+                + "forwards only those. doctor --fix sets ip_forward instead, which makes the machine a router for its LAN.",
+            fix: "feltd up --forward-containers   # without systemd, add the flag where you start feltd",
             remedy: .setting(path: "net/ipv4/ip_forward", value: "1"))
     }
 
@@ -20,7 +22,7 @@ enum KernelChecks {
             "conntrack-full", what: "the kernel tracks \(count) connections, and has room for \(limit)",
             why: "When the table is full, the kernel drops the packets of new connections, also those of containers.",
             fix: "sysctl -w net.netfilter.nf_conntrack_max=\(min(limit, Int(Int32.max) / 2) * 2)"
-                + "   # and in /etc/sysctl.d; `conntrack -L` shows what fills it")
+                + "   # and in /etc/sysctl.d; conntrack -L shows what fills it")
     }
 
     /// The larger value of the device and of `all` counts: 2 (loose) overrides 1 (strict) (ip-sysctl.rst).
@@ -30,7 +32,9 @@ enum KernelChecks {
         // With auto, two running daemons agree on the route. Replies to a node without a subnet bypass the tunnel.
         let isAgreed = facts.status?.dataplane.automatic == true && facts.paths.allSatisfy(\.isLive)
         let mayDiffer = facts.usesPlainRoutes && !isAgreed || facts.paths.contains(where: \.bypassesTunnel)
-        guard facts.carriesPackets, mayDiffer || facts.paths.contains(where: \.lacksTunnel) else {
+        let uplinks = Set(facts.addresses.filter { facts.network?.contains($0.block) != true }.map(\.device))
+        let hasSeveral = uplinks.subtracting(["lo"]).count > 1
+        guard facts.carriesPackets, mayDiffer || hasSeveral && facts.paths.contains(where: \.lacksTunnel) else {
             return []
         }
         return facts.reversePath.filter { $0.value == 1 }.keys.sorted().map { device in
@@ -178,16 +182,16 @@ enum OverlapChecks {
             {
                 return Finding(
                     "containers-stale", subject: address.device,
-                    what: "\(address.device) has \(address.text), which is not this node's subnet",
-                    why: "The other nodes do not reach the containers on it.",
+                    what: "\(address.device) has \(address.text), which is not this machine's subnet",
+                    why: "The other machines do not reach the containers on it.",
                     fix: "leasectl network \(runtime)   # or the runtime that made \(address.device)")
             }
             if let left = leftContainers(address, facts) { return left }
             return Finding(
                 "overlap-address", subject: address.device,
                 what: "\(address.device) has \(address.text), in the cluster's network \(network)", why: why,
-                // Without its address a bridge's containers would be cut off.
-                fix: address.containers > 0
+                // Without its address a bridge's containers would be cut off, or the machine itself.
+                fix: address.containers > 0 || address.device == facts.underlay?.name
                     ? "# \(move)" : "ip address del \(address.text) dev \(address.device.asShellWord)   # or \(move)")
         }
     }
@@ -203,17 +207,17 @@ enum OverlapChecks {
         return Finding(
             "containers-stale", subject: place.device,
             what:
-                "\(containers) on \(place.device) \(place.containers == 1 ? "uses" : "use") \(subnet), which is not this node's "
+                "\(containers) on \(place.device) \(place.containers == 1 ? "uses" : "use") \(subnet), which is not this machine's "
                 + "subnet",
-            why: "The other nodes do not reach them.",
+            why: "The other machines do not reach them.",
             fix: holder.map {
                 "leasectl explain \(subnet)   # \($0.node.asShellWord) holds it: recreate the containers"
             }
-                ?? "leasectl reserve self \(subnet)   # or recreate them in this node's subnet")
+                ?? "leasectl reserve self \(subnet)   # or recreate them in this machine's subnet")
     }
 
     /// The runtime whose network `leasectl network` has probably made with this bridge.
-    private static func runtime(of device: String) -> String? {
+    static func runtime(of device: String) -> String? {
         device == "felt0" ? "docker" : device.isPodmanBridge ? "podman" : nil
     }
 

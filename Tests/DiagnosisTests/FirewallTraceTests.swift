@@ -20,7 +20,7 @@ import Testing
     private static func drop(_ chain: String, _ rule: String?) throws -> TracedDrop {
         TracedDrop(
             source: try AnyIPAddress(parsing: "10.0.0.1"), destination: try AnyIPAddress(parsing: "10.0.1.3"),
-            port: 33_434, chain: chain, rule: rule)
+            port: 33_434, chain: chain, rule: rule, input: "vb")
     }
 
     @Test func `the rule that drops a packet is reported without its counter`() throws {

@@ -34,12 +34,39 @@ import Testing
         #expect(PathChecks.unproven(facts).map(\.what) == ["the loss on the path to beta"])
     }
 
-    @Test(arguments: [(true, "feltd up --backend vxlan "), (false, "ssh 203.0.113.2 leasectl doctor")])
+    @Test(arguments: [(true, "# let packets within "), (false, "ssh 203.0.113.2 leasectl doctor")])
     func `a test packet that never came is a finding`(usesPlainRoute: Bool, fix: String) throws {
         var facts = try facts { $0.usesPlainRoute = usesPlainRoute }
         facts.missingTestPackets = ["2"]
         #expect(ids(facts) == ["test-packet-lost"])
         #expect(Diagnosis.findings(of: facts).first?.fix.hasPrefix(fix) == true)
+    }
+
+    @Test(arguments: [false, true])
+    func `only an absence of days mentions giving a machine up, and never as the command`(isManaged: Bool) throws {
+        for seconds: Double? in [nil, 30, 86_400, 432_000] {
+            var facts = try facts(.unreachable) { ($0.answers, $0.heardSeconds) = (false, seconds) }
+            facts.status = StatusInfo(
+                cluster: "1", node: "a", nodeID: "0", ready: true, lease: nil, backend: "vxlan", state: "idle",
+                peers: .init(), pool: .init(total: 255, used: 2), dataplane: .init(inSync: true, desired: 0),
+                store: .init(path: "", writes: 0))
+            if isManaged { facts.status?.access = AccessStatus(admin: "b", version: 1, refusal: nil) }
+            let finding = try #require(PathChecks.unreachable(facts).first)
+            #expect(finding.fix.hasPrefix("# switch beta on"))
+            #expect(!finding.fix.contains("leasectl"))
+            let mention = isManaged ? "`leasectl node remove 2` on the admin" : "`leasectl node forget 2`"
+            #expect(finding.why.contains(mention) == (seconds == 432_000))
+        }
+    }
+
+    @Test func `no advice for a named instance runs feltd up, which would change another network`() throws {
+        var lost = try facts { $0.usesPlainRoute = true }
+        (lost.missingTestPackets, lost.forwards) = (["2"], false)
+        lost.paths += try facts(.unreachable) { ($0.answers, $0.nodeID) = (false, "3") }.paths
+        let shop = try Instance(parsing: "shop")
+        let fixes = Diagnosis.findings(of: lost).map { $0.of(shop).fix }
+        #expect(fixes.count == 3)
+        #expect(fixes.allSatisfy { $0.contains("restart feltd@shop with --") && !$0.contains("feltd up") }, "\(fixes)")
     }
 
     @Test func `UDP is blocked if only pings pass beyond the LAN`() throws {

@@ -52,6 +52,17 @@ import Testing
         #expect(site.address(of: "2", published: published, path: nil) == published)
     }
 
+    @Test(arguments: [nil, "10.244.2.0", "192.168.1.2"])
+    func `just after a join, feltd knows of NAT before the database does`(sshAddress: String?) throws {
+        var site = try site([], isBehindNAT: false)
+        var member = MemberInfo(
+            node: "beta", nodeID: "2", address: "192.168.1.2:8473", liveness: .alive, incarnation: 1, version: "1")
+        (member.lastSeenSeconds, member.sshAddress) = (1, sshAddress)
+        site.learn(from: [member])
+        let found = site.address(of: "2", published: published, path: path(.unproven, .testing, hop: published))
+        #expect(found == (sshAddress == "192.168.1.2" ? published : nil))
+    }
+
     @Test func `a peer that is reached through a router or a relay has no address`() throws {
         #expect(try address(path(.direct, hop: router)) == nil)
         #expect(try address(path(.relayed, hop: router)) == nil)
@@ -144,5 +155,21 @@ import Testing
         #expect(facts.doctorCommand(at: published) == "leasectl doctor --from 192.168.1.1")
         #expect(facts.doctorCommand(at: router) == "leasectl doctor")
         #expect(facts.doctorCommand(at: nil) == "leasectl doctor")
+    }
+
+    @Test func `across NAT, addresses in the cluster lead to a machine and name it`() throws {
+        var facts = Facts()
+        facts.site = try site([], lastPath: router)
+        var member = MemberInfo(
+            node: "beta", nodeID: "2", address: "192.168.1.2:8473", liveness: .alive, incarnation: 1, version: "1")
+        member.machineAddress = "10.244.2.0"
+        var report = PathReport(node: "beta", nodeID: "2", address: router, liveness: .alive, gossipAddress: router)
+        report.isIndirect = true
+        (facts.members, facts.paths) = ([member], [report])
+        #expect(facts.login(to: report).command("true") == "# on beta: true")
+        facts.members[0].sshAddress = member.machineAddress
+        #expect(facts.login(to: report).command("true") == "ssh 10.244.2.0 true")
+        facts.suspect = try AnyIPAddress(parsing: "10.244.2.0")
+        #expect(facts.suspectAddress == router)
     }
 }

@@ -36,6 +36,7 @@ package struct Collector {
     package func facts(progress: (String) -> Void) throws(ControlClientError) -> Facts {
         let start = ContinuousClock.now
         var facts = Facts()
+        facts.suspect = suspect
         var clock = timespec()
         clock_gettime(CLOCK_REALTIME, &clock)
         facts.wallClock = Int64(clock.tv_sec)
@@ -80,6 +81,7 @@ package struct Collector {
         facts.site = Site(
             leases: facts.leases, database: facts.store.isReadable && !isWriting ? facts.store.path : nil,
             wireGuard: wanted?.wireGuard?.peers ?? [], isRunning: facts.isRunning)
+        facts.site.learn(from: facts.members)
         if let fixed = files.fixedPublicAddress, "\(fixed)" == facts.ownAddress,
             !facts.site.ownAddresses.contains(fixed)
         {
@@ -507,24 +509,30 @@ package struct Collector {
         {
             facts.ipv6?.peerOutOfReach = path.node
         }
-        let subjects = subjects(facts)
+        let subjects = FirewallTrace.subjects(of: facts)
         guard !subjects.isEmpty else { return }
         progress("asking the kernel who drops packets")
-        let tunnels = facts.paths.filter(\.lacksTunnel)
-        let peer = tunnels.first(where: \.isLive)?.nodeID
+        let blocked = facts.paths.filter(\.isBlocked)
+        let senders = blocked.filter(\.isLive).prefix(Self.mostTestPeers).map(\.nodeID)
+        let routed = facts.leases.filter { lease in blocked.contains { $0.nodeID == lease.nodeID && $0.usesPlainRoute } }
+        let gateway = facts.ownSubnet?.base.advanced(by: 1)
         // A container's address. What goes to the machine itself may be dropped, as is what goes to a closed network.
         let spare = facts.ownSubnet?.last.advanced(by: .max)
         let target = facts.closedNetworks.isEmpty ? spare : facts.containers.first?.address
         do {
             // A node sends gossip to one that does not answer at least every ten seconds.
             let waits = subjects.contains { $0.traffic == .gossip }
-            facts.drops = try FirewallTrace(subjects: subjects).drops(limit: .seconds(waits ? 10 : 3)) {
+            let trace = FirewallTrace(subjects: subjects, underlay: facts.underlay?.name ?? "eth0")
+            facts.drops = try trace.drops(limit: .seconds(waits ? 10 : 3)) {
                 probe?.send()
                 // A firewall here may drop what goes into the tunnel, or what comes out of it.
-                for address in tunnels.compactMap(\.tunnelAddress) { TestPacket.send(to: address) }
-                guard let peer, let target else { return }
-                _ = try? connect().call(
-                    ControlMethods.testPackets, TestPacketRequest(node: peer, addresses: ["\(target)"]))
+                for address in blocked.compactMap(\.tunnelAddress) { TestPacket.send(to: address) }
+                for subnet in routed.compactMap(\.block) { TestPacket.send(to: subnet.base, from: gateway) }
+                guard let target else { return }
+                for peer in senders {
+                    _ = try? connect().call(
+                        ControlMethods.testPackets, TestPacketRequest(node: peer, addresses: ["\(target)"]))
+                }
             }
             // The counters of iptables-legacy also rise for other packets than doctor's.
             facts.drops.removeAll { [closed = facts.closedNetworks] drop in
@@ -590,46 +598,5 @@ package struct Collector {
             facts.unknown.append(.init(what: "the containers' way through the firewall", reason: "\(error)"))
             return nil
         }
-    }
-
-    private func subjects(_ facts: Facts) -> [FirewallTrace.Subject] {
-        var subjects: [FirewallTrace.Subject] = []
-        let hasTunnelTrouble = facts.paths.contains { $0.lacksTunnel && $0.isLive }
-        if facts.lost.contains(.toContainers) || hasTunnelTrouble {
-            subjects.append(
-                .init(
-                    traffic: .toContainers, destination: facts.ownSubnet.map { AnyIPBlock($0) }, port: TestPacket.port))
-        }
-        if facts.lost.contains(.fromContainers) || hasTunnelTrouble {
-            subjects.append(
-                .init(traffic: .fromContainers, source: facts.ownSubnet.map { AnyIPBlock($0) }, port: TestPacket.port))
-        }
-        /// The packets from a machine and those to it.
-        func add(_ traffic: Traffic, _ address: AnyIPAddress, here: UInt16, there: UInt16) {
-            let machine = AnyIPBlock(only: address)
-            subjects.append(.init(traffic: traffic, source: machine, port: here))
-            subjects.append(.init(traffic: traffic, destination: machine, port: there))
-        }
-        if let port = facts.gossipPort {
-            for path in facts.paths where path.lacksGossip || path.isOneWay(members: facts.members.count) {
-                add(.gossip, path.address, here: port, there: path.gossipPort)
-            }
-            if let suspect { add(.gossip, suspect, here: port, there: port) }
-            if !facts.silentSeeds.isEmpty { subjects.append(.init(traffic: .gossip, port: port)) }
-        }
-        for path in facts.paths where path.lacksTunnel {
-            add(.vxlan, path.address, here: path.ownTunnelPort, there: path.vxlanPort)
-        }
-        if let port = facts.wireGuardPort {
-            for path in facts.paths where path.silentWireGuard != nil {
-                add(.vxlan, path.address, here: port, there: port)
-            }
-        }
-        if let suspect {
-            for port in facts.tunnels.compactMap(\.port) {
-                add(.vxlan, suspect, here: port, there: port)
-            }
-        }
-        return subjects
     }
 }

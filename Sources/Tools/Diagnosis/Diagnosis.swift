@@ -178,6 +178,8 @@ package struct Facts: Sendable {
     var members: [MemberInfo] = []
     var machines: [Machine] = []
     var site = Site()
+    /// The machine of --from. Its doctor has sent the operator here.
+    var suspect: AnyIPAddress?
     /// How many feltd run on this machine: several in a test lab.
     var daemonsHere = 1
     var routes: [Foreign] = []
@@ -236,12 +238,6 @@ package struct Facts: Sendable {
     /// The port at which this node receives gossip.
     var gossipPort: UInt16? { ownPlace?.port }
 
-    /// The UDP port of the tunnel that does not work. Without a fault of the tunnel in use, that is WireGuard's.
-    var blockedTunnelPort: UInt16? {
-        let isSilent = !paths.contains(where: \.lacksTunnel) && paths.contains { $0.silentWireGuard != nil }
-        return isSilent ? wireGuardPort : paths.first { $0.vxlanPort != 0 }?.vxlanPort
-    }
-
     /// The address at which peers reach this machine, for commands that run there.
     var ownAddress: String { ownPlace?.host ?? underlayAddress ?? "ADDRESS" }
 
@@ -280,17 +276,6 @@ struct AddressPool {
 /// The overlay's packets, as a firewall can tell them apart.
 enum Traffic {
     case toContainers, fromContainers, gossip, vxlan
-}
-
-/// A firewall rule or chain policy that drops packets of the overlay.
-struct FirewallDrop: Equatable {
-    var traffic: Traffic
-    /// Family, table and chain, as `ip filter FORWARD`.
-    var chain: String
-    /// The rule as the firewall's program shows it. Nil for the chain's policy.
-    var rule: String?
-    /// Whether iptables-legacy made it.
-    var isLegacy = false
 }
 
 /// The results of probing one peer.

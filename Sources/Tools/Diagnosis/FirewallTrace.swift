@@ -1,6 +1,8 @@
 internal import Addressing
+internal import ControlAPI
 internal import Dataplane
 internal import Glibc
+internal import Inspection
 internal import POSIX
 
 /// Finds the firewall rules that drop packets. The kernel traces the packets through all chains (`nft monitor trace`).
@@ -12,6 +14,9 @@ struct FirewallTrace {
         var source: AnyIPBlock?
         var destination: AnyIPBlock?
         var port: UInt16
+
+        /// The other machine, for packets to Felt's ports.
+        fileprivate var machine: AnyIPAddress? { traffic.isForwarded ? nil : (source ?? destination)?.base }
 
         /// The condition in nft's syntax.
         fileprivate var condition: String {
@@ -30,6 +35,8 @@ struct FirewallTrace {
     }
 
     let subjects: [Subject]
+    /// The interface of the packets whose drop only a counter shows.
+    let underlay: String
 
     /// - Parameters:
     ///   - limit: how long to wait for such packets.
@@ -58,24 +65,65 @@ struct FirewallTrace {
             }
             drops = self.drops(in: monitor.text)
             send()
-            if !before.isEmpty { legacy = LegacyCounters.risen(since: before, of: subjects.map(\.traffic)) }
+            if !before.isEmpty { legacy = LegacyCounters.risen(since: before, of: subjects, on: underlay) }
         }
         return drops + legacy
     }
 
     private func isExplained(by drops: [FirewallDrop]) -> Bool {
-        subjects.allSatisfy { subject in drops.contains { $0.traffic == subject.traffic } }
+        subjects.allSatisfy { subject in drops.contains { $0.traffic == subject.traffic && $0.machine == subject.machine } }
     }
 
     private func drops(in text: String) -> [FirewallDrop] {
         var drops: [FirewallDrop] = []
         for drop in TracedDrop.all(in: text) {
             for subject in subjects where subject.matches(drop) {
-                let found = FirewallDrop(traffic: subject.traffic, chain: drop.chain, rule: drop.rule)
+                let found = FirewallDrop(traffic: subject.traffic, chain: drop.chain, rule: drop.rule, machine: subject.machine, port: drop.port, input: drop.input, output: drop.output)
                 if !drops.contains(found) { drops.append(found) }
             }
         }
         return drops
+    }
+}
+
+extension FirewallTrace {
+    /// The packets that are lost, and those of the machine of --from.
+    static func subjects(of facts: Facts) -> [Subject] {
+        var subjects: [Subject] = []
+        let own = facts.ownSubnet.map { AnyIPBlock($0) }
+        let hasBlockedPath = facts.paths.contains { $0.isBlocked && $0.isLive }
+        if facts.lost.contains(.toContainers) || hasBlockedPath {
+            subjects.append(Subject(traffic: .toContainers, destination: own, port: TestPacket.port))
+        }
+        if facts.lost.contains(.fromContainers) || hasBlockedPath {
+            subjects.append(Subject(traffic: .fromContainers, source: own, port: TestPacket.port))
+        }
+        /// The packets from a machine and those to it.
+        func add(_ traffic: Traffic, _ address: AnyIPAddress, here: UInt16, there: UInt16) {
+            let machine = AnyIPBlock(only: address)
+            subjects.append(Subject(traffic: traffic, source: machine, port: here))
+            subjects.append(Subject(traffic: traffic, destination: machine, port: there))
+        }
+        if let port = facts.gossipPort {
+            for path in facts.paths where path.lacksGossip || path.isOneWay(members: facts.members.count) {
+                add(.gossip, path.address, here: port, there: path.gossipPort)
+            }
+            if let suspect = facts.suspectAddress { add(.gossip, suspect, here: port, there: port) }
+            // The cluster's other machines are not known yet.
+            if !facts.silentSeeds.isEmpty { subjects.append(Subject(traffic: .gossip, port: port)) }
+        }
+        for path in facts.paths where path.lacksTunnel {
+            add(.vxlan, path.address, here: path.ownTunnelPort, there: path.vxlanPort)
+        }
+        if let port = facts.wireGuardPort {
+            for path in facts.paths where path.silentWireGuard != nil {
+                add(.vxlan, path.address, here: port, there: port)
+            }
+        }
+        if let suspect = facts.suspectAddress {
+            for port in facts.tunnels.compactMap(\.port) { add(.vxlan, suspect, here: port, there: port) }
+        }
+        return subjects
     }
 }
 
@@ -86,6 +134,8 @@ struct TracedDrop: Equatable {
     var port: UInt16
     var chain: String
     var rule: String?
+    var input: String?
+    var output: String?
 
     /// Parses lines of the form: trace id ID FAMILY TABLE CHAIN, then `packet: …`, `rule … (verdict …)` or `policy …`.
     /// Each base chain describes the packet again. A packet that passes a bridge gets another id.
@@ -117,7 +167,10 @@ struct TracedDrop: Equatable {
             let destination = (value(" ip daddr ") ?? value(" ip6 daddr ")).flatMap({ try? AnyIPAddress(parsing: $0) }),
             let port = value(" udp dport ").flatMap({ UInt16($0) })
         else { return nil }
-        return TracedDrop(source: source, destination: destination, port: port, chain: "")
+        func interface(_ name: String) -> String? { value(name).map { $0.filter { $0 != "\"" } } }
+        return TracedDrop(
+            source: source, destination: destination, port: port, chain: "", input: interface(" iif "),
+            output: interface(" oif "))
     }
 
     /// Removes `counter packets 7 bytes 432`, which changes with every packet.
@@ -167,12 +220,29 @@ enum LegacyCounters {
         return counts
     }
 
-    /// The counters do not tell which packets were dropped, so each place counts for all traffic.
-    static func risen(since before: [Place: UInt64], of traffic: [Traffic]) -> [FirewallDrop] {
+    /// The counters do not tell which packets were dropped, so each place counts for all that can pass its chain.
+    static func risen(
+        since before: [Place: UInt64], of subjects: [FirewallTrace.Subject], on underlay: String
+    ) -> [FirewallDrop] {
         let risen = read().filter { $0.value > before[$0.key, default: 0] }.keys
         let places = risen.sorted { ($0.chain, $0.rule ?? "") < ($1.chain, $1.rule ?? "") }
         return places.flatMap { place in
-            traffic.map { FirewallDrop(traffic: $0, chain: place.chain, rule: place.rule, isLegacy: true) }
+            let name = place.chain.lowercased()
+            let isOutgoing = name.hasSuffix("output") || name.hasSuffix("postrouting")
+            let isRouted = !name.hasSuffix("prerouting") && !name.hasPrefix("ip raw ")
+            let possible = subjects.filter { subject in
+                switch subject.traffic {
+                case .toContainers: !name.hasSuffix("input") && !name.hasSuffix("output")
+                case .fromContainers: !name.hasSuffix("input")
+                case .gossip, .vxlan: !name.hasSuffix("forward") && subject.machine?.family != .v6
+                }
+            }
+            return possible.map { subject in
+                FirewallDrop(
+                    traffic: subject.traffic, chain: place.chain, rule: place.rule, isLegacy: true,
+                    machine: subject.machine, port: subject.port, input: isOutgoing ? nil : underlay,
+                    output: isOutgoing || isRouted ? underlay : nil)
+            }
         }
     }
 }

@@ -32,6 +32,8 @@ package struct Site: Sendable {
     var handshakes: [String: AnyIPAddress] = [:]
     /// Whether feltd runs here.
     var isRunning = true
+    /// Where feltd says that ssh reaches each live peer, by nodeID. The database learns of NAT only some time later.
+    private var logins: [String: String?] = [:]
     /// The owner of each address at which a live peer is proven to be, by nodeID.
     private var occupants: [AnyIPAddress: String] = [:]
     private var leases: [String: LeaseInfo] = [:]
@@ -69,6 +71,13 @@ package struct Site: Sendable {
         }
     }
 
+    /// Takes over what a running feltd knows about the live peers. An older one names no time and no address.
+    mutating func learn(from members: [MemberInfo]) {
+        for member in members where member.liveness == .alive && member.lastSeenSeconds != nil {
+            logins.updateValue(member.sshAddress, forKey: member.nodeID)
+        }
+    }
+
     /// The address in a lease, unless it takes the database to tell whose it is.
     package static func certainAddress(of lease: LeaseInfo) -> AnyIPAddress? {
         guard let published = try? AnyIPAddress(parsing: lease.publicIP) else { return nil }
@@ -99,6 +108,7 @@ package struct Site: Sendable {
         let isHinted = records[nodeID] == nil && path?.hop.map { $0 != published } == true
         let isTranslated = isHeardAtRouter || path?.cause == .nat
         return candidates.first { address in
+            if address.isPrivate, let login = logins[nodeID], login != "\(address)" { return false }
             guard address.isPrivate, record.isBehindNAT || isTranslated || isHinted else { return true }
             guard !isTranslated, !ownAddresses.contains(address), path?.isProven != true else { return false }
             if address == record.lastPath { return true }
@@ -165,11 +175,29 @@ extension Facts {
         return Remote(node: member.node, host: address?.description)
     }
 
+    /// A peer at the address where ssh reaches it: the one that feltd names, or one at which it has just answered doctor.
+    func login(to node: String, nodeID: String) -> Remote {
+        let known = members.first { $0.nodeID == nodeID }?.sshAddress
+        return Remote(node: node, host: known ?? paths.first { $0.nodeID == nodeID }?.answeringHost?.description)
+    }
+
+    func login(to path: PathReport) -> Remote { login(to: path.node, nodeID: path.nodeID) }
+
     /// The command with which another machine looks for rules that drop this one's packets. Beyond a router these do
-    /// not come from this machine's private address.
+    /// not come from this machine's private address, so its address in the cluster names it.
     func doctorCommand(at host: AnyIPAddress?) -> String {
         let isPrivate = (try? AnyIPAddress(parsing: ownAddress))?.isPrivate == true
         let isBeyondRouter = host.map { !site.isOnLink($0) && (site.isBehindNAT || !$0.isPrivate) } ?? true
-        return isPrivate && isBeyondRouter ? "leasectl doctor" : "leasectl doctor --from \(ownAddress)"
+        guard isPrivate, isBeyondRouter else { return "leasectl doctor --from \(ownAddress)" }
+        let inCluster = members.count > 1 ? members.first { $0.nodeID == status?.nodeID }?.machineAddress : nil
+        return "leasectl doctor" + (inCluster.map { " --from \($0)" } ?? "")
+    }
+
+    /// The address from which the packets of the machine of --from arrive here.
+    var suspectAddress: AnyIPAddress? {
+        guard let suspect, let member = members.first(where: { $0.machineAddress == "\(suspect)" }) else {
+            return suspect
+        }
+        return paths.first { $0.nodeID == member.nodeID }?.address
     }
 }

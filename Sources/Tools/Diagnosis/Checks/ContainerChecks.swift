@@ -130,18 +130,3 @@ extension ContainerFacts {
 extension RuntimeContainer {
     fileprivate func has(_ name: NameInfo) -> Bool { (try? AnyIPAddress(parsing: name.address)).map(has) == true }
 }
-
-extension Facts {
-    /// Conditions of iptables that together cover this machine's bridges in the cluster. One empty condition if no
-    /// network is closed.
-    /// - Parameter side: `-s` or `-d`.
-    func openNetworks(_ side: String) -> [String] {
-        guard let ownSubnet, !closedNetworks.isEmpty else { return [""] }
-        let open = Set(addresses.map(\.block)).filter { block in
-            ownSubnet.contains(block) && !closedNetworks.contains { $0.overlaps(AnyIPBlock(block)) }
-        }
-        return (open.isEmpty ? [AnyIPBlock(only: .v4(ownSubnet.base))] : open.map { AnyIPBlock($0) }).sorted().map {
-            " \(side) \($0)"
-        }
-    }
-}

@@ -51,7 +51,7 @@ enum IPv6Checks {
                     "ipv6-forward", what: "net.ipv6.conf.all.forwarding is 0",
                     why:
                         "The kernel drops the containers' IPv6 packets. feltd turns it on once its rules are in place.",
-                    fix: "journalctl -u feltd -p warning -n 20"))
+                    fix: "journalctl -u feltd -p warning -n 20   # remove the cause that it names"))
         }
         if let peer = ipv6.peerOutOfReach {
             findings.append(
@@ -59,7 +59,8 @@ enum IPv6Checks {
                     "ipv6-forward-drop", subject: "\(ipv6.subnet)",
                     what: "\(peer) answers this machine over IPv6, but not its containers",
                     why: "A forward chain here drops the containers' IPv6 packets, or they lack a route.",
-                    fix: "nft list ruleset; ip6tables -S FORWARD   # accept packets from and to \(ipv6.subnet)"))
+                    fix: "nft list ruleset; ip6tables -S FORWARD   # in that chain, accept the packets from "
+                        + "\(network(facts)) to \(network(facts))"))
         }
         findings += ipv6.deafInterfaces.map {
             Finding(
@@ -68,13 +69,13 @@ enum IPv6Checks {
                 remedy: .setting(path: "net/ipv6/conf/\($0)/accept_ra", value: "2"))
         }
         return findings
-            + ipv6.ipv4Bridges.map {
-                Finding(
-                    "ipv6-bridge", subject: $0, what: "\($0) has no address of this machine's IPv6 subnet",
+            + ipv6.ipv4Bridges.map { bridge in
+                let runtime = facts.addresses.first { $0.device == bridge }?.runtime ?? OverlapChecks.runtime(of: bridge)
+                return Finding(
+                    "ipv6-bridge", subject: bridge, what: "\(bridge) has no address of this machine's IPv6 subnet",
                     why: "Its containers have only IPv4.",
-                    fix:
-                        "leasectl network \($0.isPodmanBridge ? "podman" : "docker")   # or their runtime; with CNI, restart the containers"
-                )
+                    fix: runtime.map { "leasectl network \($0)" }
+                        ?? "# restart its containers, if CNI sets them up; otherwise run: leasectl network RUNTIME")
             }
     }
 
@@ -85,7 +86,14 @@ enum IPv6Checks {
                 what: "\($0.node) answers at its containers' IPv4 gateway, but not over IPv6",
                 why: "A firewall or a switch drops IPv6, that machine cannot use it now, or the path is too narrow "
                     + "for packets of 1280 bytes.",
-                fix: $0.remote.command("leasectl doctor") + "   # and see ip6tables-save on both")
+                fix: PathAdvice(facts).search(
+                    on: facts.login(to: $0), at: $0.host, isTraced: false,
+                    otherwise: "let IPv6 packets of 1280 bytes within \(network(facts)) pass both machines' firewalls "
+                        + "and the network between them"))
         }
+    }
+
+    private static func network(_ facts: Facts) -> String {
+        facts.status?.pool.ipv6Network ?? "the cluster's IPv6 network"
     }
 }

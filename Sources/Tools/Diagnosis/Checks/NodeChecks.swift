@@ -56,12 +56,7 @@ enum DaemonChecks {
     /// The node has seeds, and has never heard another node.
     static func alone(_ facts: Facts) -> Finding? {
         let seeds = facts.silentSeeds
-        let hosts = seeds.map { (try? HostPort(parsing: $0))?.host ?? $0 }
-        // A token lists private addresses, too, which may be those of another site.
-        let isPrivate = { (host: String) in (try? AnyIPAddress(parsing: host))?.isPrivate == true }
-        guard let host = hosts.first(where: { !isPrivate($0) }) ?? hosts.first else { return nil }
-        let address = try? AnyIPAddress(parsing: host)
-        let search = address == nil ? "leasectl doctor --from \(facts.ownAddress)" : facts.doctorCommand(at: address)
+        guard !seeds.isEmpty else { return nil }
         let drop = facts.drops.first { $0.traffic == .gossip }
         return Finding(
             "seeds-silent",
@@ -70,8 +65,7 @@ enum DaemonChecks {
                 ? "This node waits for its cluster: " : "This node is a cluster of its own: ")
                 + (drop.map { "\($0.chain) drops their packets, \($0.words)." }
                     ?? "no feltd there, a firewall blocks UDP, or the keys or gossip versions differ."),
-            fix: drop.map { $0.remedy(facts) + FirewallDrop.reminder }
-                ?? "ssh \(host.asShellWord) \(search)")
+            fix: PathAdvice(facts).forSilentSeeds)
     }
 
     /// The causes for which no member hears this node, although the network is in order.

@@ -11,7 +11,11 @@ extension PathReport {
     /// The peer's own address. Nil if none is known to lead there.
     var host: AnyIPAddress? { isIndirect ? indirectHost : address }
 
-    var remote: Remote { Remote(node: node, host: host?.description) }
+    /// The peer's own address, if it has just answered there.
+    var answeringHost: AnyIPAddress? { !isIndirect && (answers || gossip == .closed) ? address : nil }
+
+    /// The machine in a sentence.
+    var words: String { Remote(node: node, host: host?.description).words }
 
     /// Replaces the address in the peer's record by the one to which its packets go.
     mutating func locate(in site: Site) {
@@ -49,6 +53,9 @@ extension PathReport {
         return isExpected && answersTunnel == false && answers && !isLossy
     }
 
+    /// Whether containers' packets are lost on the way, in a tunnel or on a plain route.
+    var isBlocked: Bool { lacksTunnel || verdict?.fault == true && verdict?.cause == .blocked }
+
     /// The report without the results that feltd knows better.
     var withVerdict: PathReport {
         var report = self
@@ -76,16 +83,9 @@ extension Facts {
 enum PathChecks {
     private static let mostNamed = 8
 
-    /// Accepts the traffic in the firewall here that drops it, or looks for the drop on the peer.
-    private static func remedy(_ traffic: Traffic, _ path: PathReport, _ facts: Facts) -> String {
-        facts.drops.first { $0.traffic == traffic }.map { $0.remedy(facts) + FirewallDrop.reminder }
-            ?? path.remote.command(facts.doctorCommand(at: path.host))
-    }
-
-    private static func place(_ traffic: Traffic, _ facts: Facts) -> String {
-        facts.drops.first { $0.traffic == traffic }.map { "; here \($0.chain) drops it: \($0.words)" }
-            ?? "; no rule here drops it"
-    }
+    /// An absence that is no longer an outage, in seconds.
+    private static let longAbsence = 3.0 * 86_400
+    private static let separated = "The two feltd hear each other, but the containers do not reach each other."
 
     /// Keeps one finding of each remedy: one rule may affect many peers.
     private static func distinct(_ findings: [Finding]) -> [Finding] {
@@ -110,12 +110,13 @@ enum PathChecks {
         let pinged = remote.filter { $0.answers && !$0.isLossy }
         guard let first = pinged.first, !remote.contains(where: { $0.gossip == .closed || $0.refusesDatagrams })
         else { return nil }
+        let ports = Set([first.gossipPort, first.vxlanPort]).filter { $0 != 0 }.sorted().map { "port \($0)" }
         return Finding(
             "udp-blocked",
             what: "pings pass between this site and \(pinged.map(\.node).listed(3)), but no UDP does",
             why: "Felt has no other transport. This site's network blocks UDP, as guest and office networks do, or a "
                 + "firewall before each of those machines does.",
-            fix: "# let UDP to port \(first.gossipPort) and its answers pass those firewalls, or use another uplink")
+            fix: "# let UDP to \(ports.joined(separator: " and ")), and the answers, pass those firewalls, or use another uplink")
     }
 
     static func unreachable(_ facts: Facts) -> [Finding] {
@@ -129,13 +130,11 @@ enum PathChecks {
             return [
                 Finding(
                     "route-missing", subject: path.node,
-                    what: "the kernel has no route to \(path.remote.words)",
+                    what: "the kernel has no route to \(path.words)",
                     why: "This machine reaches only its own LAN: its default route is gone.",
                     fix: "ip route   # restart the service that configures \(facts.underlay?.name ?? "the network")")
             ]
         }
-        // After a LAN is renumbered, each of its machines misses all others. A forgotten one would lose its subnet.
-        let isAlone = !facts.paths.contains(where: \.isLive)
         let renumbering = facts.forwardedAddress.map {
             " If this site's public address is no longer \($0), the others cannot find it: `feltd up --public-ip NAME` "
                 + "follows dynamic DNS."
@@ -145,21 +144,29 @@ enum PathChecks {
             let hint = path.isBeyondLAN && !facts.hearsBeyondLAN ? renumbering : nil
             return Finding(
                 "peer-unreachable", subject: path.node,
-                what: "\(path.remote.words) is \(path.liveness)"
+                what: "\(path.words) is \(path.liveness)"
                     + (path.isIndirect ? ", and has no address that doctor could probe" : " and answers no ping"),
                 why:
                     "Its containers cannot be reached. The machine is off or has a new address, or the network between "
-                    + "is broken.\(doubt)\(hint ?? "")",
-                fix: isAlone
-                    ? "leasectl token   # if the machine is on, give this to `feltd up --join -` there; it keeps its subnet"
-                    : "leasectl node \(facts.status?.access == nil ? "forget" : "remove") \(path.nodeID)   # if the machine is gone for good"
-            )
+                    + "is broken.\(doubt)\(hint ?? "")\(farewell(to: path, facts) ?? "")",
+                fix: "# switch \(path.node.shown) on and check its network; it returns by itself. "
+                    + "If it has a new address, run here: feltd up --join ADDRESS")
         }
+    }
+
+    /// How to give up a machine, which cannot be undone. Nil unless feltd has missed it for days.
+    private static func farewell(to path: PathReport, _ facts: Facts) -> String? {
+        guard let seconds = path.heardSeconds, seconds >= longAbsence else { return nil }
+        let command =
+            facts.status?.access == nil
+            ? "`leasectl node forget \(path.nodeID)`" : "`leasectl node remove \(path.nodeID)` on the admin"
+        return " It was last heard \(shortAge(seconds)) ago. Only if it is gone for good, \(command) frees its subnet."
     }
 
     static func gossip(_ facts: Facts) -> [Finding] {
         // Nobody knows who is alive while our own daemon is down.
         guard facts.isRunning else { return [] }
+        let advice = PathAdvice(facts)
         let incompatible = facts.status?.incompatiblePeers?.map(\.address) ?? []
         let isDropped = facts.drops.contains { $0.traffic == .gossip }
         let findings = facts.paths.filter { $0.isExpected && $0.gossip == .closed || $0.lacksGossip }
@@ -169,17 +176,17 @@ enum PathChecks {
                 if path.gossip == .closed {
                     return Finding(
                         "peer-daemon-down", subject: path.node,
-                        what: "\(path.remote.words) is up, but nobody listens on its UDP port \(path.gossipPort)",
+                        what: "\(path.words) is up, but nobody listens on its UDP port \(path.gossipPort)",
                         why: "feltd does not run there; its routes stay as they are.",
-                        fix: path.remote.command("systemctl start feltd"))
+                        fix: facts.login(to: path).command("systemctl start feltd"))
                 }
                 return Finding(
                     "gossip-blocked", subject: path.node,
-                    what: "\(path.remote.words) is up, but no gossip comes from it"
-                        + (path.gossip == .forbidden ? " (a firewall refuses ours)" : "") + place(.gossip, facts),
-                    why:
-                        "Neither node learns of the other's changes: a firewall blocks UDP, in one or both directions.",
-                    fix: remedy(.gossip, path, facts))
+                    what: "\(path.words) is up, but its feltd is not heard on UDP port \(path.gossipPort)"
+                        + (path.gossip == .forbidden ? " (a firewall refuses our packets)" : "")
+                        + advice.place(.gossip, path),
+                    why: "The two machines miss each other's changes: a firewall blocks UDP in one or both directions.",
+                    fix: advice.remedy(.gossip, path))
             }
         // The drop may concern a machine of --from, which is no member.
         guard findings.isEmpty, facts.silentSeeds.isEmpty,
@@ -187,8 +194,8 @@ enum PathChecks {
         else { return distinct(findings) }
         return [
             Finding(
-                "gossip-blocked", subject: drop.chain, what: "\(drop.chain) drops gossip: \(drop.words)",
-                why: "The nodes whose packets it drops cannot join.", fix: drop.remedy(facts) + FirewallDrop.reminder)
+                "gossip-blocked", subject: drop.chain, what: "\(drop.chain) drops feltd's packets to UDP port \(drop.port): \(drop.words)",
+                why: "The machines whose packets it drops cannot join.", fix: FirewallDrop.remedy(for: [drop], facts))
         ]
     }
 
@@ -198,36 +205,36 @@ enum PathChecks {
         return facts.paths.filter(\.answersOnlyInTunnel).prefix(mostNamed).map { path in
             Finding(
                 "peer-daemon-down", subject: path.node,
-                what: "\(path.remote.words) answers through \(path.tunnelTitle), but no gossip comes from it",
+                what: "\(path.words) answers through \(path.tunnelTitle), but its feltd is not heard",
                 why: "feltd probably does not run there; its routes stay as they are.",
-                fix: path.remote.command("systemctl start feltd"))
+                fix: facts.login(to: path).command("systemctl start feltd"))
         }
     }
 
     static func vxlan(_ facts: Facts) -> [Finding] {
         // A rule here that drops what comes out of the tunnel has a finding of its own.
-        let isExplained = facts.drops.contains { $0.traffic == .toContainers || $0.traffic == .fromContainers }
+        let isExplained = facts.drops.contains(where: \.traffic.isForwarded)
         // No peer is to blame for a tunnel that this machine lacks.
         guard facts.isRunning || !facts.differences.contains(where: { $0.actual == nil }) else { return [] }
+        let advice = PathAdvice(facts)
         let blocked = facts.paths.filter { $0.lacksTunnel && ($0.vxlan == .closed || !isExplained) }
         let findings = blocked.prefix(mostNamed).map { path in
             let (id, tunnel) = (path.tunnelKind, path.tunnelTitle)
             if path.vxlan == .closed {
                 return Finding(
                     "\(id)-closed", subject: path.node,
-                    what: "\(path.remote.words) has no \(tunnel) device on UDP port \(path.vxlanPort)",
+                    what: "\(path.words) has no \(tunnel) device on UDP port \(path.vxlanPort)",
                     why: "Packets for its containers are refused.",
-                    fix: path.remote.command("systemctl restart feltd"))
+                    fix: facts.login(to: path).command("systemctl restart feltd"))
             }
             let target = path.tunnelAddress.map { "\($0)" } ?? "its device"
             let loss = path.verdict.flatMap { $0.cause == .blocked ? $0.message : nil }.map { "; \($0)" } ?? ""
             return Finding(
                 "\(id)-blocked", subject: path.node,
-                what: "\(path.remote.words) is up, but \(target) does not answer through \(tunnel), "
+                what: "\(path.words) is up, but \(target) does not answer through \(tunnel), "
                     + "UDP port \(path.vxlanPort)" + (path.vxlan == .forbidden ? " (a firewall refuses it)" : "")
-                    + loss + place(.vxlan, facts),
-                why: "The nodes know each other, and their containers do not reach each other.",
-                fix: remedy(.vxlan, path, facts))
+                    + loss + advice.place(.vxlan, path),
+                why: separated, fix: advice.remedy(.vxlan, path))
         }
         return distinct(Array(findings))
     }
@@ -235,7 +242,8 @@ enum PathChecks {
     /// The paths that feltd reports as failed, unless another check says more about them.
     static func failed(_ facts: Facts) -> [Finding] {
         guard facts.accessProblem == nil else { return [] }
-        let explained = Set(facts.paths.filter(\.lacksTunnel).map(\.nodeID))
+        let isDropped = facts.drops.contains(where: \.traffic.isForwarded)
+        let explained = Set(facts.paths.filter { $0.lacksTunnel || $0.isBlocked && isDropped }.map(\.nodeID))
         let findings = facts.members.compactMap { member -> Finding? in
             guard let path = member.path, path.fault, path.cause != .skipped, !explained.contains(member.nodeID) else {
                 return nil
@@ -243,19 +251,14 @@ enum PathChecks {
             return Finding(
                 path.cause == .nat ? "path-nat" : path.cause == .diverted ? "path-diverted" : "path-none",
                 subject: member.node, what: "no path to \(member.node): \(path.message ?? "")",
-                why: "The nodes know each other, and their containers do not reach each other.",
-                fix: path.fix ?? "leasectl status")
+                why: separated, fix: PathAdvice(facts).remedy(for: path, to: member))
         }
         return Array(findings.prefix(mostNamed))
     }
 
     /// The peers whose packets to the containers never came, although feltd sees no fault in the path.
     static func testPackets(_ facts: Facts) -> [Finding] {
-        let network = facts.network.map { "\($0)" } ?? "the cluster's network"
-        let tunnelling =
-            facts.status?.dataplane.automatic == true
-            ? "feltd up --no-plain-routes   # on both machines"
-            : "feltd up --backend vxlan   # on all machines, without --direct-routing"
+        let advice = PathAdvice(facts)
         return facts.paths.filter { facts.missingTestPackets.contains($0.nodeID) && !$0.isLossy }.map { path in
             let way = path.usesPlainRoute ? "over a plain route" : "through \(path.tunnelTitle)"
             let cause =
@@ -264,11 +267,9 @@ enum PathChecks {
                 : "A firewall or a route on that machine loses them, or the tunnel is blocked in this direction."
             return Finding(
                 "test-packet-lost", subject: path.node,
-                what: "\(path.remote.words) sent test packets to the containers here \(way), and none arrived",
+                what: "\(path.words) sent test packets to the containers here \(way), and none arrived",
                 why: "Packets of its containers do not reach this machine. \(cause)",
-                fix: path.usesPlainRoute
-                    ? "\(tunnelling); or let that firewall pass all packets within \(network)"
-                    : path.remote.command(facts.doctorCommand(at: path.host)))
+                fix: path.usesPlainRoute ? "# " + advice.openPlainRoute(to: path.node) : advice.remedy(.vxlan, path))
         }
     }
 
@@ -289,28 +290,29 @@ enum PathChecks {
 
     /// Peers that offer WireGuard, and that are reached without it.
     static func wireGuard(_ facts: Facts) -> [Finding] {
+        let advice = PathAdvice(facts)
         let silent = facts.paths.filter(\.isLive).compactMap { path in path.silentWireGuard.map { (path, $0) } }
         return silent.prefix(mostNamed).map { path, endpoint in
             let offer = path.host == nil ? ", but does not answer" : " at \(endpoint), but does not answer there"
             return Finding(
                 "wireguard-silent", subject: path.node,
-                what: "\(path.node) offers WireGuard\(offer)" + place(.vxlan, facts),
-                why: "Packets to its containers are not encrypted: a firewall blocks the UDP port, here or there.",
-                fix: remedy(.vxlan, path, facts))
+                what: "\(path.node) offers WireGuard\(offer)" + advice.place(.vxlan, path),
+                why: "Packets to its containers are not encrypted: a firewall blocks the UDP port.",
+                fix: advice.remedy(.vxlan, path))
         }
     }
 
     static func oneWay(_ facts: Facts) -> [Finding] {
-        facts.paths.filter { $0.isOneWay(members: facts.members.count) }.prefix(mostNamed).map { path in
+        let advice = PathAdvice(facts)
+        return facts.paths.filter { $0.isOneWay(members: facts.members.count) }.prefix(mostNamed).map { path in
             let silence =
-                path.verdict?.gossipVia.map { "exchanges gossip with it only through \($0)" }
+                path.verdict?.gossipVia.map { "hears it only through \($0)" }
                 ?? "has not heard it for \(Int(path.heardSeconds ?? 0)) s"
             return Finding(
                 "one-way", subject: path.node,
-                what: "others hear \(path.node), but this node \(silence)"
-                    + place(.gossip, facts),
-                why: "Packets from or to \(path.remote.words) are lost, so the two nodes depend on a third.",
-                fix: remedy(.gossip, path, facts))
+                what: "others hear \(path.node), but this machine \(silence)" + advice.place(.gossip, path),
+                why: "Packets from or to \(path.words) are lost, so the two machines depend on a third.",
+                fix: advice.remedy(.gossip, path))
         }
     }
 
@@ -319,10 +321,10 @@ enum PathChecks {
         return facts.paths.filter(\.isLossy).prefix(mostNamed).compactMap { path in
             guard let loss = path.loss else { return nil }
             let tunnel = loss.isInTunnel ? " through \(path.tunnelTitle)" : ""
-            let search = path.host.map { "`mtr \($0)` shows where" } ?? "test the uplinks of both sites"
+            let search = path.host.map { "mtr \($0) shows where" } ?? "test the uplinks of both sites"
             return Finding(
                 "packet-loss", subject: path.node,
-                what: "\(loss.lost) of \(loss.sent) small pings\(tunnel) to \(path.remote.words) got no answer",
+                what: "\(loss.lost) of \(loss.sent) small pings\(tunnel) to \(path.words) got no answer",
                 why: "Connections are slow or stall. A link is faulty or overloaded, or a provider throttles it.",
                 fix: "ip -s link show dev \(interface)   # if it counts no errors or drops, \(search)")
         }
@@ -334,7 +336,7 @@ enum PathChecks {
             let interface = facts.underlay?.name.asShellWord ?? "eth0"
             return Finding(
                 "mtu-path", subject: path.node,
-                what: "packets of \(path.largeBytes) bytes do not reach \(path.remote.words)\(found)",
+                what: "packets of \(path.largeBytes) bytes do not reach \(path.words)\(found)",
                 why: "Small packets pass and large ones vanish: connections open, then hang.",
                 fix:
                     "ip link set \(interface) mtu \(path.largestBytes ?? 1_280)   # on both machines, and in their network's "
@@ -345,19 +347,20 @@ enum PathChecks {
 
 /// Containers' packets that arrived at this machine and were not forwarded.
 enum FirewallChecks {
-    private static let why = "Containers of different nodes do not reach each other."
+    private static let why = "Containers of different machines do not reach each other."
 
     static func drops(_ facts: Facts) -> [Finding] {
-        let drops = facts.drops.filter { $0.traffic == .toContainers || $0.traffic == .fromContainers }
+        let drops = facts.drops.filter(\.traffic.isForwarded)
         var seen: Set<String> = []
         let places = drops.filter { seen.insert("\($0.chain) \($0.rule ?? "")").inserted }
         return places.prefix(8).map { place in
             let drops = drops.filter { $0.chain == place.chain && $0.rule == place.rule }
-            let ways = drops.map { $0.traffic == .toContainers ? "from other nodes" : "to other nodes" }
+            let ways = [(Traffic.toContainers, "from other machines"), (.fromContainers, "to other machines")]
+                .filter { traffic, _ in drops.contains { $0.traffic == traffic } }.map(\.1)
             return Finding(
                 "forward-drop", subject: place.chain,
                 what: "\(place.chain) drops containers' packets \(ways.joined(separator: " and ")): \(place.words)",
-                why: why, fix: drops.map { $0.remedy(facts) }.joined(separator: "; ") + FirewallDrop.reminder)
+                why: why, fix: FirewallDrop.remedy(for: drops, facts))
         }
     }
 
@@ -369,7 +372,7 @@ enum FirewallChecks {
         let network = facts.network ?? subnet
         let command = "ip rule add pref 1 to \(network) lookup main"
         let isDiverted = !facts.routingRules.isEmpty && !facts.routingRules.contains { $0.hasPrefix("1:") }
-        let isTraced = !facts.unknown.contains { $0.what == Facts.Unknown.droppingRules }
+        let isTraced = facts.isTraced
         let ending =
             isTraced ? "no rule of iptables or of an nftables chain for ip drops them" : "nft cannot trace them"
         let search =
@@ -381,70 +384,12 @@ enum FirewallChecks {
             return Finding(
                 "forward-lost", subject: "\(subnet)",
                 what:
-                    "packets \(isComing ? "from other nodes to" : "to other nodes from") the containers here arrive at "
+                    "packets \(isComing ? "from other machines to" : "to other machines from") the containers here arrive at "
                     + "this machine and go no further, and \(ending)",
                 why: why,
                 fix: isDiverted
                     ? "\(command)   # precedes \(quoted(facts.routingRules[0])), as VPNs make them"
                     : search)
         }
-    }
-}
-
-extension FirewallDrop {
-    static let reminder = "   # and add it to your firewall's settings, or it is lost at the next boot"
-
-    /// The rule for people.
-    var words: String { rule.map { "the rule `\($0)`" } ?? "its policy, and no rule accepts them" }
-
-    /// The command that accepts the traffic in this chain.
-    func remedy(_ facts: Facts) -> String {
-        let parts = chain.split(separator: " ").map(String.init)
-        let network = facts.network.map { "\($0)" } ?? "NETWORK"
-        func port(_ number: UInt16?) -> (String, String) {
-            let number = number.map { "\($0)" } ?? "PORT"
-            return ("-p udp --dport \(number)", "udp dport \(number)")
-        }
-        let (tables, nft) =
-            switch traffic {
-            case .toContainers: ("-s \(network)", "ip saddr \(network)")
-            case .fromContainers: ("-d \(network)", "ip daddr \(network)")
-            case .gossip: port(facts.gossipPort)
-            case .vxlan: port(facts.blockedTunnelPort)
-            }
-        let number = (traffic == .gossip ? facts.gossipPort : facts.blockedTunnelPort).map { "\($0)" } ?? "PORT"
-        let isForwarded = traffic == .toContainers || traffic == .fromContainers
-        let table = parts.count > 1 ? FirewallTable(familyName: parts[0], name: parts[1]) : nil
-        let own = table.flatMap { OwnTable($0) }
-        if own == .access || own != nil && facts.hasAllowRules {
-            return "leasectl access   # shows the members and the allow rules"
-        }
-        // These programs rewrite their own chains.
-        if own == .traffic {
-            return
-                "leasectl list -o wide   # a sender with another address needs feltd --allow-from or --no-tunnel-filter"
-        } else if chain.hasPrefix("inet firewalld ") {
-            guard !isForwarded else { return "firewall-cmd --zone=trusted --add-source=\(network)" }
-            let zone =
-                "firewall-cmd --get-zone-of-interface=\((facts.underlay?.name ?? "eth0").asShellWord) 2>/dev/null"
-            return "firewall-cmd --zone=\"$(\(zone))\" "
-                + "--add-rich-rule='rule priority=-1 port port=\(number) protocol=udp accept'"
-        } else if chain.hasPrefix("ip filter ufw-") {
-            return isForwarded
-                ? "ufw route prepend allow from \(network) to \(network)"
-                : "ufw prepend allow \(chain.hasSuffix("output") ? "out" : "in") on "
-                    + "\((facts.underlay?.name ?? "eth0").asShellWord) to any port \(number) proto udp"
-        }
-        // iptables writes the names of its own chains, and mostly those of users, in capitals.
-        let isTables =
-            parts.count == 3 && parts[0] == "ip" && !parts[2].contains { $0.isLowercase }
-            && ["filter", "raw", "mangle", "nat", "security"].contains(parts[1])
-        guard isLegacy || isTables else { return "nft insert rule \(chain) \(nft) accept" }
-        let program = isLegacy ? "iptables-legacy" : "iptables"
-        let option = parts[1] == "filter" ? "" : " -t \(parts[1])"
-        let place = option.isEmpty && parts[2].hasPrefix("DOCKER") ? "DOCKER-USER" : parts[2]
-        // The rule precedes those that isolate Docker's internal networks, so it must leave these networks out.
-        let limits = isForwarded && option.isEmpty ? facts.openNetworks(traffic == .toContainers ? "-d" : "-s") : [""]
-        return limits.map { "\(program)\(option) -I \(place) \(tables)\($0) -j ACCEPT" }.joined(separator: "; ")
     }
 }

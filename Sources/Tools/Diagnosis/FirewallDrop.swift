@@ -1,0 +1,174 @@
+internal import Addressing
+internal import ControlAPI
+internal import Inspection
+internal import Netlink
+
+/// A firewall rule or chain policy that drops packets of the overlay.
+struct FirewallDrop: Equatable {
+    var traffic: Traffic
+    /// Family, table and chain, as `ip filter FORWARD`.
+    var chain: String
+    /// The rule as the firewall's program shows it. Nil for the chain's policy.
+    var rule: String?
+    /// Whether iptables-legacy made it.
+    var isLegacy = false
+    /// The machine whose packets to Felt's ports are dropped, or to which they go. Nil if it may be any.
+    var machine: AnyIPAddress?
+    /// The packets' destination port.
+    var port: UInt16 = 0
+    /// The interfaces by which the packets came and would have left. Nil where the chain knows none.
+    var input: String?
+    var output: String?
+
+    /// The rule for people.
+    var words: String { rule.map { "the rule `\($0)`" } ?? "its policy, and no rule accepts them" }
+
+    /// One line that accepts the packets of all these drops, and no others.
+    static func remedy(for drops: [FirewallDrop], _ facts: Facts) -> String {
+        var seen: Set<String> = []
+        let commands = drops.flatMap { $0.commands(facts) }.filter { seen.insert($0).inserted }
+        if let advice = commands.first(where: { $0.hasPrefix("leasectl ") }) { return advice }
+        return commands.joined(separator: "; ") + "   # make it permanent in your firewall's settings"
+    }
+
+    // MARK: The packets to accept
+
+    /// The conditions of one rule. An empty list or nil is no condition.
+    private struct Match {
+        var sources: [String] = []
+        var destinations: [String] = []
+        var input: String?
+        /// Whether the packets may come from any interface but `input`.
+        var excludesInput = false
+        var output: String?
+        var port: UInt16?
+    }
+
+    /// With more members than this, a rule names none of them.
+    private static let mostListed = 8
+
+    private func matches(_ facts: Facts) -> [Match] {
+        guard traffic.isForwarded else { return [portMatch(facts)] }
+        let network = facts.network.map { "\($0)" } ?? "NETWORK"
+        let underlay = facts.underlay?.name
+        // Only these chains know the interfaces at which containers' packets enter and leave the machine.
+        let knowsInterfaces = ["ip", "inet"].contains(family) && name.lowercased() != "postrouting"
+        let devices = facts.tunnels.map { $0.device ?? underlay }
+        let ways = knowsInterfaces && !devices.isEmpty ? devices : [nil]
+        return facts.openNetworks(within: network).flatMap { own in
+            if traffic == .toContainers {
+                return ways.map { Match(sources: [network], destinations: [own], input: $0) }
+            }
+            if knowsInterfaces, output == nil {
+                return [Match(sources: [own], destinations: [network], input: underlay, excludesInput: true)]
+            }
+            return ways.map { Match(sources: [own], destinations: [network], output: $0) }
+        }
+    }
+
+    /// Names all members: once a rule of iptables admits chosen hosts to a port, feltd no longer opens it to the others.
+    private func portMatch(_ facts: Facts) -> Match {
+        let peers = facts.paths.filter { $0.isExpected && $0.address.family == machine?.family }
+        let addresses = Set(peers.map(\.address) + [machine].compactMap(\.self)).sorted().map(\.description)
+        // A router's address changes without notice.
+        let listed = addresses.count <= Self.mostListed && !peers.contains(where: \.isIndirect) ? addresses : []
+        guard input == nil, let output else { return Match(sources: listed, input: input, port: port) }
+        return Match(destinations: listed, output: output, port: port)
+    }
+
+    // MARK: Each firewall's words
+
+    private var parts: [String] { chain.split(separator: " ").map(String.init) }
+    private var family: String { parts.first ?? "" }
+    private var table: String { parts.dropFirst().first ?? "" }
+    private var name: String { parts.dropFirst(2).first ?? "" }
+    private var isIPv6: Bool { family == "ip6" || machine?.family == .v6 }
+
+    private func commands(_ facts: Facts) -> [String] {
+        let own = FirewallTable(familyName: family, name: table).flatMap { OwnTable($0) }
+        if own == .access || own != nil && facts.hasAllowRules {
+            return ["leasectl access   # shows the members and the allow rules"]
+        }
+        if own == .traffic {
+            return ["leasectl list -o wide   # a sender with another address needs feltd --allow-from ADDRESS"]
+        }
+        // These programs rewrite their own chains.
+        if table == "firewalld" { return matches(facts).flatMap(firewalld) }
+        if table == "filter", name.hasPrefix("ufw") { return matches(facts).flatMap(ufw) }
+        // iptables writes the names of its own chains, and mostly those of users, in capitals.
+        let isTables =
+            ["ip", "ip6"].contains(family) && !name.contains { $0.isLowercase }
+            && ["filter", "raw", "mangle", "nat", "security"].contains(table)
+        return matches(facts).map(isLegacy || isTables ? iptables : nft)
+    }
+
+    private func nft(_ match: Match) -> String {
+        func addresses(_ side: String, _ list: [String]) -> String? {
+            let value = list.count > 1 ? "{ \(list.joined(separator: ", ")) }" : list.first
+            return value.map { "\(isIPv6 ? "ip6" : "ip") \(side) \($0)" }
+        }
+        let words = [
+            match.input.map { "iifname \(match.excludesInput ? "!= " : "")\"\($0)\"" },
+            match.output.map { "oifname \"\($0)\"" }, addresses("saddr", match.sources),
+            addresses("daddr", match.destinations), match.port.map { "udp dport \($0)" }, "accept",
+        ]
+        return "nft insert rule \(chain) \(words.compactMap(\.self).joined(separator: " ").asShellWord)"
+    }
+
+    private func iptables(_ match: Match) -> String {
+        func addresses(_ option: String, _ list: [String]) -> String? {
+            list.isEmpty ? nil : "\(option) \(list.joined(separator: ","))"
+        }
+        let words = [
+            (isIPv6 ? "ip6tables" : "iptables") + (isLegacy ? "-legacy" : ""), table == "filter" ? nil : "-t \(table)",
+            "-I \(table == "filter" && name.hasPrefix("DOCKER") ? "DOCKER-USER" : name)",
+            addresses("-s", match.sources), addresses("-d", match.destinations),
+            match.input.map { "\(match.excludesInput ? "! " : "")-i \($0.asShellWord)" },
+            match.output.map { "-o \($0.asShellWord)" }, match.port.map { "-p udp --dport \($0)" }, "-j ACCEPT",
+        ]
+        return words.compactMap(\.self).joined(separator: " ")
+    }
+
+    private func ufw(_ match: Match) -> [String] {
+        let way = match.output.map { " out on \($0.asShellWord)" } ?? match.input.map { " in on \($0.asShellWord)" }
+        let start = "ufw \(traffic.isForwarded ? "route " : "")prepend allow\(match.excludesInput ? "" : way ?? "")"
+        let end = match.port.map { " port \($0) proto udp" } ?? ""
+        return (match.sources.isEmpty ? ["any"] : match.sources).flatMap { source in
+            (match.destinations.isEmpty ? ["any"] : match.destinations).map { "\(start) from \(source) to \($0)\(end)" }
+        }
+    }
+
+    /// A source in the zone `trusted` would also reach the machine's own services. A policy concerns only forwarding.
+    private func firewalld(_ match: Match) -> [String] {
+        let rule = "rule priority=-1 family=\(isIPv6 ? "ipv6" : "ipv4")"
+        guard let port = match.port else {
+            let ends = zip(match.sources, match.destinations).map { "source address=\($0) destination address=\($1)" }
+            let policy = "firewall-cmd --permanent --policy=felt"
+            return [
+                "firewall-cmd --permanent --new-policy=felt",
+                "\(policy) --add-ingress-zone=ANY", "\(policy) --add-egress-zone=ANY",
+            ] + ends.map { "\(policy) --add-rich-rule='\(rule) \($0) accept' && firewall-cmd --reload" }
+        }
+        let zone = "firewall-cmd --get-zone-of-interface=\((match.input ?? match.output ?? "").asShellWord) 2>/dev/null"
+        let starts = match.sources.isEmpty ? ["rule priority=-1"] : match.sources.map { "\(rule) source address=\($0)" }
+        let rules = starts.map { "--add-rich-rule='\($0) port port=\(port) protocol=udp accept'" }
+        return ["firewall-cmd --zone=\"$(\(zone))\" \(rules.joined(separator: " "))"]
+    }
+}
+
+extension Traffic {
+    /// Whether the packets are those of containers.
+    var isForwarded: Bool { self == .toContainers || self == .fromContainers }
+}
+
+extension Facts {
+    /// The blocks that a rule for this machine's containers may name. The rule precedes those that isolate Docker's
+    /// internal networks, so it must leave these networks out.
+    fileprivate func openNetworks(within network: String) -> [String] {
+        guard let ownSubnet, !closedNetworks.isEmpty else { return [network] }
+        let open = Set(addresses.map(\.block)).filter { block in
+            ownSubnet.contains(block) && !closedNetworks.contains { $0.overlaps(AnyIPBlock(block)) }
+        }
+        return open.isEmpty ? ["\(ownSubnet.base)"] : open.map { AnyIPBlock($0) }.sorted().map(\.description)
+    }
+}

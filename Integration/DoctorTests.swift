@@ -139,6 +139,10 @@ extension Integration {
             #expect(try node.doctor().ids == ["ip-forward", "rp-filter"])
             try await lab.administrator.cure("ip-forward")
             try await lab.administrator.cure("rp-filter")
+            // Takes the first cure back.
+            node.options.extra = []
+            try await node.restart()
+            try node.namespace.set("net/ipv4/ip_forward", to: "1")
             try spoil()
             let dry = try node.doctor(["--fix", "--dry-run"])
             #expect(dry.ids == ["ip-forward", "rp-filter"] && !dry.ok, "\(dry)")

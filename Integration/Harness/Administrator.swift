@@ -11,9 +11,11 @@ final class Administrator {
     private var tools: String { "\(lab.folder)/tools" }
     /// Recorded calls that need no action.
     private(set) var calls: [String] = []
+    /// What doctor has advised when a remedy last ran it on another machine.
+    private(set) var remoteAdvice: [String] = []
 
     private static let names = [
-        "apt-get", "hostnamectl", "journalctl", "networkctl", "nmcli", "podman", "ssh", "systemctl", "timedatectl",
+        "apt-get", "feltd", "hostnamectl", "journalctl", "networkctl", "nmcli", "podman", "ssh", "systemctl", "timedatectl",
         "udevadm",
     ]
 
@@ -84,6 +86,14 @@ final class Administrator {
         case "systemctl" where words.last == "feltd":
             if node.daemon != nil { try node.stop() }
             try await node.bringUp()
+        case "feltd" where words.count == 3 && words[1] == "up":
+            let flags = words[2].split(separator: " ").map(String.init)
+            if flags.first == "--backend" {
+                node.options.backend = flags.last.flatMap(Backend.init)
+            } else {
+                node.options.extra += flags
+            }
+            try await node.restart()
         case "hostnamectl": node.calledName = words.last
         case "ssh":
             guard words.count == 3 else { throw LabError("\(call): no command") }
@@ -115,12 +125,14 @@ final class Administrator {
             return
         }
         let report = try peer.doctor(remedy.split(separator: " ").dropFirst(2).map(String.init))
+        remoteAdvice = report.findings.map(\.fix)
+        guard !remoteAdvice.contains(where: { $0.contains("leasectl doctor") }) else {
+            throw LabError("doctor on \(peer.name) sends the operator on to another doctor\n\(report)")
+        }
         let blocked = [
             "gossip-blocked", "vxlan-blocked", "wireguard-blocked", "wireguard-silent", "one-way", "forward-drop",
         ]
-        let found = report.findings.filter { blocked.contains($0.id) }
-        let remedies = Set(found.map(\.fix).filter { !$0.hasPrefix("ssh ") })
-        guard !remedies.isEmpty else { throw LabError("\(peer.name) drops nothing itself\n\(report)") }
+        let remedies = Set(report.findings.filter { blocked.contains($0.id) }.map(\.fix))
         for remedy in remedies { try await carryOut(remedy, on: peer) }
     }
 

@@ -54,17 +54,26 @@ extension Integration {
             try await lab.waitForPackets()
         }
 
-        @Test func `with --no-discover a renumbered LAN needs doctor's advice, which costs no subnet`() async throws {
-            let lab = try await Lab.cluster(nodes: 2) { $0.extra = ["--no-discover"] }
-            let (node, peer) = (lab.nodes[0], lab.nodes[1])
+        @Test(arguments: [false, true])
+        func `with --no-discover a renumbered LAN needs doctor's advice, which costs no subnet`(isManaged: Bool)
+            async throws
+        {
+            let lab = try Lab(nodes: 2)
+            for node in lab.nodes { node.options.extra = ["--no-discover"] }
+            try await lab.bringUpByToken()
+            if isManaged { try await lab.enableRoster() }
+            // It has joined by a token, and is not the admin.
+            let node = lab.nodes[1]
             try await lab.waitForPackets()
             let tap = try PacketTap(in: node.namespace)
             try lab.renumber(to: "192.168.178")
             try await waitUntil("the peer is missed", node.leasectl.status()) { $0.peers.unreachable == 1 }
-            let advice = try lab.administrator.find("peer-unreachable").fix
-            #expect(!tap.take().contains { $0.target.hasPrefix("239.") })
-            peer.options.join = try await lab.administrator.carryOut(advice).lines
-            try await peer.restart()
+            try await lab.administrator.cure("peer-unreachable", on: node) { fix, _ in
+                #expect(!tap.take().contains { $0.target.hasPrefix("239.") })
+                #expect(fix.hasSuffix("run here: feltd up --join ADDRESS"))
+                node.options.join = ["192.168.178.1"]
+                try await node.restart()
+            }
             try await lab.waitForPackets()
         }
 

@@ -5,8 +5,8 @@ import Testing
 
 extension NetworkNamespace {
     /// Adds a chain with these rules to the table `trouble`.
-    fileprivate func filter(_ hook: String, family: String = "inet", _ rules: String) throws {
-        try run("nft", "table \(family) trouble { chain c { type filter hook \(hook) priority -10; \(rules); }; }")
+    fileprivate func filter(_ hook: String, _ rules: String) throws {
+        try run("nft", "table inet trouble { chain c { type filter hook \(hook) priority -10; \(rules); }; }")
     }
 }
 
@@ -25,13 +25,11 @@ extension Integration {
             let lab = try await Lab.cluster(nodes: 3, backend: .hostGateway)
             for node in lab.nodes { try node.addPod() }
             try await waitUntil("all is checked", lab.nodes[0].doctor()) { $0.ok && $0.unknown.isEmpty }
-            try lab.fabric.filter(
-                "forward", family: "bridge",
-                "udp dport { 8472, 8473 } accept; ip protocol icmp accept; iifname p-n3 ether type ip drop")
-            let finding = try lab.administrator.find("test-packet-lost", of: "n3", saying: ["plain"], isAlone: true)
-            #expect(finding.fix.contains("--backend vxlan"))
-            try lab.fabric.run("nft", "delete table bridge trouble")
-            #expect(try lab.nodes[0].doctor().ok)
+            let firewall = try NetworkFirewall(
+                in: lab, dropping: "udp dport { 8472, 8473 } accept; ip protocol icmp accept; iifname p-n3 ether type ip")
+            try await lab.administrator.cure("test-packet-lost", of: "n3", saying: ["plain"], isAlone: true) { fix, _ in
+                try firewall.open(as: fix)
+            }
         }
 
         @Test func `loss is reported as loss, and a limit on pings is not`() async throws {
@@ -42,9 +40,11 @@ extension Integration {
                 "input",
                 "iifname flannel.1 udp dport 8473 drop; ip length > 1000 icmp type echo-request numgen inc mod 4 != 3 drop; "
                     + "ip length < 1000 iifname flannel.1 icmp type echo-request numgen inc mod 2 0 drop")
-            let finding = try lab.administrator.find("packet-loss", of: "n2", saying: ["of 25"], isAlone: true)
-            try await lab.administrator.carryOut(finding.fix)
-            try peer.namespace.run("nft", "flush chain inet trouble c")
+            try await lab.administrator.cure("packet-loss", of: "n2", saying: ["of 25"], isAlone: true) { _, counters in
+                #expect(counters.contains("errors"))
+                // The faulty link is repaired.
+                try peer.namespace.run("nft", "flush chain inet trouble c")
+            }
             try peer.namespace.filter("input", "icmp type echo-request limit rate over 2/second drop")
             let report = try node.doctor()
             #expect(report.ok, "\(report)")
@@ -81,6 +81,8 @@ extension Integration {
                 let report = try node.doctor()
                 #expect(report.ids.filter { $0 != "vxlan-blocked" } == ids, "\(report)")
             }
+            // The hub is not told to look for a private address of another site.
+            #expect(try lab.administrator.find("gossip-blocked", on: node).fix.contains("--from 10.244."))
         }
 
         @Test func `a machine that cannot join from a site without UDP`() async throws {

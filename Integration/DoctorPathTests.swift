@@ -94,12 +94,15 @@ extension Integration {
             try await lab.administrator.cure("peer-daemon-down", of: "n2")
             try peer.namespace.ip("link set eth0 down")
             try await waitUnreachable(node)
-            #expect(try !lab.administrator.find("peer-unreachable", of: "n2").fix.contains("forget"))
             // Another peer answers, so this machine's own network is not the cause.
             let third = try lab.addNode()
             third.options.join = [node.address]
             try await third.bringUp()
-            try await lab.administrator.cure("peer-unreachable", of: "n2")
+            try await lab.administrator.cure("peer-unreachable", of: "n2") { fix, _ in
+                #expect(fix.hasPrefix("# switch n2 on"))
+                #expect(!fix.contains("leasectl node"))
+                try peer.namespace.ip("link set eth0 up")
+            }
         }
 
         @Test func `a path with a smaller MTU, and its size, where feltd cannot measure it`() async throws {
@@ -107,7 +110,10 @@ extension Integration {
             try drop("iifname flannel.1 udp dport 8473", on: lab.nodes[1])
             // The switch drops larger packets silently.
             try lab.fabric.ip("link set p-n2 mtu 1420")
-            try await lab.administrator.cure("mtu-path", saying: ["1400 come through"], isAlone: true)
+            try await lab.administrator.cure("mtu-path", saying: ["1400 come through"], isAlone: true) { fix, _ in
+                #expect(fix.contains("on both machines"))
+                try await lab.administrator.carryOut(fix, on: lab.nodes[1])
+            }
             try await waitUntil("the device follows", lab.nodes[0].namespace.ip("link show flannel.1")) {
                 $0.output.contains("mtu 1350")
             }
@@ -151,7 +157,7 @@ extension Integration {
             lab.configure { ($0.backend, $0.join) = (backend, ["192.168.50.1", "192.168.51.2"]) }
         }
 
-        @Test func `a machine without a default route is told so, and does not blame the peer in another LAN`()
+        @Test func `a machine without a default route or without UDP does not blame the peer in another LAN`()
             async throws
         {
             let lab = try Lab(nodes: 2)
@@ -162,9 +168,19 @@ extension Integration {
             }
             try lab.nodes[0].namespace.ip("route del default")
             try await waitUnreachable(lab.nodes[0])
-            let finding = try lab.administrator.find("route-missing", of: "n2", isAlone: true)
-            let routes = try await lab.administrator.carryOut(finding.fix)
-            #expect(routes.output.contains("192.168.50.0/24") && !routes.output.contains("default"), "\(routes)")
+            try await lab.administrator.cure("route-missing", of: "n2", isAlone: true) { _, routes in
+                #expect(routes.contains("192.168.50.0/24"))
+                #expect(!routes.contains("default"))
+                // As the service that configures eth0 does.
+                try lab.nodes[0].namespace.ip("route add default via 192.168.50.254")
+            }
+            try lab.fabric.run(
+                "nft", "table ip site { chain c { type filter hook forward priority 0; meta l4proto udp drop; }; }")
+            try await waitUnreachable(lab.nodes[0])
+            try await lab.administrator.cure("udp-blocked") { fix, _ in
+                let ports = fix.matches(of: /port (\d+)/).map(\.1).joined(separator: ", ")
+                try lab.fabric.run("nft", "insert rule ip site c udp dport { \(ports) } accept")
+            }
         }
     }
 }

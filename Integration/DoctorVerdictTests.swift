@@ -103,6 +103,8 @@ extension Integration {
             try await waitUntil("doctor says so", lab.nodes[0].doctor()) {
                 $0.finding("path-none")?.what.contains("do not arrive at n2") == true
             }
+            try await lab.administrator.cure("path-none")
+            #expect(try transfers(from: node, to: peer))
         }
 
         @Test(arguments: [true, false])

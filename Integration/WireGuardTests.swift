@@ -168,6 +168,26 @@ import Testing
         try await lab.administrator.cure("wireguard-closed", of: "n2")
     }
 
+    @Test func `doctor's search for a port that the network drops ends at the second machine`() async throws {
+        let lab = try await cluster(nodes: 2, port: 51_820)
+        let firewall = try NetworkFirewall(in: lab, dropping: "udp dport 51820")
+        let advice = try await lab.administrator.search("wireguard-blocked", on: lab.nodes[1])
+        #expect(advice.map { $0.contains("neither machine drops the packets: open UDP port 51820") } == [true])
+        try await lab.administrator.cure("wireguard-blocked") { fix, _ in try firewall.open(as: fix) }
+    }
+
+    @Test func `doctor's remedy connects a VXLAN machine behind NAT`() async throws {
+        let lab = try Lab(nodes: 2)
+        lab.configure { $0.join = [lab.nodes[0].address] }
+        try lab.putBehindNAT(lab.nodes[1])
+        try await lab.nodes.bringUp()
+        try await waitUntil("doctor sees the router", lab.nodes[0].doctor()) { $0.finding("path-nat") != nil }
+        try await lab.administrator.cure("path-nat") { fix, _ in
+            #expect(fix.contains("on all machines"))
+            try await lab.administrator.carryOut(fix, on: lab.nodes[1])
+        }
+    }
+
     @Test func `pods on a node behind NAT and on public nodes reach each other, also after silence`() async throws {
         let lab = try Lab(nodes: 3)
         lab.configure { ($0.backend, $0.join) = (.wireGuard, [lab.nodes[0].address]) }

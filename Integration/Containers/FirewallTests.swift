@@ -1,3 +1,4 @@
+internal import Addressing
 import Testing
 
 extension Integration {
@@ -125,6 +126,39 @@ extension Integration {
             node.options.extra = ["--iface", "eth0"]
             try await node.restart()
             try await expect(isOpen: false)
+        }
+
+        @Test(arguments: Firewall.allCases)
+        func `doctor's rules let containers through a firewall that feltd leaves alone, and not into the machine`(
+            firewall: Firewall
+        ) async throws {
+            let lab = try await Lab.cluster(nodes: 2) { $0.extra = ["--no-runtime-rules"] }
+            let node = lab.nodes[0]
+            let (pod, other) = (try node.addPod(), try lab.nodes[1].addPod())
+            let machine = try await Machine(node)
+            Firewall.prepare(machine)
+            let services = try await firewall.start(on: machine)
+            defer { withExtendedLifetime(services) {} }
+            let ports =
+                firewall == .ufw
+                ? "ufw allow 8472:8473/udp" : "firewall-cmd --permanent --add-port=8472-8473/udp; firewall-cmd --reload"
+            try machine.mustRun(["sh", "-euc", ports], environment: node.options.environment)
+            var fixes: [String] = []
+            try await waitUntil("doctor names the firewall", within: Firewall.patience) {
+                let report = try node.doctor()
+                fixes = report.findings.map(\.fix)
+                return report.ids == ["forward-drop"] ? nil : "\(report)"
+            }
+            for fix in fixes { try machine.mustRun(["sh", "-c", fix], environment: node.options.environment) }
+            try await lab.checkPackets()
+            let boxes = try await [
+                lab.mailbox(in: node.namespace), lab.mailbox(in: pod.namespace), lab.mailbox(in: other.namespace),
+            ]
+            let letters = [
+                other.namespace.letter("in", to: pod.address), pod.namespace.letter("out", to: other.address),
+                other.namespace.letter("machine", to: "\(try node.subnetEnv().gateway)"),
+            ]
+            #expect(try await Mailbox.deliver(letters, to: boxes, awaiting: ["in", "out"]) == ["in", "out"], "\(fixes)")
         }
 
         @Test func `a drop rule that Docker adds, removes and adds again never cuts a container off for long`()

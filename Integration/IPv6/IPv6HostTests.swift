@@ -104,7 +104,17 @@ extension Integration {
             try lab.nodes[1].namespace.set("net/ipv6/conf/eth0/disable_ipv6", to: "1")
             try await lab.joinByToken(.hostGateway, flags: ["--ipv6"])
             try await lab.nodes[0].pods[0].exchanges(with: lab.nodes[1].pods[0])
-            #expect(try lab.nodes[1].doctor().ids == ["ipv6-unusable"])
+            let (node, peer) = (lab.nodes[1], lab.nodes[0])
+            #expect(try node.doctor().ids == ["ipv6-unusable"])
+            // The remedy's comment asks for this first.
+            try node.namespace.set("net/ipv6/conf/eth0/disable_ipv6", to: "0")
+            try await lab.administrator.cure("ipv6-unusable", on: node)
+            var address: String?
+            try await lab.administrator.cure("ipv6-bridge", of: "cni0", on: node) { fix, _ in
+                #expect(fix.hasPrefix("# restart its containers"))
+                address = try node.giveIPv6(to: node.pods[0].namespace)
+            }
+            try await peer.pods[0].namespace.reaches(address)
         }
 
         @Test func `doctor finds IPv6 that is lost on a plain route, or in a forward chain`() async throws {
@@ -114,14 +124,46 @@ extension Integration {
             try await lab.joinByToken(.vxlan, flags: ["--ipv6", "--direct-routing"])
             try await node.pods[0].exchanges(with: peer.pods[0])
             #expect(try node.doctor().ids == [])
-            let chain = "chain c { type filter hook forward priority 0; ip6 saddr fd00::/8 drop; }"
-            for (space, family, id) in [
-                (node.namespace, "ip6", "ipv6-forward-drop"), (lab.fabric, "bridge", "ipv6-lost"),
-            ] {
-                try space.run("nft", "table \(family) admin { \(chain); }")
-                #expect(try node.doctor().ids == [id])
-                try space.run("nft", "delete table \(family) admin")
+            try node.namespace.run("nft", "table ip6 admin { chain c { type filter hook forward priority 0; drop; }; }")
+            try await lab.administrator.cure("ipv6-forward-drop", isAlone: true) { fix, rules in
+                #expect(rules.contains("table ip6 admin"))
+                let ends = try #require(fix.firstMatch(of: /accept the packets from (\S+) to (\S+)/))
+                try node.namespace.run("nft", "insert rule ip6 admin c ip6 saddr \(ends.1) ip6 daddr \(ends.2) accept")
             }
+            try await node.pods[0].exchanges(with: peer.pods[0])
+            let firewall = try NetworkFirewall(in: lab, dropping: "ip6 saddr fd00::/8")
+            try await lab.administrator.search("ipv6-lost", on: peer)
+            try await lab.administrator.cure("ipv6-lost", isAlone: true) { fix, _ in try firewall.open(as: fix) }
+            try await node.pods[0].exchanges(with: peer.pods[0])
+        }
+    }
+
+    @Suite(.serialized) struct IPv6SettingTests {
+        @Test func `doctor finds the settings that feltd may not change`() async throws {
+            let lab = try Lab(nodes: 2)
+            let (node, peer) = (lab.nodes[0], lab.nodes[1])
+            func protect(_ setting: String) {
+                let script = #"mount --bind -o ro "$0" "$0" && exec "$@""#
+                node.wrapper = ["unshare", "--mount", "sh", "-c", script, "/proc/sys/\(setting)"]
+            }
+            protect(forwarding)
+            try await lab.joinByToken(.vxlan, flags: ["--ipv6"])
+            try await lab.administrator.cure("ipv6-forward") { _, log in
+                let setting = try #require(log.firstMatch(of: /cannot set (\S+) to (\d)/), "\(log)")
+                try node.namespace.run("sysctl", "-w", "\(setting.1)=\(setting.2)")
+            }
+            try await node.pods[0].exchanges(with: peer.pods[0])
+
+            let router = try lab.advertiseRoutes()
+            defer { withExtendedLifetime(router) {} }
+            try lab.fabric.ip("addr add 2001:db8:99::1/128 dev lo")
+            try await node.namespace.reaches("2001:db8:99::1")
+            protect("net/ipv6/conf/eth0/accept_ra")
+            try await node.restart()
+            try node.namespace.set("net/ipv6/conf/eth0/accept_ra", to: "1")
+            try node.namespace.ip("-6 route flush default")
+            try await lab.administrator.cure("ipv6-accept-ra", of: "eth0")
+            try await node.namespace.reaches("2001:db8:99::1")
         }
     }
 

@@ -36,6 +36,11 @@ extension Integration {
                 .split(separator: " ").map(String.init)
         }
 
+        /// The nodes that a remedy does not name.
+        private func others(in lab: Lab, than fix: String) throws -> PacketCheck {
+            .among(try lab.nodes.filter { try !fix.contains($0.leasectl.status().nodeID) })
+        }
+
         @Test func `an exhausted pool`() async throws {
             let lab = try await Lab.cluster(nodes: 2) { pool(&$0, length: 26, 64, 128) }
             let full = try lab.administrator.find("pool-full", isAlone: true)
@@ -51,7 +56,8 @@ extension Integration {
             try await lab.nodes[8].bringUp()
             try await lab.waitConverged()
             let words = ["9 of 10 subnets are used, 1 free"]
-            try await lab.administrator.cure("pool-low", saying: words, isAlone: true)
+            let packets = try others(in: lab, than: lab.administrator.find("pool-low").fix)
+            try await lab.administrator.cure("pool-low", saying: words, isAlone: true, packets: packets)
         }
 
         @Test func `a node that finds no subnet is not ready`() async throws {

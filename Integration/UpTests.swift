@@ -12,6 +12,24 @@ extension Integration {
             #expect(run.errors.hasPrefix("feltd: --join: \"http://192.168.50.1\" is not a host"), "\(run)")
         }
 
+        @Test func `only the first start shows the token on a terminal, unless it is asked for`() async throws {
+            let lab = try Lab(nodes: 1)
+            func greeting(_ command: String, isTerminal: Bool = true) async throws -> String {
+                let machine = try await Machine(lab.nodes[0])
+                let words = isTerminal ? ["script", "-qfc", command, "/dev/null"] : ["sh", "-c", command]
+                let up = try machine.start(words, log: "\(lab.folder)/up-\(UInt32.random(in: 0 ... .max))")
+                try await waitUntil("feltd is up", up.log) { $0.contains("To connect containers") }
+                try machine.end()
+                try await waitUntil("feltd has ended", lab.nodes[0].leasectl.run("status")) { $0.status == .exited(3) }
+                return up.log
+            }
+            #expect(try await greeting("feltd up --name shop1").contains("echo felt"))
+            let changed = try await greeting("feltd up --name shop2")
+            #expect(!changed.contains("echo felt") && changed.contains("run here:"), "\(changed)")
+            #expect(try await greeting("feltd up").contains("echo felt"))
+            #expect(try await greeting("feltd up --name shop2", isTerminal: false).contains("echo felt"))
+        }
+
         @Test func `the command that the first machine prints adds the second one`() async throws {
             let lab = try Lab(nodes: 2)
             let machines = [try await Machine(lab.nodes[0]), try await Machine(lab.nodes[1])]

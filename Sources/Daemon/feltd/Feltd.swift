@@ -39,7 +39,7 @@ internal import POSIX
                 let settings = try settings(flags)
                 // A service has its token in a file, and must not return at each start.
                 if flags[.join]?.contains("-") == true {
-                    Threads.start { Newcomer(settings, isJoining: true).rejoin() }
+                    Threads.start { Newcomer(settings, given: flags).rejoin() }
                 }
                 try await run(settings)
             }

@@ -18,6 +18,11 @@ struct Invitation: CustomStringConvertible {
         self.token = access == nil ? token().flatMap { try? JoinToken(parsing: $0) } : nil
     }
 
+    /// How to add the next machine, without the secret.
+    var hint: String {
+        token == nil ? description : "To see the line that adds a machine, run here:\n  sudo feltd up"
+    }
+
     /// How to add the next machine.
     var description: String {
         if let admin = access?.admin { return "To add a machine, run on \(admin.shown):\n  sudo leasectl invite" }

@@ -29,7 +29,7 @@ struct Up: AsyncParsableCommand {
         let settings = try Feltd.settings(given.merging(kept) { mine, _ in mine })
         // Only values that an earlier release has stored are tolerated.
         if let typed = settings.warnings.first(where: { given.keys.map(\.flag).contains($0.input) }) { throw typed }
-        let newcomer = Newcomer(settings, isJoining: given[.join] != nil)
+        let newcomer = Newcomer(settings, given: given)
         if given.isEmpty, case .success(let greeting) = newcomer.look() {
             SystemdService.startNames(settings, anew: false)
             return print(greeting)
@@ -120,9 +120,17 @@ struct Newcomer {
     private let settings: FeltdConfiguration
     /// Whether the operator has just given --join.
     private let isJoining: Bool
+    /// Whether the operator only changes a setting, at a terminal that others may see. Scripts still get the token.
+    private let hidesToken: Bool
     private static let patience = Duration.seconds(60)
 
-    init(_ settings: FeltdConfiguration, isJoining: Bool) { (self.settings, self.isJoining) = (settings, isJoining) }
+    /// Call this before feltd starts.
+    init(_ settings: FeltdConfiguration, given: [Setting: [String]]) {
+        self.settings = settings
+        isJoining = given[.join] != nil
+        let hasRun = Files.exists(settings.stateDirectory + "/identity")
+        hidesToken = hasRun && !given.isEmpty && !isJoining && isatty(STDOUT_FILENO) == 1
+    }
 
     private func connect() throws(ControlClientError) -> ControlClient {
         try ControlClient(path: settings.runDirectory + "/feltd.sock", timeout: 5)
@@ -236,7 +244,7 @@ struct Newcomer {
             \(status.node) has the subnet \(lease)\(reach.clause).\(reach.exceptions)\(encryption)\(warnings)\
             \(notes)\(dnsmasq ?? "")
 
-            \(invitation)
+            \(hidesToken ? invitation.hint : invitation.description)
             To connect containers, see `leasectl network --help`.
             """
     }

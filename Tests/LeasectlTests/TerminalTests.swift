@@ -142,7 +142,7 @@ import Testing
         func run(_ arguments: String...) throws -> LeasectlRun {
             try LeasectlRun(["key"] + arguments + ["--dry-run", "--socket", feltd.path])
         }
-        #expect(try run("use", "b53ae5d6").output == "would: seal with key b53ae5d6; beta lack it\n")
+        #expect(try run("use", "b53ae5d6").output == "would: encrypt with key b53ae5d6; beta lack it\n")
         let json = try run("remove", "b53ae5d6", "-o", "jsonl")
         #expect(
             json.output == #"{"dryRun":true,"action":"remove","key":"b53ae5d6","missing":["beta"]}"# + "\n", "\(json)")

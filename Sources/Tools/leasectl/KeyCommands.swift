@@ -8,8 +8,8 @@ struct Key: ParsableCommand {
     static let configuration = CommandConfiguration(
         abstract: "Show and rotate the cluster's keys.",
         discussion: """
-            A rotation: `leasectl key add --generate --wait` gives every node a new key; `leasectl key use ID --wait` lets it \
-            seal; then `leasectl key remove ID --wait` takes the old one away. A node that was off in between catches up \
+            A rotation: `leasectl key add --generate --wait` gives every node a new key; `leasectl key use ID --wait` makes \
+            them encrypt with it; then `leasectl key remove ID --wait` takes the old one away. A node that was off in between catches up \
             when it returns, as long as the old key is there; later it needs a new token.
             """,
         subcommands: [KeyList.self, KeyAdd.self, KeyUse.self, KeyRemove.self])
@@ -20,7 +20,11 @@ private let idHelp = ArgumentHelp("As `leasectl key list` shows it.", valueName:
 struct KeyList: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "list", abstract: "Show which node has which key.",
-        discussion: "Example: leasectl key list -o json")
+        discussion: """
+            SEALS marks the key with which a node encrypts its messages, and OPENS lists the keys that it accepts.
+
+            Example: leasectl key list -o json
+            """)
     @OptionGroup(visibility: .hidden) var options: GlobalOptions
 
     func run() throws { try options.print(try options.connect().call(ControlMethods.keyList)) }
@@ -28,7 +32,7 @@ struct KeyList: ParsableCommand {
 
 struct KeyAdd: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "add", abstract: "Add a key on all nodes. They keep sealing with the current one.",
+        commandName: "add", abstract: "Add a key on all nodes. They keep encrypting with the current one.",
         discussion: """
             --wait returns when every live node has it, and with 124 when that takes longer than --timeout.
 
@@ -57,7 +61,8 @@ struct KeyAdd: ParsableCommand {
         let options = operation.options
         if operation.dryRun {
             let ring = try options.connect().call(ControlMethods.keyList)
-            let plan = "give a \(generate ? "new " : "")key to \(ring.nodes.count) nodes; \(ring.sealing) still seals"
+            let plan =
+                "give a \(generate ? "new " : "")key to \(ring.nodes.count) nodes; they still encrypt with \(ring.sealing)"
             return try KeyPlan(action: "add", key: nil, missing: ring.nodes.map(\.node)).show(plan, options)
         }
         let patience = Patience(options)
@@ -85,9 +90,9 @@ struct KeyAdd: ParsableCommand {
 
 struct KeyUse: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "use", abstract: "Seal with another key.",
+        commandName: "use", abstract: "Encrypt with another key.",
         discussion: """
-            Exits with 5 while a live node lacks it. --wait waits for that first, and returns when every live node seals \
+            Exits with 5 while a live node lacks it. --wait waits for that first, and returns when every live node encrypts \
             with it; with 124 when that takes longer than --timeout.
 
             Example: leasectl key use b53ae5d6 --wait
@@ -99,14 +104,14 @@ struct KeyUse: ParsableCommand {
 
     func run() throws {
         let (options, id) = (operation.options, id.lowercased())
-        if operation.dryRun { return try KeyPlan.show("use", id, "seal with", options) }
+        if operation.dryRun { return try KeyPlan.show("use", id, "encrypt with", options) }
         let patience = Patience(options)
         if operation.wait, !force {
             try options.wait(patience, "key \(id) is not yet at") { try $0.lacking(id) }
         }
         var ring = try options.connect().call(ControlMethods.keyUse, KeyChoice(id: id, force: force))
         if operation.wait {
-            ring = try options.wait(patience, "key \(id) does not seal yet at") { $0.notSealing(with: id) }
+            ring = try options.wait(patience, "key \(id) is not yet in use at") { $0.notSealing(with: id) }
         }
         try options.print(ring)
     }
@@ -116,7 +121,7 @@ struct KeyRemove: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "remove", abstract: "Remove a key permanently. Nodes that hold no other key lose the cluster.",
         discussion: """
-            Exits with 5 for the sealing key, and while a live node does not seal with the current key yet. --wait \
+            Exits with 5 for the key in use, and while a live node does not encrypt with the current key yet. --wait \
             waits for these nodes first, and returns when no live node has the key any more. It exits with 124 if that \
             takes longer than --timeout.
 
@@ -136,7 +141,7 @@ struct KeyRemove: ParsableCommand {
         let patience = Patience(options)
         if operation.wait, !force {
             // The daemon refuses to remove the sealing key: waiting would not help.
-            try options.wait(patience, "the new key does not seal yet at") {
+            try options.wait(patience, "the new key is not yet in use at") {
                 $0.sealing == id ? [] : $0.notSealing(with: $0.sealing)
             }
         }
@@ -187,7 +192,7 @@ private struct KeyPlan: Encodable {
         let ring = try options.connect().call(ControlMethods.keyList)
         let missing = try ring.lacking(id)
         let lack = missing.isEmpty ? "every live node has it" : "\(missing.joined(separator: ", ")) lack it"
-        let seals = id == ring.sealing ? ", which seals now" : ""
+        let seals = id == ring.sealing ? ", which is in use" : ""
         try KeyPlan(action: action, key: id, missing: missing).show("\(effect) key \(id)\(seals); \(lack)", options)
     }
 

@@ -14,14 +14,14 @@ struct KeyOperations: Sendable {
         }
         let view = await daemon.view
         guard let key = view.keyKeeper.state?.ring.sealing else {
-            throw ControlError(.conflict, "the cluster is not sealed (--insecure): there is no key to pass on")
+            throw ControlError(.conflict, "the cluster is not encrypted (--insecure): there is no key to pass on")
         }
         return TokenInfo(token: view.token(with: key).text)
     }
 
     func list() async throws -> KeyRingInfo {
         guard let ring = await daemon.view.keyRing else {
-            throw ControlError(.conflict, "the cluster is not sealed (--insecure): it has no keys")
+            throw ControlError(.conflict, "the cluster is not encrypted (--insecure): it has no keys")
         }
         return ring
     }
@@ -113,7 +113,7 @@ extension ClusterView {
             node: member?.node ?? nodeID.short, nodeID: nodeID.description, subnet: claim?.subnet.description,
             liveness: member?.liveness ?? .unreachable, alreadyBanned: wasBanned, dryRun: request.dryRun == true,
             advice: keyKeeper.state == nil
-                ? "the cluster is not sealed: the machine can come back under a new identity"
+                ? "the cluster has no key: the machine can come back under a new identity"
                 : "it still knows the cluster key and could come back under a new identity: rotate the key now with "
                     + "`leasectl key add --generate`, `key use`, `key remove`. Only `leasectl access enable` "
                     + "also keeps it from returning through a machine that is off now")
@@ -150,7 +150,7 @@ extension KeyRingInfo {
         guard behind.isEmpty || "\(id)" == sealing else {
             throw ControlError(
                 .conflict,
-                "not yet sealing with key \(sealing): \(behind.map(\.node).listed(8)); wait, or risk losing them with "
+                "not yet encrypting with key \(sealing): \(behind.map(\.node).listed(8)); wait, or risk losing them with "
                     + "--force")
         }
     }

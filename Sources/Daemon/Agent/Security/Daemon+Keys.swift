@@ -18,7 +18,7 @@ extension Daemon {
         case .use(let ring):
             context.transport.use(DatagramSealer(ring: ring.ring))
             let held = ring.ids.map(\.description).joined(separator: ", ")
-            let message = "key \(ring.sealingID) seals; this node holds \(held)"
+            let message = "this node encrypts with key \(ring.sealingID), and accepts \(held)"
             log.notice(message, id: "keys-changed")
             publish(.keysChanged, message: message)
             showKeys()
@@ -82,7 +82,7 @@ extension Daemon {
         let isAdmitted = keyKeeper.admits(datagram.key, isKnown: isFromKnownNode(datagram))
         if !isAdmitted {
             log.warning(
-                "\(datagram.source) is unknown and seals with key \(datagram.key), which is being retired: ignored. "
+                "\(datagram.source) is unknown and encrypts with key \(datagram.key), which is being retired: ignored. "
                     + "A new node needs a new token", id: "key-outdated-stranger")
         }
         return isAdmitted

@@ -158,11 +158,11 @@ package enum KeyRingError: Error, Hashable, Sendable, CustomStringConvertible {
 
     package var description: String {
         switch self {
-        case .known(let id): "key \(id) is in the ring already"
-        case .unknown(let id): "there is no key \(id) in the ring; see: leasectl key list"
+        case .known(let id): "the cluster has key \(id) already"
+        case .unknown(let id): "there is no key \(id); see: leasectl key list"
         case .wasRemoved(let id): "key \(id) was removed from this cluster and is not taken again; generate a new one"
-        case .seals(let id): "key \(id) is the sealing key; switch to another one with `leasectl key use` first"
-        case .full: "the ring holds \(KeyRingState.mostKeys) keys; remove one with `leasectl key remove`"
+        case .seals(let id): "key \(id) is in use; switch to another one with `leasectl key use` first"
+        case .full: "the cluster has \(KeyRingState.mostKeys) keys; remove one with `leasectl key remove`"
         case .exhausted:
             "the key ring is full: it remembers \(KeyRingState.mostRemembered) keys, including removed ones"
         }

@@ -125,9 +125,10 @@ extension GlobalOptions {
                     expires ?? "never",
                 ]
             })
+        let recovered = info.generation ?? 1 > 1 ? " (after a recovery)" : ""
         let rules = info.rules.map { "allow \($0.from) \($0.to) \(list($0.services, or: ""))".trimmed.shown + "\n" }
         return [
-            refusal + "Admin: \(admin.shown), generation \(info.generation ?? 0), version \(version)\n", text(machines),
+            refusal + "Admin: \(admin.shown)\(recovered). Roster version: \(version)\n", text(machines),
             text(waiting: info.machines), info.invitations.isEmpty ? "" : text(invitations),
             rules.isEmpty ? "No rule allows any traffic between machines.\n" : rules.joined(),
             info.unusedGroups.map { "warning: no rule names these groups: \($0.joined(separator: ", "))\n" } ?? "",

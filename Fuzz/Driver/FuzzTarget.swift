@@ -18,6 +18,8 @@ enum FuzzTarget: String, CaseIterable {
     case record
     /// A test packet of the data path. It is not sealed.
     case probe
+    /// A peer's answer to `leasectl status --all`.
+    case report
     /// A relayed packet, after it was opened.
     case frame
     case keyring
@@ -49,6 +51,7 @@ enum FuzzTarget: String, CaseIterable {
         case .gossip: GossipDriver.run(bytes)
         case .record: Self.record(bytes)
         case .probe: PathDriver.probe(bytes)
+        case .report: PathDriver.report(bytes)
         case .frame: PathDriver.frame(bytes)
         case .keyring: Self.keyring(bytes)
         case .token:

@@ -33,6 +33,13 @@ enum PathDriver {
         }
     }
 
+    static func report(_ bytes: [UInt8]) {
+        let nodes = NodesByPrefix(peers.map(node))
+        guard let report = try? StatusReport(encoded: bytes, nodes: nodes) else { return }
+        precondition(report.encoded.count <= 1_089)
+        precondition((try? StatusReport(encoded: report.encoded, nodes: nodes)) != nil)
+    }
+
     /// Routes 1 (two bits for each peer) · source 1 (the highest bit: --no-relay) · the frame.
     static func frame(_ bytes: [UInt8]) {
         guard bytes.count >= 2 else { return }

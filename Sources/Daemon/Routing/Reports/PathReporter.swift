@@ -66,9 +66,12 @@ package struct PathReporter {
         func end(_ node: NodeID, called name: String) -> PathWords.End? {
             let isLocal = node == gossip.nodeID
             guard let record = isLocal ? gossip.ledger?.own : gossip.ledger?.table[node]?.record else { return nil }
-            // Only a cure needs the address.
-            let address = finding.state.kind == .missing ? sshAddress(of: node) : nil
-            return PathWords.End(record: record, name: name, isLocal: isLocal, sshAddress: address)
+            var end = PathWords.End(record: record, name: name, isLocal: isLocal)
+            // Only a cure needs the addresses.
+            guard finding.state.kind == .missing else { return end }
+            end.sshAddress = sshAddress(of: node)
+            end.machineAddress = gossip.machineAddress(of: node)
+            return end
         }
         guard let here = end(node, called: called), let there = end(finding.peer, called: name(finding.peer)),
             let network = gossip.settings?.pool.network

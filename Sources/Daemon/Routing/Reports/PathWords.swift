@@ -14,7 +14,9 @@ struct PathWords {
         let name: String
         /// Whether the operator is at this machine.
         let isLocal: Bool
-        let sshAddress: AnyIPAddress?
+        var sshAddress: AnyIPAddress?
+        /// Its own address in the cluster.
+        var machineAddress: IPv4Address?
     }
 
     let finding: PathFinding
@@ -99,7 +101,7 @@ struct PathWords {
         let loss = finding.side == nil ? "are lost in both directions" : "do not arrive at \(culprit.name)"
         guard let port = finding.port else {
             return "both are running, but packets with containers' addresses \(loss); a network that checks source "
-                + "addresses, as clouds do, needs --backend vxlan"
+                + "addresses, as clouds do, needs a tunnel: --backend wireguard"
         }
         return "both are running, but \(finding.isEncrypted ? "WireGuard" : "VXLAN") packets (UDP port \(port)) \(loss)"
     }
@@ -108,27 +110,32 @@ struct PathWords {
         switch finding.state {
         case .unprovenLink: "modprobe wireguard   # on both machines, with Linux 5.6 or later; then restart feltd"
         case .cannotEncrypt: command("modprobe wireguard") + "   # Linux 5.6 or later; then restart feltd"
-        case .noCommonFamily: "feltd up --backend wireguard   # on both machines"
-        case .skipped, .notEncrypted, .notOnLink: command("leasectl trace \(there.record.nodeID)")
+        case .noCommonFamily, .notOnLink: "feltd up --backend wireguard   # on both machines"
+        case .notEncrypted: command("feltd up --backend wireguard", on: there)
+        case .skipped: command("journalctl -u feltd -p warning -n 20")
         case .noRoute: command("leasectl doctor")
         case .nat:
             "feltd up --backend wireguard   # on all machines: WireGuard passes NAT. Behind 1:1 NAT, --public-ip is enough"
-        case .noRelay: "leasectl members   # start feltd without --no-relay on node \(finding.relay?.short ?? "")"
+        case .noRelay: "# start feltd without --no-relay on node \(finding.relay?.short ?? "")"
         case .noPath:
-            "leasectl members   # open UDP port \(there.record.endpoint.port) to one of the two, or to a third machine"
+            "# open UDP port \(there.record.endpoint.port) to one of the two, or to a third machine"
         case .diverted: command("ip rule add pref 1 to \(network) lookup main") + "   # and at each boot"
-        case .blocked: command("leasectl doctor\(source)")
+        // This machine's doctor names the command for the other one.
+        case .blocked: command("leasectl doctor" + (culprit.isLocal ? "" : source))
         default: nil
         }
     }
 
-    /// Beyond a router, packets do not come from a private address.
+    /// Beyond a router, packets do not come from a private address. doctor then looks the machine up by its address in
+    /// the cluster.
     private var source: String {
-        finding.isAcrossNAT && other.record.publicIP.isPrivate ? "" : " --from \(other.record.publicIP)"
+        guard finding.isAcrossNAT, other.record.publicIP.isPrivate else { return " --from \(other.record.publicIP)" }
+        return other.machineAddress.map { " --from \($0)" } ?? ""
     }
 
-    /// A command for the machine at fault.
-    private func command(_ text: String) -> String {
-        culprit.isLocal ? text : text.onMachine(culprit.name, at: culprit.sshAddress?.description)
+    /// - Parameter machine: by default the machine at fault.
+    private func command(_ text: String, on machine: End? = nil) -> String {
+        let machine = machine ?? culprit
+        return machine.isLocal ? text : text.onMachine(machine.name, at: machine.sshAddress?.description)
     }
 }

@@ -23,6 +23,7 @@ extension Integration {
             let leasectl = try node.leasectl.base
             let list = try Command.run(stranger(leasectl + ["list"]))
             #expect(list.succeeded && list.output.contains(node.name), "\(list)")
+            #expect(try Command.run(stranger(leasectl + ["status", "--all"])).succeeded)
             let token = try Command.run(stranger(leasectl + ["token"]))
             #expect(token.status == .exited(1) && token.errors.contains("only root"), "\(token)")
             #expect(try !Command.run(stranger(leasectl + ["list"], group: "65533")).succeeded)

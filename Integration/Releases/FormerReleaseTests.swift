@@ -1,3 +1,4 @@
+internal import Addressing
 internal import ControlAPI
 internal import Glibc
 import Testing
@@ -50,6 +51,18 @@ extension Binaries {
         try await waitUntil("n1 skips messages", lab.nodes[0].leasectl.count("messagesSkipped")) { $0 > 3 }
         #expect(try lab.nodes[0].leasectl.count("datagramsMalformed") == 0)
         try await upgrade(lab) { for node in lab.nodes where node.program == nil { try await node.expectNames("db") } }
+    }
+
+    @Test func `the former release is not asked for a report, and has a name`() async throws {
+        let lab = try await mixedCluster(Backend.vxlan.rawValue)
+        try await lab.waitConverged()
+        let (old, new) = (lab.nodes[0], lab.nodes[1])
+        let all = try new.leasectl.must("status", "--all")
+        #expect(all.lines.count { $0.hasSuffix("unknown: its release cannot report") } == 2, "\(all)")
+        #expect(try old.leasectl.run("status", "--all").errors.contains("too old"))
+        let (dns, server) = (try lab.startDNS(), try new.serveNames())
+        try await Resolvers(in: lab).expect("n1.felt.internal", ["\(old.subnetEnv().subnet.base)"], in: new.namespace)
+        withExtendedLifetime((dns, server)) {}
     }
 
     @Test func `access waits for the upgrade, and the former release does not start on a managed machine`() async throws

@@ -24,7 +24,7 @@ import Testing
     @Test func `names cannot escape from their quotes`() throws {
         let member = MemberInfo(
             node: "a\"];<b>&\\", nodeID: "1", address: "192.0.2.1:8473", liveness: .alive, incarnation: 1, version: "")
-        let graph = ClusterGraph(leases: [], members: [member])
+        let graph = ClusterGraph(Fleet(status: nil, leases: [], members: [member]))
         #expect(graph.dot.contains(#"a\"];<b>&\\\\"#) || graph.dot.contains(#"a\"];<b>&\\"#))
         #expect(graph.mermaid.contains("a&quot;];&lt;b&gt;&amp;"))
         #expect(graph.svg.contains("a&quot;];&lt;b&gt;&amp;"))

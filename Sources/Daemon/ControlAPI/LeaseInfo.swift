@@ -10,6 +10,8 @@ package struct LeaseInfo: Codable, Hashable, Sendable {
     package var publicIP: String
     /// vxlan, host-gw or alloc.
     package var backend: String
+    /// True if the node chooses a tunnel for each peer (--backend auto). `backend` is only its last resort then.
+    package var automatic: Bool?
     /// Nil unless the backend is vxlan.
     package var vtepMAC: String?
     /// Nil unless both this node and the owner offer WireGuard.
@@ -28,7 +30,7 @@ package struct LeaseInfo: Codable, Hashable, Sendable {
     @ExplicitNull package var lastSeenSeconds: Double?
 
     private enum CodingKeys: String, CodingKey {
-        case subnet, ipv6Subnet, node, nodeID, publicIP, backend, vtepMAC, wireGuard, path
+        case subnet, ipv6Subnet, node, nodeID, publicIP, backend, automatic, vtepMAC, wireGuard, path
         case leaseClass = "class"
         case liveness
         case isSelf = "self"
@@ -53,6 +55,9 @@ package struct LeaseInfo: Codable, Hashable, Sendable {
         tenureSeconds = heldSeconds ?? (tenure == 0 ? 0 : 1 << min(Int(tenure), 62))
         self.lastSeenSeconds = lastSeenSeconds
     }
+
+    /// The backend as the operator chose it.
+    package var chosenBackend: String { automatic == true ? "auto" : backend }
 
     /// The subnet as a value. Nil if it is not an IPv4 block.
     package var block: IPv4Block? { try? IPv4Block(parsing: subnet) }

@@ -72,6 +72,14 @@ package struct PathInfo: Codable, Hashable, Sendable {
     /// LAN, direct, via NODE, unproven or none.
     package var words: String { kind == .relayed ? "via \(via ?? "a relay")" : kind.words }
 
+    /// How packets travel, such as "through WireGuard via hq, encrypted". Nil if the peer has no route.
+    package var route: String? {
+        guard let tunnel else { return nil }
+        let carrier = ["vxlan": "through VXLAN", "wireguard": "through WireGuard", "host-gw": "by a plain route"]
+        let place = kind == .lan ? " on the LAN" : kind == .relayed ? " \(words)" : kind == .direct ? ", direct" : ""
+        return "\(carrier[tunnel] ?? "through \(tunnel)")\(place), \(encrypted == true ? "encrypted" : "unencrypted")"
+    }
+
     /// `words`, with the proof or the cause.
     package var details: String {
         if let message { return "\(words): \(message)" }

@@ -55,6 +55,9 @@ package struct TraceTarget: Sendable {
         } catch {
             guard error.code != .conflict, let containers = containers(text) else { throw error }
             guard !containers.isEmpty else {
+                if let machine = machine(called: text, among: leases) {
+                    return try destination(of: machine.nodeID, among: leases, ipv6: ipv6) { _ in nil }
+                }
                 throw error.code == .notFound
                     ? ControlError(.notFound, "\(error), and for containers `leasectl names`") : error
             }
@@ -67,6 +70,14 @@ package struct TraceTarget: Sendable {
             throw ControlError(.conflict, "\(lease.node) has no IPv6 subnet; run `feltd up --ipv6` there")
         }
         return (subnet.base.advanced(by: 1), lease)
+    }
+
+    /// The machine whose name in the DNS this is, such as shop2.felt.internal. Prefers a live one.
+    private static func machine(called name: String, among leases: [LeaseInfo]) -> LeaseInfo? {
+        let labels = name.lowercased().split(separator: ".")
+        guard labels.count == 3, labels[1].hasPrefix("felt"), labels[2] == "internal" else { return nil }
+        let found = leases.filter { $0.node.lowercased().prefix { $0 != "." } == labels[0] }
+        return found.first { $0.liveness.isLive == true } ?? found.first
     }
 
     /// Prefers a container on a live machine.

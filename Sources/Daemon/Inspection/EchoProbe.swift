@@ -109,6 +109,10 @@ package struct ProbeResult: Codable, Hashable, Sendable {
     package var ok: Bool
     @ExplicitNull package var roundTripMilliseconds: Double? = nil
     package var message: String
+    /// For `leasectl ping`: feltd's path to the machine.
+    package var path: PathInfo?
+    /// For `leasectl ping`: the allow rules for traffic to the machine. Nil if there are none to obey.
+    package var access: AccessVerdict?
 }
 
 /// Sends one ICMP echo request and waits for its answer.

@@ -45,6 +45,7 @@ package struct StoredCluster {
             leaseClass: LeaseClass(rawValue: claimant.claim.claimClass.label), liveness: .unreachable, isSelf: isSelf,
             seq: record?.version.sequence ?? 0, claimEpoch: claimant.claim.epoch, tenure: claimant.claim.tenure,
             heldSeconds: isSelf ? state.own.map { Int(clamping: $0.tenureSeconds) } : nil)
+        if record?.tunnels.contains(where: { $0.kind == .automatic }) == true { info.automatic = true }
         if record?.hasIPv6 == true { info.ipv6Subnet = ipv6Pool?.subnet(beside: claimant.claim.subnet)?.description }
         return info
     }

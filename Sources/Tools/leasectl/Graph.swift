@@ -7,7 +7,7 @@ struct GraphCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "graph", abstract: "Draw the cluster as a graph.",
         discussion: """
-            Shows the nodes with their subnets, and the round trip to each. -o dot (the default) is for Graphviz, -o mermaid \
+            Shows the nodes with their subnets, and the path to each. -o dot (the default) is for Graphviz, -o mermaid \
             for wikis, and -o svg is a picture.
 
             Example: leasectl graph -o svg >cluster.svg
@@ -17,7 +17,7 @@ struct GraphCommand: ParsableCommand {
     func run() throws {
         let (leases, stored) = try options.leases()
         let members = try stored?.members ?? options.connect().call(ControlMethods.members)
-        let graph = ClusterGraph(leases: leases, members: members)
+        let graph = ClusterGraph(options.fleet(leases: leases, members: members, stored: stored))
         switch options.output {
         case .table, .dot: Console.print(graph.dot)
         case .mermaid: Console.print(graph.mermaid)
@@ -29,51 +29,13 @@ struct GraphCommand: ParsableCommand {
 
 /// The nodes as one of them sees them, in several graph formats.
 struct ClusterGraph {
-    private struct Node {
-        var name: String
-        var nodeID: String
-        var subnets: [String]
-        var address: String
-        var liveness: Liveness
-        var isSelf: Bool
-        var roundTrip: String?
-
-        /// The text in the node's box.
-        var lines: [String] {
-            let state = liveness == .alive ? "" : " (\(liveness))"
-            return [name + state] + (subnets.isEmpty ? ["no subnet"] : subnets) + [address]
-        }
-
-        var style: String {
-            switch liveness {
-            case .alive: "alive"
-            case .suspect: "suspect"
-            default: "absent"
-            }
-        }
-    }
-
     /// This node first, then the others by name.
-    private let nodes: [Node]
+    private let nodes: [MachineRow]
     /// The nodes with an edge from this one.
-    private var others: ArraySlice<Node> { nodes.first?.isSelf == true ? nodes.dropFirst() : [] }
+    private var others: ArraySlice<MachineRow> { nodes.first?.isSelf == true ? nodes.dropFirst() : [] }
 
-    init(leases: [LeaseInfo], members: [MemberInfo]) {
-        let held = Dictionary(grouping: leases, by: \.nodeID)
-        let known = Set(members.map(\.nodeID))
-        let nonMembers = held.filter { !known.contains($0.key) }.values.compactMap(\.first).map { lease in
-            MemberInfo(
-                node: lease.node, nodeID: lease.nodeID, address: lease.publicIP, liveness: lease.liveness,
-                incarnation: 0, version: "")
-        }
-        nodes = (members + nonMembers).map { member in
-            let leases = held[member.nodeID] ?? []
-            return Node(
-                name: member.node, nodeID: member.nodeID, subnets: leases.map(\.subnet),
-                address: leases.first?.publicIP ?? member.address, liveness: member.liveness,
-                isSelf: leases.contains(where: \.isSelf),
-                roundTrip: member.rttMilliseconds.map { $0.decimal(2) + " ms" })
-        }.sorted { ($0.isSelf ? 0 : 1, $0.name, $0.nodeID) < ($1.isSelf ? 0 : 1, $1.name, $1.nodeID) }
+    init(_ fleet: Fleet) {
+        nodes = fleet.rows.sorted { ($0.isSelf ? 0 : 1, $0.node, $0.nodeID) < ($1.isSelf ? 0 : 1, $1.node, $1.nodeID) }
     }
 
     var dot: String {
@@ -82,15 +44,18 @@ struct ClusterGraph {
         for node in nodes {
             let label = node.lines.map(escaped).joined(separator: "\\n")
             let style =
-                switch node.liveness {
+                switch node.style {
                 case .alive: node.isSelf ? ", penwidth=3" : ""
                 case .suspect: ", color=orange"
-                default: ", color=red, style=\"rounded,dashed\""
+                case .broken: ", color=red"
+                case .absent: ", color=red, style=\"rounded,dashed\""
                 }
             text += "  \"\(escaped(node.nodeID))\" [label=\"\(label)\"\(style)];\n"
         }
         for node in others {
-            let label = node.roundTrip.map { "label=\"\($0)\"" } ?? "style=dashed"
+            let style = node.isConnected ? "" : "style=dashed"
+            let label = [node.edgeLabel.map { "label=\"\(escaped($0))\"" } ?? "", style].filter { !$0.isEmpty }
+                .joined(separator: ", ")
             text += "  \"\(escaped(nodes[0].nodeID))\" -- \"\(escaped(node.nodeID))\" [\(label)];\n"
         }
         return text + "}\n"
@@ -108,17 +73,18 @@ struct ClusterGraph {
             text += "  n\(index)[\"\(label)\"]:::\(node.style)\n"
         }
         for (index, node) in zip(others.indices, others) {
-            text += "  n0 \(node.roundTrip.map { "---|\($0)|" } ?? "-.-") n\(index)\n"
+            let label = node.edgeLabel.map { "|\"\(entities($0))\"|" } ?? ""
+            text += "  n0 \(node.isConnected ? "---" : "-.-")\(label) n\(index)\n"
         }
         return text + "  classDef alive stroke:#2a7\n  classDef suspect stroke:#c80\n"
-            + "  classDef absent stroke:#c33,stroke-dasharray:4\n"
+            + "  classDef broken stroke:#c33,stroke-width:3\n  classDef absent stroke:#c33,stroke-dasharray:4\n"
     }
 
     /// A picture with this node in the middle and the others around it.
     var svg: String {
-        let (width, height) = (190.0, 62.0)
+        let (width, height) = (210.0, 98.0)
         // Far enough apart on their circle, and from the middle.
-        let radius = max(230, Double(nodes.count - 1) * (width + 12) / (2 * Double.pi))
+        let radius = max(290, Double(nodes.count - 1) * (width + 12) / (2 * Double.pi))
         let places = nodes.indices.map { index -> (x: Double, y: Double) in
             guard index > 0 else { return (0, 0) }
             let angle = 2 * Double.pi * Double(index - 1) / Double(nodes.count - 1) - Double.pi / 2
@@ -132,6 +98,7 @@ struct ClusterGraph {
             <style>
             rect { fill: #fff; stroke: #2a7; stroke-width: 1.5 } line { stroke: #999 } text { fill: #222 }
             .self rect { stroke-width: 3 } .suspect rect { stroke: #c80 } .absent rect { stroke: #c33; stroke-dasharray: 4 }
+            .broken rect { stroke: #c33 } line.cut { stroke: #c33; stroke-dasharray: 4 }
             .rtt { font-size: 11px } .name { font-weight: bold }
             @media (prefers-color-scheme: dark) { rect { fill: #222 } text { fill: #ddd } line { stroke: #666 } }
             </style>
@@ -139,9 +106,11 @@ struct ClusterGraph {
             """
         for (index, node) in zip(others.indices, others) {
             let (x, y) = places[index]
-            text += "<line x1=\"0\" y1=\"0\" x2=\"\(x.decimal(1))\" y2=\"\(y.decimal(1))\"/>\n"
-            guard let time = node.roundTrip else { continue }
-            text += "<text class=\"rtt\" x=\"\((x * 0.55).decimal(1))\" y=\"\((y * 0.55).decimal(1))\">\(time)</text>\n"
+            text +=
+                "<line\(node.isConnected ? "" : " class=\"cut\"") x1=\"0\" y1=\"0\" x2=\"\(x.decimal(1))\" y2=\"\(y.decimal(1))\"/>\n"
+            guard let label = node.edgeLabel.map(entities) else { continue }
+            text +=
+                "<text class=\"rtt\" x=\"\((x * 0.55).decimal(1))\" y=\"\((y * 0.55).decimal(1))\">\(label)</text>\n"
         }
         for (node, place) in zip(nodes, places) {
             text += """
@@ -149,12 +118,47 @@ struct ClusterGraph {
                 \((place.x - width / 2).decimal(1)) \((place.y - height / 2).decimal(1)))">\
                 <rect rx="6" width="\(width)" height="\(height)"/>
                 """
-            for (row, line) in node.lines.prefix(3).enumerated() {
+            for (row, line) in node.lines.prefix(5).enumerated() {
                 let style = row == 0 ? " class=\"name\"" : ""
-                text += "<text\(style) x=\"8\" y=\"\(18 + row * 18)\">\(entities(TextWidth.cut(line.shown, 26)))</text>"
+                text += "<text\(style) x=\"8\" y=\"\(18 + row * 18)\">\(entities(TextWidth.cut(line.shown, 29)))</text>"
             }
             text += "</g>\n"
         }
         return text + "</svg>\n"
+    }
+}
+
+extension MachineRow {
+    fileprivate enum Style: String {
+        case alive, suspect, broken, absent
+    }
+
+    fileprivate var style: Style {
+        switch health {
+        case .working: .alive
+        case .doubtful, .unknown: .suspect
+        case .broken: .broken
+        case .down, .stopped: .absent
+        }
+    }
+
+    /// The text in the node's box.
+    fileprivate var lines: [String] {
+        let state = liveness == .alive ? "" : " (\(liveness.words))"
+        let details = [release, groups?.joined(separator: ",")].compactMap(\.self).filter { !$0.isEmpty }
+        let lines = [node + state, lease?.subnet ?? "no subnet", address, details.joined(separator: "; ")]
+        return lines.filter { !$0.isEmpty } + problems.map(\.words)
+    }
+
+    /// The round trip is that of feltd's own messages, so it says nothing about a path that is missing.
+    fileprivate var isConnected: Bool { path.map { $0.kind != .missing } ?? (roundTripMilliseconds != nil) }
+
+    fileprivate var edgeLabel: String? {
+        if let path, path.kind == .missing { return path.cause == .down ? nil : "no path" }
+        let parts = [
+            path?.words, path?.encrypted == true ? encryptionWords : nil,
+            roundTripMilliseconds.map { $0.decimal(2) + " ms" },
+        ].compactMap(\.self)
+        return parts.isEmpty ? nil : parts.joined(separator: ", ")
     }
 }

@@ -137,7 +137,7 @@ enum Tone {
             case "suspect", "tentative", "isolated", "waiting": .doubtful
             case "unreachable", "banned", "missing", "stale", "differs", "revoked", "no": .bad
             case "left": .faint
-            case _ where state.hasPrefix("none ("): .bad
+            case _ where state.hasPrefix("none"): .bad
             default: state.hasPrefix("loses") || state.hasPrefix("unproven") ? .doubtful : .plain
             }
     }
@@ -148,6 +148,16 @@ enum Tone {
             case .bad: .bad
             case .warn: .doubtful
             case .calm: .plain
+            }
+    }
+
+    init(_ health: MachineRow.Health) {
+        self =
+            switch health {
+            case .broken, .down: .bad
+            case .doubtful, .unknown: .doubtful
+            case .stopped: .faint
+            case .working: .plain
             }
     }
 

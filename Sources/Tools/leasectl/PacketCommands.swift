@@ -116,7 +116,7 @@ struct Trace: ParsableCommand {
         }
         if let path = trace.path {
             facts.append(("Path", path.details, path.fault ? .bad : path.isProven ? .good : .doubtful))
-            if let fix = path.fix, path.cause != .skipped {
+            if let fix = path.fix {
                 facts.append(("", "do: \(options.instance.qualified(fix))", .plain))
             }
         }
@@ -135,7 +135,11 @@ struct Trace: ParsableCommand {
 struct Ping: ParsableCommand {
     static let configuration = CommandConfiguration(
         abstract: "Ping a node or container through the overlay.",
-        discussion: "Exits 5 if there is no reply. Example: leasectl ping shop3")
+        discussion: """
+            Says by which path the reply came, and whether the allow rules deny other traffic. Exits 5 if there is no reply.
+
+            Example: leasectl ping shop3
+            """)
     @OptionGroup(visibility: .hidden) var options: GlobalOptions
     @Option(
         name: [.customShort("c", allowingJoined: true), .long],
@@ -162,17 +166,33 @@ struct Ping: ParsableCommand {
         guard let lease = holder else {
             throw ControlError(.notFound, "nobody holds \(address); see `leasectl list`")
         }
+        let dataplane = try? options.connect().call(ControlMethods.dataplane, LeaseSelection(subnet: lease.subnet))
+        let access = lease.isSelf ? nil : dataplane?.access?[lease.subnet]
         var isAnswered = false
         for number in 0..<count {
             if number > 0 { sleep(1) }
-            let result = ping(address, lease)
+            var result = ping(address, lease)
+            // The path may have changed since the last packet.
+            result.path = (try? options.connect().call(ControlMethods.get, LeaseSelection(subnet: lease.subnet)))?.path
+            result.access = access
             isAnswered = result.ok
             try options.print(result, names: [result.target]) { _ in
-                let text = "\(lease.node) at \(result.target): \(result.words)"
+                let route = result.ok ? result.path?.route.map { ", \($0)" } : nil
+                let text = "\(lease.node) at \(result.target): \(result.words)\(route ?? "")"
                 return Table(facts: [(text, "", result.ok ? .good : .bad)]).text(headings: false)
+                    + (number == count - 1 ? notes(on: result) : "")
             }
         }
         if !isAnswered { throw ExitCode(Status.unhealthy) }
+    }
+
+    private func notes(on result: ProbeResult) -> String {
+        var lines: [String] = []
+        if !result.ok, let path = result.path, path.fault { lines.append("The path is \(path.details)") }
+        if let access = result.access, !access.unlimited {
+            lines.append("This ping needs no rule. Other traffic is \(access.words)")
+        }
+        return lines.map { $0.shown + "\n" }.joined()
     }
 
     private func ping(_ address: AnyIPAddress, _ lease: LeaseInfo) -> ProbeResult {

@@ -43,9 +43,15 @@ struct List: ParsableCommand {
     static let configuration = CommandConfiguration(
         abstract: "Show all leases, or one.",
         discussion: """
-            A star marks the lease of this node. STATE is that of the claim: tentative (not confirmed yet), confirmed, used \
-            (a container was attached), static (reserved), or isolated (no peer has confirmed it); or that of the node if it \
-            does not answer. Example: leasectl list 10.244.7.3 -o wide
+            A star marks the lease of this node. STATE is that of the subnet. tentative: it is being claimed. confirmed: \
+            the peers agree, and no container has used it yet. used: a container has used it. static: it is reserved for \
+            the node. isolated: no peer has confirmed it.
+
+            If the node does not answer, STATE is that of the node. \(MachineColumn.stateLegend)
+
+            \(MachineColumn.pathLegend)
+
+            Example: leasectl list 10.244.7.3 -o wide
             """)
     @OptionGroup(visibility: .hidden) var options: GlobalOptions
     @Argument(
@@ -55,62 +61,67 @@ struct List: ParsableCommand {
     var lease: String?
 
     func run() throws {
-        var leases = try options.leases().leases
-        if let lease { leases = [try LeaseSelection(parsing: lease).pick(from: leases)] }
-        try options.print(leases, name: \.subnet) { Self.table(leases, isWide: $0) }
+        let (all, stored) = try options.leases()
+        let shown = try lease.map { [try LeaseSelection(parsing: $0).pick(from: all)] } ?? all
+        try options.print(shown, name: \.subnet) { Self.table(shown, among: all, stored, options, isWide: $0) }
     }
 
-    static func table(_ leases: [LeaseInfo], isWide: Bool) -> Table {
-        let isEncrypted = isWide && leases.contains { $0.wireGuard != nil }
-        let hasPaths = leases.contains { $0.path != nil }
-        let pathColumns: [Table.Column] = hasPaths ? ["TUNNEL", "TRAFFIC", "MTU", "PROVEN", .state("PATH")] : []
-        let hasIPv6 = leases.contains { $0.ipv6Subnet != nil }
-        let rows = leases.map { lease in
-            // The state of an owner that does not answer matters more than the class of its claim.
-            let state =
-                [.alive, .unknown].contains(lease.liveness) ? lease.leaseClass.rawValue : lease.liveness.rawValue
-            let subnet = lease.subnet + (lease.isSelf ? "*" : "")
-            let age = shortAge(lease.tenureSeconds)
-            return isWide
-                ? [
-                    subnet, lease.node, state, lease.leaseClass.rawValue, lease.liveness.rawValue, lease.publicIP,
-                    lease.backend, lease.vtepMAC ?? "-", age, lease.lastSeenSeconds.map(shortAge) ?? "-",
-                    "\(lease.claimEpoch)", lease.nodeID,
-                ] + (isEncrypted ? encryption(lease.wireGuard) : []) + (hasPaths ? path(lease.path) : [])
-                : [subnet, lease.node, state, lease.publicIP, age]
-        }
-        let columns: [Table.Column] =
-            isWide
-            ? [
-                "SUBNET", "NODE", .state("STATE"), .state("CLASS"), .state("LIVENESS"), "ENDPOINT", "BACKEND",
-                "VTEPMAC", "AGE", "SEEN", "EPOCH", "NODEID",
-            ] + (isEncrypted ? ["WIREGUARD", "HANDSHAKE", "RECEIVED", "SENT"] : []) + pathColumns
-                // Without IPv6, at most 80 characters with the blanks between.
-            : [
-                .init("SUBNET", longest: 20), .init("NODE", longest: 20), .state("STATE", longest: 12),
-                .init("ENDPOINT", longest: 39), .init("AGE", longest: 5),
+    static func table(
+        _ shown: [LeaseInfo], among all: [LeaseInfo], _ stored: StoredCluster?, _ options: GlobalOptions, isWide: Bool
+    ) -> Table {
+        // The default columns need only the leases.
+        let fleet = isWide ? options.fleet(leases: all, stored: stored) : Fleet(status: nil, leases: shown, members: [])
+        let wanted = Set(shown)
+        let rows = fleet.rows.filter { $0.lease.map(wanted.contains) == true }
+        let ipv6 = shown.contains { $0.ipv6Subnet != nil } ? [column("IPV6", \.ipv6Subnet)] : []
+        guard isWide else {
+            let columns = [
+                column(.init("SUBNET", longest: 20), subnet), .node(longest: 20),
+                column(.state("STATE", longest: 12), state), column(.init("ENDPOINT", longest: 39), \.publicIP),
+                column(.init("AGE", longest: 5)) { shortAge($0.tenureSeconds) },
             ]
-        guard hasIPv6 else { return Table(columns: columns, rows: rows) }
-        return Table(columns: columns + ["IPV6"], rows: zip(rows, leases).map { $0 + [$1.ipv6Subnet ?? "-"] })
+            return Table(rows, columns + ipv6 + (shown.contains { $0.path != nil } ? [.path] : []))
+        }
+        var columns = [
+            column("SUBNET", subnet), .node(longest: nil), column(.state("STATE"), state),
+            column(.state("CLASS"), \.leaseClass.rawValue), column(.state("LIVENESS"), \.liveness.rawValue),
+            column("ENDPOINT", \.publicIP), column("BACKEND", \.chosenBackend), column("VTEPMAC", \.vtepMAC),
+            column("AGE") { shortAge($0.tenureSeconds) }, column("SEEN") { $0.lastSeenSeconds.map(shortAge) },
+            column("EPOCH") { "\($0.claimEpoch)" }, column("NODEID", \.nodeID),
+        ]
+        if shown.contains(where: { $0.wireGuard != nil }) { columns += wireGuardColumns }
+        if shown.contains(where: { $0.path != nil }) { columns += pathColumns }
+        columns += ipv6 + MachineColumn.groups(of: rows) + [.release] + (stored == nil ? [.problems] : [])
+        return Table(rows, columns)
     }
 }
 
 extension List {
-    private static func path(_ path: PathInfo?) -> [String] {
-        guard let path else { return ["-", "-", "-", "-", "-"] }
-        let cause = path.cause.map { " (\($0))" } ?? ""
-        let traffic = path.encrypted.map { $0 ? "encrypted" : "unencrypted" } ?? "-"
-        return [
-            path.tunnel ?? "-", traffic, path.mtu.map { "\($0)" } ?? "-", path.provenSeconds.map(shortAge) ?? "-",
-            path.words + cause,
+    private static func column(_ column: Table.Column, _ cell: @escaping (LeaseInfo) -> String?) -> MachineColumn {
+        MachineColumn(column) { $0.lease.flatMap(cell) ?? "-" }
+    }
+
+    private static func subnet(_ lease: LeaseInfo) -> String { lease.subnet + (lease.isSelf ? "*" : "") }
+
+    /// The state of an owner that does not answer matters more than the class of its claim.
+    private static func state(_ lease: LeaseInfo) -> String {
+        [.alive, .unknown].contains(lease.liveness) ? lease.leaseClass.rawValue : lease.liveness.rawValue
+    }
+
+    private static var pathColumns: [MachineColumn] {
+        [
+            column("TUNNEL", \.path?.tunnel), .traffic, column("MTU") { $0.path?.mtu.map { "\($0)" } },
+            column("PROVEN") { $0.path?.provenSeconds.map(shortAge) },
+            MachineColumn(.state("PATH")) { $0.pathWords + ($0.path?.cause.map { " (\($0))" } ?? "") },
         ]
     }
 
-    private static func encryption(_ peer: WireGuardPeerInfo?) -> [String] {
-        guard let peer else { return ["-", "-", "-", "-"] }
-        return [
-            peer.endpoint ?? "-", peer.handshakeSeconds.map { shortAge($0) } ?? "-", "\(peer.receivedBytes)",
-            "\(peer.sentBytes)",
+    private static var wireGuardColumns: [MachineColumn] {
+        [
+            column("WIREGUARD", \.wireGuard?.endpoint),
+            column("HANDSHAKE") { $0.wireGuard?.handshakeSeconds.map(shortAge) },
+            column("RECEIVED") { $0.wireGuard.map { "\($0.receivedBytes)" } },
+            column("SENT") { $0.wireGuard.map { "\($0.sentBytes)" } },
         ]
     }
 }
@@ -127,47 +138,90 @@ struct Get: ParsableCommand {
     var lease: String
 
     func run() throws {
-        let found = try LeaseSelection(parsing: lease).pick(from: try options.leases().leases)
-        try options.print(found, names: [found.subnet]) { options.text(List.table([found], isWide: $0)) }
+        let (all, stored) = try options.leases()
+        let found = try LeaseSelection(parsing: lease).pick(from: all)
+        try options.print(found, names: [found.subnet]) {
+            options.text(List.table([found], among: all, stored, options, isWide: $0))
+        }
     }
 }
 
 struct Members: ParsableCommand {
     static let configuration = CommandConfiguration(
-        abstract: "Show the cluster's nodes.", discussion: "Example: leasectl members -o wide")
+        abstract: "Show the cluster's nodes.",
+        discussion: """
+            STATE: \(MachineColumn.stateLegend)
+
+            \(MachineColumn.pathLegend) PROBLEMS has what this machine sees; `leasectl status --all` asks the others, too.
+
+            Example: leasectl members -o wide
+            """)
     @OptionGroup(visibility: .hidden) var options: GlobalOptions
 
     func run() throws {
-        let members = try options.read(ControlMethods.members, NoParameters(), offline: \.members)
+        var stored: StoredCluster?
+        let members = try options.read(ControlMethods.members, NoParameters()) { database in
+            stored = database
+            return database.members
+        }
         try options.print(members, name: \.node) { isWide in
-            let columns: [Table.Column] = [
-                .init("NODE", longest: isWide ? nil : 24), .state("STATE", longest: 12),
-                .init("ADDRESS", longest: isWide ? nil : 21), "RTT", "VERSION",
+            let rows = options.fleet(members: members, stored: stored).rows.filter { $0.member != nil }
+                .sorted { ($0.node, $0.nodeID) < ($1.node, $1.nodeID) }
+            var columns: [MachineColumn] = [
+                .node(longest: isWide ? nil : 24), .state,
+                MachineColumn(.init("ADDRESS", longest: isWide ? nil : 21)) { $0.member?.address ?? "-" },
+                MachineColumn("RTT") { $0.roundTripMilliseconds.map { $0.decimal(2) + "ms" } ?? "-" },
+                MachineColumn("VERSION") { $0.release ?? "-" },
             ]
-            let rows = members.map { member in
-                let roundTrip = member.rttMilliseconds.map { $0.decimal(2) + "ms" } ?? "-"
-                return [member.node, member.liveness.rawValue, member.address, roundTrip, member.version]
-                    + (isWide ? ["\(member.incarnation)", member.nodeID] : [])
+            if isWide {
+                columns += [
+                    MachineColumn("INCARNATION") { "\($0.member?.incarnation ?? 0)" }, .init("NODEID", \.nodeID),
+                ]
             }
-            return Table(columns: columns + (isWide ? ["INCARNATION", "NODEID"] : []), rows: rows)
+            if rows.contains(where: { $0.path != nil }) { columns += isWide ? [.path, .traffic] : [.path] }
+            columns += MachineColumn.groups(of: rows)
+            let showsProblems = stored == nil && (isWide || rows.contains { !$0.problems.isEmpty })
+            return Table(rows, columns + (showsProblems ? [.problems] : []))
         }
     }
 }
 
 struct ShowStatus: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "status", abstract: "Show the state of this node.",
-        discussion: "Exits 5 if the node is not ready, or has no path to a live peer. Example: leasectl status -o json")
+        commandName: "status", abstract: "Show the state of this node, of another, or of all.",
+        discussion: """
+            Exits 5 if the node is not ready, has no path to a live peer, or is no longer a working member. With --all or \
+            a node, it asks the machines, and exits 5 if one of them would, or runs and does not answer. A machine that is \
+            off or too old to report changes nothing.
+
+            STATE: \(MachineColumn.stateLegend) PATHS counts the machine's own paths by kind; see `leasectl list --help`.
+
+            Example: leasectl status --all
+            """)
     @OptionGroup(visibility: .hidden) var options: GlobalOptions
+    @Flag(name: .shortAndLong, help: "Ask all machines, and show each fault once.")
+    var all = false
+    @Argument(
+        help: ArgumentHelp("Ask this machine: its name or nodeID.", valueName: "node"), completion: Completion.nodes)
+    var node: String?
+
+    func validate() throws {
+        guard !all || node == nil else { throw ValidationError("give either --all or a node") }
+    }
 
     func run() throws {
+        if all || node != nil { return try FleetStatus(options: options, node: node).run() }
         let status = try options.connect().call(ControlMethods.status)
         try options.print(status, names: [status.node]) { _ in options.text(Table(facts: facts(status))) }
-        if !status.ready || !status.dataplane.inSync || status.store.problem != nil
-            || status.paths?.faults.isEmpty == false
-        {
-            throw ExitCode(Status.unhealthy)
-        }
+        if status.ownProblems.contains(where: \.failsStatus) { throw ExitCode(Status.unhealthy) }
+    }
+
+    /// The problems that no other line shows.
+    private func problemFacts(_ status: StatusInfo) -> [Table.Fact] {
+        let problems = status.ownProblems.filter { [.departed, .alone, .trustsRemoved, .split].contains($0) }
+        guard !problems.isEmpty else { return [] }
+        return problems.map { ("Problem", "this machine \($0.words)", $0.failsStatus ? .bad : .doubtful) }
+            + [("", "do: \(options.instance.qualified("leasectl doctor"))", .plain)]
     }
 
     private func pathFacts(_ paths: PathSummary) -> [Table.Fact] {
@@ -184,17 +238,15 @@ struct ShowStatus: ParsableCommand {
 
     private func facts(_ status: StatusInfo) -> [Table.Fact] {
         let (peers, pool, plane) = (status.peers, status.pool, status.dataplane)
-        let state = status.state + (status.ready ? ", ready" : ", not ready")
-        let counts =
-            "\(peers.alive) alive, \(peers.suspect) suspect, \(peers.unreachable) unreachable, \(peers.left) left"
+        let isMember = !status.ownProblems.contains(.departed)
         let lease = (status.lease ?? "none") + (pool.ipv6Subnet.map { ", \($0)" } ?? "")
         let sync = "\(plane.inSync ? "in sync" : "not in sync"), \(plane.desired) entries"
         var facts: [Table.Fact] = [
             ("Node", "\(status.node) (\(status.nodeID.prefix(8)))", .plain), ("Cluster", status.cluster, .plain),
-            ("State", state, status.ready ? Tone(state: status.state) : .bad),
+            ("State", status.stateWords, status.ready && isMember ? Tone(state: status.state) : .bad),
             ("Lease", lease, .plain),
-            ("Backend", plane.automatic == true ? "auto" : status.backend, .plain),
-            ("Peers", counts, peers.unreachable > 0 ? .bad : peers.suspect > 0 ? .doubtful : .good),
+            ("Backend", status.chosenBackend, .plain),
+            ("Peers", peers.words, peers.unreachable > 0 ? .bad : peers.suspect > 0 ? .doubtful : .good),
             (
                 "Pool", "\(pool.used) of \(pool.total) subnets used, \(pool.free) free",
                 pool.free == 0 && pool.total > 0 ? .doubtful : .plain
@@ -202,7 +254,7 @@ struct ShowStatus: ParsableCommand {
             ("Data plane", sync, plane.inSync ? .good : .bad),
             ("Store", "\(status.store.path), \(status.store.writes) writes", .plain),
         ]
-        facts += status.paths.map(pathFacts) ?? []
+        facts += (status.paths.map(pathFacts) ?? []) + problemFacts(status)
         if plane.automatic == true, let text = plane.encryption {
             facts.append(("Encryption", text, .plain))
         } else if let unencrypted = plane.unencrypted {
@@ -213,8 +265,9 @@ struct ShowStatus: ParsableCommand {
         }
         if let keys = status.keys {
             let lacking = Set(keys.keys.flatMap(\.missing)).count
-            let rest = lacking == 0 ? "" : ", \(lacking) live nodes lack one"
-            let text = "\(keys.sealing) seals, \(keys.keys.count) in the ring\(rest)"
+            let rest = lacking == 0 ? "" : "; \(lacking) live nodes lack a key"
+            let others = keys.keys.count > 1 ? ", and accepts \(keys.keys.count - 1) more" : ""
+            let text = "encrypts with key \(keys.sealing)\(others)\(rest)"
             facts.append(("Keys", text, lacking == 0 ? .plain : .doubtful))
         }
         if let access = status.access {
@@ -244,13 +297,13 @@ struct ShowStatus: ParsableCommand {
 
 struct Events: ParsableCommand {
     static let configuration = CommandConfiguration(
-        abstract: "Show what happened to leases, oldest first.",
+        abstract: "Show what happened to leases and paths, oldest first.",
         discussion: """
             The last thousand events are kept. They have an age and no date, since a machine may not know the date. Events \
             from before the last boot have no age. Example: leasectl events --since 2h --follow
             """)
     @OptionGroup(visibility: .hidden) var options: GlobalOptions
-    @Flag(name: .shortAndLong, help: "Then show what happens to leases and members from now on.")
+    @Flag(name: .shortAndLong, help: "Then show what happens from now on, also to members.")
     var follow = false
     @Option(
         help: ArgumentHelp("Only events that are no older, such as 90s, 15m, 2h or 3d.", valueName: "age"),

@@ -9,7 +9,7 @@ struct Top: ParsableCommand {
     static let configuration = CommandConfiguration(
         abstract: "Watch the cluster live, until you press q.",
         discussion: """
-            This node, the others with their subnets and round trips, and what happened last. While feltd is down it \
+            This node, the others with their subnets and paths, and what happened last. While feltd is down it \
             says so, and goes on when it is back.
 
             Example: leasectl top --interval 5
@@ -29,7 +29,7 @@ struct Top: ParsableCommand {
     func run() throws {
         guard !once else {
             let sample = TopSample(options)
-            Console.print(sample.screen(after: nil, width: 80, height: 200).joined(separator: "\n") + "\n")
+            Console.print(sample.screen(after: nil, width: 160, height: 200).joined(separator: "\n") + "\n")
             if let problem = sample.problem { throw problem }
             return
         }
@@ -56,6 +56,7 @@ struct TopSample {
     var status: StatusInfo?
     var members: [MemberInfo] = []
     var leases: [LeaseInfo] = []
+    var access: AccessInfo?
     var events: [EventInfo] = []
     var problem: ControlClientError?
 
@@ -69,6 +70,7 @@ struct TopSample {
             status = try client.call(ControlMethods.status)
             members = try client.call(ControlMethods.members)
             leases = try client.call(ControlMethods.list)
+            if status?.access != nil { access = try client.call(ControlMethods.access) }
             events = try client.call(ControlMethods.events, EventSelection(sinceSeconds: 3_600))
         } catch {
             problem = error
@@ -90,25 +92,10 @@ struct TopSample {
         add("")
         let events = events.suffix(Self.mostEvents)
         let room = max(height - lines.count - (events.isEmpty ? 0 : events.count + 2) - 1, 1)
-        // Nodes with a problem come first.
-        func order(_ member: MemberInfo) -> (Int, String, String) {
-            let rank = member.liveness == .alive ? 1 : member.liveness == .left || member.liveness == .banned ? 2 : 0
-            return (rank, member.node, member.nodeID)
-        }
-        let members = members.sorted { order($0) < order($1) }
-        let table = table(members).text(headings: true, isStyled: false).split(separator: "\n").map(String.init)
+        let rows = Fleet(status: status, leases: leases, members: members, access: access).rowsByHealth
+        let table = table(rows).text(headings: true, isStyled: false).split(separator: "\n").map(String.init)
         for (index, line) in table.prefix(room).enumerated() {
-            let tone: Tone =
-                if index == 0 {
-                    .faint
-                } else {
-                    switch members[index - 1].liveness {
-                    case .alive: .plain
-                    case .suspect: .doubtful
-                    default: .bad
-                    }
-                }
-            add(line, tone)
+            add(line, index == 0 ? .faint : Tone(rows[index - 1].health))
         }
         if table.count > room { add("… and \(table.count - room) more") }
         if !events.isEmpty { add("") }
@@ -121,22 +108,22 @@ struct TopSample {
 
     private func head(_ status: StatusInfo, _ former: TopSample?) -> [(text: String, isBad: Bool)] {
         let (peers, plane) = (status.peers, status.dataplane)
+        let problem = status.ownProblems.first(where: \.failsStatus)
         var rate = ""
         if let former, let old = former.status, time > former.time {
             func perSecond(_ name: String) -> Int {
                 let (new, old) = (status.gossip[name] ?? 0, old.gossip[name] ?? 0)
                 return Int(Double(new - min(new, old)) / ((time - former.time) / .seconds(1)))
             }
-            rate = "   gossip \(perSecond("datagramsSent")) out, \(perSecond("datagramsReceived")) in a second"
+            rate = "   messages \(perSecond("datagramsSent")) out, \(perSecond("datagramsReceived")) in a second"
         }
         return [
             (
-                "felt \(status.cluster)   \(status.node)   \(status.lease ?? "no lease")   \(status.backend)   "
-                    + "\(status.state)\(status.ready ? "" : ", not ready")", !status.ready
+                "felt \(status.cluster)   \(status.node)   \(status.lease ?? "no lease")   \(status.chosenBackend)   "
+                    + (problem?.words ?? "ready"), problem != nil
             ),
             (
-                "peers \(peers.alive) alive, \(peers.suspect) suspect, \(peers.unreachable) unreachable, "
-                    + "\(peers.left) left   pool \(status.pool.used)/\(status.pool.total)\(rate)",
+                "peers \(peers.words)   pool \(status.pool.used)/\(status.pool.total)\(rate)",
                 peers.unreachable > 0
             ),
             (
@@ -147,21 +134,16 @@ struct TopSample {
         ]
     }
 
-    private func table(_ members: [MemberInfo]) -> Table {
-        let leases = Dictionary(leases.map { ($0.nodeID, $0) }) { first, _ in first }
-        return Table(
-            columns: [
-                .init("NODE", longest: 18), .init("STATE", longest: 11), .init("SUBNET", longest: 19),
-                .init("ADDRESS", longest: 21), .init("RTT", longest: 10), .init("SEEN", longest: 5),
-            ],
-            rows: members.map { member in
-                let lease = leases[member.nodeID]
-                return [
-                    member.node, member.liveness.rawValue, (lease?.subnet ?? "-") + (lease?.isSelf == true ? "*" : ""),
-                    member.address, member.rttMilliseconds.map { $0.decimal(2) + " ms" } ?? "-",
-                    lease?.lastSeenSeconds.map(shortAge) ?? "-",
-                ]
-            })
+    /// A narrow terminal cuts off the last columns.
+    private func table(_ rows: [MachineRow]) -> Table {
+        let columns: [MachineColumn] = [
+            .node(longest: 18), .state,
+            MachineColumn(.init("SUBNET", longest: 19)) { ($0.lease?.subnet ?? "-") + ($0.isSelf ? "*" : "") },
+            MachineColumn(.init("ADDRESS", longest: 21)) { $0.member?.address ?? $0.address },
+            MachineColumn(.init("RTT", longest: 10)) { $0.roundTripMilliseconds.map { $0.decimal(2) + " ms" } ?? "-" },
+            MachineColumn(.init("SEEN", longest: 5)) { $0.lastSeenSeconds.map(shortAge) ?? "-" }, .path, .traffic,
+        ]
+        return Table(rows, columns + MachineColumn.groups(of: rows) + [.release, .problems])
     }
 }
 

@@ -147,6 +147,7 @@ struct ClusterView: Sendable {
                 var info = lease(claimant, record, members[claimant.nodeID])
                 info.wireGuard = record.wireGuard.flatMap { tunnels[$0.publicKey] }
                 info.path = path(to: claimant.nodeID)
+                if record.tunnels.contains(where: { $0.kind == .automatic }) { info.automatic = true }
                 if record.hasIPv6 { info.ipv6Subnet = ipv6Pool?.subnet(beside: claimant.claim.subnet)?.description }
                 return info
             },
@@ -350,7 +351,7 @@ extension ClusterView {
             change.message = "nothing to do for \(node)"
         case .pins(let subnet):
             change.subnet = subnet.description
-            change.message = "\(node) keeps \(subnet), static"
+            change.message = "\(node) keeps \(subnet), which is now reserved for it"
         case .claims(let subnet):
             change.state = change.formerSubnet == subnet.description ? .done : .pending
             change.subnet = subnet.description

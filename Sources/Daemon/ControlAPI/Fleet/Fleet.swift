@@ -65,6 +65,8 @@ package struct Fleet: Sendable {
         of row: MachineRow, status: StatusInfo?, withoutPathTo peers: [String]
     ) -> [MachineRow.Problem] {
         if row.liveness == .unreachable {
+            // The database does not know who is up.
+            guard status != nil else { return [] }
             let words = row.lastSeenSeconds.map { "was last heard \(shortAge($0)) ago" }
             return [MachineRow.Problem(.down, words)]
         }

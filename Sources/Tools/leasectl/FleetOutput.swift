@@ -1,0 +1,145 @@
+import ArgumentParser
+internal import ControlAPI
+internal import Diagnosis
+internal import Inspection
+
+extension GlobalOptions {
+    /// The rows of all machines, without asking them. A part that feltd does not give is left out.
+    /// - Parameters:
+    ///   - leases, members: those that the caller has read already.
+    ///   - stored: the database that they come from if feltd is down.
+    func fleet(leases: [LeaseInfo]? = nil, members: [MemberInfo]? = nil, stored: StoredCluster?) -> Fleet {
+        if let stored {
+            return Fleet(status: nil, leases: stored.leases, members: stored.members, access: stored.access)
+        }
+        let client = try? connect()
+        let status = try? client?.call(ControlMethods.status)
+        return Fleet(
+            status: status, leases: leases ?? (try? client?.call(ControlMethods.list)) ?? [],
+            members: members ?? (try? client?.call(ControlMethods.members)) ?? [],
+            access: status?.access == nil ? nil : try? client?.call(ControlMethods.access))
+    }
+}
+
+/// A column of a table of machines.
+struct MachineColumn {
+    let column: Table.Column
+    let cell: (MachineRow) -> String
+
+    init(_ column: Table.Column, _ cell: @escaping (MachineRow) -> String) {
+        self.column = column
+        self.cell = cell
+    }
+
+    static func node(longest: Int?) -> MachineColumn { MachineColumn(.init("NODE", longest: longest), \.node) }
+    static var state: MachineColumn { MachineColumn(.state("STATE", longest: 12), \.liveness.rawValue) }
+    static var path: MachineColumn { MachineColumn(.state("PATH", longest: 16), \.pathWords) }
+    static var traffic: MachineColumn { MachineColumn("TRAFFIC", \.encryptionWords) }
+    static var release: MachineColumn { MachineColumn("RELEASE") { $0.release ?? "-" } }
+    static var problems: MachineColumn {
+        MachineColumn(.init("PROBLEMS", tone: { $0 == "-" ? .plain : $0.hasPrefix("unknown") ? .doubtful : .bad })) {
+            $0.problemWords
+        }
+    }
+
+    /// Empty in an open cluster.
+    static func groups(of rows: [MachineRow]) -> [MachineColumn] {
+        rows.contains { $0.groups != nil } ? [MachineColumn("GROUPS", \.groupWords)] : []
+    }
+
+    /// For `--help`.
+    static let stateLegend = """
+        alive: its feltd answers. suspect: it has just missed an answer. unreachable: it is off or cut off. left: its feltd \
+        was stopped; it is still a member, and its containers keep their routes.
+        """
+    static let pathLegend = """
+        PATH is the way from this machine to the containers there. LAN or direct: proven by a recent probe. via NODE: \
+        through that relay. unproven: packets are sent, but nothing shows whether they arrive. none: they do not arrive.
+        """
+}
+
+extension Table {
+    init(_ rows: [MachineRow], _ columns: [MachineColumn]) {
+        self.init(columns: columns.map(\.column), rows: rows.map { row in columns.map { $0.cell(row) } })
+    }
+}
+
+/// `status --all` and `status NODE`.
+struct FleetStatus {
+    let options: GlobalOptions
+    /// Nil for all machines.
+    let node: String?
+
+    private static let mostFaults = 20
+
+    func run() throws {
+        let client = try options.connect()
+        let reports = try Progress.during("asking the machines") { try ask(client) }
+        let status = try client.call(ControlMethods.status)
+        let fleet = Fleet(
+            status: status, leases: try client.call(ControlMethods.list),
+            members: try client.call(ControlMethods.members),
+            access: status.access == nil ? nil : try client.call(ControlMethods.access), reports: reports)
+        try options.print(reports, lines: reports, names: reports.map(\.node)) { text(fleet, status, isWide: $0) }
+        if reports.contains(where: \.fails) { throw ExitCode(Status.unhealthy) }
+    }
+
+    private func ask(_ client: ControlClient) throws -> [MachineReport] {
+        do throws(ControlClientError) {
+            // The rest of the time is for feltd's own answers.
+            return try client.call(
+                ControlMethods.fleet, FleetRequest(node: node, timeoutSeconds: options.timeout * 0.8))
+        } catch .refused(let refusal) where refusal.code == .unknownMethod {
+            throw ControlError(
+                .unknownMethod, "the running feltd is too old to ask other machines; restart it after the upgrade")
+        }
+    }
+
+    private func text(_ fleet: Fleet, _ status: StatusInfo, isWide: Bool) -> String {
+        let rows = fleet.rows.filter { $0.report != nil }.sorted { ($0.node, $0.nodeID) < ($1.node, $1.nodeID) }
+        var columns: [MachineColumn] = [.node(longest: isWide ? nil : 24), .state, .release]
+        columns.append(MachineColumn("PATHS", \.pathCountWords))
+        if isWide {
+            columns += [
+                MachineColumn("ADDRESS") { $0.member?.machineAddress ?? "-" },
+                MachineColumn("UPTIME") { $0.report?.uptimeSeconds.map(shortAge) ?? "?" }, .traffic,
+            ]
+            columns += MachineColumn.groups(of: rows)
+        }
+        var parts = [options.text(Table(rows, columns + [.problems]))]
+        guard !options.noHeaders else { return parts[0] }
+        if node != nil, let report = rows.first?.report { parts.append(paths(of: report)) }
+        let shown = Set(rows.map(\.nodeID))
+        parts.append(text(fleet.faults.filter { !shown.isDisjoint(with: $0.nodeIDs) }))
+        if node == nil, let waiting = status.access?.waiting {
+            parts.append("\(waiting.count) refused machines wait for approval; see `leasectl access`\n")
+        }
+        parts.append(
+            "Machines test their paths in turn. A new fault shows within a minute among a\n"
+                + "few machines, and after four minutes among 64.\n")
+        return parts.filter { !$0.isEmpty }.joined(separator: "\n")
+    }
+
+    /// The paths of one machine that are not plain and working.
+    private func paths(of report: MachineReport) -> String {
+        guard let entries = report.unusualPaths, !entries.isEmpty else { return "" }
+        let rows = entries.map { entry in
+            let path = entry.path
+            let note = path.message ?? (path.narrow == true ? "the network between them takes only small packets" : "-")
+            return [entry.node, path.words, path.tunnel ?? "-", path.mtu.map { "\($0)" } ?? "-", note]
+        }
+        let table = Table(columns: [.init("TO", longest: 24), .state("PATH"), "TUNNEL", "MTU", "NOTE"], rows: rows)
+        let omitted = report.omittedPaths ?? 0
+        return options.text(table) + (omitted > 0 ? "… and \(omitted) more\n" : "")
+    }
+
+    private func text(_ faults: [FleetFault]) -> String {
+        var lines: [String] = []
+        for fault in faults.prefix(Self.mostFaults) {
+            lines.append("\(fault.subject): \(fault.message)")
+            if let fix = fault.fix { lines.append("  do: \(options.instance.qualified(fix))") }
+        }
+        if faults.count > Self.mostFaults { lines.append("… and \(faults.count - Self.mostFaults) more faults") }
+        return lines.map { $0.shown + "\n" }.joined()
+    }
+}

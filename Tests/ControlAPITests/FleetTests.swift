@@ -1,0 +1,95 @@
+import ControlAPI
+import TestSupport
+import Testing
+
+@Suite struct FleetTests {
+    private let cluster = FakeCluster(size: 3)
+
+    private func report(_ member: MemberInfo, problems: [MachineProblem] = [], to faults: [PathSummary.Entry] = [])
+        -> MachineReport
+    {
+        var report = MachineReport(member, canReport: true)
+        report.answered = true
+        report.problems = problems + (faults.isEmpty ? [] : [.noPath])
+        report.paths = PathSummary(faults)
+        return report
+    }
+
+    private func fault(to member: MemberInfo, _ message: String, side: String? = nil) -> PathSummary.Entry {
+        var path = PathInfo(.missing, cause: .blocked, message: message)
+        path.fault = true
+        path.side = side
+        return PathSummary.Entry(node: member.node, nodeID: member.nodeID, path: path)
+    }
+
+    private func fleet(_ members: [MemberInfo], _ reports: [MachineReport]?) -> Fleet {
+        Fleet(status: cluster.status, leases: [], members: members, reports: reports)
+    }
+
+    @Test func `a fault that both ends report is shown once, in the words of the end that knows the side`() {
+        let members = cluster.members
+        let fleet = fleet(
+            members,
+            [
+                report(members[0]), report(members[1], to: [fault(to: members[2], "lost")]),
+                report(members[2], problems: [.store], to: [fault(to: members[1], "lost at shop3", side: "here")]),
+            ])
+        let lines = fleet.faults.map { "\($0.subject): \($0.message)" }
+        #expect(lines == ["shop2 and shop3: lost at shop3", "shop3: cannot write its store"])
+        #expect(fleet.rows.map(\.health) == [.working, .broken, .broken])
+        #expect(fleet.rows[2].problemWords == "has no path to shop2; cannot write its store")
+    }
+
+    @Test func `one closed firewall among 200 machines is one fault`() {
+        let members = FakeCluster(size: 200).members.filter { $0.liveness == .alive }
+        let closed = members[9]
+        let reports = members.filter { $0 != closed }.map { report($0, to: [fault(to: closed, "lost")]) }
+        let faults = fleet(members, reports).faults
+        #expect(faults.count == 1)
+        #expect(faults.first?.subject.hasPrefix("\(closed.node) and ") == true)
+        #expect(faults.first?.nodeIDs.count == members.count)
+    }
+
+    @Test func `a machine without an answer is never shown as free of problems`() {
+        for liveness in [Liveness.alive, .suspect, .unreachable, .left] {
+            for canReport in [true, false] {
+                var members = cluster.members
+                members[1].liveness = liveness
+                let silent = MachineReport(members[1], canReport: canReport)
+                let row = fleet(members, [silent]).rows[1]
+                #expect(row.problemWords.hasPrefix("unknown"), "\(row)")
+                #expect(row.health != .working)
+                #expect(silent.fails == (canReport && liveness.isLive == true))
+            }
+        }
+    }
+
+    @Test func `a missing path shows on both machines before anybody is asked`() {
+        var members = cluster.members
+        members[2].path = fault(to: members[2], "lost").path
+        #expect(fleet(members, nil).rows.map(\.health) == [.broken, .working, .broken])
+    }
+
+    @Test func `a live member that lacks the latest roster needs attention`() {
+        var access = AccessInfo(managed: true)
+        access.version = 5
+        access.machines = zip(cluster.members, [UInt64(5), 4, 5]).map { member, version in
+            var machine = AccessInfo.Machine(node: member.node, nodeID: member.nodeID, state: "listed")
+            machine.liveness = .alive
+            machine.version = version
+            return machine
+        }
+        let rows = Fleet(status: cluster.status, leases: [], members: cluster.members, access: access).rows
+        #expect(rows.map { $0.has(.oldRoster) } == [false, true, false])
+    }
+
+    @Test func `status fails on a machine that trusts a removed one, and not for names`() {
+        var status = cluster.status
+        status.names?.problems = ["a line is wrong"]
+        #expect(status.ownProblems == [.names])
+        #expect(!MachineProblem.names.failsStatus)
+        status.access = AccessStatus(admin: "hq", version: 2, refusal: nil)
+        status.access?.restored = ["0123"]
+        #expect(status.ownProblems.filter(\.failsStatus) == [.trustsRemoved])
+    }
+}

@@ -83,6 +83,15 @@ import Testing
         #expect(rows.map { $0.has(.oldRoster) } == [false, true, false])
     }
 
+    @Test func `a change that waits for the kernel is a problem only if it goes on waiting`() {
+        var status = cluster.status
+        status.dataplane.inSync = false
+        status.dataplane.waitingSeconds = 0.2
+        #expect(status.ownProblems == [])
+        status.dataplane.waitingSeconds = 5
+        #expect(status.ownProblems == [.notReady])
+    }
+
     @Test func `status fails on a machine that trusts a removed one, and not for names`() {
         var status = cluster.status
         status.names?.problems = ["a line is wrong"]

@@ -48,6 +48,8 @@ package struct StatusInfo: Codable, Hashable, Sendable {
 
     package struct Dataplane: Codable, Hashable, Sendable {
         package var inSync: Bool
+        /// How long a change has waited for the kernel. Nil if none waits.
+        package var waitingSeconds: Double?
         /// How many kernel entries should be there.
         package var desired: Int
         /// Netlink messages that changed something, since the daemon's start.

@@ -21,6 +21,8 @@ package struct Routing: Sendable {
     package private(set) var flannel: FlannelPeers
     /// Whether the last lookup of this node's public name gave no usable address.
     package private(set) var isNameUnresolved = false
+    /// Since when a change has waited for its reconciliation. Nil if none waits.
+    package private(set) var outdatedSince: Instant?
 
     private let options: Options
     private var random: SplitMix64
@@ -122,6 +124,7 @@ package struct Routing: Sendable {
         }
         // A reconciliation that is about to begin takes the goal of that moment.
         if !reconciler.isPending { updateGoal(moment) }
+        outdatedSince = reconciler.isOutdated ? outdatedSince ?? now : nil
         defer { effects = [] }
         return effects
     }

@@ -213,7 +213,9 @@ struct ShowStatus: ParsableCommand {
         if all || node != nil { return try FleetStatus(options: options, node: node).run() }
         let status = try options.connect().call(ControlMethods.status)
         try options.print(status, names: [status.node]) { _ in options.text(Table(facts: facts(status))) }
-        if status.ownProblems.contains(where: \.failsStatus) { throw ExitCode(Status.unhealthy) }
+        if status.ownProblems.contains(where: \.failsStatus) || !status.dataplane.inSync {
+            throw ExitCode(Status.unhealthy)
+        }
     }
 
     /// The problems that no other line shows.

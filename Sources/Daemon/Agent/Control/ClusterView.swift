@@ -311,6 +311,7 @@ struct ClusterView: Sendable {
             },
             notes: (report?.notes ?? []).map { StatusInfo.Note(subject: $0.subject, message: $0.message) },
             unencrypted: report?.plan?.unencryptedCount)
+        info.waitingSeconds = routing.outdatedSince.map { (now - $0).inSeconds }
         if let note = context.firewall.note {
             info.notes?.append(StatusInfo.Note(subject: "filter", message: note))
         }

@@ -33,7 +33,7 @@ package struct MachineProblem: OpenName {
     /// Completes a sentence that begins with the machine's name.
     package var words: String {
         switch self {
-        case .notReady: "is still starting"
+        case .notReady: "is not ready"
         case .noSubnet: "has no subnet"
         case .store: "cannot write its store"
         case .dataplane: "cannot set up its routes or firewall"
@@ -56,7 +56,7 @@ package struct MachineProblem: OpenName {
 }
 
 extension StatusInfo {
-    /// The problems of this node, which decide the exit status of `leasectl status`. Its peers get the same list.
+    /// The problems of this node. Its peers get the same list.
     package var ownProblems: [MachineProblem] {
         var found: [MachineProblem] = []
         if state == "banned" { found.append(.banned) }
@@ -69,7 +69,9 @@ extension StatusInfo {
         if dataplane.failures.contains(where: { $0.subject == "access" }) { found.append(.unenforced) }
         if dataplane.failures.contains(where: { $0.subject != "access" }) { found.append(.dataplane) }
         if !isExplained, !ready, lease == nil, ["exhausted", "joining"].contains(state) { found.append(.noSubnet) }
-        if found.isEmpty, !ready || !dataplane.inSync { found.append(.notReady) }
+        // Even a routine check of the kernel can wait for a moment, and in a large fleet some machine always does.
+        let isCatchingUp = dataplane.waitingSeconds.map { $0 < 5 } ?? false
+        if found.isEmpty, !ready || !dataplane.inSync && !isCatchingUp { found.append(.notReady) }
         if paths?.faults.isEmpty == false { found.append(.noPath) }
         if access?.rival != nil { found.append(.split) }
         if names?.diversionProblem != nil || names?.problems.isEmpty == false { found.append(.names) }

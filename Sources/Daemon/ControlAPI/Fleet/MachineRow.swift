@@ -74,7 +74,7 @@ package struct MachineRow: Hashable, Sendable {
     /// LAN, direct, via NODE, unproven or none. A dash if there is no path to speak of.
     package var pathWords: String { path?.words ?? "-" }
 
-    /// Whether the packets from this node are encrypted.
+    /// Whether the packets that this node sends there are encrypted, also if they do not arrive.
     package var encryptionWords: String { path?.encrypted.map { $0 ? "encrypted" : "unencrypted" } ?? "-" }
 
     package var groupWords: String { groups.flatMap { $0.isEmpty ? nil : $0.joined(separator: ",") } ?? "-" }

@@ -91,6 +91,7 @@ struct Container {
         var value: Value?
         if var netlink = try? NetlinkSocket() { value = body(&netlink) }
         guard clinux_enter_network_namespace(home.number) == 0 else {
+            // Otherwise doctor would go on inside the container, and report or change the wrong network.
             fatalError("cannot return to the machine's own network namespace: \(errorText(errno))")
         }
         return value

@@ -71,7 +71,8 @@ internal import LeaseStore
                 Console.print("\(text)\n  See 'leasectl --help' for -o, --timeout and other options of all commands.\n")
             case .success: exit(withError: error)
             default:
-                Console.note("\(error)")
+                let instance = GlobalOptions(socketAndInstanceIn: CommandLine.arguments)?.instance ?? .unnamed
+                Console.note(instance.qualified(sentence: "\(error)"))
                 Glibc.exit(Status.of(error))
             }
         }
@@ -185,6 +186,20 @@ struct GlobalOptions: ParsableArguments {
     func connect() throws(ControlClientError) -> ControlClient { try ControlClient(path: socket, timeout: timeout) }
 }
 
+extension GlobalOptions {
+    /// Reads only --socket and --instance of a command line, which need not be complete.
+    fileprivate init?(socketAndInstanceIn arguments: [String]) {
+        var given: [String] = []
+        for (place, argument) in arguments.enumerated() {
+            let name = argument.prefix { $0 != "=" }
+            guard name == "--socket" || name == "--instance" else { continue }
+            given += name == argument ? arguments[place...].prefix(2) : [argument]
+        }
+        guard let options = try? Self.parse(given) else { return nil }
+        self = options
+    }
+}
+
 /// Completes words in a shell from the running daemon's answers. Offers nothing while it is down or slow.
 enum Completion {
     static let nodes = kind { ["self"] + Set((ask(ControlMethods.members, $0) ?? []).map(\.node)).sorted() }
@@ -207,13 +222,7 @@ enum Completion {
     private static func ask<Result>(
         _ method: ControlMethod<NoParameters, Result>, _ arguments: [String]
     ) -> Result? {
-        var given: [String] = []
-        for (place, argument) in arguments.enumerated() {
-            let name = argument.prefix { $0 != "=" }
-            guard name == "--socket" || name == "--instance" else { continue }
-            given += name == argument ? arguments[place...].prefix(2) : [argument]
-        }
-        let socket = (try? GlobalOptions.parse(given))?.socket ?? Instance.unnamed.socket
+        let socket = GlobalOptions(socketAndInstanceIn: arguments)?.socket ?? Instance.unnamed.socket
         return try? ControlClient(path: socket, timeout: 0.5).call(method)
     }
 }

@@ -56,7 +56,7 @@ extension ConfigurationReader {
     private func token(inFile path: String, _ stateDirectory: String) throws(ConfigurationError) -> JoinToken {
         guard !JoinToken.isToken(path) else { throw fail("file: takes the path of a file that holds the token") }
         let name = path == "-" ? "standard input" : shownPath(path)
-        let advice = "it should hold what `leasectl token` prints on a member, in at most 64 KiB"
+        let advice = "it should hold what `leasectl token` prints on a member (or on the admin), in at most 64 KiB"
         let text: String
         do {
             text = try InputFile.secret(path) { (try? JoinToken(foundIn: $0)) != nil }

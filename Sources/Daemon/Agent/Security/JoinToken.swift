@@ -170,7 +170,8 @@ package enum JoinTokenError: Error, Hashable, Sendable, CustomStringConvertible 
 
     package var description: String {
         switch self {
-        case .missing: "it holds no token; copy all that `leasectl token` prints on a member"
+        case .missing:
+            "it holds no token; copy all that `leasectl token` prints on a member, or on the admin if there is one"
         case .commented: "it holds no token but one behind #, which does not count; remove the #"
         case .several: "it holds more than one token; remove the others, or put # before them"
         case .unknownKind: "the token is of another kind or a later release; print one with: leasectl token"

@@ -399,8 +399,9 @@ extension Launcher {
     private func newRing() throws(StartFailure) -> KeyRingState {
         guard seeds.isEmpty else {
             throw StartFailure(
-                "--join names a host but no key: pass the token that `leasectl token` prints on a member, or the cluster's "
-                    + "key with --key-file, or --insecure for a cluster without one", status: StartFailure.usage)
+                "--join names a host but no key: pass the token that `leasectl token` prints on a member (or on the admin), "
+                    + "or the cluster's key with --key-file, or --insecure for a cluster without one",
+                status: StartFailure.usage)
         }
         log.notice("made a new cluster key; `leasectl token` prints what others join with", id: "key-made")
         return KeyRingState(KeyRing(sealing: ClusterKey()))

@@ -37,7 +37,7 @@ package enum ControlClientError: Error, Hashable, Sendable, CustomStringConverti
     package var description: String {
         switch self {
         case .unreachable(let path, ENOENT), .unreachable(let path, ECONNREFUSED):
-            "feltd is not running (nobody answers at \(path)); start it, or name its socket with --socket"
+            "feltd is not running (nobody answers at \(path)); see `leasectl doctor`, or name its socket with --socket"
         case .unreachable(let path, EACCES): "\(path) may not be opened; run as root or as a member of its group"
         case .unreachable(let path, let code): "feltd cannot be reached at \(path): \(errorText(code))"
         case .timedOut(let path, let seconds):
@@ -46,6 +46,12 @@ package enum ControlClientError: Error, Hashable, Sendable, CustomStringConverti
         case .protocolViolation(let problem): problem
         case .refused(let error): error.message
         }
+    }
+
+    /// For doctor, which gives its own advice.
+    package var withoutAdvice: String {
+        guard saysNotRunning, case .unreachable(let path, _) = self else { return description }
+        return "feltd is not running (nobody answers at \(path))"
     }
 
     /// Whether the database can answer instead: no daemon is running, or it is still starting.

@@ -80,7 +80,8 @@ package struct StoredCluster {
 
     package func explanation(of selection: LeaseSelection) throws -> Explanation {
         guard let settings = state.settings, let clusterID = state.clusterID else {
-            throw ControlError(.unavailable, "the database knows no network settings yet; start feltd")
+            throw ControlError(
+                .unavailable, "the database knows no network settings yet: feltd has not joined a cluster")
         }
         return try Explanation(
             selection, in: table, pool: settings.pool, ipv6Pool: ipv6Pool, clusterID: clusterID,
@@ -104,7 +105,7 @@ package struct StoredCluster {
     /// What the kernel should hold.
     package func dataplane(of instance: Instance) throws -> DataplaneInfo {
         guard let settings = state.settings, let own = state.own else {
-            throw ControlError(.failed, "the database knows no network yet: start feltd, and let it join")
+            throw ControlError(.failed, "the database knows no network yet: feltd has not joined a cluster")
         }
         let record = own.record?.record
         var configuration = DataplaneConfiguration(

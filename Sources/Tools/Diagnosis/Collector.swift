@@ -40,7 +40,9 @@ package struct Collector {
         var clock = timespec()
         clock_gettime(CLOCK_REALTIME, &clock)
         facts.wallClock = Int64(clock.tv_sec)
+        facts.instance = instance
         try askDaemon(&facts)
+        if DaemonChecks.outside(facts) != nil { return facts }
         if facts.members.contains(where: { $0.path != nil }) { testPaths(&facts, progress) }
         facts.ownSubnet = facts.leases.first(where: \.isSelf)?.block
         facts.network = facts.status?.pool.network.flatMap { try? IPv4Block(parsing: $0) }
@@ -124,20 +126,33 @@ package struct Collector {
             let status = try client.call(ControlMethods.status)
             facts.leases = try client.call(ControlMethods.list)
             facts.members = try client.call(ControlMethods.members)
+            if status.access != nil {
+                facts.adminID =
+                    (try? client.call(ControlMethods.access))?.machines.first { $0.state == "admin" }?.nodeID
+            }
             facts.status = status
             facts.store.path = status.store.path
         } catch {
-            var isTimeout = false
-            if case .timedOut = error { isTimeout = true }
+            if case .timedOut = error { facts.isHung = true }
             // A daemon that refuses us is not at fault.
-            guard error.allowsDatabase || error.waitsForDisk || isTimeout else { throw error }
+            guard error.allowsDatabase || error.waitsForDisk || facts.isHung else { throw error }
             facts.isRunning = false
-            facts.daemonProblem = "\(error)"
+            facts.daemonProblem = error.withoutAdvice
+            facts.hasNeverJoined = error.saysNotRunning && hasNeverJoined
             facts.store.isReadable = !error.waitsForDisk
             if facts.store.isReadable, let stored = try? StoredCluster(database: database) {
                 (facts.leases, facts.members) = (stored.leases, stored.members)
             }
         }
+    }
+
+    /// A machine that has lost only its database still has its identity, and its peers find it again.
+    private var hasNeverJoined: Bool {
+        if let state = try? LeaseStoreReader(database: database).read().state {
+            return !state.settingsAgreed && state.peers.isEmpty
+        }
+        let files: [String] = [database, "\(Files.parent(of: database))/identity"]
+        return files.allSatisfy { (path: String) in access(path, F_OK) != 0 && errno == ENOENT }
     }
 
     /// What the kernel should hold now.
@@ -514,7 +529,8 @@ package struct Collector {
         progress("asking the kernel who drops packets")
         let blocked = facts.paths.filter(\.isBlocked)
         let senders = blocked.filter(\.isLive).prefix(Self.mostTestPeers).map(\.nodeID)
-        let routed = facts.leases.filter { lease in blocked.contains { $0.nodeID == lease.nodeID && $0.usesPlainRoute } }
+        let routed = facts.leases.filter { lease in blocked.contains { $0.nodeID == lease.nodeID && $0.usesPlainRoute }
+        }
         let gateway = facts.ownSubnet?.base.advanced(by: 1)
         // A container's address. What goes to the machine itself may be dropped, as is what goes to a closed network.
         let spare = facts.ownSubnet?.last.advanced(by: .max)

@@ -43,10 +43,13 @@ package enum Diagnosis {
 
     package static func findings(of facts: Facts) -> [Finding] {
         // The other machines are silent on purpose, and no firewall is to blame.
-        if facts.status?.access?.refusal != nil, let refusal = DaemonChecks.notReady(facts) { return [refusal] }
+        if let absence = DaemonChecks.outside(facts) { return [absence] }
         let isSeparated = DaemonChecks.separated(facts) != nil
         let facts = facts.withoutWaitingMachines
-        return checks.flatMap { $0(facts) }.filter { !isSeparated || $0.id != "gossip-blocked" }
+        let findings = checks.flatMap { $0(facts) }.filter { !isSeparated || $0.id != "gossip-blocked" }
+        // Started without --join, feltd founds a cluster.
+        return facts.hasNeverJoined
+            ? findings.filter { $0.id == "daemon-down" || !$0.fix.contains("start feltd") } : findings
     }
 }
 
@@ -140,7 +143,14 @@ package struct Facts: Sendable {
     var isRunning = true
     /// Why the daemon did not answer.
     var daemonProblem: String?
+    /// Whether the daemon has a socket, and did not answer in time.
+    var isHung = false
+    /// Whether feltd is stopped, and its state belongs to no cluster.
+    var hasNeverJoined = false
+    var instance = Instance.unnamed
     var status: StatusInfo?
+    /// The nodeID of a managed cluster's admin.
+    var adminID: String?
     var names: NameFacts?
     var packages = PackageManager.unknown
     /// The programs that this node uses, as far as they name a version.

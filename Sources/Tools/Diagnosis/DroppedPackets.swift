@@ -31,7 +31,7 @@ package struct DroppedPackets: Encodable, Sendable {
             // Allow rules depend on the filter.
             let liftsFilter = isManaged && [.strangers, .misdirected, .outsiders].contains(reason)
             let instead =
-                "make both ends members with `leasectl invite`, and add a rule with `leasectl allow`"
+                "on the admin, make both ends members with `leasectl invite`, and add a rule with `leasectl allow`"
                 + (reason == .outsiders ? "; or admit a host without any rule by --allow-from CIDR" : "")
             return DroppedPackets(id: reason.rawValue, packets: packets, what: what, fix: liftsFilter ? instead : fix)
         }

@@ -17,8 +17,8 @@ package struct Finding: Encodable, Sendable {
     package let id: String
     /// The node, device, file or address at fault.
     package let subject: String?
-    package let what: String
-    package let why: String
+    package private(set) var what: String
+    package private(set) var why: String
     /// The command that repairs it.
     package private(set) var fix: String
     /// Whether `--fix` repairs it.
@@ -40,6 +40,8 @@ package struct Finding: Encodable, Sendable {
     /// The same finding with commands for this instance.
     package func of(_ instance: Instance) -> Finding {
         var finding = self
+        finding.what = instance.qualified(sentence: what)
+        finding.why = instance.qualified(sentence: why)
         finding.fix = instance.qualified(fix)
         return finding
     }

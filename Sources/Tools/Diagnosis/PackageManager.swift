@@ -74,12 +74,15 @@ enum PackageManager: Sendable {
     }
 
     /// The same for other machines, whose distributions are unknown.
-    static func upgradeFelt(on machines: [Remote]) -> String {
-        let script = "if [ -e /etc/debian_version ]; then \(installDeb); else \(installRPM); fi"
-        return Remote.command(script, on: machines)
-            + "   # copy the newer package there first; or unpack the archive, and restart feltd"
-    }
+    static let upgradeAnyFelt = "if [ -e /etc/debian_version ]; then \(installDeb); else \(installRPM); fi"
 
     private static let installDeb = "apt-get install ./felt_*.deb"
     private static let installRPM = "rpm --upgrade felt*.rpm"
+}
+
+extension Facts {
+    func upgradeFelt(on machines: [MemberInfo]) -> String {
+        command(PackageManager.upgradeAnyFelt, on: machines)
+            + "   # copy the newer package there first; or unpack the archive, and restart feltd"
+    }
 }

@@ -112,12 +112,14 @@ struct Doctor: ParsableCommand {
         for note in report.notes { text += "\(Tone.faint.applied(to: "NOTE"))   \(note.shown)\n" }
         for drop in report.dropped {
             text += "\(Tone.faint.applied(to: "NOTE"))   Felt has dropped \(drop.packets) of the packets \(drop.what)\n"
-            text += "       to let them pass: \(drop.fix)\n"
+            text += "       to let them pass: \(options.instance.qualified(drop.fix))\n"
         }
         let wrong = report.findings.count { $0.fixed != true }
         let calm = report.unknown.isEmpty ? "nothing is wrong" : "no fault found, but not everything could be checked"
         let sum = wrong == 0 ? calm : wrong == 1 ? "1 thing is wrong" : "\(wrong) things are wrong"
-        return text + "\(report.checks) checks: \(sum)\n"
+        let others = options.instance.qualified("leasectl status --all")
+        return text
+            + "\(report.checks) checks: \(sum)\ndoctor has checked only this machine; `\(others)` shows all machines\n"
     }
 }
 

@@ -5,16 +5,29 @@ internal import ControlAPI
 enum ClusterChecks {
     static func fullPool(_ facts: Facts) -> Finding? {
         guard let pool = facts.status?.pool, pool.total > 0, pool.used * 100 >= pool.total * 90 else { return nil }
-        let absent = facts.leases.filter { $0.liveness == .unreachable }.map(\.nodeID)
-        let unused = facts.leases.first { !$0.isSelf && $0.leaseClass == .confirmed }?.nodeID
         return Finding(
             pool.free == 0 ? "pool-full" : "pool-low",
             what: "\(pool.used) of \(pool.total) subnets are used, \(pool.free) free",
             why: "A node that finds none free gets no lease, and its containers no network.",
-            fix: absent.first.map {
-                "leasectl node forget \($0)   # \(absent.count) of the subnets belong to absent nodes"
-            } ?? unused.map { "leasectl release \($0)   # if it will run no containers; it never has" }
-                ?? "leasectl list   # release what is not needed, or start a new cluster with a larger --network")
+            fix: makeRoom(facts))
+    }
+
+    /// A machine that is absent may only be off, so no command takes its subnet.
+    private static func makeRoom(_ facts: Facts) -> String {
+        let absent = facts.leases.filter { $0.liveness == .unreachable }
+        guard absent.isEmpty else {
+            return "leasectl list   # machines that do not answer: \(absent.count); if one is gone for good, "
+                + "run\(facts.placeOfAuthority): leasectl node forget NODE"
+        }
+        guard
+            let unused = facts.leases.first(where: {
+                !$0.isSelf && $0.liveness == .alive && $0.leaseClass == .confirmed
+            })
+        else {
+            return "leasectl list   # release what is not needed, or start a new cluster with a larger --network"
+        }
+        return facts.commandWithAuthority("leasectl release \(unused.nodeID)")
+            + "   # if it will run no containers; it never has"
     }
 
     static func versions(_ facts: Facts) -> Finding? {
@@ -26,24 +39,27 @@ enum ClusterChecks {
             "\($0) on \($1.map(\.node).sorted().listed(3))"
         }
         let newest = byVersion.keys.max { numbers($0).lexicographicallyPrecedes(numbers($1)) }
-        let older = present.filter { $0.version != newest }.prefix(4).map(facts.remote)
+        let older = present.filter { $0.version != newest }.prefix(4)
         return Finding(
             "versions-differ", what: "nodes run different releases: \(words.joined(separator: "; "))",
             why: "This is normal during an upgrade, but new features work only once all nodes have them.",
-            fix: PackageManager.upgradeFelt(on: older))
+            fix: facts.upgradeFelt(on: Array(older)))
     }
 
     static func gossipVersions(_ facts: Facts) -> [Finding] {
         (facts.status?.incompatiblePeers ?? []).map { peer in
-            let name = facts.members.first { $0.liveness != .alive && facts.remote($0).host == peer.address }?.node
+            let member = facts.members.first { $0.liveness != .alive && facts.remote($0).host == peer.address }
+            let name = member?.node
             let isPeerOlder = peer.gossipVersion < peer.ownGossipVersion
-            let sender = Remote(node: name ?? peer.address, host: peer.address)
+            // The address of an unknown sender may be its router's.
+            let upgrade = member.map { facts.upgradeFelt(on: [$0]) } ?? "# upgrade Felt on that machine"
             return Finding(
                 "gossip-version", subject: name ?? peer.address,
-                what: "\(name ?? "the machine") at \(peer.address) uses gossip version \(peer.gossipVersion), "
+                what:
+                    "\(name ?? "the machine") at \(peer.address) speaks version \(peer.gossipVersion) of Felt's protocol, "
                     + "and this node version \(peer.ownGossipVersion)",
                 why: "Neither node learns of the other's changes until the older release is upgraded.",
-                fix: isPeerOlder ? PackageManager.upgradeFelt(on: [sender]) : facts.packages.upgradeFelt)
+                fix: isPeerOlder ? upgrade : facts.packages.upgradeFelt)
         }
     }
 
@@ -76,11 +92,12 @@ enum ClusterChecks {
             guard !replaced.isEmpty else {
                 return "leasectl members -o wide   # rename a node, or forget the one that will never return"
             }
-            return replaced.map { "leasectl node forget \($0.nodeID)" }.joined(separator: "; ")
+            return facts.commandWithAuthority(
+                replaced.map { "leasectl node forget \($0.nodeID)" }.joined(separator: "; "))
         }
         let other = "\(name)-\(last.nodeID.prefix(4))".asShellWord
         let rename = "hostnamectl set-hostname \(other) && systemctl restart feltd"
-        return Remote.command(rename, on: [facts.remote(last)]) + "   # or change its --name"
+        return facts.command(rename, on: [last]) + "   # or change its --name"
     }
 
     static func fingerprints(_ facts: Facts) -> [Finding] {
@@ -99,7 +116,7 @@ enum ClusterChecks {
                 "clone-fingerprint", subject: nodes[0],
                 what: "\(nodes.count) nodes have one machine identity: \(nodes.listed(4))",
                 why: "They are copies of one image. Felt notices a copied state directory by this identity alone.",
-                fix: Remote.command(renew, on: machines.dropFirst().compactMap { live[$0.nodeID] }.map(facts.remote))
+                fix: facts.command(renew, on: machines.dropFirst().compactMap { live[$0.nodeID] })
                     + "   # gives it a new subnet: restart its containers then")
         }
     }
@@ -111,10 +128,10 @@ enum ClusterChecks {
         guard facts.status?.access == nil else { return nil }
         guard let count = facts.counted["datagramsUnknownKey"], count > 0 else { return nil }
         return Finding(
-            "key-unknown", what: "\(count) datagrams arrived that are sealed with a key that this node lacks",
+            "key-unknown", what: "\(count) packets arrived that are encrypted with a key that this node lacks",
             why: "An unknown machine tries to join, or a node with another key or a removed one.",
             fix:
-                "journalctl -u feltd -g datagrams-rejected   # its address; leasectl token gives a node of yours a token"
+                "journalctl -u feltd -g datagrams-rejected   # names the sender; if it is yours, join it with `leasectl token`"
         )
     }
 
@@ -124,7 +141,8 @@ enum ClusterChecks {
         return Finding(
             "members-full",
             what: "\(facts.members.count) members are known, more than \(pool.total) subnets can need",
-            why: "Somebody with the cluster's key invents them; new nodes can only replace unreachable ones.",
-            fix: "leasectl events   # who; then leasectl node ban NODE, and leasectl key add --generate for a new key")
+            why: "Somebody with the cluster's key invents them. They stay listed until real nodes replace them.",
+            fix: "leasectl events   # shows who; then run\(facts.placeOfAuthority) leasectl node ban NODE, "
+                + "and leasectl key add --generate for a new key")
     }
 }

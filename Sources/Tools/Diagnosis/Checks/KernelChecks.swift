@@ -59,7 +59,9 @@ enum KernelChecks {
             what: "\(device.name) has MTU \(device.mtu), \(underlay.name) below it \(underlay.mtu)",
             why:
                 "A full packet and its \(overhead) bytes of \(tunnel.title) do not fit: large transfers hang or are split.",
-            fix: "systemctl restart feltd   # it follows the interface, unless --mtu is set")
+            fix:
+                "systemctl restart feltd   # it follows the interface, unless --mtu is set; doctor on each peer then measures its path anew"
+        )
     }
 
     static func entries(_ facts: Facts) -> [Finding] {

@@ -51,7 +51,7 @@ enum NameChecks {
         let skipped = names.status.problems.prefix(1).map { problem in
             Finding(
                 "names-skipped", what: problem, why: "These names do not resolve. The others do.",
-                fix: "leasectl names >/dev/null   # lists the first lines to correct")
+                fix: "leasectl names >/dev/null   # correct the lines that it lists")
         }
         let shared = names.machines.filter { $0.value.count > 1 }.sorted { $0.key < $1.key }.map { label, machines in
             Finding(

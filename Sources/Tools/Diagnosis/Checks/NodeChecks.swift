@@ -17,31 +17,72 @@ enum DaemonChecks {
                 "not-ready", what: problem, why: "Until then, containers here cannot reach other machines.",
                 fix: "ip -brief address   # feltd needs an interface with an address and a way to the others")
         }
+        let problem = facts.daemonProblem ?? "feltd is not running"
+        guard !facts.hasNeverJoined else {
+            let byHand =
+                "# to join a cluster, put its token into this instance's settings as `join` (man feltd), and start feltd"
+            return Finding(
+                "daemon-down", what: "\(problem), and this machine belongs to no cluster yet",
+                why: "Started without a token, feltd founds a new cluster.",
+                fix: facts.instance != .unnamed
+                    ? byHand : "# to join a cluster, \(joining); only on the first machine of a new one, run `feltd up`"
+            )
+        }
         return Finding(
-            "daemon-down", what: facts.daemonProblem ?? "feltd does not run",
+            "daemon-down", what: problem,
             why: "Routes stay, but nobody updates them, and the others see this node as unreachable.",
-            fix: "systemctl start feltd || journalctl -u feltd -n 5")
+            fix: "systemctl \(facts.isHung ? "restart" : "start") feltd || journalctl -u feltd -n 5")
+    }
+
+    /// On a member of a managed cluster, `feltd up` says how the admin makes that line.
+    private static let joining = "paste here the line that `feltd up` prints on one of its machines"
+
+    /// The members refuse this node, or it has left them. That explains all else.
+    static func outside(_ facts: Facts) -> Finding? {
+        guard let status = facts.status else { return nil }
+        let why = "The other machines exchange no packets with this one."
+        if let refusal = status.access?.refusal {
+            return Finding("access-refused", what: refusal, why: why, fix: cure(forRefusal: refusal))
+        }
+        switch status.state {
+        case "departed":
+            return Finding(
+                "node-left", what: "this machine has left the cluster (leasectl leave)", why: why,
+                fix: "leasectl reserve self any --wait   # to return; restart its containers if it gets another subnet")
+        case "banned":
+            let identity = "\(Files.parent(of: facts.store.path))/identity".asShellWord
+            let join =
+                facts.instance == .unnamed ? "the cluster, \(joining)" : "the cluster, start feltd with a new token"
+            return Finding(
+                "node-banned", subject: status.node, what: "this node is banned from the cluster",
+                why: "\(why) `leasectl events` names the node that banned it.",
+                fix: "systemctl stop feltd && mv \(identity) \(identity).banned   "
+                    + "# only if the ban was a mistake; then, to join \(join)")
+        default: return nil
+        }
+    }
+
+    /// The first command that feltd names in a refusal. Only a recovery runs on the refused machine.
+    private static func cure(forRefusal refusal: String) -> String {
+        let start = refusal.firstRange(of: "leasectl ")?.lowerBound ?? refusal.endIndex
+        let command = refusal[start...].prefix { !"`;".contains($0) }
+        guard !command.hasPrefix("leasectl access recover") else {
+            return "leasectl access recover -   # only to make this machine the admin; it reads the recovery code"
+        }
+        return "# on the admin, if this machine should be a member: \(command)".shown
     }
 
     static func notReady(_ facts: Facts) -> Finding? {
         guard let status = facts.status, !status.ready else { return nil }
-        if let refusal = status.access?.refusal {
-            return Finding(
-                "access-refused", what: refusal,
-                why: "The other machines exchange no leases and no packets with this one.",
-                fix: "leasectl access   # on the admin")
-        }
-        guard status.state != "banned" else {
-            let identity = "\(Files.parent(of: facts.store.path))/identity".asShellWord
-            return Finding(
-                "node-banned", subject: status.node, what: "this node is banned from the cluster",
-                why: "All other nodes ignore it and drop its packets. `leasectl events` names the node that banned it.",
-                fix: "rm \(identity) && feltd up --join -   # with a new token, if the ban was a mistake")
-        }
-        return Finding(
-            "not-ready", what: "feltd is not ready: \(status.state), lease \(status.lease ?? "none")",
-            why: "Until it holds a lease and its data plane is ready, containers here cannot reach others.",
-            fix: "journalctl -u feltd -p warning -n 20")
+        let why = "Until then, containers here cannot reach other machines."
+        let what =
+            switch (status.state, status.lease) {
+            case ("joining", _): "feltd waits for an answer from its cluster"
+            case ("exhausted", _): "feltd waits for a free subnet"
+            case (_, nil): "feltd has no subnet yet"
+            case (_, let lease?): "feltd has yet to set up the routes and the firewall for \(lease)"
+            }
+        return Finding("not-ready", what: what, why: why, fix: "journalctl -u feltd -p warning -n 20")
     }
 
     static func settings(_ facts: Facts) -> [Finding] {
@@ -49,7 +90,7 @@ enum DaemonChecks {
             Finding(
                 "setting-tolerated", subject: note.subject, what: "\(note.subject): \(note.message)",
                 why: "feltd runs as it did before, but a new machine cannot join with this setting.",
-                fix: "systemctl restart feltd   # after correcting the setting")
+                fix: "# correct \(note.subject), then run: systemctl restart feltd".shown)
         }
     }
 
@@ -64,7 +105,7 @@ enum DaemonChecks {
             why: (facts.status?.state == "joining"
                 ? "This node waits for its cluster: " : "This node is a cluster of its own: ")
                 + (drop.map { "\($0.chain) drops their packets, \($0.words)." }
-                    ?? "no feltd there, a firewall blocks UDP, or the keys or gossip versions differ."),
+                    ?? "feltd does not run there, a firewall blocks UDP, or the keys or releases do not match."),
             fix: PathAdvice(facts).forSilentSeeds)
     }
 
@@ -75,13 +116,15 @@ enum DaemonChecks {
             return Finding(
                 "access-split", subject: rival, what: "\(rival) follows another admin: access was enabled twice",
                 why: "The machines of the two admins have different keys, and ignore each other.",
-                fix: "leasectl invite   # on the admin that stays; paste a line on each of the other's machines")
+                fix: facts.commandWithAuthority("leasectl invite")
+                    + "   # paste such a line on each of the other admin's machines; or invite these machines there")
         }
         guard access.admin == nil, access.refusal == nil else { return nil }
         return Finding(
-            "access-waiting", what: "this node has not received the roster",
+            "access-waiting", what: "this node has not received the list of members (the roster)",
             why: "No member is on or within reach, or they do not know the key in its key file.",
-            fix: "leasectl invite   # on the admin; paste the line here")
+            fix: "# wait until a member is within reach; or run `leasectl invite` on the admin, and paste its line here"
+        )
     }
 
     static func waiting(_ facts: Facts) -> [Finding] {
@@ -116,10 +159,10 @@ enum DaemonChecks {
         }
         return access.unfitForRecovery.map { names in
             Finding(
-                "recovery-unprepared", what: "all other members run a release that hands no roster to a fresh machine",
+                "recovery-unprepared",
+                what: "all other members run a release that is too old to let a new machine replace this admin",
                 why: why,
-                fix: PackageManager.upgradeFelt(
-                    on: facts.members.filter { names.contains($0.node) }.prefix(4).map(facts.remote)))
+                fix: facts.upgradeFelt(on: Array(facts.members.filter { names.contains($0.node) }.prefix(4))))
         }
     }
 
@@ -129,8 +172,8 @@ enum DaemonChecks {
             return Finding(
                 "removal-undone", subject: name, what: "\(name) was removed, but a recovery has listed it again",
                 why: "The new admin had not heard of the removal, so the machine has the key and its routes again.",
-                fix:
-                    "leasectl node remove \(node)   # on the admin; if the machine is yours, restart feltd here instead"
+                fix: facts.commandWithAuthority("leasectl node remove \(node) --force")
+                    + "   # if the machine should stay, restart feltd here instead"
             )
         }
     }
@@ -182,9 +225,13 @@ enum DaemonChecks {
             // An address: several nodes may have the same name.
             let subnet = facts.leases.first { $0.node == note.subject || $0.nodeID.hasPrefix(note.subject) }?.subnet
             let address = subnet?.split(separator: "/").first.map(String.init) ?? "ADDRESS"
+            let isBeyondLAN = note.message.hasSuffix("is not on-link")
             return Finding(
                 "peer-skipped", subject: note.subject, what: "\(note.subject) has no route: \(note.message)",
-                why: "Containers there cannot be reached from here.", fix: "leasectl trace \(address)")
+                why: "Containers there cannot be reached from here.",
+                fix: isBeyondLAN
+                    ? "# plain routes need one LAN: put both machines into it, or give both --backend wireguard"
+                    : "leasectl trace \(address)")
         }
     }
 }
@@ -218,7 +265,8 @@ enum MachineChecks {
             "checksum-errors", subject: facts.deviceName,
             what: "\(wrong.joined(separator: " and ")) came with wrong checksums",
             why: "A peer's network card does not finish checksums inside VXLAN: ping works, connections hang.",
-            fix: "ethtool -K \(facts.deviceName.asShellWord) tx-checksum-ip-generic off   # on the peers that send them"
+            fix: "ethtool -K \(facts.deviceName.asShellWord) tx-checksum-ip-generic off   "
+                + "# on the peers that send them; the count here then stops rising, and stays until the next boot"
         )
     }
 }
@@ -240,7 +288,9 @@ enum StoreChecks {
         if !store.exists, facts.daemonProblem?.hasPrefix("feltd is starting") == true { return nil }
         let path = store.path.asShellWord
         // feltd leaves a file alone that may be somebody else's.
-        let move = store.isForeign ? "mv \(path) \(path).old; rm -f \(path)-wal \(path)-shm; " : ""
+        let move =
+            store.isForeign
+            ? "for end in '' -wal -shm; do [ ! -e \(path)$end ] || mv \(path)$end \(path).old$end; done; " : ""
         return Finding(
             "store-unreadable", subject: store.path, what: store.failure ?? "\(store.path) does not exist",
             why: "Without it a restart knows neither its lease nor its peers, until it has joined again.",
@@ -292,8 +342,8 @@ enum StoreChecks {
         }
         return Finding(
             "store-busy", subject: store.path,
-            what: "\(store.writes) transactions in \(Int(store.seconds.rounded(.up))) s",
+            what: "\(store.writes) writes to the database in \(Int(store.seconds.rounded(.up))) s",
             why: "An idle cluster writes nothing: something changes all the time, and flash wears out.",
-            fix: "leasectl events --since 5m")
+            fix: "leasectl events --since 5m   # stop what keeps changing the cluster")
     }
 }

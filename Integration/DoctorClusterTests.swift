@@ -5,30 +5,8 @@ import TestSupport
 import Testing
 
 extension Integration {
-    /// doctor reports faults of the cluster and of the database.
+    /// doctor reports faults of the cluster.
     @Suite(.serialized) struct DoctorClusterTests {
-        @Test func `a machine to join that does not answer, until it does`() async throws {
-            let lab = try await Lab.cluster(nodes: 2)
-            let (seed, node) = (lab.nodes[0], lab.nodes[1])
-            try node.stop(SIGKILL)
-            try node.wipe()
-            node.options.join = [seed.address]
-            // In both directions, because the seed remembers the node and contacts it.
-            for (from, to) in [(node, seed), (seed, node)] {
-                let rule = "ip saddr \(from.address) udp dport 8473 drop"
-                try to.namespace.run(
-                    "nft", "table inet broken { chain i { type filter hook input priority 0; \(rule); }; }")
-            }
-            try await node.bringUp()
-            try lab.administrator.find("seeds-silent", saying: [seed.address], on: node)
-            // The first remedy removes the drop here, the second the one on the peer.
-            for _ in 0..<2 {
-                guard let finding = try node.doctor().finding("seeds-silent") else { break }
-                try await lab.administrator.carryOut(finding.fix, on: node)
-            }
-            try await waitUntil("\(node.name) hears its seed", node.doctor()) { $0.finding("seeds-silent") == nil }
-        }
-
         /// A pool of a /24, with that many subnets between two of its addresses.
         private func pool(_ options: inout DaemonOptions, length: Int, _ first: Int, _ last: Int) {
             options.network = "10.244.0.0/24"
@@ -41,10 +19,32 @@ extension Integration {
             .among(try lab.nodes.filter { try !fix.contains($0.leasectl.status().nodeID) })
         }
 
-        @Test func `an exhausted pool`() async throws {
-            let lab = try await Lab.cluster(nodes: 2) { pool(&$0, length: 26, 64, 128) }
-            let full = try lab.administrator.find("pool-full", isAlone: true)
-            #expect(full.fix.contains("if it will run no containers"))
+        @Test func `a member gets room in a full pool through the admin, and no command forgets a machine that is off`()
+            async throws
+        {
+            let lab = try await Lab.cluster(nodes: 3) { pool(&$0, length: 26, 64, 192) }
+            let (admin, member, spare, administrator) = (lab.nodes[0], lab.nodes[1], lab.nodes[2], lab.administrator)
+            try await lab.enableRoster()
+            try admin.addPod()
+            try await waitUntil("the admin's subnet is in use", member.leasectl.lease(of: admin)?.class) {
+                $0 == "used"
+            }
+            try await administrator.cure("pool-full", isAlone: true, on: member, packets: .among([admin, member])) {
+                fix, _ in
+                #expect(fix.hasPrefix("ssh \(admin.address) 'leasectl release "))
+            }
+
+            try spare.leasectl.must("reserve", "self", "any", "--wait")
+            try await waitUntil("the pool is full again", member.leasectl.status().pool.free) { $0 == 0 }
+            try spare.stop(SIGKILL)
+            for node in [admin, member] {
+                try await waitUntil("n3 is missed", node.leasectl.status().peers.unreachable) { $0 == 1 }
+            }
+            try await administrator.cure("pool-full", on: member) { fix, _ in
+                #expect(try admin.leasectl.list().count == 3)
+                #expect(fix.contains("on the admin: "))
+                try await administrator.carryOut(fix.commandInComment.replacing("NODE", with: "n3"), on: admin)
+            }
         }
 
         @Test func `a pool that is nine tenths full`() async throws {
@@ -69,14 +69,14 @@ extension Integration {
             try await waitUntil("n2 has joined, and got nothing", node.leasectl.status()) {
                 $0.peers.alive == 1 && !$0.ready && $0.lease == nil
             }
-            let unready = try administrator.find("not-ready", saying: ["lease none"], on: node)
-            let full = try administrator.find("pool-full", saying: ["1 of 1"], on: node)
             #expect(try owner.doctor().finding("not-ready") == nil)
-            let log = try await administrator.carryOut(unready.fix, on: node)
-            #expect(log.output.contains("no subnet is free"), "\(log)")
-            // The other node gives its subnet back, because no container uses it.
-            try await administrator.carryOut(full.fix, on: node)
-            try await node.waitReady()
+            try await administrator.cure("not-ready", saying: ["a free subnet"], on: node, packets: .among([node])) {
+                _, log in
+                #expect(log.contains("no subnet is free"))
+                // The other node gives its subnet back, because no container uses it.
+                try await administrator.carryOut(
+                    administrator.find("pool-full", saying: ["1 of 1"], on: node).fix, on: node)
+            }
         }
 
         @Test func `a peer behind a router is skipped by host-gw`() async throws {
@@ -89,13 +89,15 @@ extension Integration {
                 "route replace default via 192.168.51.254 dev eth0")
             lab.configure { ($0.backend, $0.join) = (.hostGateway, [near.address, "192.168.51.2"]) }
             try await lab.nodes.bringUp()
-            let subnet = try far.subnetEnv().subnet
             try await waitUntil("n1 knows n2's lease", near.leasectl.list().count) { $0 == 2 }
             try await waitUntil("n1 has planned its routes", near.log) { $0.contains("peer-skipped") }
-            let finding = try lab.administrator.find("peer-skipped", of: "n2", saying: ["not on-link"], isAlone: true)
-            #expect(finding.fix == "leasectl trace \(subnet.base)")
-            let trace = try near.leasectl.run(finding.fix.split(separator: " ").dropFirst().map(String.init))
-            #expect(trace.status == .exited(5) && trace.output.contains("not on-link"), "\(trace)")
+            try await lab.administrator.cure("peer-skipped", of: "n2", saying: ["not on-link"], isAlone: true) {
+                fix, _ in
+                #expect(fix.contains("one LAN: put both machines into it"))
+                try far.namespace.ip(
+                    "addr del 192.168.51.2/24 dev eth0", "addr add \(far.address)/24 dev eth0",
+                    "route replace default via 192.168.50.254 dev eth0")
+            }
         }
 
         @Test func `a copied machine, and two machines with the same name`() async throws {
@@ -128,17 +130,20 @@ extension Integration {
             try await lab.administrator.cure("clone-name", of: "n2")
             try await lab.administrator.cure("clone-fingerprint")
         }
+    }
 
+    /// doctor reports faults of the database, of releases, and unknown machines.
+    @Suite(.serialized) struct DoctorStoreTests {
         @Test func `a database that is damaged, missing, or written all the time`() async throws {
             let lab = try await Lab.cluster(nodes: 2)
             let (node, administrator) = (lab.nodes[0], lab.administrator)
             let reserve = try node.leasectl.base.joined(separator: " ") + " reserve self 10.244.$i.0/24"
             let script = "for i in $(seq 200); do \(reserve); done >/dev/null 2>&1"
             let busy = try BackgroundProcess(node.namespace.inside(["sh", "-c", script]), log: "\(lab.folder)/busy")
-            let writing = try administrator.find("store-busy")
-            try busy.stop(SIGKILL)
-            let events = try await administrator.carryOut(writing.fix)
-            #expect(events.output.contains("moved"), "\(events)")
+            try await administrator.cure("store-busy") { _, events in
+                #expect(events.contains("moved"))
+                try busy.stop(SIGKILL)
+            }
             try node.stop()
             let database = "\(node.stateFolder)/felt.db"
             try node.namespace.shell(
@@ -146,6 +151,12 @@ extension Integration {
                     + "head -c 8192 /dev/urandom | dd of=\(database) bs=4096 seek=1 conv=notrunc 2>&1")
             let isReadable = try node.doctor().finding("store-damaged") != nil
             try await administrator.cure(isReadable ? "store-damaged" : "store-unreadable")
+            try node.stop()
+            // The header counts free pages that do not exist.
+            try node.namespace.shell(
+                "sqlite3 \(database) 'PRAGMA wal_checkpoint(TRUNCATE)' && "
+                    + "printf x | dd of=\(database) bs=1 seek=39 conv=notrunc 2>&1")
+            try await administrator.cure("store-damaged")
             try node.namespace.shell("dd if=/dev/urandom of=\(database) bs=100 count=1 conv=notrunc 2>&1")
             try await administrator.cure("store-unreadable", saying: ["not a SQLite database"])
             try node.stop()
@@ -170,9 +181,11 @@ extension Integration {
                 let report = try node.doctor()
                 return report.finding("store-unwritable") == nil ? "\(report)" : nil
             }
-            let shown = try await administrator.carryOut(try administrator.find("store-unwritable").fix)
-            #expect(shown.output.contains("Mounted on"), "\(shown)")
-            #expect(administrator.calls == ["journalctl --vacuum-size=50M", "apt-get clean"])
+            try await administrator.cure("store-unwritable") { _, shown in
+                #expect(shown.contains("Mounted on"))
+                #expect(administrator.calls == ["journalctl --vacuum-size=50M", "apt-get clean"])
+                unlink(errors)
+            }
         }
 
         @Test func `nodes of different releases`() async throws {
@@ -210,11 +223,10 @@ extension Integration {
             try lab.writeKey(to: other)
             let datagram = DatagramSealer(ring: try KeyFile(path: other).read()).seal([1, 2, 3])
             let flood = try Flood([datagram], in: lab.addHost(), to: node.address, pause: 20_000)
-            let finding = try lab.administrator.find("key-unknown", isAlone: true)
-            await flood.stop()
-            let log = try await lab.administrator.carryOut(finding.fix)
-            #expect(log.output.contains("192.168.50.200"), "\(log)")
-            try await waitUntil("nothing is left of it", node.doctor()) { $0.ids.isEmpty }
+            try await lab.administrator.cure("key-unknown", isAlone: true) { _, log in
+                #expect(log.contains("192.168.50.200"))
+                await flood.stop()
+            }
         }
 
         @Test func `more members than the network can have`() async throws {

@@ -18,7 +18,7 @@ extension Integration {
             }
             let sealer = DatagramSealer(ring: try KeyFile(path: lab.keyFile).read())
             let sender = try DatagramSender(in: peer.namespace, to: node.address, as: peer.address)
-            for version: UInt8 in [1, 9] {
+            for version: UInt8 in [9, 1] {
                 sender.send(sealer.seal([UInt8](repeating: version, count: 50)))
                 try await waitUntil("doctor names version \(version)", node.doctor()) { report in
                     guard let finding = report.finding("gossip-version") else { return false }
@@ -27,9 +27,11 @@ extension Integration {
                         && upgradesPeer == (version == 1) && report.finding("gossip-blocked") == nil
                 }
             }
-            try listener.stop()
-            try await peer.bringUp()
-            try await waitUntil("the finding is gone", node.doctor()) { $0.finding("gossip-version") == nil }
+            try await lab.administrator.cure("gossip-version") { _, _ in
+                #expect(lab.administrator.calls == ["apt-get install ./felt_*.deb"])
+                try listener.stop()
+                try await peer.bringUp()
+            }
         }
     }
 }

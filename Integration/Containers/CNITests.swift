@@ -1,4 +1,5 @@
 internal import Addressing
+internal import Glibc
 import Testing
 
 extension Integration {
@@ -127,28 +128,34 @@ extension Integration {
         }
 
         @Test func `doctor finds what keeps the plugins from connecting a container`() async throws {
-            let lab = try Lab(nodes: 1)
-            let node = lab.nodes[0]
+            let lab = try Lab(nodes: 2)
+            let (node, administrator) = (lab.nodes[0], lab.administrator)
             let machine = try await Machine(node)
             let plugins = CNIPlugins(node: node, path: "\(node.folder)/etc/cni/net.d/10-felt.conflist")
+            lab.configure()
             node.options.extra = ["--cni-conf", plugins.path]
-            try await node.bringUp()
-            func findings(plugins folder: String = CNIPlugins.folder) throws -> [DoctorReport.Finding] {
-                let run = try machine.run(["leasectl", "doctor", "-o", "json"], environment: ["CNI_PATH": folder])
-                let report: DoctorReport = try node.leasectl.decode(run)
-                return report.findings.filter { $0.id.hasPrefix("cni-") }
+            try await lab.nodes.bringUp()
+            let folder = "\(node.folder)/plugins"
+            administrator.examine = {
+                try $0.leasectl.decode(
+                    machine.run(["leasectl", "doctor", "-o", "json"], environment: ["CNI_PATH": folder]))
             }
-            #expect(try findings().isEmpty)
-            #expect(try findings(plugins: node.folder).map(\.id) == ["cni-plugin-missing"])
+            try await administrator.cure("cni-plugin-missing") { _, _ in
+                #expect(administrator.calls == ["apt-get install containernetworking-plugins"])
+                symlink(CNIPlugins.folder, folder)
+            }
 
             try writeText(readText(plugins.path).replacing("0.4.0", with: "9.0.0"), to: plugins.path, mode: 0o644)
             let container = try lab.addNamespace("container")
             #expect(throws: LabError.self) { try plugins.add(container) }
-            let finding = try #require(try findings().first)
-            #expect(finding.id == "cni-version")
-            try machine.mustRun(["sh", "-euc", finding.fix])
-            #expect(try findings().isEmpty)
-            #expect(try plugins.add(container).ping("\(node.subnetEnv().gateway)").succeeded)
+            try await administrator.cure("cni-version")
+
+            try machine.mustRun(["mount", "--bind", "/dev/null", "/usr/sbin/iptables"])
+            try await administrator.cure("cni-no-iptables") { _, _ in
+                #expect(administrator.calls.last == "apt-get install iptables")
+                try machine.mustRun(["umount", "/usr/sbin/iptables"])
+            }
+            #expect(try lab.nodes[1].addPod().ping(plugins.add(container)).succeeded)
         }
 
         /// flannel's own plugin, which Debian does not package, reads the variables under these names and requires the

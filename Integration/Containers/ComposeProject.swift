@@ -58,6 +58,12 @@ extension ContainerRuntime {
         }
     }
 
+    /// The address of a container that has one network.
+    func anyAddress(of container: String) throws -> String {
+        try mustRun(["inspect", "--format", "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}", container])
+            .lines.joined()
+    }
+
     /// The address that a pod sees when a container calls it. Nil if the call fails.
     func source(of container: String, calling address: String) throws -> String? {
         try run(in: container, ["socat", "-T", "2", "-u", "TCP:\(address):7000,connect-timeout=1", "-"]).lines.first

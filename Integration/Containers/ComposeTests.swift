@@ -68,9 +68,19 @@ extension Integration {
             let id = "container-name-shadowed"
             let shadowed = ["app-web-1", web, "shop-web-1"].map { "\(id) \($0)" }
             #expect(try site.findings() == shadowed + ["container-route \(web)"])
-            _ = try docker.cure("container-route")
+            try await docker.cure("container-route")
             try await site.expectSource(of: web, toBe: address)
-            #expect(try docker.finding("container-route") == nil)
+
+            try await docker.cure("container-name-shadowed", of: "app-web-1") { fix in
+                #expect(fix.contains("rename one of the two"))
+                try docker.mustRun(["rename", "cache", "page-cache"])
+            }
+            try await docker.expect("cache", [docker.anyAddress(of: "app-cache-1")], in: "app-web-1", site.resolvers)
+            try await docker.cure("container-name-shadowed", of: web) { fix in
+                #expect(fix.contains("from its dns_search"))
+                try ComposeProject("blog", on: docker, file.replacing(" dns_search: felt.internal,", with: ""))
+            }
+            try await docker.expect("db", [docker.anyAddress(of: "blog-db-1")], in: web, site.resolvers)
         }
 
         @Test func `a container has its names from its first moment, and needs no router to resolve others`()
@@ -100,7 +110,7 @@ extension Integration {
             // Earlier releases fall back to public servers, and Felt diverts those queries.
             let lacksServers = try docker.release() >= 28
             #expect(try site.findings() == (lacksServers ? ["container-dns web"] : []))
-            if lacksServers { _ = try docker.cure("container-dns") }
+            if lacksServers { try await docker.cure("container-dns") }
             try await docker.expect("db.felt.internal", [site.db.address], in: "web", site.resolvers)
 
             for name in ["till", "web"] { try docker.mustRun(["exec", name, "sh", "-c", ": >/tmp/ill"]) }
@@ -109,6 +119,11 @@ extension Integration {
             try await peer.expectNames("db", "front", "till", "web")
             try docker.startContainer("deaf", options: ["--dns=127.0.0.1"])
             #expect(try site.findings() == ["container-dns deaf"])
+            try await docker.cure("container-dns", of: "deaf") { _ in
+                try docker.mustRun(["rm", "--force", "deaf"])
+                try docker.startContainer("deaf", options: ["--dns=192.0.2.53"])
+            }
+            try await docker.expect("db.felt.internal", [site.db.address], in: "deaf", site.resolvers)
         }
 
         @Test func `an internal network has no names, is no fault, and stays closed after a cure`() async throws {
@@ -138,7 +153,7 @@ extension Integration {
             let script = "iptables -I DOCKER-USER -i flannel.1 -j DROP"
             try docker.machine.mustRun(["sh", "-c", script])
             #expect(try !site.db.ping(address, limit: 1).succeeded)
-            _ = try docker.cure("forward-drop")
+            try await docker.cure("forward-drop")
             #expect(try site.db.ping(address).succeeded)
             // An answer would be dropped in any case, so count what arrives.
             let count = ["awk", "/^Icmp: [0-9]/ { print $2 }", "/proc/net/snmp"]
@@ -157,7 +172,7 @@ extension Integration {
             try docker.machine.mustRun(strict)
             _ = try docker.run(in: web, strict)
             #expect(try !site.db.ping(side, limit: 1).succeeded)
-            _ = try docker.cure("container-rp-filter")
+            try await docker.cure("container-rp-filter")
             #expect(try site.db.ping(side).succeeded)
 
             try docker.mustRun(["kill", web])

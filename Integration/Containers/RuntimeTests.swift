@@ -67,9 +67,8 @@ extension Integration {
                 try await waitUntil("subnet.env names another subnet") {
                     try node.subnetEnv().subnet == old ? "\(old)" : nil
                 }
-                let id = kind == .podman ? "overlap-podman" : "containers-stale"
-                let changed = try runtime.cure(id)
-                #expect(try runtime.finding(id) == nil)
+                let changed =
+                    try await kind == .podman ? runtime.cure("overlap-podman") : runtime.cure("containers-stale")
                 #expect(changed.output.contains(" changed") && changed.errors.contains("web"), "\(changed.report)")
                 if kind == .lxd { try runtime.restartContainer("web") }
                 try await expectConnected(runtimes)
@@ -198,8 +197,7 @@ extension Integration {
                 _ = try docker.fitNetwork(["--compose"])
                 try node.leasectl.must("move", "--force", "--wait")
                 try await waitUntil("doctor finds the former subnet", docker.finding("overlap-docker")) { $0 != nil }
-                _ = try docker.cure("overlap-docker")
-                #expect(try docker.finding("overlap-docker") == nil)
+                try await docker.cure("overlap-docker")
             }
         }
 
@@ -234,8 +232,7 @@ extension Integration {
                 #expect(both.output.contains(" made") && both.output.contains(" unchanged"), "\(both)")
 
                 try docker.mustRun(["network", "prune", "--force"])
-                #expect(try docker.cure("network-missing").output.contains(" made"))
-                #expect(try docker.finding("network-missing") == nil)
+                #expect(try await docker.cure("network-missing").output.contains(" made"))
             }
         }
 

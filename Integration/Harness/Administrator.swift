@@ -1,3 +1,4 @@
+internal import Glibc
 internal import Testing
 
 /// Follows the instructions of `leasectl doctor` as a user would who pastes them into a shell on the machine. Felt's
@@ -13,9 +14,14 @@ final class Administrator {
     private(set) var calls: [String] = []
     /// What doctor has advised when a remedy last ran it on another machine.
     private(set) var remoteAdvice: [String] = []
+    /// The services besides feltd that remedies have started, by node and unit: "n1 felt-dns".
+    private(set) var services: [String: BackgroundProcess] = [:]
+    /// Runs doctor on a node.
+    var examine: (Node) throws -> DoctorReport = { try $0.doctor() }
 
     private static let names = [
-        "apt-get", "feltd", "hostnamectl", "journalctl", "networkctl", "nmcli", "podman", "ssh", "systemctl", "timedatectl",
+        "apt-get", "feltd", "hostnamectl", "journalctl", "networkctl", "nmcli", "podman", "ssh", "systemctl",
+        "timedatectl",
         "udevadm",
     ]
 
@@ -30,7 +36,7 @@ final class Administrator {
         _ id: String, of subject: String? = nil, saying words: [String] = [], isAlone: Bool = false,
         on node: Node? = nil
     ) throws -> DoctorReport.Finding {
-        let report = try (node ?? lab.nodes[0]).doctor()
+        let report = try examine(node ?? lab.nodes[0])
         let finding = try #require(report.finding(id), "\(report)")
         #expect(!isAlone || report.ids == [id], "\(report)")
         #expect(subject == nil || finding.subject == subject, "\(report)")
@@ -51,8 +57,8 @@ final class Administrator {
         let node = node ?? lab.nodes[0]
         let finding = try find(id, of: subject, saying: words, isAlone: isAlone, on: node)
         try await byHand(finding.fix, carryOut(finding.fix, on: node).output)
-        try await waitUntil("\(id) is cured by: \(finding.fix)", node.doctor()) {
-            $0.finding(id).map { $0.subject != finding.subject } ?? true
+        try await waitUntil("\(id) is cured by: \(finding.fix)", examine(node)) {
+            !$0.findings.contains { $0.id == id && $0.subject == finding.subject }
         }
         try await lab.checkPackets(packets)
     }
@@ -84,8 +90,20 @@ final class Administrator {
         let words = call.split(separator: " ", maxSplits: 2).map(String.init)
         switch words.first {
         case "systemctl" where words.last == "feltd":
-            if node.daemon != nil { try node.stop() }
-            try await node.bringUp()
+            if let daemon = node.daemon {
+                if words[1] == "start", daemon.status == nil { return }
+                // As systemd does, for a process that is stopped.
+                if daemon.status == nil { kill(daemon.pid, SIGCONT) }
+                try node.stop()
+            }
+            if words[1] != "stop" { try await node.bringUp() }
+        case "systemctl" where words.last == "felt-dns":
+            try services.removeValue(forKey: "\(node.name) felt-dns")?.stop()
+            services["\(node.name) felt-dns"] = try node.serveNames()
+        case "systemctl" where call.hasPrefix("systemctl enable --now felt-names@"):
+            let runtime = String(call.split(separator: "@")[1])
+            services["\(node.name) felt-names@\(runtime)"] = try await machine(of: node)
+                .start(["leasectl", "names", "watch", runtime], log: node.logFile)
         case "feltd" where words.count == 3 && words[1] == "up":
             let flags = words[2].split(separator: " ").map(String.init)
             if flags.first == "--backend" {
@@ -150,4 +168,9 @@ final class Administrator {
         machines[node.name] = machine
         return machine
     }
+}
+
+extension String {
+    /// The command with which a remedy's comment ends, after its last colon.
+    var commandInComment: String { split(separator: ": ").last.map(String.init) ?? "" }
 }

@@ -53,7 +53,7 @@ final class Node {
     private(set) var pods: [Pod] = []
     /// A file that replaces /etc/machine-id, so that software sees another machine.
     var bindMachineID: String?
-    private unowned let lab: Lab
+    unowned let lab: Lab
     /// The suffix of names that belong to a second Felt network on the same machine. Empty for the first.
     private let suffix: String
 

@@ -89,7 +89,7 @@ extension Integration {
 
             node.options.extra = ["--ipv6"]
             try await node.restart()
-            _ = try runtime.cure("ipv6-bridge")
+            try await runtime.cure("ipv6-bridge")
             if kind == .lxd { try runtime.restartContainer("web") }
             let show = {
                 try runtime.run(in: "web", ["ip", "-6", "-br", "addr", "show", "scope", "global", "-tentative"]).output

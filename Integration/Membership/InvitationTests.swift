@@ -48,8 +48,10 @@ extension Integration {
                 try node.start()
                 try await node.waitRefused(reason)
             }
-            #expect(try node.doctor().finding("access-refused") != nil && admin.members().count == 1)
-            try admin.must("node", "approve", node.leasectl.status().nodeID)
+            try await lab.administrator.cure("access-refused", isAlone: true, on: node) { fix, _ in
+                #expect(try admin.members().count == 1)
+                try await lab.administrator.carryOut(fix.commandInComment, on: lab.nodes[0])
+            }
             try await lab.waitConverged()
             #expect(try admin.roster().machines.last?.groups == ["a"])
         }

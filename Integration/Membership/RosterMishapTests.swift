@@ -20,9 +20,11 @@ extension Integration {
             let witness = lab.nodes[1]
             try await witness.bringUp()
             try await lab.waitRoster([late, witness])
-            #expect(try witness.doctor().finding("removal-undone")?.subject == "n4")
-            try late.leasectl.must("node", "remove", "n4", "--wait", "--timeout", "30")
-            #expect(try witness.doctor().finding("removal-undone") == nil)
+            let removed = lab.nodes[3]
+            for node in [witness, late, removed] { try node.addPod() }
+            try await lab.expectMail(to: witness, from: [late, removed], arrives: [late, removed])
+            try await lab.administrator.cure("removal-undone", of: "n4", on: witness, packets: .among([late, witness]))
+            try await lab.expectMail(to: witness, from: [late, removed], arrives: [late])
         }
 
         @Test func `doctor names a member that follows another admin, until it is invited`() async throws {
@@ -34,10 +36,11 @@ extension Integration {
             try await waitUntil("doctor knows", admin.doctor().ids) {
                 $0.contains("access-split") && !$0.contains("gossip-blocked")
             }
-            other.options.join = [try #require(try admin.leasectl.changeRoster("invite").token)]
-            try await other.restart()
-            try await lab.waitRoster()
-            #expect(try !admin.doctor().ids.contains("access-split"))
+            try await lab.administrator.cure("access-split") { _, invitation in
+                other.options.join = [String(try #require(invitation.firstMatch(of: /echo (\S+)/)).1)]
+                try await other.restart()
+                try await lab.waitRoster()
+            }
         }
 
         @Test func `a machine that has just joined outlasts its invitation, and its predecessor's removal`()

@@ -49,8 +49,7 @@ extension Integration {
 
             let report = try admin.doctor()
             #expect(report.findings.filter { $0.subject == "n3" }.isEmpty, "no firewall is to blame")
-            let cure = try #require(report.finding("machine-waiting")?.fix.split(separator: "#").first)
-            #expect(try admin.leasectl.run(cure.split(separator: " ").dropFirst().map(String.init)).succeeded)
+            try await lab.administrator.cure("machine-waiting", packets: .among([]))
             try await lab.expectMail(to: admin, from: [member, shop], arrives: [member, shop])
             try await lab.expectMail(to: shop, from: [admin, member], arrives: [member])
             #expect(try shop.leasectl.status().lease == former.lease)

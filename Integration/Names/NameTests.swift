@@ -168,40 +168,64 @@ extension Integration {
             }
             #expect(far.log.contains("line 2"))
             #expect(try near.leasectl.must("status").output.contains("in felt.internal, 300 on this node"))
-            try lab.administrator.find("names-skipped", on: far)
+            try await lab.administrator.cure("names-skipped", on: far) { _, _ in
+                try far.namespace.shell("cd \(far.runFolder)/names.d; rm pipe huge script3")
+                try far.publish("db")
+            }
         }
 
         @Test func `doctor resolves a real name, and says what keeps it from resolving`() async throws {
             let lab = try Lab(nodes: 2)
             for node in lab.nodes { node.calledName = "shop.site\(node.index)" }
             try await lab.startCluster()
-            let node = lab.nodes[0]
-            func expect(_ ids: String..., servers: String = Lab.resolvConf, environment: [String: String] = [:])
-                async throws
-            {
-                try await waitUntil(
-                    "doctor finds \(ids)", node.doctor(files: ["etc/resolv.conf": servers], environment: environment)
-                ) {
-                    $0.ids.filter { $0.hasPrefix("names-") } == ids
+            let (node, peer, administrator) = (lab.nodes[0], lab.nodes[1], lab.administrator)
+            let resolvers = try Resolvers(in: lab)
+            func expectFindings(_ ids: String...) async throws {
+                try await waitUntil("doctor finds \(ids)", administrator.examine(node).ids) {
+                    $0.filter { $0.hasPrefix("names-") } == ids
                 }
             }
-            try writeText("#!/bin/sh\necho Dnsmasq version 2.80\n", to: "\(lab.folder)/dnsmasq", mode: 0o755)
             let old = ["PATH": "\(lab.folder):/usr/sbin:/usr/bin"]
-            try await expect("names-no-dnsmasq", environment: old)
+            try writeText("#!/bin/sh\necho Dnsmasq version 2.80\n", to: "\(lab.folder)/dnsmasq", mode: 0o755)
+            _ = try node.doctor(files: ["etc/resolv.conf": Lab.resolvConf])
+            administrator.examine = { try $0.doctor(environment: old) }
             #expect(
                 try node.leasectl.run(["names", "serve"], environment: old).errors.contains("2.80 is too old; install"))
-            try lab.nodes[1].publish("db")
-            try await expect("names-unanswered")
-            let server = try node.serveNames()
-            try await expect()
+            let db = try peer.publish("db")
+            func expectResolved() async throws {
+                try await resolvers.expect("db.felt.internal", [db], in: node.namespace)
+            }
+            try await administrator.cure("names-no-dnsmasq") { _, _ in
+                #expect(administrator.calls == ["apt-get install dnsmasq-base"])
+                unlink("\(lab.folder)/dnsmasq")
+            }
+            try await expectResolved()
+
+            try administrator.services["n1 felt-dns"]?.stop()
+            try await expectFindings("names-unanswered")
+            try await administrator.cure("names-unanswered")
+            try await expectResolved()
+
             try node.namespace.ip("route add unreachable 192.0.2.53")
-            try await expect("names-no-nameserver", servers: "nameserver 192.0.2.53\n")
-            try await expect(servers: "nameserver 192.0.2.53\nnameserver 127.0.0.1\n")
+            try writeText("nameserver 192.0.2.53\n", to: "\(node.folder)/root/etc/resolv.conf", mode: 0o644)
+            try await administrator.cure("names-no-nameserver")
+            try await expectFindings()
+
             try node.namespace.run(
                 "nft", "table ip other { chain i { type filter hook input priority 0; ct status dnat drop; }; }")
             try node.publish("web")
-            try await expect("names-label-shared", "names-not-diverted")
-            #expect(server.status == nil)
+            try await expectFindings("names-label-shared", "names-not-diverted")
+            try await administrator.cure("names-not-diverted") { fix, rules in
+                #expect(rules.contains("ct status dnat drop"))
+                let port = try #require(fix.firstMatch(of: /UDP port (\d+)/)).1
+                try node.namespace.run("nft", "insert rule ip other i udp dport \(port) ct status dnat accept")
+            }
+            try await expectResolved()
+            try await administrator.cure("names-label-shared", of: "shop") { _, _ in
+                peer.calledName = "store.site2"
+                try await peer.restart()
+            }
+            try await resolvers.expect("db.store.felt.internal", [db], in: node.namespace)
         }
     }
 }

@@ -130,7 +130,8 @@ extension Integration {
         }
 
         @Test func `CNI's results count while their namespace exists, and doctor misses a dead watcher`() async throws {
-            let node = try Lab(nodes: 1).nodes[0]
+            let lab = try Lab(nodes: 1)
+            let node = lab.nodes[0]
             let machine = try await Machine(node)
             try await node.bringUp()
             let watch = ["leasectl", "names", "watch", "cni"]
@@ -161,8 +162,13 @@ extension Integration {
             try await waitUntil("doctor misses it", node.doctor()) {
                 $0.finding("names-watcher-down")?.subject == "cni"
             }
+            unlink("\(folder)/felt-shop-eth0")
+            let published = try readText("\(node.runFolder)/names.d/cni")
             unlink("\(node.runFolder)/names.d/cni")
             #expect(try node.doctor().finding("names-watcher-down") == nil)
+            try writeText(published, to: "\(node.runFolder)/names.d/cni", mode: 0o644)
+            try await lab.administrator.cure("names-watcher-down", of: "cni")
+            try await node.expectNames("web")
         }
     }
 }

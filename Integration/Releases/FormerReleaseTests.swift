@@ -100,6 +100,27 @@ extension Binaries {
         try await lab.restoreAdminFromOldBackup(code: #require(result.recoveryCode))
     }
 
+    @Test func `doctor's upgrade of managed shops prepares the admin's recovery, and ends the mix`() async throws {
+        let (lab, _) = try await Lab.chain(nodes: 3)
+        let (shops, administrator) = (Array(lab.nodes.dropFirst()), lab.administrator)
+        for shop in shops {
+            shop.program = try Binaries.former("feltd")
+            try await shop.restart()
+        }
+        try await lab.waitRoster()
+        try lab.nodes[0].leasectl.must("access", "recovery-line")
+        func install(on shop: Node, by fix: String) async throws {
+            #expect(fix.contains("ssh \(shop.address) "))
+            #expect(administrator.calls.last == "apt-get install ./felt_*.deb")
+            shop.program = nil
+            try await shop.restart()
+        }
+        try await administrator.cure("recovery-unprepared", saying: ["too old"]) { fix, _ in
+            try await install(on: shops[0], by: fix)
+        }
+        try await administrator.cure("versions-differ") { fix, _ in try await install(on: shops[1], by: fix) }
+    }
+
     /// The former release on n1 founds the cluster. The new one on n2 joins with n1's token, and the former one on n3
     /// with n2's.
     private func mixedCluster(_ backend: String) async throws -> Lab {

@@ -106,11 +106,10 @@ extension Integration {
             try await waitUntil("doctor names the disk", victim.doctor(["--timeout", "5"])) {
                 $0.finding("store-slow") != nil
             }
-            let finding = try #require(try victim.doctor(["--timeout", "5"]).finding("store-slow"))
-            try await lab.administrator.carryOut(finding.fix, on: victim)
-            try victim.leasectl.must("status")
-            unlink("\(victim.folder)/stall")
-            try await waitUntil("the write is done", victim.doctor()) { $0.finding("store-slow") == nil }
+            try await lab.administrator.cure("store-slow") { _, _ in
+                try victim.leasectl.must("status")
+                unlink("\(victim.folder)/stall")
+            }
         }
 
         @Test func `while the disk hangs at the start, status says what feltd waits for`() async throws {

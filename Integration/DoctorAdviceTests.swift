@@ -1,0 +1,135 @@
+internal import ControlAPI
+internal import Glibc
+import Testing
+
+extension Integration {
+    /// doctor's advice on a machine that is no member, or no longer one.
+    @Suite(.serialized) struct DoctorJoiningTests {
+        /// The token in the line that `feltd up` prints on a member.
+        private func token(printedOn member: Node) async throws -> String {
+            let output = try await Machine(member).mustRun(["feltd", "up"]).output
+            return String(try #require(output.firstMatch(of: /echo (\S+) \| sudo feltd up --join -/), "\(output)").1)
+        }
+
+        @Test func `a fresh machine is told how to join, and no printed command founds a cluster`() async throws {
+            let lab = try Lab(nodes: 2)
+            let (first, fresh) = (lab.nodes[0], lab.nodes[1])
+            for node in lab.nodes { node.options = DaemonOptions(network: nil, backend: nil) }
+            try await first.bringUp()
+            #expect(try !fresh.leasectl.run("list").errors.contains("start"))
+            let advice = try lab.administrator.find("daemon-down", saying: ["no cluster yet"], isAlone: true, on: fresh)
+                .fix
+            let named = try fresh.doctor(["--instance", "shop"])
+            #expect(named.findings.map { $0.fix.contains("feltd up") } == [false], "\(named)")
+
+            // It has tried to join, and nobody has answered.
+            try lab.partition([first], [fresh])
+            fresh.options.join = try first.leasectl.must("token").lines
+            try fresh.start()
+            try await waitUntil("it waits", fresh.leasectl.status().state) { $0 == "joining" }
+            try fresh.stop()
+            try lab.heal()
+            fresh.options.join = []
+            try await lab.administrator.cure("daemon-down", isAlone: true, on: fresh) { fix, _ in
+                #expect(fix == advice)
+                #expect(fresh.daemon == nil)
+                fresh.options.join = [try await token(printedOn: first)]
+                try await fresh.bringUp()
+            }
+            // The founder has a cluster, and is only started.
+            try fresh.stop()
+            try first.stop()
+            try await lab.administrator.cure("daemon-down", on: first)
+        }
+
+        @Test(arguments: [false, true])
+        func `a machine that has left says so, and returns`(isManaged: Bool) async throws {
+            let lab = try await Lab.cluster(nodes: 2)
+            let node = lab.nodes[1]
+            if isManaged { try await lab.enableRoster() }
+            try node.leasectl.must("leave", "--wait")
+            try await lab.administrator.cure("node-left", isAlone: true, on: node)
+        }
+
+        @Test func `a machine that was banned by mistake joins as a new one`() async throws {
+            let lab = try await Lab.cluster(nodes: 2)
+            let (first, node) = (lab.nodes[0], lab.nodes[1])
+            try first.leasectl.must("node", "ban", "n2")
+            try await waitUntil("it has been told", node.leasectl.status().state) { $0 == "banned" }
+            try await lab.administrator.cure("node-banned", isAlone: true, on: node) { _, _ in
+                #expect(fileExists("\(node.stateFolder)/identity.banned"))
+                node.options.join = [try await token(printedOn: first)]
+                try await node.bringUp()
+            }
+        }
+
+        @Test(arguments: [0, 1])
+        func `a machine to join is not heard because of a firewall there, or here`(place: Int) async throws {
+            let lab = try Lab(nodes: 2)
+            let (seed, node) = (lab.nodes[0], lab.nodes[1])
+            (node.options.join, node.options.extra) = ([seed.address], ["--join-timeout", "1"])
+            try lab.nodes[place].namespace.run(
+                "nft", "table inet broken { chain i { type filter hook input priority 0; udp dport 8473 drop; }; }")
+            try await lab.nodes.bringUp()
+            try await lab.administrator.cure("seeds-silent", saying: [seed.address], on: node)
+        }
+    }
+
+    /// doctor's advice about feltd itself, and the programs that it needs.
+    @Suite(.serialized) struct DoctorDaemonTests {
+        @Test func `a daemon that hangs, a tolerated setting, an old nft and a clock in 1970`() async throws {
+            let lab = try await Lab.cluster(nodes: 2)
+            let (node, administrator) = (lab.nodes[0], lab.administrator)
+            let key = try readText(lab.keyFile)
+            try writeText(" # cluster 00000000000000ab\n" + key, to: lab.keyFile)
+            kill(try #require(node.daemon).pid, SIGSTOP)
+            try await administrator.cure("daemon-down", saying: ["did not answer"])
+
+            try await administrator.cure("setting-tolerated", of: "--key-file", isAlone: true) { fix, _ in
+                try writeText(key, to: lab.keyFile)
+                try await administrator.carryOut(fix.commandInComment)
+            }
+
+            let (nft, clock) = ("\(lab.folder)/nft", "\(lab.folder)/clock")
+            try writeText("#!/bin/sh\necho nftables v0.9.3\n", to: nft, mode: 0o755)
+            administrator.examine = { try $0.doctor(environment: ["PATH": "\(lab.folder):/usr/sbin:/usr/bin"]) }
+            try await administrator.cure("program-too-old", of: "nft", isAlone: true) { _, _ in
+                #expect(administrator.calls.last == "apt-get install nftables")
+                unlink(nft)
+            }
+
+            try writeText("\(-time(nil))\n", to: clock)
+            let environment = try FaultLibrary(in: lab.folder).environment(["CLOCK": clock])
+            administrator.examine = { try $0.doctor(environment: environment) }
+            try await administrator.cure("clock-unset", isAlone: true) { _, _ in
+                #expect(administrator.calls.last == "timedatectl set-ntp true")
+                try writeText("0\n", to: clock)
+            }
+        }
+
+        @Test func `a machine without nft is cut off by allow rules until nft is installed`() async throws {
+            let lab = try Lab(nodes: 2)
+            let (admin, shop) = (lab.nodes[0], lab.nodes[1])
+            try shop.giveNFT(.missing)
+            try await lab.startCluster()
+            try await lab.enableRoster()
+            for rule in [["n1", "n2"], ["n2", "n1"], ["all", "all", "--remove"]] {
+                #expect(try admin.leasectl.run(["allow"] + rule).succeeded)
+            }
+            try await waitUntil("it is cut off", shop.leasectl.run("status").output) { $0.contains("cut off") }
+            try await lab.administrator.cure("access-unenforced", on: shop) { _, _ in
+                #expect(lab.administrator.calls == ["apt-get install nftables"])
+                try shop.giveNFT(nil)
+            }
+        }
+
+        @Test func `errors and advice name the instance`() async throws {
+            let node = try await Lab.cluster(nodes: 1).nodes[0]
+            let missing = try node.leasectl.run("--instance", "shop", "explain", "nobody")
+            #expect(missing.errors.contains("leasectl --instance shop members"), "\(missing)")
+            let doctor = try node.leasectl.run("--instance", "shop", "doctor", "--root", node.folder)
+            let last = try #require(doctor.lines.last)
+            #expect(last.contains("only this machine; `leasectl --instance shop status --all`"))
+        }
+    }
+}

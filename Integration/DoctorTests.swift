@@ -152,6 +152,7 @@ extension Integration {
             #expect(try node.namespace.setting("net/ipv4/ip_forward") == "1")
             #expect(try node.namespace.setting("net/ipv4/conf/eth0/rp_filter") == "2")
             #expect(try node.doctor().ok)
+            try await lab.checkPackets()
         }
 
         @Test func `a firewall that drops containers' packets is found, whatever the chain`() async throws {
@@ -204,7 +205,7 @@ extension Integration {
                 let report = try node.doctor()
                 try lab.administrator.find("forward-drop", of: subject, saying: [words], isAlone: true)
                 for finding in report.findings { try await lab.administrator.carryOut(finding.fix) }
-                #expect(try other.ping(pod).succeeded && pod.ping(other).succeeded, "\(report)")
+                try await lab.checkPackets()
                 #expect(try node.doctor().ids.isEmpty)
             }
         }
@@ -272,7 +273,11 @@ extension Integration {
                 "dhcpcd-device", "networkd-device", "networkd-routes", "networkmanager-device", "udev-mac-policy",
             ]
             #expect(try node.doctor(files: files).ids == ids)
-            for id in ids { try await lab.administrator.cure(id) }
+            try await lab.administrator.cure("dhcpcd-device")
+            try await lab.administrator.cure("networkd-device")
+            try await lab.administrator.cure("networkd-routes")
+            try await lab.administrator.cure("networkmanager-device")
+            try await lab.administrator.cure("udev-mac-policy")
             let calls = lab.administrator.calls
             let services = ["udevadm control", "networkctl reload", "nmcli general", "systemd-networkd", "dhcpcd"]
             #expect(services.allSatisfy { service in calls.contains { $0.contains(service) } }, "\(calls)")
@@ -288,7 +293,9 @@ extension Integration {
             // feltd would adapt the MTU.
             try lab.nodes[0].stop(SIGKILL)
             try lab.nodes[0].namespace.ip("link set eth0 mtu 1460")
-            try await lab.administrator.cure("mtu-device", saying: ["1450", "1460"])
+            try await lab.administrator.cure("mtu-device", saying: ["1450", "1460"]) { _, _ in
+                _ = try lab.nodes[1].doctor()
+            }
         }
 
         @Test func `stale, wrong and missing kernel entries, and a daemon that does not run`()
@@ -330,15 +337,23 @@ extension Integration {
             #expect(try node.doctor().ids.isEmpty)
         }
 
-        @Test func `a wall clock in 1970`() async throws {
-            let lab = try await Lab.cluster(nodes: 2)
-            let clock = "\(lab.folder)/clock"
-            try writeText("\(-time(nil))\n", to: clock)
-            let report = try lab.nodes[0].doctor(
-                environment: FaultLibrary(in: lab.folder).environment(["CLOCK": clock]))
-            #expect(report.ids == ["clock-unset"], "\(report)")
-            try await lab.administrator.carryOut(try #require(report.findings.first).fix)
-            #expect(lab.administrator.calls == ["timedatectl set-ntp true"])
+        @Test func `every finding is cured in a test, or listed with the reason why it is not`() throws {
+            let folder = DocumentationPage.packageFolder
+            /// The identifiers in the first column of the table below a heading.
+            func ids(below heading: String, in page: String) throws -> Set<Substring> {
+                let sections = try readText("\(folder)/Documentation/\(page)").split(separator: "\n## ")
+                let lines = try #require(sections.first { $0.hasPrefix("\(heading)\n") }).split(separator: "\n")
+                let cells = lines.filter { $0.hasPrefix("| `") }.map { $0.split(separator: "|")[0] }
+                return Set(cells.flatMap { $0.matches(of: /`([a-z0-9-]+)`/).map(\.1) })
+            }
+            let all = try ids(below: "Findings", in: "reference/findings.md")
+            let excused = try ids(below: "Doctor's cures", in: "internals/testing.md")
+            let calls = try Command.mustRun([
+                "grep", "-rhzoP", #"\.cure\(\s*"[a-z0-9-]+""#, "--include=*.swift", "\(folder)/Integration",
+            ])
+            let cured = Set(calls.output.matches(of: /"([a-z0-9-]+)"/).map(\.1))
+            #expect(all.count > 70, "the page was not read")
+            #expect(all.subtracting(cured).sorted() == excused.sorted())
         }
 
         @Test func `every finding is documented, and some test has seen it`() throws {

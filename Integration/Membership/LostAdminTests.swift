@@ -113,7 +113,6 @@ extension Integration {
             let lab = try await Lab.cluster(nodes: 3)
             let (lost, heir, shop) = (lab.nodes[0], lab.nodes[1], lab.nodes[2])
             let code = try await lab.enableRoster()
-            try await lab.administrator.cure("recovery-unprepared", saying: ["recovery line"], isAlone: true)
             for rule in [["n1", "n3"], ["n3", "n1"], ["all", "all", "--remove", "--wait"]] {
                 #expect(try lost.leasectl.run(["allow"] + rule).succeeded)
             }

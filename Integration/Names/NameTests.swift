@@ -217,8 +217,7 @@ extension Integration {
             try await expectFindings("names-label-shared", "names-not-diverted")
             try await administrator.cure("names-not-diverted") { fix, rules in
                 #expect(rules.contains("ct status dnat drop"))
-                let port = try #require(fix.firstMatch(of: /UDP port (\d+)/)).1
-                try node.namespace.run("nft", "insert rule ip other i udp dport \(port) ct status dnat accept")
+                try node.namespace.run("nft", "insert rule ip other i \(fix.commandInComment)")
             }
             try await expectResolved()
             try await administrator.cure("names-label-shared", of: "shop") { _, _ in

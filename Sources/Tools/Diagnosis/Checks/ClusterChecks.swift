@@ -31,7 +31,11 @@ enum ClusterChecks {
     }
 
     static func versions(_ facts: Facts) -> Finding? {
-        func numbers(_ version: String) -> [Int] { version.split { !$0.isNumber }.compactMap { Int($0) } }
+        /// As for dpkg, 0.3.0~git20261226 precedes 0.3.0.
+        func numbers(_ version: String) -> [Int] {
+            let numbers = version.split { !$0.isNumber }.compactMap { Int($0) }
+            return version.contains("~") ? numbers : numbers + [.max]
+        }
         let present = facts.members.filter { $0.liveness == .alive && !$0.version.isEmpty }
         let byVersion = Dictionary(grouping: present, by: \.version)
         guard byVersion.count > 1 else { return nil }

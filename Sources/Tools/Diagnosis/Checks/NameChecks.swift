@@ -34,7 +34,8 @@ enum NameChecks {
             Finding(
                 "names-not-diverted", subject: name, what: "a query for \(name) does not reach dnsmasq", why: why,
                 fix:
-                    "nft list ruleset   # accept UDP port \(names.status.port) with `ct status dnat` in each chain that drops it"
+                    "nft list ruleset   # begin each chain that drops the query or its answer with: "
+                    + "meta l4proto udp ct status dnat ct reply proto-src \(names.status.port) accept"
             )
         }
     }

@@ -68,6 +68,20 @@ extension Integration {
             #expect(ofPaths == ["pathLost n3", "pathRegained n3"])
         }
 
+        @Test func `a machine that stops forwarding its containers' packets fails the fleet`() async throws {
+            let lab = try await Lab.cluster(nodes: 2)
+            let (hq, shop) = (lab.nodes[0], lab.nodes[1])
+            let (near, far) = (try hq.addPod(), try shop.addPod())
+            try await waitUntil("feltd has seen the container", shop.leasectl.status().state) { $0 == "used" }
+            try shop.namespace.set("net/ipv4/ip_forward", to: "0")
+            #expect(try !near.ping(far, limit: 1).succeeded)
+            // The next audit would notice it, too.
+            try await shop.restart()
+            try await waitUntil("n1 hears of it", hq.leasectl.run("status", "--all")) { all in
+                all.status == .exited(5) && row("n2", in: all).hasSuffix("does not forward its containers' packets")
+            }
+        }
+
         @Test func `a machine that hangs fails the fleet within the timeout, and one that is off does not`()
             async throws
         {
@@ -79,12 +93,12 @@ extension Integration {
             try shop.whilePaused {
                 let all = try hq.leasectl.run("status", "--all", "--timeout", "1")
                 #expect(all.status == .exited(5), "\(all)")
-                #expect(row("n3", in: all).hasSuffix("unknown: is running, but did not report"), "\(all)")
+                #expect(row("n3", in: all).hasSuffix("unknown (is running, but did not report)"), "\(all)")
             }
             try await hq.waitForHealthyFleet(of: 3)
             try shop.stop(SIGKILL)
             try await waitUntil("n3 counts as off", hq.leasectl.run("status", "--all")) { all in
-                all.succeeded && row("n3", in: all).contains("unknown: was last heard")
+                all.succeeded && row("n3", in: all).contains("unknown (was last heard")
             }
             #expect(try hq.reports()["n3"]?.problems == nil)
             try hq.stop()
@@ -112,6 +126,11 @@ extension Integration {
             let left = try leaver.leasectl.run("status")
             #expect(left.status == .exited(5) && left.output.contains("has left the cluster"), "\(left)")
 
+            try await waitUntil("the fleet is content", hq.leasectl.run("status", "--all")) { all in
+                all.succeeded && row("n2", in: all).hasSuffix("has left the cluster")
+            }
+            #expect(try row("n2", in: hq.leasectl.must("members")).hasSuffix("has left the cluster"))
+
             // A machine that only lacks its uplink works as well as it can.
             try moved.stop()
             try lab.partition([hq, leaver], [moved])
@@ -121,7 +140,7 @@ extension Integration {
             try moved.changeHardware()
             try await moved.bringUp()
             let alone = try moved.leasectl.run("status")
-            #expect(alone.status == .exited(5) && alone.output.contains("has found no peer"), "\(alone)")
+            #expect(alone.status == .exited(5) && alone.output.contains("no peer has confirmed"), "\(alone)")
             try lab.heal()
             try await waitUntil("n3 has found a peer", moved.leasectl.run("status")) { $0.succeeded }
             try hq.addPod()
@@ -177,7 +196,7 @@ extension Integration {
             try await waitUntil("TCP reaches it", Pod(namespace: near.namespace, address: "").call(machine)) {
                 !$0.output.isEmpty
             }
-            try near.leasectl.must("ping", "n2.felt.internal")
+            for command in ["ping", "status"] { try near.leasectl.must(command, "n2.felt.internal") }
 
             let container = try near.publish("n2")
             try await resolvers.expect("n2.felt.internal", [container], in: near.namespace)

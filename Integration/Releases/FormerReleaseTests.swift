@@ -58,7 +58,7 @@ extension Binaries {
         try await lab.waitConverged()
         let (old, new) = (lab.nodes[0], lab.nodes[1])
         let all = try new.leasectl.must("status", "--all")
-        #expect(all.lines.count { $0.hasSuffix("unknown: its release cannot report") } == 2, "\(all)")
+        #expect(all.lines.count { $0.hasSuffix("unknown (its release cannot report)") } == 2, "\(all)")
         #expect(try old.leasectl.run("status", "--all").errors.contains("too old"))
         let (dns, server) = (try lab.startDNS(), try new.serveNames())
         try await Resolvers(in: lab).expect("n1.felt.internal", ["\(old.subnetEnv().subnet.base)"], in: new.namespace)

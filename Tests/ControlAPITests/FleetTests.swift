@@ -50,6 +50,22 @@ import Testing
         #expect(faults.first?.nodeIDs.count == members.count)
     }
 
+    @Test func `a machine that all others blame on themselves is one fault, in its own words`() {
+        let members = cluster.members
+        let others = members.prefix(2).map {
+            report($0, to: [fault(to: members[2], "\($0.node) lacks it", side: "here")])
+        }
+        let own = report(members[2], to: members.prefix(2).map { fault(to: $0, "shop3 lacks it", side: "here") })
+        #expect(fleet(members, others + [own]).faults.map(\.message) == ["shop3 lacks it"])
+    }
+
+    @Test func `a machine that was installed again is told from its former self`() {
+        var members = cluster.members
+        members[1].node = members[2].node
+        members[1].liveness = .unreachable
+        #expect(fleet(members, nil).faults.map(\.subject) == ["shop3 (\(members[1].nodeID.prefix(8)))"])
+    }
+
     @Test func `a machine without an answer is never shown as free of problems`() {
         for liveness in [Liveness.alive, .suspect, .unreachable, .left] {
             for canReport in [true, false] {

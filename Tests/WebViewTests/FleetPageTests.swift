@@ -53,7 +53,7 @@ import Testing
         let reports = cluster.reports.dropLast() + [MachineReport(cluster.members[2], canReport: false)]
         let page = render(cluster, .answered(Array(reports), ageSeconds: 0))
         #expect(page[.summary]?.contains("2 of 3 machines are known to work") == true)
-        #expect(page[.nodes]?.contains("unknown: its release cannot report") == true)
+        #expect(page[.nodes]?.contains("unknown (its release cannot report)") == true)
     }
 
     @Test func `many faults are folded away, and commands name the instance`() throws {

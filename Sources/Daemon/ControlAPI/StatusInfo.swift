@@ -132,7 +132,7 @@ package struct StatusInfo: Codable, Hashable, Sendable {
     package var names: NamesStatus?
     /// Nil in an open cluster.
     package var access: AccessStatus?
-    /// True if the node has a new identity or subnet, and has heard none of the peers that it knows.
+    /// True if the node has a new identity or subnet, of which none of its peers has heard.
     package var alone: Bool?
     /// Counters by name.
     package var gossip: [String: UInt64]
@@ -168,6 +168,8 @@ package struct MemberInfo: Codable, Hashable, Sendable {
     package var version: String
     /// Nil if no containers' packets travel to the node, or if feltd does not say.
     package var path: PathInfo?
+    /// Why the node holds no subnet: observer, exhausted, released or departed. Nil for an ordinary member.
+    package var role: String?
     /// Seconds since the node was last heard. Nil if that is unknown.
     package var lastSeenSeconds: Double?
     /// The machine's own address in the cluster, to which its name leads. Nil without a subnet.

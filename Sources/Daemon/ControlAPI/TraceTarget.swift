@@ -74,9 +74,7 @@ package struct TraceTarget: Sendable {
 
     /// The machine whose name in the DNS this is, such as shop2.felt.internal. Prefers a live one.
     private static func machine(called name: String, among leases: [LeaseInfo]) -> LeaseInfo? {
-        let labels = name.lowercased().split(separator: ".")
-        guard labels.count == 3, labels[1].hasPrefix("felt"), labels[2] == "internal" else { return nil }
-        let found = leases.filter { $0.node.lowercased().prefix { $0 != "." } == labels[0] }
+        let found = leases.filter { $0.node.isMachine(called: name) }
         return found.first { $0.liveness.isLive == true } ?? found.first
     }
 
@@ -128,5 +126,14 @@ extension DataplaneInfo {
     package func verdict(on port: TracedPort, of owner: LeaseInfo) -> PortVerdict? {
         guard let access, !owner.isSelf else { return port.verdict(nil) }
         return access[owner.subnet].map(port.verdict)
+    }
+}
+
+extension String {
+    /// Whether the DNS has this name for a machine with this one, with or without Felt's suffix.
+    package func isMachine(called name: String) -> Bool {
+        let labels = name.lowercased().split(separator: ".")
+        let hasSuffix = labels.count == 3 && labels[1].hasPrefix("felt") && labels[2] == "internal"
+        return (hasSuffix || labels.count == 1) && lowercased().prefix { $0 != "." } == labels[0]
     }
 }

@@ -18,7 +18,7 @@ enum MachineTable {
     }
 
     private static func line(_ row: MachineRow, hasGroups: Bool) -> String {
-        let name = row.health.icon(isSelf: row.isSelf) + row.node.cut(64).html + (row.isAdmin ? aside("admin") : "")
+        let name = row.health.icon(isSelf: row.isSelf) + row.label.cut(75).html + (row.isAdmin ? aside("admin") : "")
         let subnets = row.lease.map { $0.subnet.html + ($0.ipv6Subnet.map(aside) ?? "") }
         let claim = row.lease.map { "\($0.leaseClass.words), held for \(shortAge($0.tenureSeconds))" }
         let cells = [
@@ -43,6 +43,8 @@ enum MachineTable {
 
     private static func path(_ row: MachineRow) -> String {
         guard let path = row.path else { return cell("path", row.isSelf ? "<small>this machine</small>" : "-") }
+        // Its routes stay, so its containers may still be reached.
+        guard path.cause != .down else { return cell("path", "unknown", title: path.details) }
         guard path.kind != .missing else { return cell("path missing", "no path", title: path.details) }
         let roundTrip = row.roundTripMilliseconds.map { aside(milliseconds($0)) } ?? ""
         return cell("path", path.words.cut(40).html + roundTrip, title: path.details)

@@ -52,10 +52,13 @@ actor ReportFeed {
         return current
     }
 
-    /// The same, but waits this long for the first reports. A page without JavaScript gets no later ones.
+    /// The same, but waits this long for new reports if nobody has been watching. A page without JavaScript gets no later
+    /// ones.
     func reports(within limit: Duration, arrived: @escaping @Sendable () -> Void) async -> Reports {
         let deadline = ContinuousClock.now + limit
-        while case .pending = reports(arrived: arrived), ContinuousClock.now < deadline, !Task.isCancelled {
+        _ = reports(arrived: arrived)
+        let isFresh = known.map { ContinuousClock.now - $0.at < pause * 2 } ?? false
+        while !isFresh, isAsking, ContinuousClock.now < deadline, !Task.isCancelled {
             try? await Task.sleep(for: .milliseconds(20))
         }
         return current

@@ -50,11 +50,13 @@ struct MachineColumn {
     /// For `--help`.
     static let stateLegend = """
         alive: its feltd answers. suspect: it has just missed an answer. unreachable: it is off or cut off. left: its feltd \
-        was stopped; it is still a member, and its containers keep their routes.
+        was stopped; it is still a member, and its containers keep their routes. While feltd is down here, all count as \
+        unreachable.
         """
     static let pathLegend = """
         PATH is the way from this machine to the containers there. LAN or direct: proven by a recent probe. via NODE: \
-        through that relay. unproven: packets are sent, but nothing shows whether they arrive. none: they do not arrive.
+        through that relay. unproven: packets are sent, but nothing shows whether they arrive. none: they do not arrive, \
+        or the feltd there does not answer, so that nobody can tell.
         """
 }
 
@@ -85,6 +87,12 @@ struct FleetStatus {
     }
 
     private func ask(_ client: ControlClient) throws -> [MachineReport] {
+        var node = node
+        if let name = node {
+            let members = try client.call(ControlMethods.members)
+            let found = members.filter { $0.node.isMachine(called: name) }
+            if !members.contains(where: { $0.node == name }), Set(found.map(\.node)).count == 1 { node = found[0].node }
+        }
         do throws(ControlClientError) {
             // The rest of the time is for feltd's own answers.
             return try client.call(
@@ -97,11 +105,14 @@ struct FleetStatus {
 
     private func text(_ fleet: Fleet, _ status: StatusInfo, isWide: Bool) -> String {
         let rows = fleet.rows.filter { $0.report != nil }.sorted { ($0.node, $0.nodeID) < ($1.node, $1.nodeID) }
-        var columns: [MachineColumn] = [.node(longest: isWide ? nil : 24), .state, .release]
+        var columns: [MachineColumn] = [
+            MachineColumn(.init("NODE", longest: isWide ? nil : 35), \.label), .state, .release,
+        ]
         columns.append(MachineColumn("PATHS", \.pathCountWords))
         if isWide {
             columns += [
                 MachineColumn("ADDRESS") { $0.member?.machineAddress ?? "-" },
+                MachineColumn("ROLE") { $0.member?.role ?? ($0.isAdmin ? "admin" : "-") },
                 MachineColumn("UPTIME") { $0.report?.uptimeSeconds.map(shortAge) ?? "?" }, .traffic,
             ]
             columns += MachineColumn.groups(of: rows)
@@ -115,8 +126,12 @@ struct FleetStatus {
             parts.append("\(waiting.count) refused machines wait for approval; see `leasectl access`\n")
         }
         parts.append(
-            "Machines test their paths in turn. A new fault shows within a minute among a\n"
-                + "few machines, and after four minutes among 64.\n")
+            """
+            Machines test their paths in turn. A new fault shows within a minute among a
+            few machines, and after four minutes among 64. Only `leasectl doctor` on a
+            machine finds a firewall between it and its own containers.
+
+            """)
         return parts.filter { !$0.isEmpty }.joined(separator: "\n")
     }
 

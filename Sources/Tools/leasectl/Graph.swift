@@ -144,7 +144,7 @@ extension MachineRow {
 
     /// The text in the node's box.
     fileprivate var lines: [String] {
-        let state = liveness == .alive ? "" : " (\(liveness.words))"
+        let state = liveness == .alive || isStored ? "" : " (\(liveness.words))"
         let details = [release, groups?.joined(separator: ",")].compactMap(\.self).filter { !$0.isEmpty }
         let lines = [node + state, lease?.subnet ?? "no subnet", address, details.joined(separator: "; ")]
         return lines.filter { !$0.isEmpty } + problems.map(\.words)

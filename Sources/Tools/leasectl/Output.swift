@@ -70,6 +70,10 @@ enum Console {
 
     static func note(_ text: String) { complain("leasectl: \(text.shown)\n") }
 
+    private static let noted = Mutex<Set<String>>([])
+
+    static func noteOnce(_ text: String) { if noted.withLock({ $0.insert(text).inserted }) { note(text) } }
+
     /// Writes to standard error without escaping.
     static func complain(_ text: String) {
         let bytes = Array(text.utf8)

@@ -116,7 +116,7 @@ struct Trace: ParsableCommand {
         }
         if let path = trace.path {
             facts.append(("Path", path.details, path.fault ? .bad : path.isProven ? .good : .doubtful))
-            if let fix = path.fix {
+            if let fix = path.fix, path.cause != .skipped {
                 facts.append(("", "do: \(options.instance.qualified(fix))", .plain))
             }
         }

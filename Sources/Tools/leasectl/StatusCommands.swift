@@ -23,7 +23,7 @@ extension GlobalOptions {
                 Console.note("\(error)")
                 throw failure
             }
-            Console.note("\(failure.saysNotRunning ? "feltd is not running" : "\(failure)"); from \(stored.path)")
+            Console.noteOnce("\(failure.saysNotRunning ? "feltd is not running" : "\(failure)"); from \(stored.path)")
             return try offline(stored)
         }
     }
@@ -220,7 +220,9 @@ struct ShowStatus: ParsableCommand {
 
     /// The problems that no other line shows.
     private func problemFacts(_ status: StatusInfo) -> [Table.Fact] {
-        let problems = status.ownProblems.filter { [.departed, .alone, .trustsRemoved, .split].contains($0) }
+        let problems = status.ownProblems.filter {
+            [.departed, .alone, .trustsRemoved, .split, .forwarding].contains($0)
+        }
         guard !problems.isEmpty else { return [] }
         return problems.map { ("Problem", "this machine \($0.words)", $0.failsStatus ? .bad : .doubtful) }
             + [("", "do: \(options.instance.qualified("leasectl doctor"))", .plain)]

@@ -41,10 +41,13 @@ struct ClusterView: Sendable {
     func path(to node: NodeID) -> PathInfo? { paths.path(to: node) }
 
     private var pathSummary: PathSummary {
-        let paths = gossip.ledger?.table.all.compactMap { peer in
-            path(to: peer.nodeID).map { PathSummary.Entry(node: peer.record.name, nodeID: "\(peer.nodeID)", path: $0) }
+        let paths = paths
+        let entries = gossip.ledger?.table.all.compactMap { peer in
+            paths.path(to: peer.nodeID).map {
+                PathSummary.Entry(node: peer.record.name, nodeID: "\(peer.nodeID)", path: $0)
+            }
         }
-        return PathSummary(paths ?? [])
+        return PathSummary(entries ?? [])
     }
 
     // MARK: Nodes
@@ -104,6 +107,7 @@ struct ClusterView: Sendable {
                 incarnation: 0, version: "-")
         }
         let (own, known) = (gossip.nodeID, gossip.members)
+        let paths = paths
         let members = table.all.filter { !table.isForgotten($0.nodeID) }.map { record in
             let isSelf = record.nodeID == own
             let member = known[record.nodeID]
@@ -113,7 +117,8 @@ struct ClusterView: Sendable {
                 incarnation: isSelf ? gossip.incarnation : member?.incarnation ?? 0,
                 rttMilliseconds: isSelf ? nil : member?.roundTripTime?.inMilliseconds, version: record.record.software)
             guard withPaths else { return info }
-            info.path = path(to: record.nodeID)
+            info.path = paths.path(to: record.nodeID)
+            if record.record.role != .member { info.role = "\(record.record.role)" }
             info.lastSeenSeconds = isSelf ? 0 : member?.lastHeard.map { (now - $0).inSeconds }
             info.machineAddress = gossip.machineAddress(of: record.nodeID)?.description
             info.sshAddress = paths.sshAddress(of: record.nodeID)?.description
@@ -137,7 +142,7 @@ struct ClusterView: Sendable {
     func leases(_ tunnels: [WireGuardPeer]) -> [LeaseInfo] {
         guard let table = gossip.ledger?.table else { return [] }
         let tunnels = Dictionary(tunnels.map { ($0.publicKey, WireGuardPeerInfo($0)) }, uniquingKeysWith: { $1 })
-        let (held, members) = (flannel.subnets, gossip.members)
+        let (held, members, paths) = (flannel.subnets, gossip.members, paths)
         let claims = table.all.compactMap { signed in
             table.standingClaim(of: signed.nodeID).map { (claimant: $0, record: signed.record) }
         }.filter { !held.contains($0.claimant.claim.subnet) }.map { (subnet: $0.claimant.claim.subnet, source: $0) }
@@ -146,7 +151,7 @@ struct ClusterView: Sendable {
             info: { claimant, record in
                 var info = lease(claimant, record, members[claimant.nodeID])
                 info.wireGuard = record.wireGuard.flatMap { tunnels[$0.publicKey] }
-                info.path = path(to: claimant.nodeID)
+                info.path = paths.path(to: claimant.nodeID)
                 if record.tunnels.contains(where: { $0.kind == .automatic }) { info.automatic = true }
                 if record.hasIPv6 { info.ipv6Subnet = ipv6Pool?.subnet(beside: claimant.claim.subnet)?.description }
                 return info
@@ -270,10 +275,10 @@ struct ClusterView: Sendable {
 
     /// Whether the node knows peers, but none of them knows its subnet. Their containers cannot answer its own.
     private var isAlone: Bool {
-        guard let ledger = gossip.ledger, let claim = ledger.heldClaim,
-            claim.claimClass == .isolated || context.hasNewIdentity,
-            gossip.members.all.values.allSatisfy({ $0.lastHeard == nil })
-        else { return false }
+        guard let ledger = gossip.ledger, let claim = ledger.heldClaim else { return false }
+        let isUnconfirmed = claim.claimClass == .isolated
+        let hearsNobody = gossip.members.all.values.allSatisfy { $0.lastHeard == nil }
+        guard context.hasNewIdentity ? isUnconfirmed || hearsNobody : isUnconfirmed && hearsNobody else { return false }
         // A record with this node's name is that of its former identity.
         return ledger.table.all.contains {
             $0.record.name != ledger.own.name && ledger.table.standingClaim(of: $0.nodeID) != nil

@@ -17,6 +17,7 @@ package struct Fleet: Sendable {
         reports: [MachineReport]? = nil
     ) {
         rows = Self.join(leases, members, own: status?.nodeID)
+        let namesakes = Dictionary(grouping: rows, by: \.node)
         let isAsked = reports != nil
         let reports = Dictionary((reports ?? []).map { ($0.nodeID, $0) }) { first, _ in first }
         let listed = Dictionary((access?.machines ?? []).map { ($0.nodeID, $0) }) { first, _ in first }
@@ -24,6 +25,8 @@ package struct Fleet: Sendable {
             let machine = listed[rows[index].nodeID]
             rows[index].report = reports[rows[index].nodeID]
             rows[index].lacksReport = isAsked && !rows[index].isSelf && rows[index].report?.answered != true
+            rows[index].sharesName = namesakes[rows[index].node]?.count ?? 0 > 1
+            rows[index].isStored = status == nil && rows[index].liveness == .unreachable
             rows[index].groups = machine?.groups
             rows[index].isAdmin = machine?.state == "admin"
         }
@@ -64,9 +67,9 @@ package struct Fleet: Sendable {
     private static func problems(
         of row: MachineRow, status: StatusInfo?, withoutPathTo peers: [String]
     ) -> [MachineRow.Problem] {
+        if row.isStored { return [] }
+        if row.member?.role == "departed" { return [MachineRow.Problem(.departed)] }
         if row.liveness == .unreachable {
-            // The database does not know who is up.
-            guard status != nil else { return [] }
             let words = row.lastSeenSeconds.map { "was last heard \(shortAge($0)) ago" }
             return [MachineRow.Problem(.down, words)]
         }

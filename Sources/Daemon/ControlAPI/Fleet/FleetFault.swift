@@ -13,16 +13,17 @@ package struct FleetFault: Hashable, Sendable {
         var order: [MachineProblem] = []
         var sufferers: [MachineProblem: [MachineRow]] = [:]
         for row in rows.sorted(by: { ($0.health, $0.node) < ($1.health, $1.node) }) {
-            for problem in row.problems where problem.id != .noPath {
+            for problem in row.problems where problem.id != .noPath && problem.id != .departed {
                 if sufferers[problem.id] == nil { order.append(problem.id) }
                 sufferers[problem.id, default: []].append(row)
             }
         }
         return order.map { id in
             let rows = sufferers[id] ?? []
+            let words = rows.count == 1 ? id.words : id == .down ? "none of them answers" : "each \(id.words)"
             return FleetFault(
-                id: id, subject: rows.map(\.node).listed(3), nodeIDs: rows.map(\.nodeID),
-                message: (rows.count > 1 ? "each " : "") + id.words, fix: rows.first.flatMap { fix(of: id, on: $0) })
+                id: id, subject: rows.map(\.label).listed(3), nodeIDs: rows.map(\.nodeID),
+                message: words, fix: rows.first.flatMap { fix(of: id, on: $0) })
         }
     }
 
@@ -53,12 +54,13 @@ struct MissingPaths {
         init(_ first: String, _ second: String) { ends = [first, second].sorted() }
     }
 
-    private var paths: [Pair: PathInfo] = [:]
+    /// What each end says. A machine's report comes before this node's own view.
+    private var claims: [Pair: [(by: String, path: PathInfo)]] = [:]
     private var peers: [String: Set<String>] = [:]
     private let names: [String: String]
 
     init(among rows: [MachineRow]) {
-        names = Dictionary(rows.map { ($0.nodeID, $0.node) }) { first, _ in first }
+        names = Dictionary(rows.map { ($0.nodeID, $0.label) }) { first, _ in first }
         for row in rows {
             for fault in row.report?.paths?.faults ?? [] {
                 if let peer = fault.nodeID { add(fault.path, between: row.nodeID, and: peer) }
@@ -74,9 +76,7 @@ struct MissingPaths {
         guard names[second] != nil else { return }
         peers[first, default: []].insert(second)
         peers[second, default: []].insert(first)
-        // The report that names a side says more.
-        let pair = Pair(first, second)
-        if paths[pair] == nil || paths[pair]?.side == nil && path.side != nil { paths[pair] = path }
+        claims[Pair(first, second), default: []].append((first, path))
     }
 
     /// The names of the machines to which this one has no path.
@@ -89,8 +89,11 @@ struct MissingPaths {
             let message: String
         }
         var causes: [Cause: [(other: String, path: PathInfo)]] = [:]
-        for (pair, path) in paths {
+        for (pair, claims) in claims {
             let ends = pair.ends.sorted { (-count($0), name($0), $0) < (-count($1), name($1), $1) }
+            // A claim that names a side says more. The hub's words are the same for all its pairs.
+            let ranked = claims.filter { $0.by == ends[0] } + claims
+            guard let path = (ranked.first { $0.path.side != nil } ?? ranked.first)?.path else { continue }
             causes[Cause(hub: ends[0], message: path.message ?? "there is no path"), default: []].append(
                 (ends[1], path))
         }

@@ -9,6 +9,7 @@ package struct MachineProblem: OpenName {
     package static let store = MachineProblem(rawValue: "store")
     package static let dataplane = MachineProblem(rawValue: "dataplane")
     package static let unenforced = MachineProblem(rawValue: "rules-unenforced")
+    package static let forwarding = MachineProblem(rawValue: "forwarding-off")
     package static let names = MachineProblem(rawValue: "names")
     package static let noPath = MachineProblem(rawValue: "no-path")
     package static let departed = MachineProblem(rawValue: "departed")
@@ -38,13 +39,14 @@ package struct MachineProblem: OpenName {
         case .store: "cannot write its store"
         case .dataplane: "cannot set up its routes or firewall"
         case .unenforced: "cannot enforce the allow rules"
+        case .forwarding: "does not forward its containers' packets"
         case .names: "cannot serve all names"
         case .noPath: "has no path to some machines"
         case .departed: "has left the cluster"
         case .refused: "is refused by the members"
         case .banned: "is banned"
         case .trustsRemoved: "still trusts a removed machine"
-        case .alone: "has a new subnet, and has found no peer to tell"
+        case .alone: "has a new subnet that no peer has confirmed"
         case .split: "hears a member that follows another admin"
         case .down: "does not answer"
         case .unanswered: "is running, but did not report"
@@ -72,6 +74,10 @@ extension StatusInfo {
         // Even a routine check of the kernel can wait for a moment, and in a large fleet some machine always does.
         let isCatchingUp = dataplane.waitingSeconds.map { $0 < 5 } ?? false
         if found.isEmpty, !ready || !dataplane.inSync && !isCatchingUp { found.append(.notReady) }
+        // A container runtime turns forwarding on, so it is no problem before the first container.
+        if state == LeaseClass.used.rawValue, dataplane.notes?.contains(where: \.isAboutForwarding) == true {
+            found.append(.forwarding)
+        }
         if paths?.faults.isEmpty == false { found.append(.noPath) }
         if access?.rival != nil { found.append(.split) }
         if names?.diversionProblem != nil || names?.problems.isEmpty == false { found.append(.names) }
@@ -106,5 +112,11 @@ extension StatusInfo.Peers {
     package var words: String {
         let others = [(suspect, Liveness.suspect), (unreachable, .unreachable), (left, .left)].filter { $0.0 > 0 }
         return (["\(alive) alive"] + others.map { "\($0) \($1.words)" }).joined(separator: ", ")
+    }
+}
+
+extension StatusInfo.Note {
+    fileprivate var isAboutForwarding: Bool {
+        subject == "net.ipv4.ip_forward" || subject.hasPrefix("net.ipv4.conf.") && subject.hasSuffix(".forwarding")
     }
 }

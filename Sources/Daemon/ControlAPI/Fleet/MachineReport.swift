@@ -42,6 +42,9 @@ package struct MachineReport: Codable, Hashable, Sendable {
     /// Whether the machine runs and could have answered, but has not.
     package var isOverdue: Bool { !answered && canReport && liveness.isLive == true }
 
-    /// Whether `leasectl status --all` exits with 5 because of this machine.
-    package var fails: Bool { isOverdue || problems?.contains(where: \.failsStatus) == true }
+    /// Whether `leasectl status --all` exits with 5 because of this machine. One that has left the cluster counts as off.
+    package var fails: Bool {
+        guard let problems else { return isOverdue }
+        return problems.contains(where: \.failsStatus) && !problems.contains(.departed)
+    }
 }

@@ -12,7 +12,7 @@ package struct MachineRow: Hashable, Sendable {
         case doubtful
         /// Its report is wanted and missing, for example because its release cannot report.
         case unknown
-        /// Its feltd was stopped, or it is banned.
+        /// Its feltd was stopped, or it has left the cluster or is banned.
         case stopped
         case working
 
@@ -44,6 +44,10 @@ package struct MachineRow: Hashable, Sendable {
     /// Nil in an open cluster.
     package var groups: [String]?
     package var isAdmin = false
+    /// Whether another row has the same name, as after a machine was installed again.
+    package var sharesName = false
+    /// True if the row comes from the database, which does not know who is up.
+    package var isStored = false
     /// Nil unless the machines were asked.
     package var report: MachineReport?
     /// True if the machines were asked and this one has not answered, or has joined since.
@@ -51,17 +55,24 @@ package struct MachineRow: Hashable, Sendable {
     /// Without a report, only the problems that this node sees.
     package var problems: [Problem] = []
 
+    /// The name, and the beginning of the ID if the name is not enough.
+    package var label: String { sharesName ? "\(node) (\(nodeID.prefix(8)))" : node }
     package var block: IPv4Block? { lease?.block }
     /// Its address outside the overlay.
     package var address: String { lease?.publicIP ?? member?.address ?? "-" }
     package var release: String? { member?.version }
-    package var roundTripMilliseconds: Double? { member?.rttMilliseconds.flatMap { $0.isFinite && $0 >= 0 ? $0 : nil } }
+    /// Nil for a machine that does not answer.
+    package var roundTripMilliseconds: Double? {
+        guard liveness.isLive == true, let time = member?.rttMilliseconds, time.isFinite, time >= 0 else { return nil }
+        return time
+    }
     package var lastSeenSeconds: Double? { member?.lastSeenSeconds ?? lease?.lastSeenSeconds }
 
     package func has(_ problem: MachineProblem) -> Bool { problems.contains { $0.id == problem } }
 
     package var health: Health {
-        if liveness == .left || liveness == .banned { return .stopped }
+        if liveness == .left || liveness == .banned || has(.departed) { return .stopped }
+        if isStored { return .unknown }
         if liveness.isLive == false { return .down }
         if problems.contains(where: \.id.failsStatus) { return .broken }
         let lacksProof = path.map { $0.kind == .unproven && $0.cause != .testing } ?? false
@@ -86,12 +97,22 @@ package struct MachineRow: Hashable, Sendable {
 
     /// Never a dash for a machine that was asked and has not answered.
     package var problemWords: String {
-        var parts = problems.map(\.words)
-        if liveness == .left { parts.append("its feltd was stopped") }
-        if let report, !report.canReport, liveness.isLive == true { parts.append("its release cannot report") }
-        guard lacksReport else { return parts.isEmpty ? "-" : parts.joined(separator: "; ") }
-        return parts.isEmpty ? "unknown" : "unknown: " + parts.joined(separator: "; ")
+        var reasons = problems.filter(\.id.explainsSilence).map(\.words)
+        if liveness == .left { reasons.append("its feltd was stopped") }
+        if let report, !report.canReport, liveness.isLive == true { reasons.append("its release cannot report") }
+        var parts = problems.filter { !$0.id.explainsSilence }.map(\.words)
+        if lacksReport {
+            let why = reasons.isEmpty ? "" : " (\(reasons.joined(separator: "; ")))"
+            parts.append((parts.isEmpty ? "unknown" : "otherwise unknown") + why)
+        } else {
+            parts += reasons
+        }
+        return parts.isEmpty ? "-" : parts.joined(separator: "; ")
     }
+}
+
+extension MachineProblem {
+    fileprivate var explainsSilence: Bool { self == .down || self == .unanswered }
 }
 
 extension Liveness {

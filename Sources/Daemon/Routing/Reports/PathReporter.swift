@@ -40,7 +40,12 @@ package struct PathReporter {
     /// This node's report.
     package func report(_ status: StatusInfo, uptime: Duration) -> StatusReport {
         let findings = gossip.ledger?.table.all.compactMap { routing.examinePath(to: $0.nodeID, gossip, at: now)?.0 }
-        return StatusReport(status, findings: findings ?? [], uptime: uptime)
+        var report = StatusReport(status, findings: findings ?? [], uptime: uptime)
+        // Otherwise one fault would be shown twice: in this node's words, and in those for a peer's report.
+        for index in report.paths.indices where report.paths[index].state != .skipped {
+            report.paths[index].skipReason = nil
+        }
+        return report
     }
 
     /// Puts a machine's report into words.

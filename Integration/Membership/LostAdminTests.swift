@@ -107,6 +107,29 @@ extension Integration {
             try await lab.expectMail(to: shops[0], from: [admin, shops[1]], arrives: [admin])
         }
 
+        @Test func `a member that has become the admin takes the lost one's place with the printed command`()
+            async throws
+        {
+            let lab = try await Lab.cluster(nodes: 3)
+            let (lost, heir, shop) = (lab.nodes[0], lab.nodes[1], lab.nodes[2])
+            let code = try await lab.enableRoster()
+            for rule in [["n1", "n3"], ["n3", "n1"], ["all", "all", "--remove", "--wait"]] {
+                #expect(try lost.leasectl.run(["allow"] + rule).succeeded)
+            }
+            let subnet = try lost.leasectl.status().lease
+            try lost.stop(SIGKILL)
+            try await waitUntil("the admin is missed", heir.leasectl.status().peers.unreachable) { $0 == 1 }
+            let recovery = try heir.leasectl.run("access", "recover", "-", input: code)
+            let printed = (recovery.output + recovery.errors).firstMatch(
+                of: /`(leasectl access recover --replace .*?)`/)
+            try await lab.administrator.carryOut("echo \(code) | \(#require(printed, "\(recovery)").1)", on: heir)
+            try await waitUntil("it has the subnet", heir.leasectl.status().lease) { $0 == subnet }
+            // Only the rules that have passed on connect the two.
+            try await lab.checkPackets(.among([heir, shop]))
+            try lost.start()
+            try await lost.waitRefused("removed")
+        }
+
         @Test func `a replaced recovery code appoints no admin, and the new one does`() async throws {
             let lab = try await Lab.cluster(nodes: 2)
             let (old, member) = (try await lab.enableRoster(), lab.nodes[1].leasectl)

@@ -16,7 +16,7 @@ struct RecoveryOperations: Sendable {
         let seed = try access.seed(of: RecoveryCode(foundIn: request.recoveryCode ?? ""))
         let newCode = try request.newRecoveryCode.map { text throws(ControlError) in try RecoveryCode(foundIn: text) }
         let plan = try await survey(seed, usesLocalCopy: request.local == true)
-        let (local, doubt) = (await daemon.view.roster, await daemon.view.doubt(about: plan))
+        let (local, doubt) = (await daemon.view.roster, await daemon.view.doubt(about: plan, request))
         try await daemon.view.checkRecovery(plan, request)
         var options = RecoveryOptions()
         options.replacing = try await daemon.view.machineToReplace(in: plan, request)
@@ -130,13 +130,19 @@ extension ClusterView {
 
     /// A new generation replaces all that the old admin has signed, so it must begin from a current roster.
     /// - Returns: `isGrave` unless the node hears most of the other members. One of them may be the removed machine.
-    fileprivate func doubt(about plan: RecoveryPlan) -> (text: String, isGrave: Bool)? {
+    fileprivate func doubt(about plan: RecoveryPlan, _ request: RecoveryRequest? = nil) -> (
+        text: String, isGrave: Bool
+    )? {
         func names(_ nodes: Set<NodeID>) -> String { nodes.map { name(of: $0, in: plan.newest) }.sorted().listed(8) }
         let risk = "so it may have missed a removal, which a recovery undoes"
         guard plan.ahead.isEmpty else {
             return ("this node could not fetch the later roster of \(names(plan.ahead)), \(risk)", true)
         }
-        let others = others(in: plan)
+        // The admin does not wait for a lost machine whose place it takes.
+        let isAdmin = gossip.access?.isAdmin == true
+        var lost: NodeID?
+        if isAdmin, let request, request.replace != nil { lost = try? machineToReplace(in: plan, request) }
+        let others = others(in: plan).filter { $0 != lost }
         let absent = others.filter { !hasHeard($0, plan) }
         guard !absent.isEmpty else { return nil }
         return ("this node does not hear \(names(absent)), \(risk)", 2 * absent.count >= others.count)
@@ -145,7 +151,7 @@ extension ClusterView {
     fileprivate func checkRecovery(_ plan: RecoveryPlan, _ request: RecoveryRequest) throws(ControlError) {
         guard request.local != true else { return }
         let useCopy = "to go on with this machine's copy, check `leasectl access` and add --local"
-        if let doubt = doubt(about: plan), doubt.isGrave {
+        if let doubt = doubt(about: plan, request), doubt.isGrave {
             guard isInTouch || plan.newest.machines.keys.contains(where: { hasHeard($0, plan) }) else {
                 throw ControlError(.conflict, "\(doubt.text); try again when members are on, or \(useCopy)")
             }

@@ -157,6 +157,8 @@ extension Integration {
                 let view = try shop.leasectl.run(words)
                 #expect(row("n3", in: view).contains(" shops"), "\(view)")
             }
+            let explanation: Explanation = try shop.leasectl.decode(["explain", "n3"])
+            #expect(explanation.claims.map(\.owns) == [true], "\(explanation)")
             let ping = try shop.leasectl.must("ping", "n1").output
             #expect(ping.contains("through VXLAN on the LAN, unencrypted"), "\(ping)")
             #expect(ping.contains("Other traffic is only as allowed by `allow shops n1"), "\(ping)")
@@ -166,6 +168,7 @@ extension Integration {
             try await Task.sleep(for: .milliseconds(1_100))
             #expect(try removed.reports().values.filter(\.answered).map(\.node) == ["n3"])
             try await shop.waitForHealthyFleet(of: 2)
+            #expect(try shop.leasectl.run("status", "n3").errors.contains("was removed"))
         }
 
         @Test func `every view calls an auto cluster auto`() async throws {

@@ -34,7 +34,7 @@ package struct LeaseExplanation: Sendable {
         self.subnet = subnet ?? subject.flatMap { table[$0]?.claim?.subnet }
         if let subnet = self.subnet {
             owner = table.owner(of: subnet)
-            let all = table.all.compactMap { $0.record.claimant(on: subnet) }
+            let all = table.all.compactMap { $0.record.claimant(on: subnet) }.map(table.ranked)
             claims = all.map { claimant in
                 let isRevoked = table.isRevoked(claimant)
                 let lost = owner.flatMap { isRevoked || $0 == claimant ? nil : $0.precedes(claimant).by }

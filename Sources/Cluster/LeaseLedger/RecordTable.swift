@@ -124,7 +124,7 @@ package struct RecordTable: Sendable {
         for record in all { authority?.noteGroups(of: record.record) }
     }
 
-    private func ranked(_ claimant: Claimant) -> Claimant {
+    func ranked(_ claimant: Claimant) -> Claimant {
         var ranked = claimant
         ranked.isListed = authority?.lists(claimant) == true
         return ranked

@@ -260,7 +260,7 @@ package struct AccessVerdict: Codable, Hashable, Sendable {
     package init(rules: [String], unlimited: Bool) { (self.rules, self.unlimited) = (rules, unlimited) }
 
     package var words: String {
-        guard !rules.isEmpty else { return "denied: no rule allows connections from this machine" }
+        guard !rules.isEmpty else { return "denied: no rule allows connections from this machine to that one" }
         return (unlimited ? "allowed by " : "only as allowed by ") + rules.map { "`\($0)`" }.joined(separator: ", ")
     }
 }

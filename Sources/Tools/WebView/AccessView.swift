@@ -70,7 +70,9 @@ enum AccessView {
                     + "<br>ID <code>\(machine.nodeID.cut(64).html)</code>"
             }
         }
-        let advice = items.isEmpty ? "" : note("To let one in, run <code>\(approve.html)</code> on the admin.")
+        let hasRemoved = access.machines.contains { $0.knock?.reason == "removed" }
+        let undo = hasRemoved ? " A removed machine also needs <code>--undo-removal</code>." : ""
+        let advice = items.isEmpty ? "" : note("To let one in, run <code>\(approve.html)</code> on the admin.\(undo)")
         return list(items, or: "None is waiting.") + advice
     }
 

@@ -76,7 +76,10 @@ struct FleetStatus {
 
     func run() throws {
         let client = try options.connect()
-        let reports = try Progress.during("asking the machines") { try ask(client) }
+        // The rest of the time is for feltd's own answers.
+        let request = FleetRequest(
+            node: try node.map { try resolve($0, client) }, timeoutSeconds: options.timeout * 0.8)
+        let reports = try Progress.during("asking the machines") { try ask(client, request) }
         let status = try client.call(ControlMethods.status)
         let fleet = Fleet(
             status: status, leases: try client.call(ControlMethods.list),
@@ -86,17 +89,16 @@ struct FleetStatus {
         if reports.contains(where: \.fails) { throw ExitCode(Status.unhealthy) }
     }
 
-    private func ask(_ client: ControlClient) throws -> [MachineReport] {
-        var node = node
-        if let name = node {
-            let members = try client.call(ControlMethods.members)
-            let found = members.filter { $0.node.isMachine(called: name) }
-            if !members.contains(where: { $0.node == name }), Set(found.map(\.node)).count == 1 { node = found[0].node }
-        }
+    /// The machine's own name, if the operator has given its name in the DNS.
+    private func resolve(_ name: String, _ client: ControlClient) throws -> String {
+        let names = Set(try client.call(ControlMethods.members).map(\.node))
+        let found = names.filter { $0.isMachine(called: name) }
+        return names.contains(name) || found.count > 1 ? name : found.first ?? name
+    }
+
+    private func ask(_ client: ControlClient, _ request: FleetRequest) throws -> [MachineReport] {
         do throws(ControlClientError) {
-            // The rest of the time is for feltd's own answers.
-            return try client.call(
-                ControlMethods.fleet, FleetRequest(node: node, timeoutSeconds: options.timeout * 0.8))
+            return try client.call(ControlMethods.fleet, request)
         } catch .refused(let refusal) where refusal.code == .unknownMethod {
             throw ControlError(
                 .unknownMethod, "the running feltd is too old to ask other machines; restart it after the upgrade")
@@ -119,9 +121,11 @@ struct FleetStatus {
         }
         var parts = [options.text(Table(rows, columns + [.problems]))]
         guard !options.noHeaders else { return parts[0] }
-        if node != nil, let report = rows.first?.report { parts.append(paths(of: report)) }
-        let shown = Set(rows.map(\.nodeID))
-        parts.append(text(fleet.faults.filter { !shown.isDisjoint(with: $0.nodeIDs) }))
+        if node != nil, let report = rows.first?.report {
+            parts += [paths(of: report), text(fleet.faults(of: report.nodeID))]
+        } else {
+            parts.append(text(fleet.faults))
+        }
         if node == nil, let waiting = status.access?.waiting {
             parts.append("\(waiting.count) refused machines wait for approval; see `leasectl access`\n")
         }

@@ -203,9 +203,14 @@ struct Ping: ParsableCommand {
         // A node without containers has no gateway address. Its VXLAN device has the subnet's base.
         let device = EchoProbe.run(to: base, limit: pingLimit)
         guard !device.ok, let machine = try? options.machine(of: lease) else { return device }
+        let lacksBridge = lease.lacksDevice && lease.path?.isProven == true && lease.leaseClass != .used
+        let reason =
+            lacksBridge
+            ? "with host-gw it has no address in the overlay until a container runs there"
+            : "`leasectl doctor` says why"
         result.message +=
             EchoProbe.run(to: machine, limit: pingLimit).ok
-            ? "; its machine answers at \(machine): `leasectl doctor` says why" : ", nor from its machine at \(machine)"
+            ? "; its machine answers at \(machine): \(reason)" : ", nor from its machine at \(machine)"
         return result
     }
 }

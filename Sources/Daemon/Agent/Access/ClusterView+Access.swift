@@ -111,7 +111,7 @@ extension ClusterView {
         let why =
             switch reason {
             case .removed:
-                "the admin has removed it; to take that back, run there: \(approval) --undo-removal; "
+                "the admin has removed it; to take that back, run on the admin: \(approval) --undo-removal; "
                     + "if the admin is stolen, see `leasectl access recover --help`"
             case .notInvited where context.configuration.token?.isRecoveryLine == true:
                 "it has no invitation; to replace a lost admin, run here: leasectl access recover -; otherwise \(cure)"

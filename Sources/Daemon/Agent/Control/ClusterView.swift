@@ -83,7 +83,11 @@ struct ClusterView: Sendable {
     func node(_ text: String, prefersLive: Bool?) throws(ControlError) -> NodeID {
         if text.trimmed == NodeChoice.own { return gossip.nodeID }
         // In a managed cluster, no machine gets another's commands by taking its name.
-        let word = try roster.map { _ throws(ControlError) in "\(try machine(text, prefersLive: prefersLive))" } ?? text
+        let listed = try roster.map { _ throws(ControlError) in try machine(text, prefersLive: prefersLive) }
+        if let listed, roster?.hasRemoved(listed) == true, try ledger.table[listed] == nil {
+            throw ControlError(.notFound, "\(label(of: listed)) was removed from the cluster; see: leasectl access")
+        }
+        let word = listed?.description ?? text
         return try ledger.table.node(called: word, isLive: gossip.isLive, prefersLive: prefersLive)
     }
 

@@ -40,7 +40,12 @@ package struct Fleet: Sendable {
             if behind.contains(row.nodeID), row.liveness.isLive == true { problems.append(.init(.oldRoster)) }
             rows[index].problems = problems
         }
-        faults = missing.faults + FleetFault.ownProblems(of: rows)
+        faults = missing.faults() + FleetFault.ownProblems(of: rows)
+    }
+
+    /// The faults of one machine, without the other machines that have the same.
+    package func faults(of nodeID: String) -> [FleetFault] {
+        MissingPaths(among: rows).faults(of: nodeID) + FleetFault.ownProblems(of: rows.filter { $0.nodeID == nodeID })
     }
 
     /// The machines with a problem first, then by name.

@@ -83,13 +83,14 @@ struct MissingPaths {
     func peers(of nodeID: String) -> [String] { (peers[nodeID] ?? []).compactMap { names[$0] }.sorted() }
 
     /// Pairs that have a machine and a message in common share a fault, so one closed firewall is one line.
-    var faults: [FleetFault] {
+    /// - Parameter machine: nil for the pairs of all machines.
+    func faults(of machine: String? = nil) -> [FleetFault] {
         struct Cause: Hashable {
             let hub: String
             let message: String
         }
         var causes: [Cause: [(other: String, path: PathInfo)]] = [:]
-        for (pair, claims) in claims {
+        for (pair, claims) in claims where machine.map(pair.ends.contains) ?? true {
             let ends = pair.ends.sorted { (-count($0), name($0), $0) < (-count($1), name($1), $1) }
             // A claim that names a side says more. The hub's words are the same for all its pairs.
             let ranked = claims.filter { $0.by == ends[0] } + claims

@@ -115,6 +115,13 @@ extension IPFamily {
 }
 
 extension AnyIPBlock {
+    /// What follows `ip saddr` or `ip daddr` in a rule that every packet passes. nft would load three bytes for a /24,
+    /// and the kernel's fast path loads only one, two or four.
+    func quickMatch(_ relation: String = "==") -> String {
+        guard family == .v4, prefixLength == 24 else { return "\(relation) \(self)" }
+        return "& \(family.mask(prefixLength)) \(relation) \(base)"
+    }
+
     /// The condition that the source within a VXLAN packet of this family lies in the block.
     var isInnerSource: String {
         prefixLength == 0 ? "" : "\(family.innerSource) & \(family.mask(prefixLength).asNumber) == \(base.asNumber)"

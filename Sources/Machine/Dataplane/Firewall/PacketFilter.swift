@@ -125,7 +125,7 @@ package struct PacketFilter: Hashable, Sendable {
 
     private var decapsulated: [Chain] {
         guard !unpairedDevices.isEmpty else { return [] }
-        var sources = ["\(network) \(ip) saddr & \(subnetMask(network.family)) @sources", "@sources"]
+        var sources = ["\(network) \(isFromMembersSubnet)", "@sources"]
         // A host of --allow-from may send VXLAN from a subnet that no member holds.
         if !vouchesForSources, !allAllowed.isEmpty { sources += ([network] + allowed).map(\.description) }
         let forged = own.map { "\(ip) saddr \($0) \(Drop.strangers.verdict)" }
@@ -156,22 +156,22 @@ package struct PacketFilter: Hashable, Sendable {
     }
 
     private var tunnelled: Chain {
-        Chain(
-            name: "tunnelled", rules: own.map { "\(ip) daddr \($0) accept" } + Self.answers + [Drop.misdirected.verdict]
-        )
+        let rules = own.map { "\(ip) daddr \($0.quickMatch()) accept" } + Self.answers + [Drop.misdirected.verdict]
+        return Chain(name: "tunnelled", rules: rules)
     }
 
     // MARK: Other interfaces
 
     /// Before destinations are translated, so that published ports and masqueraded connections are not affected.
     private func arriving(_ interfaces: Interfaces) -> [Chain] {
-        var all = ingress.devices.map { device in
+        var all = shortcuts(interfaces)
+        all += ingress.devices.map { device in
             let chain = unpairedDevices.contains(device) ? "decapsulated" : "tunnelled"
             return "iifname \(device.asInterface) \(admitsOnlyMembers ? "goto \(chain)" : "accept")"
         }
         all.append("\(ip) daddr \(network) goto untunnelled")
         all += (ingress.refusesCleartext || ingress.isFenced ? [network] : own).map {
-            "\(ip) saddr \($0) goto untunnelled"
+            "\(ip) saddr \($0.quickMatch()) goto untunnelled"
         }
 
         var direct = ["iifname \"lo\" accept"]
@@ -195,13 +195,27 @@ package struct PacketFilter: Hashable, Sendable {
         ]
     }
 
+    /// Accepts the containers' usual packets with fewer steps. `untunnelled` would accept each of them too.
+    private func shortcuts(_ interfaces: Interfaces) -> [String] {
+        let isInside = interfaces.uplinks.map { "iifname != \($0.asInterface) " }.joined()
+        let fromContainers = own.map { "\(ip) saddr \($0.quickMatch()) \(isInside)meta iifkind \"bridge\" accept" }
+        guard admitsOnlyMembers, ingress.acceptsPlainRoutes, !ingress.refusesCleartext else { return fromContainers }
+        let isForeign = own.map { "\(ip) saddr \($0.quickMatch("!=")) " }.joined()
+        // A name that is matched by its start could be a tunnel's too.
+        let links = interfaces.uplinks.filter { $0.plainInterfacePrefix == $0 && !ingress.devices.contains($0) }
+        return fromContainers
+            + links.map { "\(ip) saddr \(network) iifname \($0.asInterface) \(isForeign)\(isFromMembersSubnet) accept" }
+    }
+
+    /// Valid only for a source within the cluster's network.
+    private var isFromMembersSubnet: String { "\(ip) saddr & \(subnetMask(network.family)) @sources" }
+
     private var outside: Chain {
         var rules = ingress.refusesCleartext ? ["\(ip) saddr \(network) \(Drop.cleartext.verdict)"] : []
         guard admitsOnlyMembers else { return Chain(name: "outside", rules: rules) }
         rules += own.map { "\(ip) saddr \($0) \(Drop.outsiders.verdict)" }
         if ingress.acceptsPlainRoutes {
-            let mask = subnetMask(network.family)
-            rules += ["\(ip) saddr \(network) \(ip) saddr & \(mask) @sources accept", "\(ip) saddr @sources accept"]
+            rules += ["\(ip) saddr \(network) \(isFromMembersSubnet) accept", "\(ip) saddr @sources accept"]
         }
         if vouchesForSources { rules.append("\(ip) saddr \(network) \(Drop.outsiders.verdict)") }
         rules += allowed.map { "\(ip) saddr \($0) accept" }
@@ -210,15 +224,15 @@ package struct PacketFilter: Hashable, Sendable {
         return Chain(name: "outside", rules: rules + [Drop.outsiders.verdict])
     }
 
-    /// What may leave unencrypted with auto.
+    /// What may leave unencrypted with auto. The usual packets come first.
     private var plainExits: [String] {
-        var rules: [String] = []
+        var rules = own.map { "\(ip) daddr \($0.quickMatch()) accept" }
         if ingress.acceptsPlainRoutes {
             let isUnreadable = hasIPv6Gateways && network.family == .v4
             rules.append(
                 isUnreadable ? "ip daddr & \(subnetMask(.v4)) @sources accept" : "rt \(ip) nexthop @sources accept")
         }
-        rules += (own + allowed.filter { $0.overlaps(network) }).map { block in
+        rules += allowed.filter { $0.overlaps(network) }.map { block in
             "\(ip) daddr \(block.prefixLength < network.prefixLength ? network : block) accept"
         }
         // With br_netfilter, the packets between other members pass this hook if a bridge of this machine connects them.
@@ -227,8 +241,9 @@ package struct PacketFilter: Hashable, Sendable {
 
     /// Without a route into the tunnel, a packet for a peer would follow the default route.
     func leaving(_ interfaces: Interfaces) -> TableContents.Chain {
-        var rules = ["\(ip) daddr != \(network) accept"] + (devices + ["\"lo\""]).map { "oifname \($0) accept" }
+        var rules = ["\(ip) daddr != \(network) accept"]
         if guardsExits, !ingress.refusesCleartext { rules += plainExits }
+        rules += (devices + ["\"lo\""]).map { "oifname \($0) accept" }
         rules += interfaces.overlaps.map { "oifname \($0.name.asInterface) \(ip) daddr \($0.lan) accept" }
         rules += interfaces.uplinks.map { "oifname \($0.asInterface) \(Drop.cleartext.verdict)" }
         rules += ["meta oifkind \"bridge\" accept"] + own.map { "\(ip) daddr \($0) accept" }
@@ -243,6 +258,7 @@ extension Ingress {
         guard let tunnel = tunnels.first(where: { $0.vni != nil }), let vni = tunnel.vni, let port = tunnel.port else {
             return []
         }
-        return ["udp dport \(port) @th,96,24 \(vni)"]
+        // The kernel loads four bytes faster than three.
+        return ["udp dport \(port) @th,96,32 & 0xffffff00 == \(UInt64(vni) << 8)"]
     }
 }

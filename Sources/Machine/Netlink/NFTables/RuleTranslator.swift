@@ -169,8 +169,10 @@ struct RuleTranslator {
         if skip("set") {
             expressions += [.constant(try nextNumber(length: field.length)), .store(field, checksum: checksum)]
         } else {
+            expressions.append(.load(field))
+            if skip("&") { expressions.append(.mask(try nextNumber(length: field.length))) }
             let relation = nextRelation()
-            expressions += [.load(field), .compare(try nextNumber(length: field.length), relation)]
+            expressions.append(.compare(try nextNumber(length: field.length), relation))
         }
     }
 
@@ -190,7 +192,10 @@ struct RuleTranslator {
         return word
     }
 
-    private mutating func nextRelation() -> nft_cmp_ops { skip("!=") ? NFT_CMP_NEQ : NFT_CMP_EQ }
+    private mutating func nextRelation() -> nft_cmp_ops {
+        if skip("==") { return NFT_CMP_EQ }
+        return skip("!=") ? NFT_CMP_NEQ : NFT_CMP_EQ
+    }
 
     private mutating func nextQuoted() throws -> Substring {
         let word = try nextWord()

@@ -75,8 +75,9 @@ package struct NameDiversion: Hashable, Sendable {
             ),
             .init(name: "natpre", hook: "nat hook prerouting priority -110", rules: redirect),
             .init(name: "natout", hook: "nat hook output priority -110", rules: [linkLocal] + redirect),
+            // A NAT chain sees only the first packet of a flow, and a query that is dropped begins none.
             .init(
-                name: "unrouted", hook: "filter hook output priority filter", rules: LastQueryRoute.refusals,
+                name: "unrouted", hook: "nat hook output priority filter", rules: LastQueryRoute.refusals,
                 notes: LastQueryRoute.refusals.map { _ in "no route to its server" }),
             .init(
                 name: "server",

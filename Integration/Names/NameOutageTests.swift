@@ -79,6 +79,11 @@ extension Integration {
             let node = try await Lab.cluster(nodes: 1).nodes[0]
             let rules = try node.namespace.shell("ip rule; ip -6 rule").output
             let (server, db) = (try node.serveNames(), try node.publish("db"))
+            // A routing rule would slow down every packet.
+            try await waitUntil("names are diverted", node.namespace.shell("ip -6 rule").output) {
+                $0.contains("38453")
+            }
+            #expect(try !node.namespace.shell("ip rule").output.contains("38453"))
             try node.namespace.ip("route del default")
             let script = #"""
                 import socket, sys

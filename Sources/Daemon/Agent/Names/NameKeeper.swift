@@ -37,6 +37,9 @@ struct NameKeeper {
     private var diversionChecked = ContinuousClock.now
     private var diversionDue: ContinuousClock.Instant?
 
+    /// Whether `keepLastRoute` is called when the machine's routes change.
+    var watchesRoutes = true
+
     private(set) var directory: NameDirectory
     /// The encoded list of this machine.
     private(set) var ownList: [UInt8]?
@@ -106,6 +109,7 @@ struct NameKeeper {
         (diversion, diversionChecked, diversionDue) = (wanted, .now, nil)
         do {
             try wanted.keep()
+            LastQueryRoute.keep(onlyIfNeeded: watchesRoutes)
             try NameFiles.replace(files.server, with: Array("\(status.suffix) \(port)\n".utf8))
             status.divertedPort = port
             status.diversionProblem = nil
@@ -117,6 +121,11 @@ struct NameKeeper {
             status.diversionProblem = "\(error)"
             diversionDue = .now + .seconds(30)
         }
+    }
+
+    /// Call this when the default route may have gone.
+    func keepLastRoute() {
+        if status.divertedPort != nil { LastQueryRoute.keep(onlyIfNeeded: watchesRoutes) }
     }
 
     /// For --no-names: undoes what an earlier instance has set up.

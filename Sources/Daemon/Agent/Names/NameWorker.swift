@@ -1,6 +1,7 @@
 internal import Addressing
 internal import CLinux
 internal import ControlAPI
+internal import Dataplane
 internal import Glibc
 internal import Gossip
 internal import LeaseLedger
@@ -18,6 +19,7 @@ final class NameWorker: Sendable {
         var situation: NameKeeper.Situation?
         var servedPort: UInt16?
         var doubtsRules = false
+        var doubtsRoutes = false
         var status: NamesStatus
         var directory: NameDirectory?
         var ownList: [UInt8] = []
@@ -29,6 +31,7 @@ final class NameWorker: Sendable {
     /// Until then, a peer that has not been heard since the start counts as live if it was before.
     let graceEnd = ContinuousClock.now + .seconds(5)
     private let isEnabled: Bool
+    private let watchesRoutes: Bool
     private let instance: Instance
     private let files: NameFiles
     private let state: Mutex<State>
@@ -37,6 +40,7 @@ final class NameWorker: Sendable {
     init(_ configuration: FeltdConfiguration) {
         let files = NameFiles(runDirectory: configuration.runDirectory)
         (isEnabled, instance, self.files) = (configuration.hasNames, configuration.instance, files)
+        watchesRoutes = configuration.request.backend?.carriesPackets != false
         // dnsmasq outlives feltd, and keeps its port until it is restarted itself.
         state = Mutex(
             State(
@@ -67,6 +71,7 @@ final class NameWorker: Sendable {
         if isEnabled { try? Files.makeDirectories(files.sources) }
         Threads.start { [self] in
             var keeper = NameKeeper(state.withLock { $0.status }, instance: instance, files: files, own: own, log: log)
+            keeper.watchesRoutes = watchesRoutes
             guard isEnabled else {
                 Task { await publish() }
                 return keeper.withdraw()
@@ -98,6 +103,13 @@ final class NameWorker: Sendable {
         }
     }
 
+    func doubtRoutes() {
+        wake { state in
+            state.doubtsRoutes = state.servedPort != nil
+            return state.doubtsRoutes
+        }
+    }
+
     func stop() {
         wake { state in
             state.phase = .stopped
@@ -113,11 +125,12 @@ final class NameWorker: Sendable {
     private func runRound(_ keeper: inout NameKeeper, _ publish: @escaping @Sendable () async -> Void) -> Bool {
         keeper.sleep(orUntil: wakeup.number)
         _ = try? wakeup.read(limit: 8)
-        let (phase, situation, port, doubtsRules) = state.withLock { state in
-            defer { state.doubtsRules = false }
-            return (state.phase, state.situation, state.servedPort, state.doubtsRules)
+        let (phase, situation, port, doubtsRules, doubtsRoutes) = state.withLock { state in
+            defer { (state.doubtsRules, state.doubtsRoutes) = (false, false) }
+            return (state.phase, state.situation, state.servedPort, state.doubtsRules, state.doubtsRoutes)
         }
         guard phase == .running, let situation else { return phase != .stopped }
+        if doubtsRoutes { keeper.keepLastRoute() }
         let former = keeper.ownList
         keeper.keepFiles(situation)
         if let list = keeper.ownList, list != former {

@@ -124,7 +124,10 @@ actor Daemon {
             requester: requester, log: log,
             isEcho: { [worker = context.dataplane] in await worker.isConfirmed(by: $0) },
             linkChanged: { [weak self] in await self?.followLink() },
-            underlayMayMove: { [weak self] in await self?.feedReconciler(.networkChanged) },
+            underlayMayMove: { [weak self] in
+                self?.context.names.doubtRoutes()
+                await self?.feedReconciler(.networkChanged)
+            },
             entriesMayDiffer: { [weak self] mayBeInFront in
                 await self?.feedReconciler(.kernelChanged(mayBeInFront: mayBeInFront))
             })

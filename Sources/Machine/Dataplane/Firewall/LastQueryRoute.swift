@@ -6,6 +6,9 @@ internal import Netlink
 /// The kernel looks for a route before nftables sees a packet. So without a route to the DNS server, a query for one of
 /// Felt's names would fail before `NameDiversion` could divert it. A routing rule after all others leads such queries
 /// to the loopback interface. All networks on a machine share it.
+///
+/// The first rule on a machine slows all its route lookups until the next boot, even if it is removed again
+/// (`fib_has_custom_rules`). So it is added only once the default route is missing.
 package enum LastQueryRoute {
     /// After the kernel's own last rule, 32767.
     package static let priority: UInt32 = 38_453
@@ -18,9 +21,10 @@ package enum LastQueryRoute {
 
     /// A kernel without routing rules or without IPv6 refuses a part of this. doctor reports queries that have no
     /// route.
-    static func keep() {
+    /// - Parameter onlyIfNeeded: whether the caller calls again when the machine's routes change.
+    package static func keep(onlyIfNeeded: Bool) {
         guard var netlink = try? NetlinkSocket() else { return }
-        for family in IPFamily.inKernel {
+        for family in IPFamily.inKernel where !onlyIfNeeded || !hasDefaultRoute(family, &netlink) {
             _ = try? netlink.commit([.putRoute(route(family))])
             try? netlink.put(rule(family))
         }
@@ -32,6 +36,14 @@ package enum LastQueryRoute {
             try? netlink.remove(rule(family))
             _ = try? netlink.commit([.removeRoute(route(family))])
         }
+    }
+
+    /// Asks for a route, because the kernel may list a default route and not use it, as on a link without a carrier.
+    private static func hasDefaultRoute(_ family: IPFamily, _ netlink: inout NetlinkSocket) -> Bool {
+        // Addresses for documentation (RFC 5737, RFC 3849).
+        let far: AnyIPAddress =
+            family == .v4 ? .v4(IPv4Address(bits: 0xC000_0201)) : .v6(IPv6Address(bits: 0x2001_0DB8 << 96 | 1))
+        return (try? netlink.route(to: far))?.destination.prefixLength == 0
     }
 
     private static func rule(_ family: IPFamily) -> PortRule {

@@ -31,7 +31,6 @@ package struct NameDiversion: Hashable, Sendable {
             throw .failed("the network \(other) answers for \(suffix) on this machine; give this one an --instance")
         }
         if listing.map(contents.matches) != true { try contents.load(as: table) }
-        LastQueryRoute.keep()
     }
 
     /// Removes a network's table.

@@ -182,8 +182,7 @@ extension Integration {
             try await Task.sleep(for: .seconds(30))
             for (node, before) in zip(lab.nodes, before) {
                 let count = try sleeps(of: node).reduce(0) { $0 + $1.value - before[$1.key, default: 0] }
-                // Swift's thread pool accounts for one a second.
-                #expect(count <= 90, "\(node.name) woke \(count) times in half a minute")
+                #expect(count <= (node === lab.nodes[0] ? 29 : 45), "\(node.name) woke \(count) times in half a minute")
             }
         }
 

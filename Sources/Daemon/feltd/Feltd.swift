@@ -26,6 +26,7 @@ internal import POSIX
     @OptionGroup var arguments: Arguments
 
     static func main() async {
+        DefaultExecutor.install()
         guard !CommandLine.arguments.isEmpty else {
             exit(withError: end(StartFailure("feltd cannot read its arguments: mount /proc"), .text))
         }

@@ -285,6 +285,13 @@ bench-release: build $(foreach commit,$(BENCH_FORMER) $(BENCH_GOSSIP_FORMER),.bu
 bench-names: build
 	Benchmarks/names.py --programs $(RELEASE)
 
+# Counts an idle site's bytes at its router, in 15 minutes. UPLINK takes the options of Benchmarks/uplink.py.
+.PHONY: bench-uplink
+bench-uplink: test-deps build
+	@{ $(call INSTALLED,python3-cryptography); } || { apt-get update -qq && \
+	    apt-get install -y -qq --no-install-recommends python3-cryptography; }
+	Integration/with-wireguard /usr/bin/python3 Benchmarks/uplink.py $(RELEASE) $(UPLINK)
+
 # Runs every fuzz target for FUZZ_SECONDS, starting from its corpus. A crash fails and leaves its input in .build/fuzz.
 # FUZZ_TARGETS="a b" selects targets. Inputs are at most as long as the longest one in the corpus, or 4,096 bytes.
 FUZZ_SECONDS ?= 60

@@ -1,0 +1,165 @@
+#!/usr/bin/env python3
+"""Counts an idle site's bytes at its router, in both directions and with IP headers, by kind of message.
+
+The site has one machine behind NAT. The first machine has a public address, and each other one a router of its own.
+Several builds run side by side, each in a network of its own. Afterwards every container must still reach the site's.
+Needs root, WireGuard and python3-cryptography."""
+
+import argparse
+import base64
+import os
+import select
+import shlex
+import signal
+import socket
+import sys
+import tempfile
+import time
+from collections import Counter
+from contextlib import ExitStack
+from functools import partial
+from pathlib import Path
+
+sys.path += [str(Path(__file__).resolve().parents[1] / "Integration" / name) for name in ("PythonLab", "PathMatrix")]
+
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
+from network import sweep
+from world import PREFIX, Machine, Router, World, wait_for
+
+# By the type of a datagram's first message: see MessageCoding.swift.
+MESSAGES = {
+    "gossip: ping": [1],
+    "gossip: acknowledgement": [2],
+    "gossip: ping through a helper": [3, 4],
+    "gossip: updates": [5, 6, 7, 14, 15],
+    "gossip: joining": [8, 9],
+    "gossip: comparing tables": [10, 11, 12, 13],
+    "gossip: requests": range(48, 54),
+    "gossip: search for a path": range(64, 68),
+    "gossip: relayed": [68],
+    "gossip: documents": [96],
+}
+GOSSIP_HEADER = 50
+ETH_P_ALL, ETH_P_IP = 0x0003, 0x0800
+# linux/if_packet.h.
+SOL_PACKET, PACKET_STATISTICS = 263, 6
+
+
+def kind_of(packet: bytes, cipher: ChaCha20Poly1305) -> str:
+    is_later_fragment = int.from_bytes(packet[6:8], "big") & 0x1FFF
+    if packet[9] != socket.IPPROTO_UDP or is_later_fragment:
+        return "ICMP" if packet[9] == socket.IPPROTO_ICMP else "other"
+    data = packet[(packet[0] & 15) * 4 + 8 :]
+    if not data:
+        return "empty datagram"
+    if data[1:4] == bytes(3):
+        if data[0] != 4:
+            return "WireGuard: handshake"
+        # The containers are idle, so data are feltd's probes.
+        return "WireGuard: keepalive" if len(data) == 32 else "WireGuard: probes"
+    if data[:2] != b"FL" or len(data) < 36:
+        return "other"
+    # See DatagramSealer.swift.
+    if data[3] & 2:
+        return "WireGuard: relayed"
+    try:
+        first = cipher.decrypt(data[8:20], data[20:], data[:8])[GOSSIP_HEADER : GOSSIP_HEADER + 1]
+    except InvalidTag:
+        return "other"
+    return next((name for name, types in MESSAGES.items() if first and first[0] in types), "gossip: other")
+
+
+class Site:
+    """The last machine of a cluster, and what passes its router's uplink."""
+
+    def __init__(self, world: World, options: argparse.Namespace) -> None:
+        self.world = world
+        Machine(world, "first")
+        for number in range(2, options.machines):
+            Machine(world, f"n{number}", router=Router(world, options.routers, lan=f"192.168.{number}"))
+        self.router = Router(world, options.routers)
+        self.machine = Machine(world, "site", *shlex.split(options.flags), router=self.router)
+        self.cipher = ChaCha20Poly1305(base64.b64decode(world.key.read_bytes()))
+        self.sent: Counter[str] = Counter()
+        self.received: Counter[str] = Counter()
+
+    def start(self) -> None:
+        for machine in self.world.machines:
+            machine.start()
+            machine.add_container()
+        self.check()
+
+    def check(self) -> None:
+        def call(peer: Machine) -> str:
+            return "" if peer.sends_to(self.machine, b"x") else f"{peer.name} does not reach the site"
+
+        for peer in self.world.machines[:-1]:
+            wait_for(partial(call, peer), 100)
+
+    def open_tap(self) -> socket.socket:
+        tap: socket.socket = self.router.inside(lambda: socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM))
+        tap.bind(("eth0", ETH_P_ALL))
+        return tap
+
+    def count(self, tap: socket.socket) -> None:
+        packet, (_, protocol, direction, _, _) = tap.recvfrom(1 << 16)
+        if protocol == ETH_P_IP:
+            counts = self.sent if direction == socket.PACKET_OUTGOING else self.received
+            counts[kind_of(packet, self.cipher)] += len(packet)
+
+    def report(self, seconds: float) -> None:
+        def show(name: str, sent: int, received: int) -> None:
+            daily = (sent + received) / seconds * 86_400 / 1e6
+            print(f"{name:32}{sent / seconds:10.1f}{received / seconds:14.1f}{daily:10.2f}")
+
+        print(f"\n{self.world.programs}\n{'':32}{'sent B/s':>10}{'received B/s':>14}{'MB a day':>10}")
+        for kind, _ in (self.sent + self.received).most_common():
+            show(kind, self.sent[kind], self.received[kind])
+        show("all", self.sent.total(), self.received.total())
+
+
+def measure(sites: list[Site], seconds: float) -> None:
+    with ExitStack() as stack:
+        taps = {stack.enter_context(site.open_tap()): site for site in sites}
+        end = time.monotonic() + seconds
+        while (left := end - time.monotonic()) > 0:
+            for tap in select.select(list(taps), [], [], left)[0]:
+                taps[tap].count(tap)
+        # tpacket_stats holds two counters, and the second is that of the drops.
+        if any(tap.getsockopt(SOL_PACKET, PACKET_STATISTICS, 8)[4:] != bytes(4) for tap in taps):
+            raise RuntimeError("the capture has lost packets")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("programs", nargs="*", default=[".build/release"], help="folders with feltd")
+    parser.add_argument("--machines", type=int, default=5, choices=range(2, 61), metavar="2-60")
+    parser.add_argument("--routers", default="filtering", choices=["filtering", "symmetric"])
+    parser.add_argument("--backend", default="auto", choices=["auto", "wireguard"])
+    parser.add_argument("--flags", default="", help="more flags for the site's feltd, as in --flags=--no-relay")
+    parser.add_argument("--settle", type=float, default=200, help="seconds before the counting begins")
+    parser.add_argument("--seconds", type=float, default=600, help="best a multiple of WireGuard's two minutes")
+    options = parser.parse_args()
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+    sweep(PREFIX)
+    with tempfile.TemporaryDirectory(prefix=PREFIX) as folder, ExitStack() as stack:
+        key = Path(folder, "key")
+        key.touch(0o600)
+        key.write_bytes(base64.b64encode(os.urandom(32)))
+        sites = []
+        for number, programs in enumerate(options.programs):
+            world = World(Path(folder, str(number)), options.backend, programs, "")
+            stack.callback(world.remove)
+            sites.append(Site(world, options))
+            sites[-1].start()
+        time.sleep(options.settle)
+        measure(sites, options.seconds)
+        for site in sites:
+            site.report(options.seconds)
+        for site in sites:
+            site.check()
+
+
+if __name__ == "__main__":
+    main()

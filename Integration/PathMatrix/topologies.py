@@ -175,6 +175,7 @@ TOPOLOGIES = {
     "auto-lan-stopped": Topology("auto", strict_lan, "lan", trial=trials.stopped_neighbour),
     "auto-lan-flushed": Topology("auto", lan, "lan", trial=trials.flushed),
     "auto-same-range": Topology("auto", sites, "direct", trial=trials.twin),
+    "auto-idle": Topology("auto", sites, "direct", trial=trials.idle),
     "auto-dropped": Topology("auto", sites, trial=partial(trials.unkind_provider, share=100)),
     "auto-lossy": Topology("auto", sites, trial=partial(trials.unkind_provider, share=30)),
     "auto-named": Topology("auto", named, "relayed", trial=trials.dynamic_address),

@@ -191,3 +191,26 @@ def dynamic_address(world: World) -> None:
     run(*router.prefix, "conntrack", "-F")
     time.sleep(40)
     world.name(router.address)
+
+
+def idle(world: World) -> None:
+    """WireGuard sends keepalives only while feltd is stopped, and then they keep the site open to all peers."""
+    *peers, last = world.machines
+    assert last.router and last.process
+
+    def keepalives() -> str:
+        shown = run(*last.prefix, "wg", "show", "flannel-wg", "persistent-keepalive")
+        return "" if shown.split()[1::2] == ["off"] * len(peers) else f"{last.name} sends keepalives: {shown}"
+
+    wait_for(keepalives, 60)
+    last.process.terminate()
+    last.process.wait()
+    # The peers' gossip would keep the mappings of a router that lets incoming packets refresh them.
+    last.router.drop("prerouting", "iifname eth0 meta l4proto udp @th,72,24 != 0")
+    last.router.drop("prerouting", "iifname eth0 udp length 8")
+    time.sleep(45)
+    for peer in peers:
+        assert peer.sends_to(last, b"x"), f"{peer.name} does not reach {last.name} while its feltd is stopped"
+    last.router.mend()
+    last.start()
+    wait_for(keepalives, 100)

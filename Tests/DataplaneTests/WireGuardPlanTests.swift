@@ -38,6 +38,21 @@ import Testing
         #expect(after.plan.unencryptedCount == 1 && after.skipped.isEmpty)
     }
 
+    @Test func `behind NAT, WireGuard sends keepalives unless gossip keeps the path open`() throws {
+        var peers = try twoPeers()
+        for index in peers.indices {
+            peers[index].offers = [.wireGuard(offer(UInt8(index + 1)))]
+            let endpoint = Endpoint(address: peers[index].publicIP, port: 8473)
+            peers[index].path = ProvenPath(endpoint: endpoint, kind: .translated)
+        }
+        peers[0].path?.isKeptOpen = true
+        var configuration = try offering(.wireGuard)
+        configuration.wireGuard?.keepalive = 25
+        #expect(try state(configuration, peers).wireGuardPeers.map(\.keepalive) == [0, 25])
+        configuration.wireGuard?.isAttended = false
+        #expect(try state(configuration, peers).wireGuardPeers.map(\.keepalive) == [25, 25])
+    }
+
     @Test func `where encryption is required, a peer without it gets nothing, and there is no VXLAN device`() throws {
         var peers = try twoPeers()
         peers[0].offers.append(.wireGuard(offer(1)))

@@ -64,6 +64,27 @@ import Testing
         #expect(path.linkCandidate?.isElsewhere == row.isElsewhere)
     }
 
+    @Test func `gossip keeps a path open only on the shared port, and only while the peer answers there`() {
+        var own = record(1, hasWireGuard: true)
+        own.isBehindNAT = true
+        func isKeptOpen(port: UInt16 = 8_473, isLive: Bool = true, isProven: Bool = true) -> Bool? {
+            var peer = record(2, hasWireGuard: false)
+            peer.tunnels.append(.wireGuard(WireGuardOffer(publicKey: [], port: port)))
+            let underlay = Underlay(
+                interfaceIndex: 2, name: "eth0", address: own.publicIP, prefixLength: 24, mtu: 1_500)
+            var path = PeerPath(own: own, peer: peer, underlay: underlay)
+            path.liveness = isLive ? .alive : .left
+            path.status = PathStatus(
+                path: .direct(Self.published), rank: .translated, evidence: isProven ? .proven(at: .zero) : .lost,
+                lastDirect: Self.published, isTranslated: true, detour: nil)
+            return path.evidence.path?.isKeptOpen
+        }
+        #expect(isKeptOpen() == true)
+        #expect(isKeptOpen(port: 51_820) == false)
+        #expect(isKeptOpen(isLive: false) == false)
+        #expect(isKeptOpen(isProven: false) == false)
+    }
+
     @Test func `a public name gives the present address if it can, and never a loopback or a container's`() throws {
         func choose(_ texts: String...) throws -> String? {
             PublicNames.choose(

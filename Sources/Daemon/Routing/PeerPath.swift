@@ -107,6 +107,8 @@ struct PeerPath {
             path = ProvenPath(endpoint: endpoint, kind: .relayed)
             path?.isCurrent = false
         }
+        let isKeptOpen = path?.isCurrent == true && own.isBehindNAT && isShared && isLive
+        path?.isKeptOpen = isKeptOpen
         return path
     }
 

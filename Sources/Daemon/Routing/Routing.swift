@@ -119,6 +119,8 @@ package struct Routing: Sendable {
         case .audit(let hasSilentFirewall): audit(hasSilentFirewall, moment)
         case .stop:
             isStopping = true
+            mayGoalDiffer = true
+            updateGoal(moment)
             storePaths(moment)
         case .tick: advance(moment)
         }
@@ -233,6 +235,7 @@ package struct Routing: Sendable {
         configuration.forwardsContainers = options.forwardsContainers
         configuration.followIPv6(of: own, among: table, clusterID: options.clusterID)
         configuration.flannelGateways = flannel.gateways
+        if isStopping, own.isBehindNAT { configuration.wireGuard?.isAttended = false }
         // A router forgets an address that it translates after a while without packets.
         if ledger?.own.isBehindNAT == true { configuration.wireGuard?.keepalive = 25 }
         var input = PlanInput(

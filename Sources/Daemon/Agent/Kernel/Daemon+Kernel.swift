@@ -56,6 +56,18 @@ extension Daemon {
         }
     }
 
+    /// Has the kernel keep the routers' mappings open while feltd is stopped.
+    func handOverKeepalives() async {
+        guard let goal = routing.goal, routing.reconciler.report != nil,
+            goal.input.configuration.wireGuard?.isAttended == false
+        else { return }
+        let outcome = await context.dataplane.reconcile(
+            goal.input, members: context.firewall.members, keepsUnknown: goal.keepsUnknown, depth: .changes,
+            disconnects: routing.reconciler.mustDisconnect)
+        guard case .failure(let error) = outcome else { return }
+        log.error("idle peers may not reach this machine until feltd runs again: \(error)", id: "dataplane-failed")
+    }
+
     private func reconciled(_ outcome: Result<ReconcileReport, DataplaneError>, mayHaveMissed: Bool) {
         if case .success = outcome, routing.reconciler.report == nil { verifyRestored() }
         feedReconciler(.reconciled(outcome, mayHaveMissed: mayHaveMissed))

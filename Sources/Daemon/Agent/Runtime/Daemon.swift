@@ -167,6 +167,7 @@ actor Daemon {
         await write(storeKeeper.batch)
         await storeClusterTime()
         await storingPaths?.value
+        await handOverKeepalives()
         finish(.stopped)
     }
 

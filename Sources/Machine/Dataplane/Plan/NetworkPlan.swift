@@ -53,6 +53,8 @@ package struct NetworkPlan: Hashable, Sendable {
         package let isEncrypted: Bool
         /// Whether the peer answers at the address now.
         package let isProven: Bool
+        /// See `ProvenPath`.
+        let isKeptOpen: Bool
         /// The peer's end of the tunnel.
         let offer: BackendData
         let lane: Lane?
@@ -221,7 +223,8 @@ package struct NetworkPlan: Hashable, Sendable {
         return Path(
             tunnel: tunnel.kind, address: end.address, port: end.port,
             widestMTU: min(mtu(of: tunnel.kind), carried ?? .max),
-            isEncrypted: tunnel.isEncrypted, isProven: end.proof?.isCurrent == true, offer: end.offer,
+            isEncrypted: tunnel.isEncrypted, isProven: end.proof?.isCurrent == true,
+            isKeptOpen: end.proof?.isKeptOpen == true, offer: end.offer,
             lane: tunnel.lane, ipv6Gateway: end.ipv6Gateway, isStandby: isStandby)
     }
 }

@@ -210,6 +210,8 @@ package struct ProvenPath: Hashable, Sendable {
     package var mtu: UInt32?
     /// False once the peer has stopped answering. The path stays until another one is proven.
     package var isCurrent = true
+    /// Whether the tunnel's packets use the routers' mappings that gossip keeps open, and the peer's feltd runs.
+    package var isKeptOpen = false
 
     package init(endpoint: Endpoint, kind: Kind, mtu: UInt32? = nil) {
         (self.endpoint, self.kind, self.mtu) = (endpoint, kind, mtu)

@@ -62,11 +62,12 @@ struct WireGuardTunnel: Tunnel {
             else {
                 continue
             }
+            let idleInterval = path.isKeptOpen && options.isAttended ? 0 : options.keepalive
             // The kernel starts a handshake as soon as a peer gets a keepalive.
             let added = WireGuardPeer(
                 publicKey: offer.publicKey,
                 endpoint: path.address.map { Endpoint(address: $0, port: path.port ?? offer.port) },
-                keepalive: standby != nil ? 0 : pending == nil ? options.keepalive : Self.handshakeInterval, subnets: []
+                keepalive: standby != nil ? 0 : pending == nil ? idleInterval : Self.handshakeInterval, subnets: []
             )
             peers[offer.publicKey, default: added].subnets.formUnion(peer.prefixes)
             if path.isProven { state.provenKeys.insert(offer.publicKey) }
@@ -86,8 +87,11 @@ package struct WireGuardOptions: Hashable, Sendable {
     package var port: UInt16
     /// Gossip's UDP port, if peers send their packets there.
     package var sharedPort: UInt16?
-    /// Seconds between packets to each peer without traffic. 0: none. A node behind NAT needs them.
+    /// Seconds between packets to each peer without traffic. 0: none. A node behind NAT needs them, except on
+    /// the paths that gossip keeps open.
     package var keepalive: UInt16 = 0
+    /// False once feltd stops. Then gossip keeps no path open.
+    package var isAttended = true
 
     package init(privateKey: [UInt8], port: UInt16, sharedPort: UInt16? = nil) {
         self.privateKey = privateKey

@@ -80,6 +80,13 @@ extension Integration {
             try await waitUntil("n1 hears of it", hq.leasectl.run("status", "--all")) { all in
                 all.status == .exited(5) && row("n2", in: all).hasSuffix("does not forward its containers' packets")
             }
+            // The interfaces that the flag has opened stay open without it.
+            for flags in [["--forward-containers"], []] {
+                shop.options.extra = flags
+                try await shop.restart()
+                try await waitUntil("the pods reach each other", near.ping(far)) { $0.succeeded }
+                try await hq.waitForHealthyFleet(of: 2)
+            }
         }
 
         @Test func `a machine that hangs fails the fleet within the timeout, and one that is off does not`()

@@ -115,7 +115,7 @@ struct PathWords {
         case .skipped: command("journalctl -u feltd -p warning -n 20")
         case .noRoute: command("leasectl doctor")
         case .nat:
-            "feltd up --backend wireguard   # on all machines: WireGuard passes NAT. Behind 1:1 NAT, --public-ip is enough"
+            "feltd up --backend wireguard   # on all machines, with Linux 5.6 or later. Behind 1:1 NAT, --public-ip is enough"
         case .noRelay: "# start feltd without --no-relay on node \(finding.relay?.short ?? "")"
         case .noPath:
             "# open UDP port \(there.record.endpoint.port) to one of the two, or to a third machine"

@@ -83,6 +83,9 @@ struct ForwardingSettings {
     func apply() -> [DataplaneNote] {
         // Then the firewall turns forwarding on, once its rules are in place.
         if configuration.forwardsContainers, !Forwarding.isOnForAll { return reversePathNotes() }
+        // What an earlier --forward-containers has opened stays open until the next boot.
+        let isOpen = bridge.map { Forwarding(of: $0) == .forContainers } == true
+        if isOpen, !configuration.forwards { return reversePathNotes() }
         let global = note("ipv4/ip_forward", effect: "no pod reaches another machine")
         let forwarding =
             global.map { [$0] }

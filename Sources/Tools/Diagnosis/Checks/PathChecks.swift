@@ -116,7 +116,9 @@ enum PathChecks {
             what: "pings pass between this site and \(pinged.map(\.node).listed(3)), but no UDP does",
             why: "Felt has no other transport. This site's network blocks UDP, as guest and office networks do, or a "
                 + "firewall before each of those machines does.",
-            fix: "# let UDP to \(ports.joined(separator: " and ")), and the answers, pass those firewalls, or use another uplink")
+            fix:
+                "# let UDP to \(ports.joined(separator: " and ")), and the answers, pass those firewalls, or use another uplink"
+        )
     }
 
     static func unreachable(_ facts: Facts) -> [Finding] {
@@ -169,7 +171,10 @@ enum PathChecks {
         let advice = PathAdvice(facts)
         let incompatible = facts.status?.incompatiblePeers?.map(\.address) ?? []
         let isDropped = facts.drops.contains { $0.traffic == .gossip }
+        // A machine that should have stayed removed has a finding of its own.
+        let restored = facts.status?.access?.restored ?? []
         let findings = facts.paths.filter { $0.isExpected && $0.gossip == .closed || $0.lacksGossip }
+            .filter { !restored.contains($0.nodeID) }
             .filter { !$0.isLossy || $0.gossip != .silent || isDropped }
             .filter { $0.gossip == .closed || !incompatible.contains("\($0.gossipAddress)") }
             .prefix(mostNamed).map { path in
@@ -194,7 +199,8 @@ enum PathChecks {
         else { return distinct(findings) }
         return [
             Finding(
-                "gossip-blocked", subject: drop.chain, what: "\(drop.chain) drops feltd's packets to UDP port \(drop.port): \(drop.words)",
+                "gossip-blocked", subject: drop.chain,
+                what: "\(drop.chain) drops feltd's packets to UDP port \(drop.port): \(drop.words)",
                 why: "The machines whose packets it drops cannot join.", fix: FirewallDrop.remedy(for: [drop], facts))
         ]
     }

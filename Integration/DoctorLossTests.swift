@@ -26,7 +26,8 @@ extension Integration {
             for node in lab.nodes { try node.addPod() }
             try await waitUntil("all is checked", lab.nodes[0].doctor()) { $0.ok && $0.unknown.isEmpty }
             let firewall = try NetworkFirewall(
-                in: lab, dropping: "udp dport { 8472, 8473 } accept; ip protocol icmp accept; iifname p-n3 ether type ip")
+                in: lab,
+                dropping: "udp dport { 8472, 8473 } accept; ip protocol icmp accept; iifname p-n3 ether type ip")
             try await lab.administrator.cure("test-packet-lost", of: "n3", saying: ["plain"], isAlone: true) { fix, _ in
                 try firewall.open(as: fix)
             }

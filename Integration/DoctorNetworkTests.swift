@@ -4,7 +4,9 @@ import Testing
 extension Lab {
     /// Has each feltd test its paths now, and waits until it has lost that many.
     fileprivate func waitForFaults(_ count: Int) async throws {
-        for node in nodes { _ = try ControlClient(path: node.leasectl.socket, timeout: 5).call(ControlMethods.testPaths) }
+        for node in nodes {
+            _ = try ControlClient(path: node.leasectl.socket, timeout: 5).call(ControlMethods.testPaths)
+        }
         for node in nodes {
             try await waitUntil("\(node.name) lacks its paths", node.leasectl.decode(["members"]) as [MemberInfo]) {
                 $0.count { $0.path?.fault == true } == count
@@ -74,7 +76,8 @@ extension Integration {
             try await lab.administrator.cure("one-way", of: "n2") { fix, _ in try firewall.open(as: fix) }
         }
 
-        @Test func `a network that passes feltd's probes in the tunnel, and not the containers' packets`() async throws {
+        @Test func `a network that passes feltd's probes in the tunnel, and not the containers' packets`() async throws
+        {
             let lab = try await Lab.cluster(nodes: 2)
             for node in lab.nodes { try node.addPod() }
             // The destination port of the UDP packet inside.
@@ -115,7 +118,8 @@ extension Integration {
                 pod.namespace.letter("LAN", to: "192.168.50.200"), pod.namespace.letter("peer", to: other.address),
                 node.namespace.letter("machine", to: "192.168.50.200"),
             ]
-            #expect(try await Mailbox.deliver(letters, to: boxes, awaiting: ["peer", "machine"]) == ["peer", "machine"])
+            #expect(
+                try await Mailbox.deliver(letters, to: boxes, awaiting: ["peer", "machine"]) == ["peer", "machine"])
         }
 
         @Test func `forwarding for the containers does not make the machine a router`() async throws {

@@ -158,7 +158,8 @@ extension Integration {
                 other.namespace.letter("in", to: pod.address), pod.namespace.letter("out", to: other.address),
                 other.namespace.letter("machine", to: "\(try node.subnetEnv().gateway)"),
             ]
-            #expect(try await Mailbox.deliver(letters, to: boxes, awaiting: ["in", "out"]) == ["in", "out"], "\(fixes)")
+            #expect(
+                try await Mailbox.deliver(letters, to: boxes, awaiting: ["in", "out"]) == ["in", "out"], "\(fixes)")
         }
 
         @Test func `a drop rule that Docker adds, removes and adds again never cuts a container off for long`()

@@ -71,14 +71,18 @@ struct FirewallTrace {
     }
 
     private func isExplained(by drops: [FirewallDrop]) -> Bool {
-        subjects.allSatisfy { subject in drops.contains { $0.traffic == subject.traffic && $0.machine == subject.machine } }
+        subjects.allSatisfy { subject in
+            drops.contains { $0.traffic == subject.traffic && $0.machine == subject.machine }
+        }
     }
 
     private func drops(in text: String) -> [FirewallDrop] {
         var drops: [FirewallDrop] = []
         for drop in TracedDrop.all(in: text) {
             for subject in subjects where subject.matches(drop) {
-                let found = FirewallDrop(traffic: subject.traffic, chain: drop.chain, rule: drop.rule, machine: subject.machine, port: drop.port, input: drop.input, output: drop.output)
+                let found = FirewallDrop(
+                    traffic: subject.traffic, chain: drop.chain, rule: drop.rule, machine: subject.machine,
+                    port: drop.port, input: drop.input, output: drop.output)
                 if !drops.contains(found) { drops.append(found) }
             }
         }

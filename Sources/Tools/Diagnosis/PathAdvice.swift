@@ -48,7 +48,8 @@ struct PathAdvice {
         let literal = places.compactMap { try? AnyIPAddress(parsing: $0.host) }
         // A token lists private addresses, too, which may be those of another site.
         let address = facts.seedPaths.first(where: \.answers)?.address ?? literal.first(where: facts.site.isOnLink)
-        let name = address?.description ?? facts.seedPaths.first?.address.description ?? places.first?.host ?? "a member"
+        let name =
+            address?.description ?? facts.seedPaths.first?.address.description ?? places.first?.host ?? "a member"
         let port = (places.first { $0.host == name } ?? places.first)?.port ?? facts.gossipPort ?? 0
         return search(
             on: Remote(node: name, host: address?.description), at: try? AnyIPAddress(parsing: name),

@@ -70,7 +70,8 @@ enum IPv6Checks {
         }
         return findings
             + ipv6.ipv4Bridges.map { bridge in
-                let runtime = facts.addresses.first { $0.device == bridge }?.runtime ?? OverlapChecks.runtime(of: bridge)
+                let runtime =
+                    facts.addresses.first { $0.device == bridge }?.runtime ?? OverlapChecks.runtime(of: bridge)
                 return Finding(
                     "ipv6-bridge", subject: bridge, what: "\(bridge) has no address of this machine's IPv6 subnet",
                     why: "Its containers have only IPv4.",

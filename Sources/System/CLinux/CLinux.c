@@ -7,6 +7,7 @@
 #include <linux/filter.h>
 #include <linux/if_ether.h>
 #include <linux/if_packet.h>
+#include <malloc.h>
 #include <math.h>
 #include <pthread.h>
 #include <sched.h>
@@ -27,6 +28,8 @@ bool clinux_has_effective_capability(int capability) {
     if (syscall(SYS_capget, &header, data) != 0) return false;
     return data[capability / 32].effective >> (capability % 32) & 1;
 }
+
+void clinux_share_heap(void) { mallopt(M_ARENA_MAX, 1); }
 
 int clinux_eventfd(void) { return eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK); }
 

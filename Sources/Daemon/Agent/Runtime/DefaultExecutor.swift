@@ -33,6 +33,8 @@ package final class DefaultExecutor: TaskExecutor {
     /// Makes it the process's executor. Call this before the first task is created. With an untested compiler, Swift's
     /// own executor stays.
     package static func install() {
+        // glibc would give each thread an arena, and each arena would keep the largest answer that it ever held.
+        clinux_share_heap()
         #if compiler(<6.4)
             _createExecutors(factory: Factory.self)
         #endif

@@ -10,6 +10,8 @@
 bool clinux_has_effective_capability(int capability);
 /// CAP_NET_ADMIN.
 extern const int clinux_cap_net_admin;
+/// mallopt(3): makes all threads allocate from one arena. Call it before the first thread is started.
+void clinux_share_heap(void);
 /// eventfd(2) with EFD_CLOEXEC and EFD_NONBLOCK. Returns the descriptor, or -1 with errno.
 int clinux_eventfd(void);
 /// eventfd_write(3) of 1.

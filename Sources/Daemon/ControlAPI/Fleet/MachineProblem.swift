@@ -95,7 +95,7 @@ extension StatusInfo {
             case LeaseClass.tentative.rawValue, "claiming": "claiming a subnet"
             case "joining", "listening": "looking for its cluster"
             case "exhausted": "no subnet is free"
-            case "observer": "it reaches the others, and holds no subnet"
+            case "observer": "an observer: it reaches the others, and holds no subnet"
             case "released": "it has given its subnet back"
             case "departed": "it has left the cluster"
             default: state

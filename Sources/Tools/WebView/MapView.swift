@@ -73,7 +73,9 @@ enum MapView {
         }
         return pairs.prefix(mostNodes).map { from, to in
             let isClockwise = (to.turn - from.turn + 1).truncatingRemainder(dividingBy: 1) < 0.5
-            let radius = n(hypot(to.x - from.x, to.y - from.y) * 0.9)
+            // hypot(3) would need glibc 2.35.
+            let (width, height) = (to.x - from.x, to.y - from.y)
+            let radius = n((width * width + height * height).squareRoot() * 0.9)
             return "<path class=\"link missing\" d=\"M\(n(from.x)) \(n(from.y))"
                 + "A\(radius) \(radius) 0 0 \(isClockwise ? 1 : 0) \(n(to.x)) \(n(to.y))\"/>"
         }.joined()

@@ -153,7 +153,8 @@ extension Integration {
             let script = "iptables -I DOCKER-USER -i flannel.1 -j DROP"
             try docker.machine.mustRun(["sh", "-c", script])
             #expect(try !site.db.ping(address, limit: 1).succeeded)
-            try await docker.cure("forward-drop")
+            // The check's own container might join the internal network, so web and vault stand in for it.
+            try await docker.cure("forward-drop", packets: .among([site.lab.nodes[1]]))
             #expect(try site.db.ping(address).succeeded)
             // An answer would be dropped in any case, so count what arrives.
             let count = ["awk", "/^Icmp: [0-9]/ { print $2 }", "/proc/net/snmp"]
@@ -172,7 +173,7 @@ extension Integration {
             try docker.machine.mustRun(strict)
             _ = try docker.run(in: web, strict)
             #expect(try !site.db.ping(side, limit: 1).succeeded)
-            try await docker.cure("container-rp-filter")
+            try await docker.cure("container-rp-filter", packets: .among([site.lab.nodes[1]]))
             #expect(try site.db.ping(side).succeeded)
 
             try docker.mustRun(["kill", web])

@@ -214,14 +214,15 @@ final class ContainerRuntime {
     /// Runs the remedy of a finding, which there must be, and then checks as `Administrator.cure` does.
     /// - Parameter byHand: does what the remedy's comment says.
     @discardableResult func cure(
-        _ id: String, of subject: String? = nil, byHand: (_ fix: String) async throws -> Void = { _ in }
+        _ id: String, of subject: String? = nil, packets: PacketCheck = PacketCheck(),
+        byHand: (_ fix: String) async throws -> Void = { _ in }
     ) async throws -> Command {
         let found = try doctor().findings.first { $0.id == id && (subject == nil || $0.subject == subject) }
         let finding = try #require(found, "doctor does not find \(id)")
         let command = try machine.mustRun(["sh", "-euc", finding.fix], environment: environment)
         try await byHand(finding.fix)
         #expect(try !doctor().findings.contains { $0.id == id && $0.subject == finding.subject })
-        try await machine.node.lab.checkPackets()
+        try await machine.node.lab.checkPackets(packets)
         return command
     }
 

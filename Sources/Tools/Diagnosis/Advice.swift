@@ -4,7 +4,7 @@ internal import ControlAPI
 /// Commands in a form that works when they are pasted on this machine.
 extension Facts {
     /// A shell command that runs a script on members: directly on this machine, and on the others through ssh. For
-    /// those that no address is known to reach, it is a comment.
+    /// a member without a working address, it is a comment.
     func command(_ script: String, on machines: [MemberInfo]) -> String {
         let others = machines.filter { $0.nodeID != status?.nodeID }.map { login(to: $0.node, nodeID: $0.nodeID) }
         let parts = [others.count < machines.count ? script : "", Remote.command(script, on: others)]

@@ -162,7 +162,7 @@ extension Traffic {
 }
 
 extension Facts {
-    /// The blocks that a rule for this machine's containers may name. The rule precedes those that isolate Docker's
+    /// The blocks that a rule for this machine's containers may name. The rule runs before Docker isolates its
     /// internal networks, so it must leave these networks out.
     fileprivate func openNetworks(within network: String) -> [String] {
         guard let ownSubnet, !closedNetworks.isEmpty else { return [network] }

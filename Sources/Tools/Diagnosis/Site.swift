@@ -175,7 +175,7 @@ extension Facts {
         return Remote(node: member.node, host: address?.description)
     }
 
-    /// A peer at the address where ssh reaches it: the one that feltd names, or one at which it has just answered doctor.
+    /// A peer and its address for ssh: feltd's choice, or an address at which the peer has just answered doctor.
     func login(to node: String, nodeID: String) -> Remote {
         let known = members.first { $0.nodeID == nodeID }?.sshAddress
         return Remote(node: node, host: known ?? paths.first { $0.nodeID == nodeID }?.answeringHost?.description)

@@ -36,7 +36,7 @@ package struct MachineRow: Hashable, Sendable {
     package var nodeID: String
     package var isSelf: Bool
     package var liveness: Liveness
-    /// Nil for a machine that is no member, such as one that still runs flannel.
+    /// Nil if the machine is not a member, for example because it still runs flannel.
     package var member: MemberInfo?
     package var lease: LeaseInfo?
     /// The path from this node. Nil for the node itself, and if no containers' packets travel between the two.

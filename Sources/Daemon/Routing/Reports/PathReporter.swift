@@ -4,7 +4,7 @@ internal import Dataplane
 package import Gossip
 package import LeaseLedger
 
-/// Tells the operator about paths at one moment: this node's own, and those that peers have reported.
+/// Describes this node's paths, and the paths in its peers' reports, for the operator.
 package struct PathReporter {
     private let routing: Routing
     private let gossip: Gossip

@@ -40,7 +40,7 @@ struct PathWords {
         return info
     }
 
-    /// The machine at fault, or the one that has made the finding if that is unknown.
+    /// The machine at fault. If that is unknown, the reporting machine.
     private var culprit: End { finding.side == .there ? there : here }
     private var other: End { finding.side == .there ? here : there }
 

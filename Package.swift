@@ -194,7 +194,7 @@ let package = Package(
             path: "Integration",
             exclude: [
                 "demo.py", "with-wireguard", "side-by-side", "FaultInjection", "Chaos", "PythonLab", "PathMatrix",
-                "arm64", "Containers/unpack-debian", "Containers/unpack-oldest",
+                "arm64", "Containers/unpack-debian", "Containers/unpack-oldest", "Containers/start-kubernetes",
             ]),
     ],
     swiftLanguageModes: [.v6]

@@ -13,6 +13,9 @@ package import LeaseLedger
 ///
 /// The `PathTable` knows how members are reached. A member behind NAT to which it has no path is pinged through the
 /// member's fixed helpers: three members to which a node behind NAT writes regularly, in every release.
+///
+/// A metered node and its peers beyond the LAN do not *watch* each other: they exchange no probes or broadcasts. Its
+/// contact judges its liveness for all, and tells it that of the others.
 struct FailureDetector: Sendable {
     enum Input {
         /// A record adds a member or changes its address. `incarnation` 0: the sending peer does not know whether the
@@ -24,9 +27,17 @@ struct FailureDetector: Sendable {
         case heard(DatagramHeader, from: Destination)
         case rumours([Rumour])
         case acknowledgement(sequence: UInt32, by: NodeID)
-        /// Whether a path to the member works now.
-        case path(NodeID, works: Bool)
+        /// Whether a path to the member works now. `isNear`: on the LAN, although one of the two is metered.
+        case path(NodeID, works: Bool, isNear: Bool = false)
         case negativeAcknowledgement(sequence: UInt32)
+        /// The node at `origin` asks whether a metered node, whose contact this node is, is live.
+        case inquiry(sequence: UInt32, subject: NodeID, origin: Destination)
+        /// Whether this node is metered and has a contact.
+        case hasContact(Bool)
+        /// What this node's contact says of the members.
+        case roll([(node: NodeID, state: Roll.State)])
+        /// This metered node reaches no contact.
+        case cutOff
         /// The node at `origin` wants this node to ping a member.
         case indirectPing(sequence: UInt32, target: NodeID, origin: Destination)
         /// Nothing listens at this endpoint (ICMP port unreachable).
@@ -49,6 +60,7 @@ struct FailureDetector: Sendable {
         /// Ping a member. `rumour`: what peers say of it, if it is suspected or down (Lifeguard, "buddy system").
         case ping(NodeID, sequence: UInt32, rumour: LivenessUpdate?)
         case askHelper(NodeID, sequence: UInt32, target: NodeID, at: Endpoint)
+        case inquire(of: NodeID, sequence: UInt32, subject: NodeID)
         case acknowledge(sequence: UInt32, to: Destination)
         case acknowledgeNegatively(sequence: UInt32, to: Destination)
         /// Tell a member the rumour about itself.
@@ -102,8 +114,13 @@ struct FailureDetector: Sendable {
     /// When this node writes to its fixed helpers next. Nil if it is not behind NAT.
     private var nextKeepalive: Instant?
 
-    /// The live members in probing order.
+    /// The live members that this node watches, in probing order.
     private var order = ProbeOrder()
+    /// The other live members.
+    private var unwatched: [NodeID] = []
+    private var hasContact = false
+    /// When to look for metered members that nobody vouches for. Nil if there are none.
+    private var nextReview: Instant?
     private var nextProbe: Instant?
     private var probe: Probe?
     private var pings: [UInt32: OutstandingPing] = [:]
@@ -144,6 +161,9 @@ struct FailureDetector: Sendable {
     private static let longestSuspicionFactor = 3
     /// A member that was heard within this time is not declared unreachable because of another member's report.
     private static let freshProof = Duration.seconds(1)
+    /// A metered member misses two check-ins in this time, or finds another contact.
+    private static let longestUnvouched = Duration.seconds(290)
+    private static let reviewInterval = Duration.seconds(10)
     /// The largest accepted gap between a datagram's incarnation and the sequence number that its sender has signed
     /// last. It is larger than that of a rumour, because a refutation exceeds the rumour.
     private static let largestIncarnationGap: UInt64 = 1 << 22
@@ -162,8 +182,15 @@ struct FailureDetector: Sendable {
         case .heard(let header, let source): heard(header, from: source, now)
         case .rumours(let rumours): for rumour in rumours where rumour.isCredible { merge(rumour.update, now) }
         case .acknowledgement(let sequence, let sender): acknowledged(sequence, by: sender, now)
-        case .path(let subject, let works): members[subject]?.hasPath = works
-        case .negativeAcknowledgement(let sequence): if probe?.sequence == sequence { probe?.negatives += 1 }
+        case .path(let subject, let works, let isNear):
+            members[subject]?.hasPath = works
+            members[subject]?.isNear = isNear
+            refile(subject, now)
+        case .negativeAcknowledgement(let sequence): denied(sequence, now)
+        case .inquiry(let sequence, let subject, let origin): vouch(for: subject, sequence, to: origin)
+        case .hasContact(let hasContact): setHasContact(hasContact, now)
+        case .roll(let states): for (subject, state) in states { follow(state, of: subject, now) }
+        case .cutOff: cutOff(now)
         case .indirectPing(let sequence, let target, let origin): relay(sequence, target, for: origin, now)
         case .portUnreachable(let endpoint): portUnreachable(endpoint, now)
         case .higherIncarnationSeen(let seen, let signed):
@@ -189,20 +216,21 @@ struct FailureDetector: Sendable {
         advanceProbe(now)
         advanceContacts(now)
         pingFixedHelpers(now)
+        reviewMeteredMembers(now)
     }
 
     /// The latest time for the next `handle(.tick)`. Nil if only another input can change anything.
     var nextDeadline: Instant? {
         [
             nextProbe, probe?.nextStep, nextReconnect, nextContacts, nextKeepalive, suspicions.earliestDeadline,
-            pings.earliestDeadline,
+            pings.earliestDeadline, nextReview,
         ].lazy.compactMap { $0 }.min()
     }
 
     /// Removes all state of a member.
     mutating func remove(_ subject: NodeID) {
         guard let member = members[subject] else { return }
-        if member.liveness.isLive { order.remove(subject) } else { down.removeAll { $0 == subject } }
+        if member.liveness.isLive { uncountLive(subject) } else { down.removeAll { $0 == subject } }
         members[subject] = nil
         suspicions[subject] = nil
         accusers[subject] = nil
@@ -214,7 +242,19 @@ struct FailureDetector: Sendable {
 
     // MARK: Queries
 
-    var liveCount: Int { order.members.count }
+    var liveCount: Int { order.members.count + unwatched.count }
+
+    /// The number of live members that get no probes or broadcasts.
+    var unwatchedCount: Int { unwatched.count }
+
+    /// The live metered members whose contact this node is.
+    var clients: [NodeID] { unwatched.filter { members[$0]?.contact == nodeID } }
+
+    /// For a `Roll`.
+    func state(of subject: NodeID) -> Roll.State {
+        guard let member = members[subject], !member.liveness.isLive else { return .live }
+        return member.isAssumed ? .unknown : member.liveness == .left ? .left : .unreachable
+    }
 
     /// The number of live members that are not suspected.
     var aliveCount: Int { liveCount - suspicions.count }
@@ -240,12 +280,12 @@ struct FailureDetector: Sendable {
 
     func liveMember(at endpoint: Endpoint) -> NodeID? { live.first { members[$0]?.endpoint == endpoint } }
 
-    /// The live members in probing order.
-    var live: [NodeID] { order.members }
+    var live: [NodeID] { unwatched.isEmpty ? order.members : order.members + unwatched }
 
-    /// Up to `count` different live members that this node reaches, chosen at random.
+    /// Up to `count` different live members that this node watches and reaches, chosen at random.
     mutating func randomLive(_ count: Int, except excluded: NodeID? = nil) -> [NodeID] {
-        guard liveCount > 0, count > 0 else { return [] }
+        let live = order.members
+        guard !live.isEmpty, count > 0 else { return [] }
         var chosen: [NodeID] = []
         var attempts = 0
         let isSmall = live.count <= 4 * count
@@ -310,16 +350,15 @@ struct FailureDetector: Sendable {
     ) {
         let subject = record.nodeID
         guard members[subject] == nil else {
-            members[subject]?.follow(record)
-            return
+            return follow(record, now)
         }
         let incarnation = incarnation <= record.version.sequence + Rumour.farthest ? incarnation : 0
         let first: Liveness = record.role == .departed ? .left : liveness == .suspect ? .alive : liveness
         members[subject] = Member(
             endpoint: record.endpoint, liveness: first, incarnation: incarnation, since: now,
             isAssumed: incarnation == 0)
-        members[subject]?.follow(record)
         if first.isLive { countLive(subject, now) } else { countDown(subject, now) }
+        follow(record, now)
         effects.append(.joined(subject, first))
     }
 
@@ -328,11 +367,23 @@ struct FailureDetector: Sendable {
         guard subject != nodeID, members[subject] == nil else { return }
         members[subject] = Member(
             endpoint: record.endpoint, liveness: .unreachable, incarnation: incarnation, since: now, isAssumed: true)
-        members[subject]?.follow(record)
+        follow(record, now)
         countDown(subject, now)
     }
 
+    private mutating func follow(_ record: NodeRecord, _ now: Instant) {
+        members[record.nodeID]?.follow(record, now)
+        if record.contact != nil { nextReview = nextReview ?? now + Self.reviewInterval }
+        refile(record.nodeID, now)
+    }
+
+    private mutating func uncountLive(_ subject: NodeID) {
+        order.remove(subject)
+        unwatched.removeAll { $0 == subject }
+    }
+
     private mutating func countLive(_ subject: NodeID, _ now: Instant) {
+        guard members[subject]?.isWatched != false else { return unwatched.append(subject) }
         order.insert(subject, using: &random)
         if nextProbe == nil { nextProbe = now + timing.probeInterval * Double.random(in: 0..<1, using: &random) }
     }
@@ -365,6 +416,7 @@ struct FailureDetector: Sendable {
         guard var member = members[header.sender] else { return }
         if member.window == nil { member.window = ReplayWindow(header) }
         member.lastHeard = now
+        member.vouchedAt = now
         members[header.sender] = member
         if member.isOverridden(byLifeAt: header.incarnation) {
             let wasLive = member.liveness.isLive
@@ -381,7 +433,8 @@ struct FailureDetector: Sendable {
 
     /// Tells a member that is back which others are alive. After a partition, it learns of many at once.
     private mutating func showView(to receiver: NodeID, at destination: Destination, _ now: Instant) {
-        guard !live.isEmpty else { return }
+        let live = live
+        guard !live.isEmpty, members[receiver]?.isWatched == true else { return }
         members[receiver]?.lastView = now
         let start = Int.random(in: 0..<live.count, using: &random)
         // The order is random, so any part of it will do.
@@ -449,13 +502,16 @@ struct FailureDetector: Sendable {
     /// If it has refuted a suspicion since then, it is not accused again. Otherwise, with late answers on a busy
     /// cluster, every refutation would be met by the next accusation.
     private mutating func accuse(_ subject: NodeID, at incarnation: UInt64, _ now: Instant) {
-        guard let member = members[subject], member.liveness.isLive, member.incarnation <= incarnation else { return }
+        guard let member = members[subject], member.liveness.isLive, member.isWatched,
+            member.incarnation <= incarnation
+        else { return }
         suspect(
             LivenessUpdate(nodeID: subject, incarnation: member.incarnation, liveness: .suspect, accuser: nodeID), now)
     }
 
     private mutating func change(
-        _ subject: NodeID, to liveness: Liveness, _ incarnation: UInt64, accuser: NodeID?, _ now: Instant
+        _ subject: NodeID, to liveness: Liveness, _ incarnation: UInt64, accuser: NodeID?, spreads: Bool = true,
+        _ now: Instant
     ) {
         guard var member = members[subject] else { return }
         let (previous, wasAssumed) = (member.liveness, member.isAssumed)
@@ -463,21 +519,22 @@ struct FailureDetector: Sendable {
         member.isAssumed = false
         member.liveness = liveness
         if previous != liveness { member.since = now }
+        if liveness == .alive { member.vouchedAt = now }
         members[subject] = member
         accusers[subject] = accuser
         suspicions[subject] =
             liveness == .suspect
             ? Suspicion(
-                accuser: accuser ?? nodeID, at: now, peers: liveCount,
+                accuser: accuser ?? nodeID, at: now, peers: member.isWatched ? order.members.count : liveCount,
                 interval: timing.suspicion * min(healthScore + 1, Self.longestSuspicionFactor)) : nil
         if previous.isLive, !liveness.isLive {
-            order.remove(subject)
+            uncountLive(subject)
             countDown(subject, now)
         } else if !previous.isLive, liveness.isLive {
             down.removeAll { $0 == subject }
             countLive(subject, now)
         }
-        effects.append(.spread(subject))
+        if spreads { effects.append(.spread(subject)) }
         if liveness == .suspect { counters[.suspicions, default: 0] += 1 }
         guard previous != liveness || wasAssumed else { return }
         effects.append(.changed(subject, from: previous, to: liveness, wasAssumed: wasAssumed))
@@ -492,6 +549,8 @@ struct FailureDetector: Sendable {
             if wasHeard, member.hasAnswered {
                 // It is alive, whatever others report. It has received the suspicion and will refute it.
                 suspicions[subject]?.delay(by: (now - suspicion.started) / 2)
+            } else if !member.isWatched {
+                change(subject, to: .unreachable, member.incarnation, accuser: accusers[subject], now)
             } else if wasHeard || !suspicion.isConfirmed, !suspicion.isChecked, pings.count < Self.mostPings {
                 // Few members share the suspicion, or what was heard may be a replay: this node first pings the member
                 // itself.
@@ -509,6 +568,7 @@ struct FailureDetector: Sendable {
         probe?.deadline = deadline
         pings.delayAll(by: span)
         suspicions.delayAll(by: span)
+        for subject in unwatched { members[subject]?.excuse(span) }
     }
 
     // MARK: Probes
@@ -518,7 +578,7 @@ struct FailureDetector: Sendable {
             if running.deadline <= now { failProbe(running, now) } else { repeatProbe(now) }
         }
         guard let due = nextProbe, due <= now else { return }
-        nextProbe = liveCount > 0 ? now + scaled(timing.probeInterval) : nil
+        nextProbe = order.members.isEmpty ? nil : now + scaled(timing.probeInterval)
         guard probe == nil, let target = order.nextMember(using: &random), let member = members[target] else { return }
         counters[.probes, default: 0] += 1
         let sequence = newSequence()
@@ -580,18 +640,21 @@ struct FailureDetector: Sendable {
 
     /// The members that ping a node behind NAT for others. All nodes that know the same members choose the same three.
     private func fixedHelpers(of subject: NodeID) -> [NodeID] {
-        let candidates = live.filter { $0 != subject && members[$0]?.isBehindNAT == false }
-        func rank(_ candidate: NodeID) -> UInt64 {
-            Mixing.combine(UInt64(truncatingIfNeeded: subject.bits), UInt64(truncatingIfNeeded: candidate.bits))
-        }
-        let ranked = candidates.map { (rank: rank($0), nodeID: $0) }.sorted { $0.rank < $1.rank }
-        return ranked.prefix(timing.indirectProbes).map(\.nodeID)
+        let candidates = order.members.filter { $0 != subject && members[$0]?.isBehindNAT == false }
+        let ranked = candidates.map { (rank: Self.rank(of: $0, asHelperOf: subject), nodeID: $0) }
+        return ranked.sorted { $0.rank < $1.rank }.prefix(timing.indirectProbes).map(\.nodeID)
     }
 
+    /// The lowest is the first choice.
+    static func rank(of helper: NodeID, asHelperOf subject: NodeID) -> UInt64 {
+        Mixing.combine(UInt64(truncatingIfNeeded: subject.bits), UInt64(truncatingIfNeeded: helper.bits))
+    }
+
+    /// The `PathTable` keeps a working path open by itself.
     private mutating func pingFixedHelpers(_ now: Instant) {
         guard let due = nextKeepalive, due <= now else { return }
         nextKeepalive = now + Self.keepaliveInterval
-        for helper in fixedHelpers(of: nodeID) where pings.count < Self.mostPings {
+        for helper in fixedHelpers(of: nodeID) where members[helper]?.hasPath == false && pings.count < Self.mostPings {
             ping(helper, newSequence(), .contact, deadline: now + .seconds(1), now)
         }
     }
@@ -623,22 +686,25 @@ struct FailureDetector: Sendable {
                 probe = nil
             }
         case .relay(let origin, let theirSequence): effects.append(.acknowledge(sequence: theirSequence, to: origin))
-        case .check, .contact: break
+        case .check, .contact, .inquiry: break
         }
         pings[sequence] = nil
     }
 
     private mutating func relay(_ sequence: UInt32, _ target: NodeID, for origin: Destination, _ now: Instant) {
-        guard members[target] != nil, pings.count < Self.mostPings else { return }
+        guard let member = members[target], pings.count < Self.mostPings else { return }
+        guard !hasContact || member.isWatched else {
+            return effects.append(.acknowledgeNegatively(sequence: sequence, to: origin))
+        }
         let timeout = scaled(timing.probeTimeout) / 2
         ping(target, newSequence(), .relay(origin: origin, sequence: sequence), deadline: now + timeout, now)
     }
 
     /// A suspicion needs independent confirmation, so about four members of the cluster ping the suspect at once.
     private mutating func check(_ subject: NodeID, _ now: Instant) {
-        guard liveCount > 0, Int.random(in: 0..<liveCount, using: &random) < 4, pings.count < Self.mostPings else {
-            return
-        }
+        guard members[subject]?.isWatched == true, !order.members.isEmpty,
+            Int.random(in: 0..<order.members.count, using: &random) < 4, pings.count < Self.mostPings
+        else { return }
         ping(subject, newSequence(), .check, deadline: now + scaled(timing.probeTimeout), now)
     }
 
@@ -649,7 +715,7 @@ struct FailureDetector: Sendable {
             case .relay(let origin, let theirSequence):
                 effects.append(.acknowledgeNegatively(sequence: theirSequence, to: origin))
             case .check: accuse(ping.target, at: ping.incarnation, now)
-            case .probe, .contact: break
+            case .probe, .contact, .inquiry: break
             }
         }
     }
@@ -674,7 +740,9 @@ struct FailureDetector: Sendable {
 
     private mutating func search(_ now: Instant) {
         let unheard = down + live.filter { members[$0]?.isAssumed == true }
-        for subject in unheard.shuffled(using: &random).prefix(Self.contactsAtOnce) { contactSoon(subject, now) }
+        var shuffled = unheard.shuffled(using: &random)
+        _ = shuffled.partition { members[$0]?.isWatched != true }
+        for subject in shuffled.prefix(Self.contactsAtOnce) { contactSoon(subject, now) }
     }
 
     private mutating func advanceContacts(_ now: Instant) {
@@ -735,9 +803,109 @@ struct FailureDetector: Sendable {
         if let last = member.lastContact, now - last < .milliseconds(200) { return }
         member.lastContact = now
         members[subject] = member
-        ping(subject, newSequence(), .contact, deadline: now + .seconds(1), now)
+        // A metered member calls by itself, but it cannot know that its contact has restarted.
+        if member.isWatched || member.contact == nodeID && member.isAssumed {
+            ping(subject, newSequence(), .contact, deadline: now + .seconds(1), now)
+        } else {
+            inquire(about: subject, now)
+        }
         effects.append(.contacted(subject))
     }
+
+    // MARK: Metered members
+
+    /// Begins or ends watching a member.
+    private mutating func refile(_ subject: NodeID, _ now: Instant) {
+        guard let member = members[subject] else { return }
+        let isWatched = member.isNear || !hasContact && member.contact == nil
+        guard isWatched != member.isWatched else { return }
+        members[subject]?.isWatched = isWatched
+        members[subject]?.vouchedAt = now
+        guard member.liveness.isLive else { return }
+        uncountLive(subject)
+        countLive(subject, now)
+    }
+
+    /// Declares the metered members down that have not called this node, or whose contact has been down for too long.
+    private mutating func reviewMeteredMembers(_ now: Instant) {
+        guard let due = nextReview, due <= now else { return }
+        let metered = members.all.filter { $0.value.contact != nil }.sorted { $0.key < $1.key }
+        nextReview = metered.isEmpty ? nil : now + Self.reviewInterval
+        guard !hasContact else { return }
+        for (subject, member) in metered where !member.isWatched {
+            guard let contact = member.contact, member.liveness.isLive || member.isAssumed && contact == nodeID else {
+                continue
+            }
+            if members[contact]?.liveness.isLive == true {
+                members[subject]?.vouchedAt = now
+            } else if now - member.vouchedAt >= Self.longestUnvouched {
+                change(subject, to: .unreachable, member.incarnation, accuser: nodeID, now)
+            }
+        }
+        // Finds a verdict whose broadcast this node has missed.
+        if let subject = unwatched.randomElement(using: &random) { inquire(about: subject, now) }
+    }
+
+    private mutating func inquire(about subject: NodeID, _ now: Instant) {
+        guard !hasContact, pings.count < Self.mostPings, let member = members[subject], let contact = member.contact,
+            members[contact]?.liveness.isLive == true
+        else { return }
+        let sequence = newSequence()
+        pings[sequence] = OutstandingPing(
+            target: subject, incarnation: member.incarnation, purpose: .inquiry, sent: now, deadline: now + .seconds(1))
+        effects.append(.inquire(of: contact, sequence: sequence, subject: subject))
+    }
+
+    private mutating func vouch(for subject: NodeID, _ sequence: UInt32, to origin: Destination) {
+        guard let member = members[subject], member.contact == nodeID, !member.isAssumed else { return }
+        effects.append(
+            member.liveness.isLive
+                ? .acknowledge(sequence: sequence, to: origin) : .acknowledgeNegatively(sequence: sequence, to: origin))
+    }
+
+    /// A helper has not reached the target of a ping, or a contact says that a metered member is down.
+    private mutating func denied(_ sequence: UInt32, _ now: Instant) {
+        if probe?.sequence == sequence { probe?.negatives += 1 }
+        guard let ping = pings[sequence], case .inquiry = ping.purpose else { return }
+        pings[sequence] = nil
+        guard let member = members[ping.target], member.liveness.isLive || member.isAssumed,
+            member.incarnation == ping.incarnation
+        else { return }
+        change(ping.target, to: .unreachable, member.incarnation, accuser: member.contact, spreads: false, now)
+    }
+
+    // MARK: As a metered node
+
+    private mutating func setHasContact(_ new: Bool, _ now: Instant) {
+        guard new != hasContact else { return }
+        hasContact = new
+        for subject in members.all.keys.sorted() { refile(subject, now) }
+        if !new { reprobeDownMembers(now) }
+    }
+
+    /// The contact's word is not passed on. A member that is down by it counts as assumed, so any datagram revives it.
+    private mutating func follow(_ state: Roll.State, of subject: NodeID, _ now: Instant) {
+        guard let member = members[subject], !member.isWatched || !member.liveness.isLive else { return }
+        switch state {
+        case .live where !member.liveness.isLive || member.isAssumed:
+            change(subject, to: .alive, member.incarnation, accuser: nil, spreads: false, now)
+        case .unreachable where member.liveness.isLive, .left where member.liveness.isLive:
+            let liveness: Liveness = state == .left ? .left : .unreachable
+            change(subject, to: liveness, member.incarnation, accuser: nil, spreads: false, now)
+            members[subject]?.isAssumed = true
+        default: break
+        }
+    }
+
+    private mutating func cutOff(_ now: Instant) {
+        for subject in unwatched {
+            guard let member = members[subject], !member.hasPath else { continue }
+            let wasHeard = member.lastHeard.map { now - $0 < Self.reviewInterval } == true
+            if !wasHeard { follow(.unreachable, of: subject, now) }
+        }
+    }
+
+    // MARK: For simulations
 
     /// Takes over the members of a cluster that has been running for a long time. For simulations.
     mutating func join(_ members: OverlayDictionary<NodeID, Member>, order: [NodeID], at now: Instant) {
@@ -762,6 +930,13 @@ package struct Member: Sendable {
 
     fileprivate(set) var hasPath = false
     fileprivate(set) var isBehindNAT = false
+    /// Nil unless the member is metered and has a contact.
+    package fileprivate(set) var contact: NodeID?
+    /// False if a metered uplink lies between the two nodes.
+    package fileprivate(set) var isWatched = true
+    fileprivate var isNear = false
+    /// When the member was last heard or its contact was last seen live. Matters only if it is metered.
+    fileprivate var vouchedAt = Instant.zero
 
     /// Whether the liveness is only assumed: the peer comes from the store and was not heard yet.
     fileprivate(set) var isAssumed: Bool
@@ -794,10 +969,15 @@ package struct Member: Sendable {
     /// Whether the member's router, if it has one, admits datagrams from this node.
     fileprivate var isReachable: Bool { !isBehindNAT || hasPath }
 
-    fileprivate mutating func follow(_ record: NodeRecord) {
+    fileprivate mutating func follow(_ record: NodeRecord, _ now: Instant) {
         endpoint = record.endpoint
         isBehindNAT = record.isBehindNAT
+        contact = record.contact
+        vouchedAt = now
     }
+
+    /// This node could not hear the member for so long.
+    fileprivate mutating func excuse(_ span: Duration) { vouchedAt = vouchedAt + span }
 
     /// Whether an update that says the member is alive at `incarnation` replaces what this node knows.
     func isOverridden(byLifeAt incarnation: UInt64) -> Bool {

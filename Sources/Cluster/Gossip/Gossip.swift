@@ -6,9 +6,9 @@ package import LeaseLedger
 ///
 /// Each part owns its own state: `FailureDetector` knows the members, `Broadcasts` spreads updates, `TableSync`
 /// compares whole tables, `Joiner` finds the cluster, `PathTable` finds paths to members, `CommandRelay` asks single
-/// peers, `DocumentExchange` spreads signed documents, `AccessKeeper` holds a managed cluster's roster, and
-/// `LeaseLedger` decides who owns which subnet. This type encodes and decodes datagrams, and routes messages and
-/// effects between the parts.
+/// peers, `DocumentExchange` spreads signed documents, `AccessKeeper` holds a managed cluster's roster,
+/// `CheckIns` and `Outboxes` connect a metered node with its contact, and `LeaseLedger` decides who owns which subnet.
+/// This type encodes and decodes datagrams, and routes messages and effects between the parts.
 package struct Gossip: Sendable {
     private let configuration: GossipConfiguration
     /// Nil until the network settings are known.
@@ -25,6 +25,9 @@ package struct Gossip: Sendable {
     private var paths: PathTable
     private var twins: Twins
     private var exchange: DocumentExchange
+    /// Nil unless this node is metered.
+    private var checkIns: CheckIns?
+    private var outboxes = Outboxes()
     /// Nil in a cluster without keys.
     package private(set) var access: AccessKeeper?
     /// Apart from `unknownPeers`, so that a flood at the door does not clear that.
@@ -98,6 +101,11 @@ package struct Gossip: Sendable {
     package var liveCount: Int { ledger?.live.count ?? 0 }
     /// The live members that are not suspected.
     package var aliveCount: Int { detector.aliveCount }
+    /// The contact of this metered node. Nil if it has none, or is not metered.
+    package var contact: NodeID? { checkIns?.contact }
+    package var hasContactCandidate: Bool { !checkInSituation.candidates.isEmpty }
+    /// The live members that get broadcasts.
+    private var audience: Int { max(0, liveCount - detector.unwatchedCount) }
     /// How a peer is reached. Nil if it is not a member.
     package func path(to node: NodeID, at now: Instant) -> PathStatus? { paths.status(of: node, at: now) }
     /// The translated endpoints at which peers see this node, the latest first.
@@ -127,6 +135,9 @@ package struct Gossip: Sendable {
         case .doubtPath(let node): route(.doubted(node), now)
         case .candidates(let endpoints, let node): route(.named(endpoints, node), now)
         case .avoidPaths(let paths, let node): route(.avoid(paths, node), now)
+        case .traffic(let node, let isActive):
+            route(.traffic(node, isActive: isActive), now)
+            if isActive { checkIns?.hasten(now) }
         case .request(let request, let peer, let number):
             let liveness = members[peer]?.liveness
             carryOut(relay.send(request, number: number, to: peer, liveness: liveness, now))
@@ -154,12 +165,15 @@ package struct Gossip: Sendable {
         if sync.isActive, let table = ledger?.table {
             carryOut(sync.advance(table, massStartState(now), now, using: &random), now)
         }
-        carryOut(joiner.checkSeeds(detector, now, using: &random), now)
+        let seedChecks = joiner.checkSeeds(detector, now, using: &random)
+        if contact == nil { carryOut(seedChecks, now) }
+        if let deadline = checkIns?.nextDeadline, deadline <= now { checkIn(now) }
         carryOut(relay.advance(now))
         resendUnacknowledgedClaim(now)
         introduceNewcomers(now)
         broadcast(now)
         if let deadline = exchange.nextDeadline, deadline <= now { share(.tick, now) }
+        for parcel in outboxes.takeDue(now, using: &random) { send(parcel, now) }
     }
 
     private func deadline() -> Instant? {
@@ -168,8 +182,8 @@ package struct Gossip: Sendable {
         return [
             joiner.nextDeadline, ledger?.nextDeadline, detector.nextDeadline, paths.nextDeadline,
             sync.nextDeadline(isQuiet: broadcasts.isEmpty), relay.nextDeadline, acknowledgements.nextReminder,
-            massStart.nextDeadline, broadcasts.nextDeadline(members: liveCount), exchange.nextDeadline,
-            access?.nextDeadline,
+            massStart.nextDeadline, broadcasts.nextDeadline(members: audience), exchange.nextDeadline,
+            access?.nextDeadline, checkIns?.nextDeadline, outboxes.nextDeadline,
         ].lazy.compactMap { $0 }.min()
     }
 
@@ -197,6 +211,7 @@ package struct Gossip: Sendable {
         if isAlone {
             sync.finish()
             detect(.synchronised, now)
+            checkIns?.start(now)
         }
     }
 
@@ -208,6 +223,8 @@ package struct Gossip: Sendable {
         var own = configuration.own
         own.tunnels = configuration.tunnels(settings)
         own.access = access?.shown
+        if own.isMetered, own.pausesPaths { checkIns = CheckIns(contact: own.contact) }
+        own.contact = contact
         ledger = LeaseLedger(
             identity: configuration.identity, pool: settings.pool, own: own,
             reserved: configuration.reserved, hint: configuration.hint, pinned: configuration.pinned,
@@ -216,6 +233,10 @@ package struct Gossip: Sendable {
         effects.append(.settled(settings))
         route(.own(own, overlay: settings.pool.network), now)
         if own.isBehindNAT { detect(.behindNAT, now) }
+        if contact != nil {
+            detect(.hasContact(true), now)
+            checkIns?.start(now)
+        }
         if !configuration.heldOutside.isEmpty { feed(.heldOutside(configuration.heldOutside), now) }
         for revocation in restoredRevocations where !isManaged || !revocation.revocation.isBan {
             feed(.revocation(revocation), now)
@@ -228,6 +249,7 @@ package struct Gossip: Sendable {
         for member in known where ledger?.table[member.record.nodeID] != nil && member.record.nodeID != nodeID {
             route(.record(member.record.record, stored: configuration.storedPaths[member.record.nodeID]), now)
             detect(.remembered(member.record.record, incarnation: member.incarnation), now)
+            showPath(to: member.record.nodeID, now)
         }
         let peersExpected = configuration.hasSeeds || !known.isEmpty
         feed(.start(peersExpected: peersExpected, joinTimeout: max(joinDeadline - now, .zero)), now)
@@ -240,13 +262,18 @@ package struct Gossip: Sendable {
         feed(.synchronised, now)
         detect(.synchronised, now)
         effects.append(.ownersChanged)
+        if contact == nil { checkIns?.start(now) }
     }
 
     /// Tells some peers that this node stops, so that they do not take it for failed. Its lease stays.
     private mutating func leave(_ now: Instant) {
-        let farewell = LivenessUpdate(nodeID: nodeID, incarnation: incarnation, liveness: .left, accuser: nodeID)
-        for target in detector.randomLive(8) { send([.liveness(farewell)], to: target) }
+        for target in detector.randomLive(8) { send([farewell], to: target) }
+        for target in meteredPartners { send([farewell], to: target, piggyback: false) }
         isRunning = false
+    }
+
+    private var farewell: GossipMessage {
+        .liveness(LivenessUpdate(nodeID: nodeID, incarnation: incarnation, liveness: .left, accuser: nodeID))
     }
 
     /// Removes a node from all parts. Nothing else removes one.
@@ -257,9 +284,11 @@ package struct Gossip: Sendable {
         joiner.remove(node)
         massStart.remove(node)
         acknowledgements.remove(node)
+        outboxes.remove(node)
+        if node == contact { checkIns?.callCandidates(now) }
         carryOut(paths.remove(node, at: now), now)
         carryOut(relay.remove(node))
-        carryOut(exchange.remove(node))
+        carryOut(exchange.remove(node), now)
     }
 
     // MARK: Effects of the parts
@@ -273,6 +302,7 @@ package struct Gossip: Sendable {
             case .announce(let record):
                 if let network = ledger?.pool.network { route(.own(record.record, overlay: network), now) }
                 announce(record, now)
+                post(.update(.record(nodeID)), from: nodeID, now)
                 sync.noteChange(now)
                 resolveTunnelAddress(now)
             case .acknowledge(let node, let version): send([.claimAcknowledged(version)], to: node)
@@ -291,10 +321,11 @@ package struct Gossip: Sendable {
             case .event(let event): effects.append(.event(.lease(event)))
             case .revoke(let revocation):
                 broadcasts.add(.revocation(revocation.revocation), now)
+                post(.update(.revocation(revocation.revocation)), from: nodeID, now)
                 sync.noteChange(now)
             case .banned(let node):
                 effects.append(.event(.banned(node)))
-                if node == nodeID { isRunning = false } else { remove(node, now) }
+                if node == nodeID { stopAsBanned() } else { remove(node, now) }
             case .revocationsChanged: effects.append(.revocationsChanged)
             case .takeNewIdentity: effects.append(.takeNewIdentity)
             }
@@ -314,6 +345,8 @@ package struct Gossip: Sendable {
             route(.pinged(target, sequence: sequence), now)
         case .askHelper(let helper, let sequence, let target, let endpoint):
             send([.indirectPing(sequence: sequence, target: target, endpoint: endpoint)], to: helper)
+        case .inquire(let contact, let sequence, let subject):
+            send([.inquiry(sequence: sequence, subject: subject)], to: contact)
         case .acknowledge(let sequence, let endpoint):
             send([.acknowledgement(sequence: sequence, tableHash: tableHash)], to: endpoint)
         case .acknowledgeNegatively(let sequence, let endpoint):
@@ -321,9 +354,12 @@ package struct Gossip: Sendable {
         case .inform(let rumour, let endpoint): send([.liveness(rumour)], to: endpoint)
         case .show(let entries, let endpoint): send([.view(entries)], to: endpoint, piggyback: false)
         case .contacted(let node):
-            route(.contacted(node), now)
-            if !isSynchronised, let destination = paths.destination(of: node) { sendJoinRequest(to: destination) }
-        case .spread(let node): broadcasts.add(.liveness(node), now)
+            if node != contact { route(.contacted(node), now) }
+            guard !isSynchronised, isWatched(node), let destination = paths.destination(of: node) else { break }
+            sendJoinRequest(to: destination)
+        case .spread(let node):
+            broadcasts.add(.liveness(node), now)
+            postLiveness(of: node, now)
         case .joined(let node, let liveness): joined(node, liveness, now)
         case .changed(let node, let former, let liveness, let wasAssumed):
             route(.liveness(node, isLive: liveness.isLive), now)
@@ -334,6 +370,8 @@ package struct Gossip: Sendable {
                 resolveTunnelAddress(with: node, now)
             }
             if former != liveness { effects.append(.event(.liveness(node, liveness))) }
+            if node == contact, liveness == .left { checkIns?.callCandidates(now) }
+            if liveness.isLive, !former.isLive { outboxes.expectDifferences(with: node) }
             if liveness == .alive, former != .alive, node == access?.roster?.admin { keep(.adminReturned, now) }
         case .raised(let incarnation):
             runNonce = UInt32(truncatingIfNeeded: random.next())
@@ -358,10 +396,14 @@ package struct Gossip: Sendable {
             case .keepalive(let endpoint): effects.append(.keepalive(to: endpoint))
             case .changed(let node):
                 effects.append(.pathChanged(node))
-                detect(.path(node, works: paths.works(node)), now)
+                showPath(to: node, now)
             case .translated(let endpoint): translated(as: endpoint, now)
             }
         }
+    }
+
+    private mutating func showPath(to node: NodeID, _ now: Instant) {
+        detect(.path(node, works: paths.works(node), isNear: paths.isNear(node)), now)
     }
 
     private mutating func carryOut(_ wanted: [TableSync.Effect], _ now: Instant) {
@@ -371,11 +413,11 @@ package struct Gossip: Sendable {
             case .sendBuckets(let hashes, let peer):
                 // Peers answer members only, and a joiner's record may still be under way.
                 let own = isSynchronised ? nil : ownRecord
-                sendAll([own, .buckets(hashes)].compactMap(\.self), to: peer)
-            case .request(let entries, let peer): send([.want(entries)], to: peer, piggyback: false)
-            case .push(let records, let peer): sendAll(records.map { message($0) }, to: peer)
+                sendForSync([own, .buckets(hashes)].compactMap(\.self), to: peer, now)
+            case .request(let entries, let peer): sendForSync([.want(entries)], to: peer, now)
+            case .push(let records, let peer): sendForSync(records.map { message($0) }, to: peer, now)
             case .pushRevocations(let revocations, let peer):
-                sendAll(revocations.map { .revocation($0) }, to: peer)
+                sendForSync(revocations.map { .revocation($0) }, to: peer, now)
             case .synchronised: synchronised(now)
             }
         }
@@ -414,10 +456,10 @@ package struct Gossip: Sendable {
     /// Passes an input to the exchange of documents and carries out its effects.
     private mutating func share(_ input: DocumentExchange.Input, _ now: Instant) {
         guard isRunning, let table = ledger?.table else { return }
-        carryOut(exchange.handle(input, table, incarnation: incarnation, at: now))
+        carryOut(exchange.handle(input, table, incarnation: incarnation, at: now), now)
     }
 
-    private mutating func carryOut(_ wanted: [DocumentExchange.Effect]) {
+    private mutating func carryOut(_ wanted: [DocumentExchange.Effect], _ now: Instant) {
         for effect in wanted {
             switch effect {
             case .send(let messages, let peer): sendAll(messages.map { .document($0) }, to: peer)
@@ -425,9 +467,137 @@ package struct Gossip: Sendable {
                 let bodies = Self.packed(messages.map { .document($0) })
                 for peer in detector.randomLive(fanout) { send(bodies, to: peer) }
             case .changed(let kind): effects.append(.documentsChanged(kind))
+            case .stored(let id, let source):
+                if contact == nil || id.author == nodeID { post(.document(id), from: source ?? nodeID, now) }
             case .forged: counted[.recordsForged, default: 0] += 1
             }
         }
+    }
+
+    // MARK: Metered nodes and their contacts
+
+    /// False if a metered uplink lies between the two nodes.
+    private func isWatched(_ node: NodeID) -> Bool { members[node]?.isWatched != false }
+
+    /// This node's contact, or the nodes whose contact it is.
+    private var meteredPartners: [NodeID] { contact.map { [$0] } ?? detector.clients }
+
+    /// Passes an update on across metered uplinks. A metered node passes on only its own.
+    private mutating func post(_ item: Outboxes.Item, from source: NodeID, _ now: Instant) {
+        guard contact == nil || source == nodeID else { return }
+        let receivers = meteredPartners.filter { $0 != source }
+        if !receivers.isEmpty { outboxes.add(item, for: receivers, now) }
+    }
+
+    /// A metered node must refute rumours about itself, and it is the first to miss a neighbour. It gets the liveness
+    /// of all other members with the roll.
+    private mutating func postLiveness(of node: NodeID, _ now: Instant) {
+        guard contact != nil || members[node]?.contact == nodeID, let update = detector.update(of: node) else { return }
+        let isOwnVerdict = update.liveness == .unreachable && update.accuser == nodeID
+        if contact != nil {
+            if node == nodeID || isOwnVerdict && isWatched(node) { post(.update(.liveness(node)), from: nodeID, now) }
+        } else if update.liveness == .suspect || update.liveness == .unreachable && !isOwnVerdict {
+            outboxes.add(.update(.liveness(node)), for: [node], now)
+        }
+    }
+
+    private mutating func send(_ parcel: Outboxes.Parcel, _ now: Instant) {
+        let messages = parcel.items.compactMap { item -> GossipMessage? in
+            switch item {
+            case .update(let update): message(of: update)
+            case .document(let id): exchange.held[id].map { .document(.offer($0.stamp)) }
+            }
+        }
+        guard let destination = paths.destination(of: parcel.receiver) else { return }
+        let ping = GossipMessage.ping(sequence: parcel.sequence, target: parcel.receiver, tableHash: tableHash)
+        sendAll(messages + [ping], to: destination)
+        if isManaged, mayHaveOtherRoster(parcel.receiver) { doubted.append(destination.endpoint) }
+        route(.pinged(parcel.receiver, sequence: parcel.sequence), now)
+    }
+
+    /// Otherwise the metered nodes would wait for a contact that has stopped.
+    private mutating func stopAsBanned() {
+        if let ban = message(of: TableEntry.revocation(Revocation(banning: nodeID))) {
+            for client in detector.clients { send([ban], to: client, piggyback: false) }
+        }
+        isRunning = false
+    }
+
+    private mutating func checkIn(_ now: Instant) {
+        let situation = checkInSituation
+        let hasMissed = checkIns?.hasMissed == true
+        for effect in checkIns?.advance(situation, now) ?? [] {
+            switch effect {
+            case .call(let node): call(node, mayHaveOtherRoster: hasMissed || node != contact, now)
+            case .adopt(let contact): adopt(contact, now)
+            case .cutOff:
+                detect(.cutOff, now)
+                if let contact { route(.contacted(contact), now) }
+            case .askSeeds: if configuration.hasSeeds, !joiner.isSearching { effects.append(.resolveSeeds) }
+            }
+        }
+    }
+
+    private var checkInSituation: CheckIns.Situation {
+        ledger.map { CheckIns.Situation(of: nodeID, $0.table, detector, paths) } ?? CheckIns.Situation()
+    }
+
+    private mutating func call(_ node: NodeID, mayHaveOtherRoster: Bool, _ now: Instant) {
+        guard let destination = callDestination(of: node, now) else { return }
+        let sequence = UInt32(truncatingIfNeeded: random.next())
+        let digests = node == contact ? exchange.digests.map(GossipMessage.document) : []
+        send(
+            [.ping(sequence: sequence, target: node, tableHash: tableHash)] + digests, to: destination, piggyback: false
+        )
+        if isManaged, mayHaveOtherRoster { doubted.append(destination.endpoint) }
+        if node == contact { route(.pinged(node, sequence: sequence), now) }
+    }
+
+    /// A member that is called in place of the contact must not be reached through it.
+    private func callDestination(of node: NodeID, _ now: Instant) -> Destination? {
+        guard node != contact, checkIns?.isCalling(node, at: now) == true, let endpoint = paths.directEndpoint(of: node)
+        else { return paths.destination(of: node) }
+        return Destination(endpoint)
+    }
+
+    private mutating func sendForSync(_ messages: [GossipMessage], to peer: NodeID, _ now: Instant) {
+        if let destination = callDestination(of: peer, now) { sendAll(messages, to: destination) }
+    }
+
+    private mutating func adopt(_ contact: NodeID?, _ now: Instant) {
+        detect(.hasContact(contact != nil), now)
+        feed(.contact(contact), now)
+        effects.append(.event(.contact(contact)))
+    }
+
+    private mutating func answer(ping sequence: UInt32, of sender: NodeID, at source: Destination) {
+        var messages = [GossipMessage.acknowledgement(sequence: sequence, tableHash: tableHash)]
+        let isCaller = ledger?.table[sender]?.record.isMetered == true && source.forwarding == nil
+        if isCaller, let ledger, ledger.own.canBeContact, !paths.isNear(sender) {
+            let roll = Roll(ledger.table, liveCount: liveCount) { $0 == sender ? .live : detector.state(of: $0) }
+            messages += [.roll(roll)] + exchange.digests.map(GossipMessage.document)
+            if members[sender]?.contact != nil { return sendAll(messages, to: source) }
+            messages.removeLast(exchange.digests.count)
+        }
+        send(messages, to: source, piggyback: members[sender] != nil && isWatched(sender))
+    }
+
+    private mutating func receive(_ roll: Roll, from sender: NodeID, _ now: Instant) {
+        guard checkIns != nil, ledger?.table[sender]?.record.canBeContact == true else { return }
+        let wasDown = !isLive(sender)
+        let isAdopted = checkIns?.adopts(sender, roll, wasDown: wasDown, now) == true
+        guard sender == contact else { return }
+        let states = (ledger?.table).flatMap(roll.states)
+        if isAdopted { adopt(sender, now) }
+        if let states { detect(.roll(states), now) }
+        let isComplete = states?.allSatisfy { $0.state != .unknown } ?? false
+        checkIns?.answered(roll, isComplete: isComplete, members: detector.members.count, now)
+    }
+
+    /// A record may make a member a candidate, or end the contact's service.
+    private mutating func reviewContact(_ record: NodeRecord, after former: NodeRecord?, _ now: Instant) {
+        let isNewCandidate = contact == nil && record.canBeContact && former?.canBeContact != true
+        if isNewCandidate || record.nodeID == contact && !record.canBeContact { checkIns?.callCandidates(now) }
     }
 
     // MARK: The roster
@@ -439,7 +609,10 @@ package struct Gossip: Sendable {
             switch effect {
             case .send(let message, let endpoint): sendAtDoor(message, to: endpoint)
             case .save(let state): effects.append(.saveAccess(state))
-            case .refused(let reason, let endpoint): effects.append(.refused(reason, by: endpoint))
+            case .refused(let reason, let endpoint):
+                effects.append(.refused(reason, by: endpoint))
+                // The metered nodes have no other way to hear of their contact's removal.
+                for client in detector.clients { send([farewell], to: client, piggyback: false) }
             case .report(let reports, let admin): sendAll(reports.map { .knockReport($0) }, to: admin)
             case .waiting(let machine): effects.append(.event(.waiting(machine)))
             case .move(nodeID, let subnet): feed(.command(.pin(subnet)), now)
@@ -449,7 +622,8 @@ package struct Gossip: Sendable {
             case .show: if let shown = access?.shown { feed(.access(shown), now) }
             case .spread(let toAll):
                 let fanout = 4 + Int.bitWidth - liveCount.leadingZeroBitCount
-                for node in toAll ? detector.live : detector.randomLive(fanout) where mayHaveOtherRoster(node) {
+                let nodes = toAll ? detector.live : detector.randomLive(fanout) + meteredPartners
+                for node in nodes where mayHaveOtherRoster(node) {
                     if let path = paths.destination(of: node) { doubted.append(path.endpoint) }
                 }
             case .applied(let former, let source):
@@ -574,16 +748,25 @@ package struct Gossip: Sendable {
         if forwarding.target == nodeID, members[forwarding.relay] != nil {
             let back = Destination(incoming.source, Forwarding(relay: forwarding.relay, target: header.sender))
             receive(Datagram(header: header, messages: Array(datagram.messages.dropFirst())), from: back, now)
-        } else if forwarding.relay == nodeID, case .accepted = admission(of: header, now) {
+        } else if isRelay(forwarding, from: header.sender), case .accepted = admission(of: header, now) {
             forward(incoming, from: header.sender, to: forwarding.target, now)
         }
+    }
+
+    /// A datagram from or to a metered node may pass more members than the one that it names.
+    private func isRelay(_ forwarding: Forwarding, from sender: NodeID) -> Bool {
+        forwarding.relay == nodeID || members[sender]?.contact != nil || members[forwarding.target]?.contact != nil
     }
 
     /// Passes a member's datagram on, with its header. So the target's replay window covers both paths.
     private mutating func forward(
         _ incoming: IncomingDatagram, from sender: NodeID, to target: NodeID, _ now: Instant
     ) {
-        route(.heard(sender, from: Destination(incoming.source)), now)
+        // On a later hop, the source is another member's.
+        let contact = members[sender]?.contact ?? members[target]?.contact
+        if contact == nil || members[sender]?.contact == nodeID {
+            route(.heard(sender, from: Destination(incoming.source)), now)
+        }
         guard let endpoint = paths.nextHop(to: target, for: sender, at: incoming.source) else { return }
         counted[.datagramsForwarded, default: 0] += 1
         emit(incoming.bytes, to: endpoint)
@@ -722,19 +905,22 @@ package struct Gossip: Sendable {
             // If an address has changed hands, a ping may be meant for its former owner.
             guard target == nodeID else { return }
             compare(theirHash, with: sender, now)
-            let isMember = members[sender] != nil
-            send([.acknowledgement(sequence: sequence, tableHash: tableHash)], to: source, piggyback: isMember)
+            answer(ping: sequence, of: sender, at: source)
         case .acknowledgement(let sequence, let theirHash):
             compare(theirHash, with: sender, now)
             detect(.acknowledgement(sequence: sequence, by: sender), now)
+            outboxes.acknowledged(sequence, by: sender)
             route(.message(message, by: sender, from: source, isSeed: false), now)
         case .indirectPing(let sequence, let target, _):
             detect(.indirectPing(sequence: sequence, target: target, origin: source), now)
         case .negativeAcknowledgement(let sequence): detect(.negativeAcknowledgement(sequence: sequence), now)
+        case .inquiry(let sequence, let subject):
+            detect(.inquiry(sequence: sequence, subject: subject, origin: source), now)
+        case .roll(let roll): receive(roll, from: sender, now)
         case .liveness(let update): hear([update], now)
         case .record(let record, let liveness, let incarnation, let lastHeard):
             merge(record, liveness, incarnation, lastHeard: lastHeard, from: sender, now)
-        case .revocation(let revocation): merge(revocation, now)
+        case .revocation(let revocation): merge(revocation, from: sender, now)
         case .buckets(let hashes):
             massStart.addReader(sender, now)
             guard let table = ledger?.table else { break }
@@ -776,7 +962,12 @@ package struct Gossip: Sendable {
         case .request(let request, let number, let instance):
             receive(request, number: number, instance: instance, from: sender, now)
         case .answer(let answer, let number): carryOut(relay.receive(answer, number: number, from: sender))
-        case .document(let message): share(.message(message, from: sender), now)
+        case .document(let message):
+            if case .digest = message, !isWatched(sender) {
+                let isPartner = sender == contact || members[sender]?.contact == nodeID
+                guard isPartner, outboxes.admitDigest(of: sender, now) else { break }
+            }
+            share(.message(message, from: sender), now)
         case .joinRequest, .welcome, .announcement, .forward, .twinChallenge, .twinProof, .door: break
         }
     }
@@ -912,6 +1103,8 @@ package struct Gossip: Sendable {
 
     private mutating func compare(_ theirHash: UInt64, with peer: NodeID, _ now: Instant) {
         guard let table = ledger?.table, let member = members[peer] else { return }
+        // Across a metered uplink, only the metered node begins an exchange, and only when it has called.
+        guard member.isWatched || !isSynchronised || checkIns?.isCalling(peer, at: now) == true else { return }
         carryOut(sync.compare(theirHash, with: peer, member, table, massStartState(now), now), now)
     }
 
@@ -951,10 +1144,13 @@ package struct Gossip: Sendable {
                 }
                 route(.record(record.record), now)
                 detect(.record(record.record, liveness, incarnation: incarnation), now)
+                if known == nil { showPath(to: node, now) }
+                reviewContact(record.record, after: ledger?.table[node]?.record, now)
+                post(.update(.record(node)), from: sender, now)
             }
             feed(.record(record, lastHeard: incarnation == 0 || !liveness.isLive ? heard : nil), now)
         } else if known == record.version {
-            broadcasts.heardAgain(.record(node), members: liveCount)
+            broadcasts.heardAgain(.record(node), members: audience)
         }
         if incarnation > 0 {
             hear([LivenessUpdate(nodeID: node, incarnation: incarnation, liveness: liveness, accuser: sender)], now)
@@ -971,12 +1167,13 @@ package struct Gossip: Sendable {
         return configuration.verifyRecord(record) ? record : nil
     }
 
-    private mutating func merge(_ revocation: SignedRevocation, _ now: Instant) {
+    private mutating func merge(_ revocation: SignedRevocation, from sender: NodeID, _ now: Instant) {
         let isRead = sync.arrived(.revocation(revocation.revocation), now)
         guard ledger?.accepts(revocation, at: now) == true else { return }
         guard configuration.verifyRevocation(revocation) else { return counted[.recordsForged, default: 0] += 1 }
         sync.noteChange(now)
         if !isRead { broadcasts.add(.revocation(revocation.revocation), now) }
+        post(.update(.revocation(revocation.revocation)), from: sender, now)
         feed(.revocation(revocation), now)
     }
 
@@ -1025,7 +1222,7 @@ package struct Gossip: Sendable {
         guard massStart.isUnderWay(now), liveCount <= LeaseLedger.mostAcknowledgers else {
             return broadcasts.add(.record(record.nodeID), now)
         }
-        for node in detector.live { send([message(record)], to: node, piggyback: false) }
+        for node in detector.live where isWatched(node) { send([message(record)], to: node, piggyback: false) }
     }
 
     private mutating func resendUnacknowledgedClaim(_ now: Instant) {
@@ -1070,20 +1267,20 @@ package struct Gossip: Sendable {
     /// each was sent often enough.
     private mutating func broadcast(_ now: Instant) {
         if broadcasts.isFlooded(now) { sync.expectMissedUpdates() }
-        if let new = broadcasts.nextNew(now, members: liveCount, using: &random) {
+        if let new = broadcasts.nextNew(now, members: audience, using: &random) {
             let bodies = Self.packed(new.updates.compactMap { message(of: $0) }).prefix(4)
             for target in detector.randomLive(new.fanout) {
                 send(bodies, to: target)
-                for update in new.updates { broadcasts.countSent(update, members: liveCount) }
+                for update in new.updates { broadcasts.countSent(update, members: audience) }
             }
         }
         if broadcasts.isRoundDue(now) {
-            let targets = liveCount > 0 ? detector.randomLive(configuration.timing.fanout - 1) : []
+            let targets = audience > 0 ? detector.randomLive(configuration.timing.fanout - 1) : []
             for target in targets {
-                let updates = broadcasts.nextForRound(members: liveCount)
+                let updates = broadcasts.nextForRound(members: audience)
                 sendAll(updates.compactMap { message(of: $0) }, to: target, limit: 4)
             }
-            broadcasts.planRound(now, members: liveCount, using: &random)
+            broadcasts.planRound(now, members: audience, using: &random)
         }
         guard broadcasts.isEmpty, let table = ledger?.table,
             sync.isCheckDue(massStartState(now), now, using: &random), let peer = detector.randomLive(1).first
@@ -1101,7 +1298,8 @@ package struct Gossip: Sendable {
     }
 
     private mutating func send(_ messages: [GossipMessage], to member: NodeID, piggyback: Bool = true) {
-        if let destination = paths.destination(of: member) { send(messages, to: destination, piggyback: piggyback) }
+        guard let destination = paths.destination(of: member) else { return }
+        send(messages, to: destination, piggyback: piggyback && isWatched(member))
     }
 
     private mutating func addUpdates(to body: inout ByteWriter) {
@@ -1114,7 +1312,7 @@ package struct Gossip: Sendable {
             guard let message = message(of: update) else { continue }
             message.append(to: &body)
             if body.count <= DatagramHeader.messageCapacity {
-                broadcasts.countSent(update, members: liveCount)
+                broadcasts.countSent(update, members: audience)
             } else {
                 body.truncate(to: length)
             }

@@ -25,6 +25,8 @@ package enum GossipInput: Sendable {
     /// These paths answer gossip, but do not carry the containers' packets: find a detour for those. Replaces the
     /// former list.
     case avoidPaths([Path], to: NodeID)
+    /// Containers' packets have begun to pass on an idle path, or have ended.
+    case traffic(with: NodeID, isActive: Bool)
     /// Send a request to a peer. `requestEnded` reports the result with the same number.
     case request(PeerRequest, to: NodeID, number: UInt64)
     /// The body of this node's document of that kind.
@@ -119,6 +121,8 @@ package enum NodeEvent: Hashable, Sendable {
     case commanded(LeaseCommand, by: NodeID)
     /// On the admin: a member has refused this machine.
     case waiting(WaitingMachine)
+    /// This metered node has another contact, or none.
+    case contact(NodeID?)
 }
 
 /// What a node counts. `leasectl status` shows the counters by these names.

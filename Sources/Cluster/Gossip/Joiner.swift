@@ -51,6 +51,8 @@ struct Joiner: Sendable {
     private let own: Endpoint
     private let hasSeeds: Bool
     private let founding: Founding
+    /// Whether the last instance was metered and had a contact. Then `CheckIns` looks for the cluster, too.
+    private let isSparing: Bool
     private let tokenSeeds: [Endpoint]
     /// Whether a member of the token's cluster has answered.
     private var hasUsedToken = false
@@ -73,6 +75,7 @@ struct Joiner: Sendable {
     init(_ configuration: GossipConfiguration) {
         own = configuration.own.endpoint
         hasSeeds = configuration.hasSeeds
+        isSparing = configuration.own.contact != nil
         timing = configuration.timing
         differences = configuration.differences
         (founding, tokenSeeds) = (configuration.founding, configuration.tokenSeeds)
@@ -130,7 +133,7 @@ struct Joiner: Sendable {
     mutating func advance(isSyncing: Bool, _ now: Instant, using random: inout SplitMix64) -> [Effect] {
         guard var search, let next = search.nextAttempt, next <= now else { return [] }
         search.attempts += 1
-        let wait = timing.joinRetry * (1 << min(search.attempts - 1, mustWait ? 6 : 7))
+        let wait = timing.joinRetry * (1 << min(search.attempts - 1, isSparing ? 13 : mustWait ? 6 : 7))
         search.nextAttempt = now + random.jittered(wait)
         self.search = search
         var effects = seeds.shuffled(using: &random).filter { seed in

@@ -182,6 +182,7 @@ package struct LeaseLedger: Sendable {
         case .behindNAT:
             guard !own.isBehindNAT else { break }
             changeOwn(&effects) { $0.isBehindNAT = true }
+        case .contact(let contact): if own.contact != contact { changeOwn(&effects) { $0.contact = contact } }
         case .secured(let security):
             guard own.security != security else { break }
             if phase == .stopped {

@@ -30,6 +30,8 @@ package enum LedgerInput: Sendable {
     case link(NodeLink)
     /// A router translates this node's address.
     case behindNAT
+    /// This metered node has another contact, or none.
+    case contact(NodeID?)
     /// The node's cluster keys have changed.
     case secured(NodeSecurity)
     /// The cluster is managed, and this roster applies from now on.

@@ -97,6 +97,12 @@ package struct NodeRecord: Hashable, Sendable {
     package var relaysPackets = false
     /// Whether the node's release answers `leasectl status --all`. Only together with `provesPaths`.
     package var reportsStatus = false
+    /// Whether the node's release knows metered nodes and their contacts. Only together with `provesPaths`.
+    package var knowsContacts = false
+    /// --metered.
+    package var isMetered = false
+    /// The member through which a metered node is reached. Nil while it has none, and works like any other node.
+    package var contact: NodeID?
     /// Whether a router translates the node's address, so that only nodes which it has written to reach it.
     package var isBehindNAT = false
     /// Whether the node's containers have IPv6 (--ipv6). `IPv6Pool` gives their subnet.
@@ -171,6 +177,13 @@ package struct NodeRecord: Hashable, Sendable {
     package var wireGuard: WireGuardOffer? {
         for case .wireGuard(let offer) in tunnels { return offer }
         return nil
+    }
+
+    /// Whether the node's path to a metered peer can be idle: WireGuard must share gossip's port and its mappings.
+    package var pausesPaths: Bool { knowsContacts && wireGuard?.port == endpoint.port }
+
+    package var canBeContact: Bool {
+        knowsContacts && relaysPackets && !isMetered && !isBehindNAT && role != .departed
     }
 
     package var claimant: Claimant? { claim.map { Claimant(nodeID: nodeID, claim: $0) } }

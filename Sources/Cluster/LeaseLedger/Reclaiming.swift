@@ -148,7 +148,9 @@ extension LeaseLedger {
                 pool.slot(of: claim.subnet) != nil
             else { return nil }
             let isUsed = claim.claimClass >= .used
-            return (nodeID, lastHeard + (isUsed ? max(reclaimAfter, lifetimes.day) : reclaimAfter), isUsed)
+            // A metered owner calls only every few minutes.
+            let least = isUsed ? lifetimes.day : table[nodeID]?.record.contact == nil ? .zero : lifetimes.day / 144
+            return (nodeID, lastHeard + max(reclaimAfter, least), isUsed)
         }.sorted { ($0.due, $0.owner) < ($1.due, $1.owner) }
         return absent.indices.contains(rank) ? absent[rank] : nil
     }

@@ -9,10 +9,10 @@ internal import Addressing
 ///     8 claim: subnet 5, class 1, tenure 1, epoch 8 · 9 next claim · 10 pin: subnet 5 ·
 ///     11 security: X25519 key 32, ids of cluster keys 4 each · 12 the node is a relay: empty ·
 ///     13 the node is behind NAT: empty · 14 the node proves paths: flags 1 (1: it relays packets,
-///     2: it reports its status) ·
+///     2: it reports its status, 4: it knows contacts) ·
 ///     15 its containers have IPv6: empty · 16 link-local address: family 1, address 16 ·
 ///     17 link: flags 1 (1: it has an IPv6 network, 2: no plain routes), hardware address 6 (zero: none) ·
-///     18 public name 1+n ·
+///     18 public name 1+n · 19 the node is metered: [its contact 16] ·
 ///     24 access: present 1 [stamp of the roster 44], present 1 [invitation 4, signature 64],
 ///     [flags 1 (1: it helps a recovery)]
 ///
@@ -32,7 +32,7 @@ extension NodeRecord {
     private enum Tag: UInt8 {
         case name = 1
         case software, role, fingerprint, endpoint, publicIP, tunnel, claim, next, pin, security, relay, behindNAT
-        case paths, ipv6, linkLocal, link, publicName
+        case paths, ipv6, linkLocal, link, publicName, metered
         case access = 24
     }
 
@@ -58,13 +58,16 @@ extension NodeRecord {
         if let access { write(.access) { $0.access(access) } }
         if isRelay { write(.relay) { _ in } }
         if isBehindNAT { write(.behindNAT) { _ in } }
-        if provesPaths { write(.paths) { $0.integer(UInt8(relaysPackets ? 1 : 0) | UInt8(reportsStatus ? 2 : 0)) } }
+        if provesPaths { write(.paths) { $0.integer(pathFlags) } }
         if hasIPv6 { write(.ipv6) { _ in } }
         if let linkLocal { write(.linkLocal) { $0.address(linkLocal) } }
         if let link { write(.link) { $0.link(link) } }
         if let publicName { write(.publicName) { $0.text(publicName) } }
+        if isMetered { write(.metered) { if let contact { $0.nodeID(contact) } } }
         return writer.bytes
     }
+
+    private var pathFlags: UInt8 { (relaysPackets ? 1 : 0) | (reportsStatus ? 2 : 0) | (knowsContacts ? 4 : 0) }
 
     package init(encoded body: [UInt8]) throws(DecodingFailure) {
         var reader = ByteReader(body)
@@ -113,6 +116,10 @@ extension NodeRecord {
                 provesPaths = true
                 relaysPackets = flags & 1 != 0
                 reportsStatus = flags & 2 != 0
+                knowsContacts = flags & 4 != 0
+            case .metered:
+                isMetered = true
+                contact = (try? value.nodeID()).flatMap { $0 == nodeID ? nil : $0 }
             case nil: break
             }
         }

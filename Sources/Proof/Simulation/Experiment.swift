@@ -19,6 +19,8 @@ package struct Experiment {
         package var cut = 0.5
         /// The share of the nodes that are behind NAT, each behind a router of its own.
         package var translated = 0.0
+        /// The share of the nodes that have --metered.
+        package var metered = 0.0
         package var mutant: AccessMutant?
 
         package init() {}
@@ -26,7 +28,7 @@ package struct Experiment {
         /// Whether the experiment begins with a cluster that has been running for a long time. A start of thousands of
         /// nodes would be another experiment, and their tables would share no memory.
         var beginsSettled: Bool {
-            translated == 0 && (scenario.beginsSettled || (scenario == .churn && nodes > 256))
+            translated == 0 && metered == 0 && (scenario.beginsSettled || (scenario == .churn && nodes > 256))
         }
     }
 
@@ -71,6 +73,7 @@ package struct Experiment {
         cluster.network.latency = configuration.latency
         random = SplitMix64(seed: Mixing.mix(configuration.seed))
         for _ in 0..<nodes { cluster.addNode() }
+        for index in (nodes - Int(Double(nodes) * configuration.metered))..<nodes { cluster.meter(index) }
         if configuration.scenario == .routers {
             buildSites()
             return
@@ -90,6 +93,9 @@ package struct Experiment {
 
     /// Whether some machines find no subnet.
     private var isFull: Bool { configuration.scenario == .fullPool || configuration.scenario == .pressure }
+
+    /// What a cluster with metered nodes may take longer: a contact's verdict needs five minutes, and the next roll two.
+    var patience: Duration { configuration.metered > 0 ? .seconds(420) : .zero }
 
     var seeds: [Int] { Array(0..<min(3, configuration.nodes)) }
 
@@ -144,7 +150,7 @@ package struct Experiment {
             cluster.start(index, seeds: seeds)
         }
         let isFull = isFull
-        let rested = cluster.run(for: .seconds(120), grain: .milliseconds(50)) {
+        let rested = cluster.run(for: .seconds(120) + patience, grain: .milliseconds(50)) {
             $0.haveEqualTables && $0.seesAllAlive && (isFull || $0.allHold) && $0.overlaps.isEmpty
         }
         if !rested { cluster.invariants.broken("C1: the cluster does not come to rest", at: cluster.now) }
@@ -182,7 +188,7 @@ package struct Experiment {
         _ what: String, within limit: Duration, grain: Duration = .milliseconds(10),
         _ condition: @escaping (SimulatedCluster) -> Bool
     ) -> Double? {
-        let began = cluster.now
+        let (began, limit) = (cluster.now, limit + patience)
         guard cluster.run(for: limit, grain: grain, until: condition) else {
             cluster.invariants.broken("C1: \(what): not within \(limit)", at: cluster.now)
             return nil

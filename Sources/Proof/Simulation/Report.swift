@@ -106,5 +106,6 @@ extension Experiment.Configuration {
             + (duplication > 0 ? " --duplication \(duplication)" : "")
             + " --latency \(least)-\(most) --minutes \(span.inSeconds / 60)" + (pauses ? " --pauses" : "")
             + (cut != 0.5 ? " --cut \(cut)" : "") + (translated > 0 ? " --nat \(translated)" : "")
+            + (metered > 0 ? " --metered \(metered)" : "")
     }
 }

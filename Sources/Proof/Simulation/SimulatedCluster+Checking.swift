@@ -55,7 +55,7 @@ extension SimulatedCluster {
         case .lease(.revoked(let subnet, by: .poolPressure)), .lease(.revoked(let subnet, by: .longAbsence)):
             judgeReclaim(of: subnet, from: index)
         case .lease, .foreignSettings, .protocolVersion, .commanded, .waiting, .banned, .membersFull,
-            .tunnelAddressYielded, .clusterSilent:
+            .tunnelAddressYielded, .clusterSilent, .contact:
             break
         }
         spread.verdict(event, by: index, at: now)

@@ -57,7 +57,12 @@ extension SimulatedCluster {
         own.version.sequence = max(first, own.version.sequence)
         own.endpoint = node.endpoint
         own.publicIP = node.endpoint.address
-        (own.provesPaths, own.relaysPackets) = (true, node.relaysPackets)
+        (own.provesPaths, own.relaysPackets) = (true, node.relaysPackets && !node.isMetered)
+        if hasMeteredNodes {
+            own.knowsContacts = true
+            own.isMetered = node.isMetered
+            own.tunnels = [own.backend, .wireGuard(WireGuardOffer(publicKey: own.publicKey, port: own.endpoint.port))]
+        }
         let agreed = node.disk.settings
         let tunnels = own.tunnels
         var configuration = GossipConfiguration(
@@ -184,6 +189,12 @@ extension SimulatedCluster {
     /// Gives a node --no-relay from its next start on.
     package mutating func refuseRelaying(_ index: Int) { nodes[index].relaysPackets = false }
 
+    /// Gives a node --metered from its next start on. Call it before any node starts, so that all offer WireGuard.
+    package mutating func meter(_ index: Int) {
+        nodes[index].isMetered = true
+        hasMeteredNodes = true
+    }
+
     private func ownRecord(of index: Int) -> NodeRecord? {
         nodes[index].process?.gossip.ledger?.table[nodes[index].identity.nodeID]?.record
     }
@@ -200,6 +211,7 @@ extension SimulatedCluster {
     package mutating func clone(_ index: Int) -> Int {
         let copy = addNode()
         nodes[copy].identity = nodes[index].identity
+        nodes[copy].isMetered = nodes[index].isMetered
         nodes[copy].disk = disk(of: index)
         return copy
     }

@@ -46,6 +46,8 @@ extension SimulatedCluster {
         return nodes[index].endpoint.address.v4.map { [LocalAddress(.v4($0), prefixLength: hasLAN ? 24 : 32)] } ?? []
     }
 
+    static func isOnLAN(_ endpoint: Endpoint) -> Bool { endpoint.address.v4.map { $0.bits >> 8 == 0xAC1F01 } == true }
+
     /// Takes a packet through the routers.
     /// - Returns: the node that gets it, and the source that it sees. Nil if the packet is dropped.
     mutating func carry(from index: Int, to destination: Endpoint) -> (target: Int, source: Endpoint)? {
@@ -53,8 +55,9 @@ extension SimulatedCluster {
         var target = nodes[index].router.flatMap { routers[$0].hosts[destination] }
         if target == nil {
             if let router = nodes[index].router {
-                let isOnLAN = destination.address.v4.map { $0.bits >> 8 == 0xAC1F01 } == true
-                guard routers[router].hasUplink, !isOnLAN, destination.address != routers[router].address else {
+                guard routers[router].hasUplink, !Self.isOnLAN(destination),
+                    destination.address != routers[router].address
+                else {
                     return nil
                 }
                 source = routers[router].send(from: source, to: destination, at: now)
@@ -76,9 +79,20 @@ extension SimulatedCluster {
     package func delivers(from index: Int, to target: Int) -> Bool {
         guard let status = path(from: index, to: target), status.rank != .gossipOnly else { return false }
         guard let relay = status.path.relay else { return deliversDirectly(from: index, to: target) }
-        guard let middle = nodes.firstIndex(where: { $0.identity.nodeID == relay }) else { return false }
-        return deliversDirectly(from: index, to: middle) && deliversDirectly(from: middle, to: target)
+        guard let middle = nodes.firstIndex(where: { $0.identity.nodeID == relay }), middle != index else {
+            return false
+        }
+        // A contact does not count as a hop.
+        if contact(of: index) == relay {
+            return contact(of: middle) == nil && deliversDirectly(from: index, to: middle)
+                && delivers(from: middle, to: target)
+        }
+        let isContact = contact(of: target) == relay && contact(of: middle) == nil
+        let reachesRelay = isContact ? delivers(from: index, to: middle) : deliversDirectly(from: index, to: middle)
+        return reachesRelay && deliversDirectly(from: middle, to: target)
     }
+
+    private func contact(of index: Int) -> NodeID? { nodes[index].process?.inPlace { $0.contact } }
 
     private func deliversDirectly(from index: Int, to target: Int) -> Bool {
         var copy = self
@@ -100,6 +114,7 @@ extension SimulatedCluster {
             running.compactMap { other -> String? in
                 guard one != other, let best = bestRanks(one, other, among: running) else { return nil }
                 let status = path(from: one, to: other)
+                if status?.isIdle == true, delivers(from: one, to: other) { return nil }
                 if let status, status.isProven, best.contains(status.rank), delivers(from: one, to: other) {
                     return nil
                 }
@@ -112,7 +127,8 @@ extension SimulatedCluster {
     private func bestRanks(_ one: Int, _ other: Int, among running: [Int]) -> ClosedRange<PathRank>? {
         if mayBeDirect(one, other) { return isOneSite(one, other) ? .lan ... .lan : .privateNetwork ... .translated }
         let hasRelay = running.contains {
-            $0 != one && $0 != other && nodes[$0].relaysPackets && mayBeDirect(one, $0) && mayBeDirect($0, other)
+            $0 != one && $0 != other && nodes[$0].relaysPackets && !nodes[$0].isMetered && mayBeDirect(one, $0)
+                && mayBeDirect($0, other)
         }
         return hasRelay ? .relayed ... .relayed : nil
     }

@@ -39,6 +39,7 @@ package struct SimulatedCluster {
     package var keepsEvents = true
     /// Whether the nodes can be managed.
     package var hasDoors = false
+    var hasMeteredNodes = false
     package var mutant: AccessMutant?
     /// How many datagrams thieves have sent.
     var injected: UInt64 = 0
@@ -189,6 +190,7 @@ package struct SimulatedCluster {
         datagrams += 1
         nodes[index].datagramsSent += 1
         nodes[index].bytesSent += length + Self.packetOverhead
+        if Self.isOnLAN(destination) { nodes[index].bytesSentOnLAN += length + Self.packetOverhead }
         if length > DatagramHeader.longestDatagram {
             invariants.broken("node \(index) sent a datagram of \(length) bytes", at: now)
         }

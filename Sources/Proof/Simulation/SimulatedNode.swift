@@ -33,6 +33,7 @@ package struct SimulatedNode {
     package internal(set) var router: Int?
     /// False stands for --no-relay.
     var relaysPackets = true
+    var isMetered = false
     package internal(set) var process: Process?
     package internal(set) var disk: Disk
     /// Whether the kernel runs and answers. False after a loss of power.
@@ -47,6 +48,8 @@ package struct SimulatedNode {
     package internal(set) var contradictions: [String] = []
     package internal(set) var datagramsSent = 0
     package internal(set) var bytesSent = 0
+    /// Of `bytesSent`, what was addressed to the node's LAN.
+    package internal(set) var bytesSentOnLAN = 0
     var backlog: [IncomingDatagram] = []
     var scheduledTick: Instant?
     var seeds: [Int] = []

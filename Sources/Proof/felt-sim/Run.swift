@@ -21,6 +21,7 @@ struct Run: ParsableCommand {
     @Flag(help: "Stop one node of ten for seconds at a time, whatever else happens.") var pauses = false
     @Option(help: "The share of the nodes that a partition cuts off, 0 to 1.") var cut = 0.5
     @Option(help: "The share of the nodes that are behind NAT, 0 to 1.") var nat = 0.0
+    @Option(help: "The share of the nodes that have --metered, 0 to 1.") var metered = 0.0
     @Option(name: [.customShort("o"), .customLong("output")], help: "table or json.") var output = Output.table
 
     func run() throws {
@@ -51,7 +52,9 @@ struct Run: ParsableCommand {
             throw ValidationError("--loss and --duplication must be at least 0 and below 1")
         }
         guard cut > 0, cut < 1 else { throw ValidationError("--cut must be above 0 and below 1") }
-        guard (0..<1).contains(nat) else { throw ValidationError("--nat must be at least 0 and below 1") }
+        guard (0..<1).contains(nat), (0..<1).contains(metered) else {
+            throw ValidationError("--nat and --metered must be at least 0 and below 1")
+        }
         guard minutes > 0, minutes <= 10_000 else { throw ValidationError("--minutes must be above 0") }
         configuration.scenario = scenario
         configuration.nodes = nodes
@@ -63,6 +66,7 @@ struct Run: ParsableCommand {
         configuration.pauses = pauses
         configuration.cut = cut
         configuration.translated = nat
+        configuration.metered = metered
         return configuration
     }
 

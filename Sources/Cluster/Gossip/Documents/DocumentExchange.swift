@@ -23,6 +23,8 @@ struct DocumentExchange: Sendable {
         /// Send to so many random live members.
         case spread([DocumentMessage], fanout: Int)
         case changed(DocumentKind)
+        /// This node holds a new version. `source`: the peer that has sent it, if any.
+        case stored(DocumentID, source: NodeID?)
         case forged
     }
 
@@ -72,7 +74,7 @@ struct DocumentExchange: Sendable {
         case .publish(let kind, let body):
             if body.count <= kind.longestBody { ownBodies[kind] = body }
             reviewOwn(kind)
-        case .add(let document): effects = merge(document, table)
+        case .add(let document): effects = merge(document, from: nil, table)
         case .message(let message, let peer): effects = receive(message, from: peer, table, now)
         case .tick: break
         }
@@ -123,7 +125,7 @@ struct DocumentExchange: Sendable {
             let numbers = (0..<document.stamp.pageCount).filter { stamp != document.stamp || pages >> $0 & 1 == 1 }
             return answer(numbers.map { .page(document.page($0)) }, to: peer)
         case .page(let page):
-            if let document = fetcher.receive(page, from: peer) { return merge(document, table) }
+            if let document = fetcher.receive(page, from: peer) { return merge(document, from: peer, table) }
         }
         return []
     }
@@ -135,7 +137,7 @@ struct DocumentExchange: Sendable {
 
     // MARK: Documents
 
-    private mutating func merge(_ document: SignedDocument, _ table: RecordTable) -> [Effect] {
+    private mutating func merge(_ document: SignedDocument, from source: NodeID?, _ table: RecordTable) -> [Effect] {
         let id = document.stamp.id
         guard document.stamp.supersedes(held[id]?.stamp), let key = id.signer(in: table) else { return [] }
         guard verify(document.signature, document.signedBytes, key) else { return [.forged] }
@@ -146,7 +148,7 @@ struct DocumentExchange: Sendable {
         } else if fresh.count < Self.mostFresh, !fresh.contains(id) {
             fresh.append(id)
         }
-        return [.changed(id.kind)]
+        return [.changed(id.kind), .stored(id, source: source)]
     }
 
     /// A node that has nothing to say needs no document, unless it has to replace one.
@@ -166,7 +168,7 @@ struct DocumentExchange: Sendable {
             body: ownBodies[kind] ?? [], sign: identity.sign)
         store(document)
         let fanout = max(fanout, Self.firstPages / document.stamp.pageCount)
-        return [.changed(kind), .spread([.offer(document.stamp)], fanout: fanout)]
+        return [.changed(kind), .stored(id, source: nil), .spread([.offer(document.stamp)], fanout: fanout)]
     }
 
     private mutating func store(_ document: SignedDocument) {

@@ -11,6 +11,8 @@ struct OutstandingPing: Sendable, Expiring {
         case check
         /// To a member that does not answer.
         case contact
+        /// No ping, but a question to the contact of a metered member.
+        case inquiry
 
         var isForOthers: Bool { if case .relay = self { true } else { false } }
     }

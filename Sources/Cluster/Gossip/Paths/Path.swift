@@ -59,6 +59,10 @@ package struct PathStatus: Hashable, Sendable {
     package var fallback: Endpoint?
     /// The member through which the containers' packets go instead, because they do not arrive on `path`.
     package var detour: NodeID?
+    /// Whether a metered uplink lies on the path, so that it is kept up only while containers use it.
+    package var isOnDemand = false
+    /// Whether it is on demand, and no container uses it.
+    package var isIdle = false
 
     package var isProven: Bool { if case .proven = evidence { true } else { false } }
 }
@@ -76,9 +80,9 @@ package struct LocalAddress: Hashable, Sendable {
         self.isTunnel = isTunnel
     }
 
-    func isOnLink(_ other: AnyIPAddress) -> Bool {
-        AnyIPBlock(containing: address, prefixLength: prefixLength)?.contains(other) == true
-    }
+    package var network: AnyIPBlock? { AnyIPBlock(containing: address, prefixLength: prefixLength) }
+
+    func isOnLink(_ other: AnyIPAddress) -> Bool { network?.contains(other) == true }
 }
 
 /// Where a datagram is sent, or where the answer to one goes.
@@ -102,6 +106,9 @@ struct Surroundings: Sendable {
     var addresses: [LocalAddress] = []
     var isBehindNAT = false
     var offersWireGuard = false
+    /// As in this node's record.
+    var pausesPaths = false
+    var contact: NodeID?
     /// The cluster's network. No path may lead through the overlay itself.
     var overlay: IPv4Block?
     /// The translated endpoints at which peers see this node, the latest first.

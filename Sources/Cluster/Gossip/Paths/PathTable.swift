@@ -15,6 +15,9 @@ internal import LeaseLedger
 ///
 /// Peers of a release without probes (`NodeRecord.provesPaths`) get pings and `pathChallenge` instead. Such members
 /// forward nothing, but say where they see a peer, and may relay its packets on ports of their own.
+///
+/// A path across a metered uplink is *dormant* while no container uses it: it leads through the metered node's contact,
+/// and has no checks, searches or keepalives. Traffic starts a search.
 struct PathTable: Sendable {
     enum Input {
         /// A peer's record is new or has changed. `stored`: the endpoint that an earlier instance has proven.
@@ -37,6 +40,8 @@ struct PathTable: Sendable {
         case named([Endpoint], NodeID)
         /// The containers' packets do not arrive on these paths, which gossip passes.
         case avoid([Path], NodeID)
+        /// Containers' packets have begun to pass on an idle path, or have ended.
+        case traffic(NodeID, isActive: Bool)
         case paused(Duration)
         /// The node's timer was late by this much.
         case delayed(Duration)
@@ -96,13 +101,15 @@ struct PathTable: Sendable {
         case .record(let record, let stored): follow(record, stored: stored, now)
         case .own(let record, let overlay): followOwn(record, overlay: overlay, now)
         case .addresses(let addresses):
-            if addresses != surroundings.addresses { planReview(now) }
+            guard addresses != surroundings.addresses else { break }
+            planReview(now)
             // A peer that saw this node at a former address of its own did not see a router.
             let lost = Set(surroundings.addresses.map(\.address)).subtracting(addresses.map(\.address))
             for (node, found) in findings where (found.seenAs?.address).map(lost.contains) == true {
                 findings[node]?.seenAs = nil
             }
             surroundings.addresses = addresses
+            reviewUpkeep(now)
         case .liveness(let node, let isLive): setLiveness(of: node, isLive: isLive, now)
         case .pinged(let node, let sequence): pinged(node, sequence, now)
         case .contacted(let node): contact(node, now)
@@ -117,6 +124,10 @@ struct PathTable: Sendable {
                 probe(node, on: .direct(endpoint), now)
             }
         case .avoid(let paths, let node): avoid(paths, to: node, now)
+        case .traffic(let node, let isActive):
+            guard let former = peers[node], former.isInUse != isActive else { break }
+            peers[node]?.isInUse = isActive
+            followUpkeep(of: node, after: former, now)
         case .paused(let span):
             checks.delayAll(by: span)
             searches.delayAll(by: span)
@@ -162,9 +173,22 @@ struct PathTable: Sendable {
     /// The translated endpoints at which peers see this node, the latest first.
     var observedEndpoints: [Endpoint] { surroundings.observed }
 
-    /// The proven endpoints that differ from the first one in the peer's record.
+    /// The proven endpoints that differ from the first one in the peer's record, or that put a metered pair on one LAN.
     var foundEndpoints: [NodeID: Endpoint] {
-        peers.all.compactMapValues { $0.lastDirect == $0.published.endpoints.first ? nil : $0.lastDirect }
+        peers.all.compactMapValues { peer in
+            peer.lastDirect == peer.published.endpoints.first && peer.upkeep != .near ? nil : peer.lastDirect
+        }
+    }
+
+    /// Whether one of the two nodes is metered, and they share a LAN.
+    func isNear(_ node: NodeID) -> Bool { peers[node]?.upkeep == .near }
+
+    /// Where a metered node calls a member beyond its LAN without its contact. Nil if no such endpoint is known.
+    func directEndpoint(of node: NodeID) -> Endpoint? {
+        guard let peer = peers[node] else { return nil }
+        let published = peer.published.isBehindNAT ? [] : peer.published.endpoints
+        let endpoint = peer.lastDirect ?? published.first(where: surroundings.mayBePeer)
+        return endpoint.flatMap { isOnLAN(.direct($0), to: peer) ? nil : $0 }
     }
 
     func works(_ node: NodeID) -> Bool { peers[node]?.works == true }
@@ -176,12 +200,25 @@ struct PathTable: Sendable {
             ?? (peer.lastDirect ?? peer.published.endpoints.first).map { Destination($0) }
     }
 
-    /// Where to pass on a datagram that `sender` has sent for `target`. Nil unless both are reached directly.
+    /// Where to pass on a datagram that `sender` has sent for `target`. Nil unless both are reached directly, or through
+    /// their contacts if they are metered.
     func nextHop(to target: NodeID, for sender: NodeID, at source: Endpoint) -> Endpoint? {
-        guard sender != target, peers[sender]?.isKnown(at: source) == true, let peer = peers[target],
-            peer.works || peer.isLive && peer.evidence == .untested && isPlain(peer)
-        else { return nil }
-        return peer.path.endpoint
+        guard sender != target, let origin = peers[sender], let peer = peers[target] else { return nil }
+        let gate = peer.published.contact ?? target
+        let onward = relayEndpoint(of: peer) ?? peers[gate].flatMap(relayEndpoint)
+        if origin.isKnown(at: source) {
+            return onward ?? (origin.published.contact == identity.nodeID ? firstHop(to: gate) : nil)
+        }
+        let isFromContact = origin.published.contact.flatMap { peers[$0] }?.isKnown(at: source) == true
+        return isFromContact || gate == identity.nodeID ? onward : nil
+    }
+
+    private func firstHop(to node: NodeID) -> Endpoint? {
+        peers[peers[node]?.path.relay ?? node]?.path.endpoint
+    }
+
+    private func relayEndpoint(of peer: PeerPaths) -> Endpoint? {
+        peer.works || peer.isLive && peer.evidence == .untested && isPlain(peer) ? peer.path.endpoint : nil
     }
 
     func status(of node: NodeID, at now: Instant) -> PathStatus? {
@@ -189,20 +226,27 @@ struct PathTable: Sendable {
         let (found, rank) = (findings[node], rank(of: peer.path, to: peer))
         var evidence = peer.evidence
         // The failure detector pings each peer at least once in two rounds, one peer a second.
-        if case .proven(let time) = evidence, now - time > .seconds(30 + 2 * peers.count) { evidence = .untested }
+        if case .proven(let time) = evidence, now - time > .seconds(30 + 2 * peers.count), !peer.crossesMeteredUplink {
+            evidence = .untested
+        }
+        let isOnDemand = peer.crossesMeteredUplink && peer.published.pausesPaths
         let isSeenElsewhere = found?.seenAs.map { !surroundings.isOwn($0.address) } ?? false
         return PathStatus(
             path: peer.path, rank: rank, evidence: evidence, lastDirect: peer.lastDirect, seenAs: found?.seenAs,
             isTranslated: rank == .translated || rank != .lan && isSeenElsewhere,
             fallback: carriesPackets(peer) ? nil : found?.relayPort ?? found?.reported.first,
-            detour: peer.avoids(peer.path) ? peer.detour : nil)
+            detour: peer.avoids(peer.path) ? peer.detour : nil, isOnDemand: isOnDemand,
+            isIdle: isOnDemand && !peer.isInUse)
     }
 
     private func destination(of node: NodeID, on path: Path) -> Destination? {
         switch path {
         case .direct(let endpoint): Destination(endpoint)
         case .relayed(let relay):
-            peers[relay]?.path.endpoint.map { Destination($0, Forwarding(relay: relay, target: node)) }
+            // A contact behind a firewall may need a relay itself.
+            (relay == peers[node]?.published.contact ? firstHop(to: relay) : peers[relay]?.path.endpoint).map {
+                Destination($0, Forwarding(relay: relay, target: node))
+            }
         }
     }
 
@@ -244,7 +288,10 @@ struct PathTable: Sendable {
 
     private mutating func follow(_ record: NodeRecord, stored: Endpoint?, _ now: Instant) {
         let node = record.nodeID
-        guard var peer = peers[node] else { return peers[node] = PeerPaths(record, stored: stored) }
+        guard var peer = peers[node] else {
+            peers[node] = PeerPaths(record, stored: stored)
+            return reviewUpkeep(of: node, now)
+        }
         let (former, published) = (peer.published, PeerPaths.Published(record))
         guard former != published else { return }
         peer.published = published
@@ -261,7 +308,8 @@ struct PathTable: Sendable {
         if !peer.worksDirectly || former.relaysPackets != published.relaysPackets { loseRelay(node, now) }
         if peer.worksDirectly { reached.insert(node) }
         effects.append(.changed(node))
-        guard peer.isLive else { return }
+        reviewUpkeep(of: node, now)
+        guard let peer = peers[node], peer.isLive else { return }
         if peer.hasMoved, hasPlainAddress(peer), searches[node] == nil {
             // All nodes get this record at once. They let it spread first, and search only if their pings fail.
             check(node, now + PathCheck.interval)
@@ -277,6 +325,12 @@ struct PathTable: Sendable {
         }
         (surroundings.endpoints, surroundings.overlay) = (record.endpoints, overlay)
         (surroundings.isBehindNAT, surroundings.offersWireGuard) = (record.isBehindNAT, record.wireGuard != nil)
+        if record.contact != surroundings.contact || record.pausesPaths != surroundings.pausesPaths {
+            surroundings.contact = record.contact
+            surroundings.pausesPaths = record.pausesPaths
+            reviewUpkeep(now)
+        }
+        if record.contact != nil { nextKeepalive = nextKeepalive ?? now }
         guard record.isBehindNAT else { return }
         nextKeepalive = nextKeepalive ?? now
         nextReconnect = nextReconnect ?? now + Self.reconnectInterval
@@ -309,16 +363,74 @@ struct PathTable: Sendable {
         }
     }
 
+    // MARK: Metered uplinks
+
+    private func isOnLAN(_ path: Path, to peer: PeerPaths) -> Bool { rank(of: path, to: peer) == .lan }
+
+    private func hasMeteredEnd(_ peer: PeerPaths) -> Bool {
+        surroundings.contact != nil || peer.published.contact != nil
+    }
+
+    /// Whether the pair's upkeep permits a probe on `path`.
+    private func mayTry(_ path: Path, to peer: PeerPaths) -> Bool {
+        if peer.isDormant { return isOnLAN(path, to: peer) }
+        return !peer.crossesMeteredUplink || path.relay == nil || path.relay == peer.goBetween
+    }
+
+    private func upkeep(of node: NodeID, _ peer: PeerPaths) -> PeerPaths.Upkeep {
+        guard let contact = surroundings.contact ?? peer.published.contact else { return .always }
+        if let last = peer.lastDirect, isOnLAN(.direct(last), to: peer) { return .near }
+        if contact == node || contact == identity.nodeID { return .contact }
+        return surroundings.pausesPaths && peer.published.pausesPaths ? .onDemand(through: contact) : .always
+    }
+
+    private mutating func reviewUpkeep(_ now: Instant) {
+        let nodes = peers.all.filter { $0.value.upkeep != .always || hasMeteredEnd($0.value) }.keys
+        for node in nodes.sorted() { reviewUpkeep(of: node, now) }
+    }
+
+    private mutating func reviewUpkeep(of node: NodeID, _ now: Instant) {
+        guard let former = peers[node] else { return }
+        let upkeep = upkeep(of: node, former)
+        guard upkeep != former.upkeep else { return }
+        peers[node]?.upkeep = upkeep
+        followUpkeep(of: node, after: former, now)
+    }
+
+    /// The pair's upkeep has changed, or its containers have begun or ceased to use the path.
+    private mutating func followUpkeep(of node: NodeID, after former: PeerPaths, _ now: Instant) {
+        guard var peer = peers[node] else { return }
+        effects.append(.changed(node))
+        if let contact = peer.goBetween {
+            guard peer.isDormant || !peer.worksDirectly else { return }
+            peer.path = .relayed(by: contact)
+            peer.evidence = .untested
+            if peer.isDormant { findings[node] = nil }
+        } else if peer.path.relay != nil, former.goBetween != nil || peer.upkeep == .contact {
+            guard let endpoint = peer.lastDirect ?? peer.published.endpoints.first else { return }
+            peer.path = .direct(endpoint)
+            peer.evidence = .lost
+        } else {
+            return
+        }
+        peers[node] = peer
+        checks[node] = nil
+        searches[node] = nil
+        loseRelay(node, now)
+        if peer.isLive { search(for: node, now) }
+    }
+
     // MARK: The path in use
 
     private mutating func pinged(_ node: NodeID, _ sequence: UInt32, _ now: Instant) {
-        guard let peer = peers[node] else { return }
+        guard let peer = peers[node], !peer.isDormant else { return }
         let pings = peer.isLive && !peer.isLost ? PathCheck.pings : 0
         checks[node, default: PathCheck(pingsLeft: pings, deadline: now + PathCheck.patience)].add(sequence)
     }
 
     private mutating func check(_ node: NodeID, _ start: Instant) {
-        if checks[node] == nil { checks[node] = PathCheck(pingsLeft: PathCheck.pings, deadline: start) }
+        guard checks[node] == nil, peers[node]?.isDormant == false else { return }
+        checks[node] = PathCheck(pingsLeft: PathCheck.pings, deadline: start)
     }
 
     private mutating func advance(_ check: PathCheck, of node: NodeID, _ now: Instant) {
@@ -334,7 +446,7 @@ struct PathTable: Sendable {
     }
 
     private mutating func lose(_ node: NodeID, _ now: Instant) {
-        guard let peer = peers[node] else { return }
+        guard let peer = peers[node], !peer.isDormant else { return }
         if peer.isLive, !peer.isLost || searches[node] == nil { search(for: node, now) }
         if !peer.isLost || !peer.isLive { peers[node]?.evidence = .lost }
         guard !peer.isLost else { return }
@@ -367,12 +479,15 @@ struct PathTable: Sendable {
     /// The peer has answered on `path`.
     private mutating func prove(_ path: Path, to node: NodeID, _ now: Instant) {
         guard let former = peers[node], path == former.path || isBetter(path, for: former),
-            destination(of: node, on: path) != nil
+            mayTry(path, to: former), destination(of: node, on: path) != nil
         else { return }
         var peer = former
         peer.hasMoved = false
         (peer.path, peer.evidence, peer.lastDirect) = (path, .proven(at: now), path.endpoint ?? former.lastDirect)
+        // The two nodes may no longer share a LAN.
+        if peer.upkeep == .near, path.relay != nil { peer.lastDirect = nil }
         (peers[node], checks[node]) = (peer, nil)
+        defer { reviewUpkeep(of: node, now) }
         guard path != former.path || !former.works else { return }
         if path != former.path || former.isLost || !isPlain(peer) { effects.append(.changed(node)) }
         if carriesPackets(peer) { findings[node]?.relayPort = nil }
@@ -389,7 +504,7 @@ struct PathTable: Sendable {
     /// A datagram on another path than the one in use suggests that the peer has moved, or has found a better path.
     private mutating func heard(_ node: NodeID, from source: Destination, _ now: Instant) {
         guard let peer = peers[node], case let path = source.path else { return }
-        guard path != peer.path || peer.isLost else { return }
+        guard path != peer.path || peer.isLost, mayTry(path, to: peer) else { return }
         guard path.endpoint.map(surroundings.mayBePeer) ?? true else { return }
         let found = findings[node] ?? PeerPaths.Findings()
         let isPromising = isBetter(path, for: peer) && (peer.isLost || path.endpoint != nil || !isPlain(peer))
@@ -418,6 +533,7 @@ struct PathTable: Sendable {
 
     private mutating func advance(_ search: PathSearch, of node: NodeID, _ now: Instant) {
         guard let peer = peers[node] else { return searches[node] = nil }
+        guard !peer.isDormant else { return searchLAN(for: node, peer, now) }
         // Only a proof tells this node where the peer sees it.
         let lacksAddress = surroundings.isBehindNAT && peer.published.provesPaths && findings[node]?.seenAs == nil
         guard !peer.works || !isBest(peer) || lacksAddress || peer.lacksDetour else { return searches[node] = nil }
@@ -443,6 +559,16 @@ struct PathTable: Sendable {
         }
     }
 
+    /// A peer whose address fits this machine's LAN may be there, or on another site with the same addresses.
+    private mutating func searchLAN(for node: NodeID, _ peer: PeerPaths, _ now: Instant) {
+        let paths = peer.candidates(nil, in: surroundings).map(Path.direct).filter { isOnLAN($0, to: peer) }
+        guard !paths.isEmpty else { return searches[node] = nil }
+        for path in paths { probe(node, on: path, now) }
+        searches[node]?.finishRound(now)
+        let longest = Duration.seconds(max(60, searches.count * 6))
+        searches[node]?.finish(longestPause: longest, now, using: &random)
+    }
+
     private mutating func finishSearch(for node: NodeID, _ peer: PeerPaths, _ now: Instant) {
         if !peer.works, peer.evidence != .failed {
             peers[node]?.evidence = .failed
@@ -451,6 +577,7 @@ struct PathTable: Sendable {
         findings[node]?.source = nil
         // In a large cluster, all searches together send a few datagrams a second.
         var longest = Duration.seconds(max(60, searches.count * (peer.worksDirectly ? 2 : 6)))
+        if peer.crossesMeteredUplink, peer.works { longest = .seconds(3_600) }
         if !carriesPackets(peer), peer.published.isBehindNAT || surroundings.isBehindNAT {
             // A member that was restarted opens its ports again only when it is asked.
             if let member = memberWithRelayPorts(for: node) {
@@ -466,10 +593,14 @@ struct PathTable: Sendable {
     /// The members to try in this round: first those that have worked for this pair, then those with a public address.
     /// Later rounds and searches try all others.
     private mutating func nextRelays(for node: NodeID, _ peer: PeerPaths) -> [NodeID] {
-        let known = [peer.path.relay, findings[node]?.source?.relay]
+        guard !peer.crossesMeteredUplink else { return peer.goBetween.map { [$0] } ?? [] }
+        if let contact = surroundings.contact { return [contact] }
+        let known = [peer.path.relay, findings[node]?.source?.relay, peer.published.contact]
         let tried = searches[node]?.triedRelays ?? []
         let ranked = reached.compactMap { member -> (order: (Int, UInt64), member: NodeID)? in
-            guard member != node, !tried.contains(member), let published = peers[member]?.published else { return nil }
+            guard member != node, !tried.contains(member), let published = peers[member]?.published,
+                published.contact == nil
+            else { return nil }
             let flaws = [!known.contains(member), published.isBehindNAT, !published.relaysPackets]
             return ((flaws.reduce(0) { 2 * $0 + ($1 ? 1 : 0) }, spread(member, for: node)), member)
         }
@@ -493,7 +624,9 @@ struct PathTable: Sendable {
     }
 
     private mutating func probe(_ node: NodeID, on path: Path, _ now: Instant) {
-        guard let peer = peers[node], let destination = destination(of: node, on: path) else { return }
+        guard let peer = peers[node], mayTry(path, to: peer), let destination = destination(of: node, on: path) else {
+            return
+        }
         let endpoint = destination.endpoint
         if peer.published.provesPaths {
             guard let number = challenges.open(.probe(destination), to: node, now, using: &random) else { return }
@@ -611,7 +744,7 @@ struct PathTable: Sendable {
 
     /// Other members see the peer at these endpoints.
     private mutating func noteReported(_ endpoints: [Endpoint], of node: NodeID, _ now: Instant) {
-        guard let peer = peers[node] else { return }
+        guard let peer = peers[node], !peer.isDormant else { return }
         let former = findings[node]?.reported ?? []
         let usable = endpoints.filter(surroundings.mayBePeer)
         findings[node, default: .init()].reported = usable
@@ -641,7 +774,11 @@ struct PathTable: Sendable {
     /// Probes the candidates of a member that is down, unless the failure detector's ping covers them.
     private mutating func contact(_ node: NodeID, _ now: Instant) {
         guard let peer = peers[node], !peer.works, !isPlain(peer) || peer.published.endpoints.count > 1 else { return }
-        for endpoint in peer.candidates(findings[node], in: surroundings) { probe(node, on: .direct(endpoint), now) }
+        let staysOnLAN = hasMeteredEnd(peer) && node != surroundings.contact
+        for path in peer.candidates(findings[node], in: surroundings).map(Path.direct)
+        where !staysOnLAN || isOnLAN(path, to: peer) {
+            probe(node, on: path, now)
+        }
         findings[node]?.source = nil
     }
 
@@ -649,18 +786,25 @@ struct PathTable: Sendable {
     /// trying a few, above all those with a public address.
     private mutating func reconnect(_ now: Instant) {
         let isConnected = reached.contains { node in peers[node].map { rank(of: $0.path, to: $0) != .lan } == true }
-        let missing = isConnected ? [] : peers.all.filter { !$0.value.works }.keys.sorted().shuffled(using: &random)
+        let lost = isConnected ? [:] : peers.all.filter { !$0.value.works && !hasMeteredEnd($0.value) }
+        let missing = lost.keys.sorted().shuffled(using: &random)
         nextReconnect = missing.isEmpty ? nil : now + Self.reconnectInterval
         let open = missing.filter { peers[$0]?.published.isBehindNAT == false }.prefix(2)
         let others = missing.filter { !open.contains($0) && peers[$0]?.lastDirect != nil }.prefix(3 - open.count)
         for node in open + others { contact(node, now) }
     }
 
+    private func needsKeepalive(_ node: NodeID, _ peer: PeerPaths) -> Bool {
+        // A mobile network may filter a public address, too.
+        if peer.upkeep == .contact { return node == surroundings.contact }
+        if peer.isDormant { return false }
+        return surroundings.isBehindNAT || peer.mayPassFirewall || findings[node]?.wasIntroduced == true
+    }
+
     /// Keeps the routers' mappings, also for peers that are down: then a peer that returns needs no introduction.
     private mutating func sendKeepalives(_ now: Instant) {
         var endpoints: Set<Endpoint> = []
-        for (node, peer) in peers.all
-        where surroundings.isBehindNAT || peer.mayPassFirewall || findings[node]?.wasIntroduced == true {
+        for (node, peer) in peers.all where needsKeepalive(node, peer) {
             let isGuess = peer.lastDirect == nil && peer.published.isBehindNAT
             if let endpoint = peer.path.endpoint, !isGuess, rank(of: peer.path, to: peer) != .lan {
                 endpoints.insert(endpoint)

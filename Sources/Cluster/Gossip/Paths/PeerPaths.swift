@@ -12,6 +12,8 @@ struct PeerPaths: Sendable {
         let relaysPackets: Bool
         let hasRelayPorts: Bool
         let offersWireGuard: Bool
+        let pausesPaths: Bool
+        let contact: NodeID?
 
         init(_ record: NodeRecord) {
             publicKey = record.publicKey
@@ -22,6 +24,8 @@ struct PeerPaths: Sendable {
             relaysPackets = record.relaysPackets
             hasRelayPorts = record.isRelay
             offersWireGuard = record.wireGuard != nil
+            pausesPaths = record.pausesPaths
+            contact = record.contact
         }
     }
 
@@ -40,7 +44,21 @@ struct PeerPaths: Sendable {
         var wasIntroduced = false
     }
 
+    /// When the path is kept up.
+    enum Upkeep: Equatable {
+        case always
+        /// One of the two nodes is metered, but the path stays on their LAN.
+        case near
+        /// Between a metered node and its contact. Gossip keeps the path open; the containers' tunnel may be idle.
+        case contact
+        /// While containers use it. Otherwise it leads through this contact, and costs nothing.
+        case onDemand(through: NodeID)
+    }
+
     var published: Published
+    var upkeep = Upkeep.always
+    /// Whether containers use the path. Known only if a metered uplink lies on it.
+    var isInUse = false
     var path: Path
     var evidence = PathStatus.Evidence.untested
     var lastDirect: Endpoint?
@@ -64,6 +82,11 @@ struct PeerPaths: Sendable {
     }
 
     var works: Bool { if case .proven = evidence { true } else { false } }
+    /// The contact through which the path leads while it is not in use.
+    var goBetween: NodeID? { if case .onDemand(let contact) = upkeep { contact } else { nil } }
+    /// Nothing is sent for a dormant path, except on the LAN.
+    var isDormant: Bool { goBetween != nil && !isInUse }
+    var crossesMeteredUplink: Bool { upkeep == .contact || goBetween != nil }
     var worksDirectly: Bool { works && path.endpoint != nil }
     var lacksDetour: Bool { detour == nil && avoids(path) }
     var isLost: Bool { evidence == .lost || evidence == .failed }

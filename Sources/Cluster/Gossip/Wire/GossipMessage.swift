@@ -107,6 +107,10 @@ package enum GossipMessage: Hashable, Sendable {
     case signedCommand(SignedCommand)
     /// For the admin.
     case knockReport(KnockReport)
+    /// Follows the acknowledgement of a metered node's ping, if the sender can be its contact.
+    case roll(Roll)
+    /// Asks a contact about a metered node. It answers with an acknowledgement, or a negative one if the node is down.
+    case inquiry(sequence: UInt32, subject: NodeID)
 }
 
 extension GossipMessage {
@@ -114,7 +118,7 @@ extension GossipMessage {
     var isForMembers: Bool {
         switch self {
         case .indirectPing, .buckets, .stale, .absenceQuestion, .absenceReport, .request, .pathChallenge, .pathResponse,
-            .pathProbe, .pathProof, .document, .signedCommand, .knockReport:
+            .pathProbe, .pathProof, .document, .signedCommand, .knockReport, .roll, .inquiry:
             true
         default: false
         }

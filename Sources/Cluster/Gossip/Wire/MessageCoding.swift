@@ -17,6 +17,8 @@ extension GossipMessage {
         case document = 96
         case door = 112
         case signedCommand, knockReport
+        case roll = 128
+        case inquiry
     }
 
     static let forwardType = Kind.forward.rawValue
@@ -61,6 +63,8 @@ extension GossipMessage {
         case .door(let message): (.door, [message])
         case .signedCommand(let command): (.signedCommand, [command])
         case .knockReport(let report): (.knockReport, [report])
+        case .roll(let roll): (.roll, ([roll.tableHash, roll.liveCount] as [any WireValue]) + roll.bits)
+        case .inquiry(let sequence, let subject): (.inquiry, [sequence, subject])
         case .pathChallenge(let number, let endpoint): (.pathChallenge, [number, endpoint])
         case .pathResponse(let number, let signature): (.pathResponse, ([number] as [any WireValue]) + signature)
         case .pathProbe(let probe): (.pathProbe, [probe])
@@ -181,6 +185,12 @@ extension GossipMessage {
         case .door: return .door(try reader.doorMessage())
         case .signedCommand: return .signedCommand(try reader.signedCommand())
         case .knockReport: return .knockReport(try reader.knockReport())
+        case .roll:
+            return .roll(
+                Roll(
+                    tableHash: try reader.integer(), liveCount: try reader.integer(),
+                    bits: Array(try reader.slice(reader.remaining))))
+        case .inquiry: return .inquiry(sequence: try reader.integer(), subject: try reader.nodeID())
         case .pathChallenge: return .pathChallenge(number: try reader.integer(), endpoint: try reader.endpoint())
         case .pathResponse:
             let number = try reader.integer(UInt64.self)

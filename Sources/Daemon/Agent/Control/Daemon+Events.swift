@@ -29,6 +29,12 @@ extension Daemon {
         case .tunnelAddressYielded(let shared, let peer, let fresh): notifyYielded(shared, to: peer, fresh)
         case .banned(let nodeID): notifyBanned(nodeID)
         case .waiting(let machine): notify(waiting: machine)
+        case .contact(let contact?):
+            log.notice("\(name(of: contact)) is now this metered machine's contact", id: "metered-contact")
+        case .contact(nil):
+            log.warning(
+                "this metered machine has no contact, and uses its uplink like any other; see `leasectl doctor`",
+                id: "metered-without-contact")
         case .membersFull(let nodeID):
             let message =
                 "the member table is full; \(nodeID.short) was refused. Is a node inventing members? "

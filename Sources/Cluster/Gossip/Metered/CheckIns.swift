@@ -1,0 +1,176 @@
+internal import Addressing
+internal import LeaseLedger
+
+/// Keeps a metered node in touch with its *contact*: the member that vouches for it, passes it the cluster's updates,
+/// and relays the first packets of each call.
+///
+/// The node pings its contact every two minutes, and gets a `Roll` in return. While the contact does not answer, the
+/// node also pings other candidates, ever less often, and takes the first that answers. If only members that cannot be
+/// contacts answer, it does without one, and works like any other node.
+struct CheckIns: Sendable {
+    /// What the node knows when it calls.
+    struct Situation {
+        /// The members that can be contacts, the preferred one first.
+        var candidates: [NodeID] = []
+        /// Further members beyond the LAN that may be reached directly.
+        var others: [NodeID] = []
+        /// When a member beyond the LAN was last heard.
+        var lastHeard: Instant?
+    }
+
+    enum Effect: Equatable {
+        case call(NodeID)
+        /// Publish this contact, or none.
+        case adopt(NodeID?)
+        /// No candidate answers, so the members beyond the LAN are out of reach.
+        case cutOff
+        case askSeeds
+    }
+
+    private(set) var contact: NodeID?
+    private(set) var nextDeadline: Instant?
+    /// The rounds of calls since the contact's last answer.
+    private var misses = 0
+    private var answeredAt = Instant.zero
+    /// How many members the contact sees live.
+    private var liveCount = 0
+    private var isInMinority = false
+    /// The pause after a roll that was outdated or incomplete.
+    private var recheckPause = firstRecheck
+    private var nextSecondOpinion = Instant.zero
+    private var called: [NodeID: Instant] = [:]
+    /// Rotates through the members that are called beside the contact.
+    private var turn = 0
+
+    static let interval = Duration.seconds(120)
+    /// The pause after each unanswered round. The last one repeats.
+    private static let pauses: [Duration] = [2, 3, 5, 10, 10, 15, 30, 60, 120].map { .seconds($0) }
+    /// So many rounds go to the contact alone. They last ten seconds, in which its feltd can restart.
+    private static let patientRounds = 3
+    private static let roundsUntilCutOff = 5
+    /// Shorter than the time for which peers wait for a node whose contact is down.
+    private static let longestWithoutContact = Duration.seconds(240)
+    /// A contact that was removed from the cluster may not say so. So another candidate is asked now and then.
+    private static let secondOpinionInterval = Duration.seconds(600)
+    private static let firstRecheck = Duration.seconds(2)
+    private static let callLifetime = Duration.seconds(10)
+    private static let hasteLimit = Duration.seconds(30)
+
+    /// - Parameter contact: that of the last instance.
+    init(contact: NodeID?) { self.contact = contact }
+
+    /// Whether the contact has left a call unanswered.
+    var hasMissed: Bool { misses > 0 }
+
+    /// Whether the member is the contact, or has just been called in its place.
+    func isCalling(_ node: NodeID, at now: Instant) -> Bool {
+        node == contact || called[node].map { now - $0 < Self.callLifetime } == true
+    }
+
+    mutating func start(_ now: Instant) {
+        answeredAt = now
+        nextSecondOpinion = now + Self.secondOpinionInterval
+        nextDeadline = now
+    }
+
+    /// Containers need the contact now, so a failure should not wait for the next check-in.
+    mutating func hasten(_ now: Instant) {
+        guard let contact, now - max(answeredAt, called[contact] ?? .zero) >= Self.hasteLimit else { return }
+        nextDeadline = now
+    }
+
+    /// The contact has stopped or can serve no longer, or a node without one has a new candidate.
+    mutating func callCandidates(_ now: Instant) {
+        misses = contact == nil ? 0 : Self.patientRounds
+        nextDeadline = nextDeadline.map { min($0, now + .milliseconds(100)) }
+    }
+
+    mutating func advance(_ situation: Situation, _ now: Instant) -> [Effect] {
+        called = called.filter { now - $0.value < Self.hasteLimit }
+        nextDeadline = now + Self.pauses[min(misses, Self.pauses.count - 1)]
+        if contact != nil, situation.candidates.isEmpty || isBetterOffAlone(situation, now) {
+            contact = nil
+            return [.adopt(nil)]
+        }
+        let nodes = nodesToCall(situation, now)
+        for node in nodes { called[node] = now }
+        var effects = nodes.map(Effect.call)
+        if contact != nil, misses >= Self.roundsUntilCutOff {
+            effects.append(.cutOff)
+            if misses.isMultiple(of: Self.roundsUntilCutOff) { effects.append(.askSeeds) }
+        }
+        misses += 1
+        return effects
+    }
+
+    private func isBetterOffAlone(_ situation: Situation, _ now: Instant) -> Bool {
+        guard misses > Self.roundsUntilCutOff, now - answeredAt >= Self.longestWithoutContact else { return false }
+        return situation.lastHeard.map { now - $0 < Self.interval + Self.callLifetime } == true
+    }
+
+    private mutating func nodesToCall(_ situation: Situation, _ now: Instant) -> [NodeID] {
+        guard let contact else {
+            return misses == 0 ? Array(situation.candidates.prefix(1)) : next(situation.candidates)
+        }
+        let spare = situation.candidates.filter { $0 != contact }
+        var nodes = [contact]
+        if misses == Self.patientRounds {
+            nodes += spare.prefix(2)
+        } else if misses > Self.patientRounds {
+            nodes += next(spare)
+            if misses >= Self.roundsUntilCutOff { nodes += next(situation.others) }
+        } else if misses == 0, isInMinority || nextSecondOpinion <= now {
+            nextSecondOpinion = now + Self.secondOpinionInterval
+            nodes += next(spare)
+        }
+        turn += nodes.count > 1 ? 1 : 0
+        return nodes
+    }
+
+    private func next(_ nodes: [NodeID]) -> [NodeID] {
+        nodes.isEmpty ? [] : [nodes[(contact == nil ? misses : turn) % nodes.count]]
+    }
+
+    // MARK: Answers
+
+    /// A candidate has answered.
+    /// - Parameter wasDown: whether the contact had reported it as down.
+    /// - Returns: whether it is the contact from now on.
+    mutating func adopts(_ node: NodeID, _ roll: Roll, wasDown: Bool, _ now: Instant) -> Bool {
+        guard node != contact, isCalling(node, at: now) else { return false }
+        let hasLargerPart = wasDown && Int(roll.liveCount) > liveCount
+        guard contact == nil || misses > Self.patientRounds || hasLargerPart else { return false }
+        contact = node
+        return true
+    }
+
+    /// The contact has answered.
+    /// - Parameter isComplete: whether the roll has given the state of every member.
+    mutating func answered(_ roll: Roll, isComplete: Bool, members: Int, _ now: Instant) {
+        misses = 0
+        answeredAt = now
+        liveCount = Int(roll.liveCount)
+        isInMinority = 2 * liveCount < members
+        nextDeadline = now + (isComplete ? Self.interval : recheckPause)
+        recheckPause = isComplete ? Self.firstRecheck : min(recheckPause * 2, Self.interval)
+    }
+}
+
+extension CheckIns.Situation {
+    /// Live candidates come first, then those with a public address. Among equals, the order is that of the fixed helpers.
+    init(of nodeID: NodeID, _ table: RecordTable, _ detector: FailureDetector, _ paths: PathTable) {
+        var ranked: [(order: (Int, Int, UInt64), node: NodeID)] = []
+        for (node, member) in detector.members.all where member.contact == nil {
+            guard let record = table[node]?.record, let endpoint = paths.directEndpoint(of: node) else { continue }
+            if record.canBeContact {
+                let rank = FailureDetector.rank(of: node, asHelperOf: nodeID)
+                ranked.append(((member.liveness.isLive ? 0 : 1, endpoint.address.isPrivate ? 1 : 0, rank), node))
+            } else {
+                others.append(node)
+                lastHeard = [lastHeard, member.lastHeard].compactMap(\.self).max()
+            }
+        }
+        candidates = ranked.sorted { $0.order < $1.order }.map(\.node)
+        others.sort { (paths.works($0) ? 0 : 1, $0) < (paths.works($1) ? 0 : 1, $1) }
+    }
+}

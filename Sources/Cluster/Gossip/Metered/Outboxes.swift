@@ -1,0 +1,100 @@
+internal import LeaseLedger
+
+/// Carries updates between a metered node and its contact, in both directions.
+///
+/// A broadcast reaches a node many times. Here an update is sent once, with a ping, and is repeated only until that is
+/// answered. The hashes in the next check-in find what was still lost.
+struct Outboxes: Sendable {
+    enum Item: Hashable, Sendable {
+        case update(Broadcasts.Update)
+        case document(DocumentID)
+    }
+
+    struct Parcel {
+        let receiver: NodeID
+        let items: [Item]
+        /// For the ping.
+        let sequence: UInt32
+    }
+
+    private struct Outbox: Expiring {
+        var waiting: [Item] = []
+        var unanswered: [Item] = []
+        var sequence: UInt32 = 0
+        var attempts = 0
+        var deadline: Instant
+
+        mutating func delay(by span: Duration) { deadline = deadline + span }
+    }
+
+    private var outboxes: [NodeID: Outbox] = [:]
+    private var documentChanges: [DocumentID: Instant] = [:]
+    private var comparisons: [NodeID: Instant] = [:]
+
+    private static let mostItems = 64
+    private static let mostAttempts = 4
+    private static let firstPatience = Duration.seconds(1)
+    /// A node that starts publishes several records in a row, and containers start one after another.
+    private static let updateDelay = Duration.milliseconds(50)
+    private static let documentDelay = Duration.seconds(5)
+    private static let documentInterval = Duration.seconds(600)
+
+    var nextDeadline: Instant? { outboxes.earliestDeadline }
+
+    mutating func add(_ item: Item, for receivers: [NodeID], _ now: Instant) {
+        var due = now + Self.updateDelay
+        if case .document(let id) = item {
+            // A document that keeps changing waits for the comparison of digests.
+            let former = documentChanges.updateValue(now, forKey: id)
+            if let former, now - former < Self.documentInterval { return }
+            due = now + Self.documentDelay
+        }
+        for receiver in receivers {
+            var outbox = outboxes[receiver] ?? Outbox(deadline: due)
+            guard outbox.waiting.count < Self.mostItems, !outbox.waiting.contains(item) else { continue }
+            outbox.waiting.append(item)
+            outbox.deadline = min(outbox.deadline, due)
+            outboxes[receiver] = outbox
+        }
+    }
+
+    mutating func takeDue(_ now: Instant, using random: inout SplitMix64) -> [Parcel] {
+        var parcels: [Parcel] = []
+        for (receiver, var outbox) in outboxes.due(now) {
+            if !outbox.waiting.isEmpty {
+                let earlier = outbox.unanswered.filter { !outbox.waiting.contains($0) }
+                outbox.unanswered = Array((outbox.waiting + earlier).prefix(Self.mostItems))
+                outbox.waiting = []
+                outbox.sequence = UInt32(truncatingIfNeeded: random.next())
+                outbox.attempts = 0
+            }
+            parcels.append(Parcel(receiver: receiver, items: outbox.unanswered, sequence: outbox.sequence))
+            outbox.deadline = now + Self.firstPatience * (1 << outbox.attempts)
+            outbox.attempts += 1
+            outboxes[receiver] = outbox.attempts < Self.mostAttempts ? outbox : nil
+        }
+        return parcels
+    }
+
+    mutating func acknowledged(_ sequence: UInt32, by receiver: NodeID) {
+        guard let outbox = outboxes[receiver], outbox.sequence == sequence else { return }
+        outboxes[receiver]?.unanswered = []
+        if outbox.waiting.isEmpty { outboxes[receiver] = nil }
+    }
+
+    /// - Returns: whether to heed the peer's digest of documents, which is so once in ten minutes.
+    mutating func admitDigest(of peer: NodeID, _ now: Instant) -> Bool {
+        if let last = comparisons[peer], now - last < Self.documentInterval { return false }
+        comparisons[peer] = now
+        return true
+    }
+
+    /// The peer has restarted or was cut off, so its next digest counts.
+    mutating func expectDifferences(with peer: NodeID) { comparisons[peer] = nil }
+
+    mutating func remove(_ node: NodeID) {
+        outboxes[node] = nil
+        comparisons[node] = nil
+        for kind in DocumentKind.allCases { documentChanges[DocumentID(kind, author: node)] = nil }
+    }
+}

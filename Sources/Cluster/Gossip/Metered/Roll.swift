@@ -1,0 +1,44 @@
+internal import LeaseLedger
+
+/// The liveness of all members as a contact sees it, for a metered node. It names no member: the two nodes have equal
+/// tables, so a member's place in the order of the nodeIDs is enough.
+///
+///     hash of the table 8 · live members 2 · two bits for each member, without trailing zero bytes
+package struct Roll: Hashable, Sendable {
+    enum State: UInt8 {
+        case live, unreachable, left
+        /// The contact has restarted, and has not heard of the member yet.
+        case unknown
+    }
+
+    package var tableHash: UInt64
+    /// Without the sender.
+    package var liveCount: UInt16
+    package var bits: [UInt8]
+
+    /// Leaves room for an acknowledgement in the same datagram. Further members count as live.
+    private static let mostMembers = 4_800
+
+    package init(tableHash: UInt64, liveCount: UInt16, bits: [UInt8]) {
+        self.tableHash = tableHash
+        self.liveCount = liveCount
+        self.bits = bits
+    }
+
+    init(_ table: RecordTable, liveCount: Int, state: (NodeID) -> State) {
+        let nodes = table.all.map(\.nodeID).sorted().prefix(Self.mostMembers)
+        var bits = [UInt8](repeating: 0, count: (nodes.count + 3) / 4)
+        for (place, node) in nodes.enumerated() { bits[place / 4] |= state(node).rawValue << (place % 4 * 2) }
+        while bits.last == 0 { bits.removeLast() }
+        self.init(tableHash: table.hash.whole, liveCount: UInt16(clamping: liveCount), bits: bits)
+    }
+
+    /// Nil if the sender has another table.
+    func states(in table: RecordTable) -> [(node: NodeID, state: State)]? {
+        guard table.hash.whole == tableHash else { return nil }
+        return table.all.map(\.nodeID).sorted().enumerated().map { place, node in
+            let byte = place / 4 < bits.count ? bits[place / 4] : 0
+            return (node, State(rawValue: byte >> (place % 4 * 2) & 3) ?? .unknown)
+        }
+    }
+}

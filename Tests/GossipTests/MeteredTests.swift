@@ -1,0 +1,218 @@
+import Addressing
+import LeaseLedger
+import Simulation
+import Testing
+
+@testable import Gossip
+
+/// Machines with --metered. The simulated routers decide whether a packet arrives.
+@Suite struct MeteredTests {
+    private let office = 2
+    private let shop = 3
+    private let otherShop = 4
+
+    /// Nodes 0 and 1 are public. The office and two metered shops are behind routers.
+    private func chain(
+        seed: UInt64 = 1, _ prepare: (inout SimulatedCluster) -> Void = { _ in }
+    ) throws -> SimulatedCluster {
+        var cluster = SimulatedCluster(seed: seed, settings: try testSettings("10.244.0.0/16"))
+        cluster.network.latency = .milliseconds(5) ... .milliseconds(25)
+        for _ in 0..<5 { cluster.addNode() }
+        for index in [office, shop, otherShop] {
+            cluster.addSite([index], behind: .filtering, firstHost: UInt32(index))
+        }
+        for index in [shop, otherShop] { cluster.meter(index) }
+        prepare(&cluster)
+        for index in cluster.nodes.indices { cluster.start(index, seeds: index == 0 ? [] : [0]) }
+        cluster.run(for: .seconds(60))
+        return cluster
+    }
+
+    private func contact(of index: Int, in cluster: SimulatedCluster) throws -> Int {
+        try #require(cluster.nodes.firstIndex { $0.identity.nodeID == cluster.nodes[index].gossip?.contact })
+    }
+
+    private func sees(_ subject: Int, from index: Int, in cluster: SimulatedCluster) -> Bool {
+        cluster.nodes[index].gossip?.isLive(cluster.nodes[subject].identity.nodeID) == true
+    }
+
+    private func bytesSent(by index: Int, in cluster: inout SimulatedCluster, over span: Duration) -> Int {
+        let before = cluster.nodes[index].bytesSent - cluster.nodes[index].bytesSentOnLAN
+        cluster.run(for: span)
+        return cluster.nodes[index].bytesSent - cluster.nodes[index].bytesSentOnLAN - before
+    }
+
+    @Test func `a record keeps the flag and the contact`() throws {
+        let cluster = try chain()
+        let record = try #require(cluster.nodes[shop].gossip?.ledger?.own)
+        #expect(record.isMetered && record.contact != nil)
+        #expect(try NodeRecord(encoded: record.encoded()) == record)
+    }
+
+    @Test func `an idle machine sends little, stays alive for all, and can be called`() throws {
+        var cluster = try chain()
+        cluster.network.loss = 0.05
+        let start = cluster.now
+        #expect(bytesSent(by: shop, in: &cluster, over: .seconds(3_600)) * 24 < 400_000)
+        #expect(cluster.falseFailures(since: start) == 0)
+        #expect(cluster.isConverged)
+        #expect(cluster.deliversAll)
+    }
+
+    @Test func `a machine without a candidate works like any other, and takes the first one`() throws {
+        var cluster = try chain { for index in 0...1 { $0.refuseRelaying(index) } }
+        #expect(cluster.nodes[shop].gossip?.contact == nil)
+        #expect(cluster.pathFaults == [])
+        let newcomer = cluster.addNode()
+        cluster.start(newcomer, seeds: [0])
+        cluster.run(for: .seconds(10))
+        #expect(try contact(of: shop, in: cluster) == newcomer)
+    }
+
+    @Test(arguments: [1, 2, 3, 4] as [UInt64]) func `a failed contact is replaced within three minutes`(seed: UInt64)
+        throws
+    {
+        var cluster = try chain(seed: seed)
+        cluster.run(for: .seconds(30 * seed))
+        cluster.kill(try contact(of: shop, in: cluster), power: true)
+        let start = cluster.now
+        cluster.run(for: .seconds(180))
+        #expect(cluster.deliversAll)
+        cluster.run(for: .seconds(600))
+        #expect(cluster.falseFailures(since: start) == 0)
+    }
+
+    @Test func `a contact that stops is replaced at once`() throws {
+        var cluster = try chain()
+        cluster.stop(try contact(of: shop, in: cluster))
+        cluster.run(for: .seconds(3))
+        #expect(cluster.deliversAll)
+    }
+
+    @Test func `a contact that is killed and started again finds its machines`() throws {
+        var cluster = try chain()
+        let contact = try contact(of: shop, in: cluster)
+        cluster.kill(contact)
+        cluster.start(contact, seeds: [])
+        cluster.run(for: .seconds(5))
+        #expect(cluster.deliversAll)
+        #expect(cluster.isConverged)
+    }
+
+    @Test func `a machine that reaches only members which cannot be contacts does without one`() throws {
+        var cluster = try chain { $0.refuseRelaying(1) }
+        cluster.kill(0, power: true)
+        cluster.run(for: .seconds(600))
+        #expect(cluster.nodes[shop].gossip?.contact == nil)
+        #expect(cluster.deliversAll)
+        cluster.start(0, seeds: [])
+        cluster.run(for: .seconds(150))
+        #expect(try contact(of: shop, in: cluster) == 0)
+    }
+
+    @Test func `a power cut is noticed after five minutes, and the return at once`() throws {
+        var cluster = try chain()
+        cluster.kill(shop, power: true)
+        cluster.run(for: .seconds(305))
+        #expect((0...office).allSatisfy { !sees(shop, from: $0, in: cluster) })
+        cluster.run(for: .seconds(120))
+        #expect(!sees(shop, from: otherShop, in: cluster))
+        cluster.start(shop, seeds: [])
+        cluster.run(for: .seconds(5))
+        #expect(cluster.isConverged)
+        #expect(cluster.deliversAll)
+    }
+
+    @Test(arguments: [false, true]) func `retries back off while the uplink is away`(boots: Bool) throws {
+        var cluster = try chain()
+        let router = try #require(cluster.nodes[shop].router)
+        cluster.routers[router].hasUplink = false
+        if boots {
+            cluster.kill(shop, power: true)
+            cluster.start(shop, seeds: [0])
+        }
+        cluster.run(for: .seconds(600))
+        #expect(!sees(office, from: shop, in: cluster))
+        #expect(bytesSent(by: shop, in: &cluster, over: .seconds(3_600)) * 24 < 1_000_000)
+        cluster.routers[router].hasUplink = true
+        cluster.run(for: .seconds(130))
+        #expect(cluster.deliversAll)
+        cluster.run(for: .seconds(120))
+        #expect(cluster.isConverged)
+    }
+
+    // MARK: Removals
+
+    @Test(arguments: [0, 0.2]) func `a ban arrives within seconds`(loss: Double) throws {
+        var cluster = try chain()
+        cluster.network.loss = loss
+        let banned = cluster.nodes[office].identity.nodeID
+        cluster.give(.ledger(.ban(banned)), to: otherShop)
+        cluster.run(for: loss == 0 ? .milliseconds(400) : .seconds(8))
+        #expect(cluster.nodes[shop].gossip?.ledger?.table.isBanned(banned) == true)
+    }
+
+    @Test func `a banned contact passes its ban on`() throws {
+        var cluster = try chain()
+        let contact = try contact(of: shop, in: cluster)
+        cluster.give(.ledger(.ban(cluster.nodes[contact].identity.nodeID)), to: office)
+        cluster.run(for: .seconds(5))
+        #expect(try self.contact(of: shop, in: cluster) == 1 - contact)
+    }
+
+    private func managedChain() throws -> SimulatedCluster {
+        var cluster = try chain { $0.hasDoors = true }
+        try cluster.change(.enable(recoverySeed: SimulatedCluster.recoverySeed), on: office)
+        cluster.run(for: .seconds(30))
+        try #require(cluster.haveEqualRosters)
+        return cluster
+    }
+
+    @Test func `a removal arrives within a second`() throws {
+        var cluster = try managedChain()
+        let removed = cluster.nodes[otherShop].identity.nodeID
+        try cluster.change(.remove(removed), on: office)
+        cluster.run(for: .seconds(1))
+        #expect(cluster.roster(of: shop)?.hasRemoved(removed) == true)
+    }
+
+    /// A contact that is cut off from the others stands for a stolen one, which keeps answering and says nothing.
+    @Test(arguments: [false, true]) func `the removal of the contact arrives`(isSilent: Bool) throws {
+        var cluster = try managedChain()
+        let contact = try contact(of: shop, in: cluster)
+        let removed = cluster.nodes[contact].identity.nodeID
+        if isSilent {
+            cluster.network.isConnected = { [shop] in max($0, $1) >= shop || $0 != contact && $1 != contact }
+        }
+        try cluster.change(.remove(removed), on: office)
+        cluster.run(for: .seconds(isSilent ? 720 : 10))
+        #expect(cluster.roster(of: shop)?.hasRemoved(removed) == true)
+        #expect(try self.contact(of: shop, in: cluster) == 1 - contact)
+    }
+
+    // MARK: Names
+
+    private func list(of author: Int, on index: Int, in cluster: SimulatedCluster) -> [UInt8]? {
+        let nodeID = cluster.nodes[author].identity.nodeID
+        return cluster.nodes[index].gossip?.documents(of: .names).first { $0.stamp.id.author == nodeID }?.body
+    }
+
+    @Test(arguments: [(2, 3), (3, 2), (3, 4)])
+    func `a new list arrives within seconds, and one that keeps changing every ten minutes`(author: Int, reader: Int)
+        throws
+    {
+        var cluster = try chain()
+        cluster.give(.publish(.names, [0]), to: author)
+        cluster.run(for: .seconds(12))
+        #expect(list(of: author, on: reader, in: cluster) == [0])
+        var seen: Set<[UInt8]?> = []
+        for number in 1...UInt8(180) {
+            cluster.give(.publish(.names, [number]), to: author)
+            cluster.run(for: .seconds(10))
+            seen.insert(list(of: author, on: reader, in: cluster))
+        }
+        #expect((2...5).contains(seen.count))
+        cluster.run(for: .seconds(1_500))
+        #expect(list(of: author, on: reader, in: cluster) == [180])
+    }
+}

@@ -41,6 +41,22 @@ extension Binaries {
         try await waitRouted(lab.nodes[0], lab.nodes[1], over: "eth0")
     }
 
+    @Test func `doctor names the former release beside a metered machine`() async throws {
+        let lab = try Lab(nodes: 3)
+        lab.configure { ($0.backend, $0.join) = (.wireGuard, [lab.nodes[0].address]) }
+        let (old, shop) = (lab.nodes[1], lab.nodes[2])
+        try lab.putBehindNAT(shop)
+        old.program = try Binaries.former("feltd")
+        shop.options.extra = ["--metered"]
+        try await lab.nodes.bringUp()
+        for node in lab.nodes { _ = try node.addPod() }
+        try await waitUntil("every pod reaches every other", lab.pingMatrix()) { $0.isEmpty }
+        try await lab.administrator.cure("metered-earlier-release", of: old.name, on: shop) { _, _ in
+            old.program = nil
+            try await old.restart()
+        }
+    }
+
     @Test func `a mixed cluster without a data plane keeps its leases through the upgrade`() async throws {
         try await upgrade(mixedCluster("alloc")) {}
     }

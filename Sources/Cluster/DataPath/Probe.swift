@@ -16,7 +16,7 @@ package struct Probe: Hashable, Sendable {
     private static let magic = Array("path".utf8)
     /// IPv4 and UDP.
     private static let headers = 28
-    static let leastSize = headers + 33
+    package static let leastSize = headers + 33
 
     package func answer(by node: NodeID) -> Probe {
         Probe(sender: node, number: number, isAnswer: true, size: size, lane: lane)

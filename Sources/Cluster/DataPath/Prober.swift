@@ -16,6 +16,8 @@ package struct Prober: Sendable {
         package var endpoint: Endpoint
         /// Whether the peer has that address only while it has containers. Then it is asked first.
         package var mayLackAddress = false
+        /// Whether a metered uplink lies on the path. Then the peer is a target only while containers use the path.
+        package var isMetered = false
         /// The largest packet that the tunnel takes, in bytes.
         package var mtu: Int
         /// Both ends of the path on the underlay. Only their changes matter.
@@ -90,6 +92,8 @@ package struct Prober: Sendable {
     private var random: SplitMix64
     private var peers: [NodeID: Peer] = [:]
     private var heard: [NodeID: Instant] = [:]
+    /// When each path across a metered uplink was last measured. This outlasts the times when it is idle.
+    private var measuredAt: [NodeID: Instant] = [:]
     private var readsTargetsAt: Instant?
     /// Answers must not speed the probes up.
     private var steps = WorkBudget(burst: 8, interval: .microseconds(6_250))
@@ -104,6 +108,9 @@ package struct Prober: Sendable {
     private static let roundLimit = Duration.seconds(1)
     /// For so long a peer counts as heard.
     private static let recently = Duration.seconds(4)
+    /// Longer than the silence after which such a path becomes idle, which the probes would otherwise prevent.
+    private static let meteredInterval = Duration.seconds(600)
+    private static let meteredSearchInterval = Duration.seconds(6 * 3_600)
 
     /// - Parameter routeMTUs: those that an earlier instance has left in the kernel.
     package init(nodeID: NodeID, routeMTUs: [IPv4Block: UInt32] = [:], seed: UInt64) {
@@ -146,6 +153,7 @@ package struct Prober: Sendable {
             follow(targets, now)
         case .retest(let node?): retest(node, now)
         case .retest(nil):
+            measuredAt = [:]
             for node in Array(peers.keys) {
                 // A search for the path's width rests on a test from before the request.
                 if peers[node]?.search.take() != nil { peers[node]?.number = nil }
@@ -171,6 +179,8 @@ package struct Prober: Sendable {
     /// Between two tests of a working path. Large clusters send about one probe in four seconds.
     private var interval: Duration { .seconds(max(18, 4 * (peers.count - 5))) }
 
+    private func interval(for target: Target) -> Duration { target.isMetered ? Self.meteredInterval : interval }
+
     private mutating func wake(at time: Instant) { nextDeadline = min(nextDeadline ?? time, time) }
 
     private mutating func schedule(_ node: NodeID, at time: Instant) {
@@ -183,6 +193,7 @@ package struct Prober: Sendable {
     private mutating func follow(_ targets: [NodeID: Target], _ now: Instant) {
         peers = peers.filter { targets[$0.key] != nil }
         heard = heard.filter { now - $0.value < Self.recently }
+        measuredAt = measuredAt.filter { now - $0.value < Self.meteredSearchInterval }
         for (node, target) in targets where peers[node]?.target != target {
             var peer = Peer(target: target, due: now, mayProbe: !target.mayLackAddress)
             // A proof holds only for its path. A failure stands until a test says otherwise.
@@ -296,20 +307,23 @@ package struct Prober: Sendable {
         let (hadFailed, works) = (peer.outcome?.hasFailed == true, outcome.hasPassed || outcome == .routed)
         if hadFailed ? works : outcome.hasFailed { effects.append(.changed(node)) }
         if case .blocked = outcome { effects.append(.blocked(node)) }
-        if outcome.hasPassed, peer.test?.probes ?? 0 > 1 { effects.append(.missed(node)) }
+        // A path that has just woken may change under its first test.
+        let isWaking = peer.target.isMetered && peer.outcome == nil
+        if outcome.hasPassed, peer.test?.probes ?? 0 > 1, !isWaking { effects.append(.missed(node)) }
         if outcome != .inconclusive || !hadFailed { peer.outcome = outcome }
         (peer.test, peer.nextTest, peer.testedAt) = (nil, nil, now)
         var pause = Duration.seconds(1)
         if works {
             (peer.number, peer.unansweredTests) = (nil, 0)
-            pause = jittered(interval)
+            pause = jittered(interval(for: peer.target))
         } else {
             // Without probes, only a test finds out that the path is back.
             let longest = max(interval, .seconds((peer.mayProbe ? 120 : 20) * unansweredCount))
             peer.nextTest = now + min(.seconds(4 << min(2 * peer.unansweredTests, 16)), longest)
             (peer.nextSearch, peer.unansweredTests) = (nil, peer.unansweredTests + 1)
         }
-        if outcome.hasPassed, peer.nextSearch.map({ $0 <= now }) ?? true {
+        let isMeasured = peer.target.isMetered && measuredAt[node].map { now - $0 < Self.meteredSearchInterval } == true
+        if outcome.hasPassed, !isMeasured, peer.nextSearch.map({ $0 <= now }) ?? true {
             peer.search = SizeSearch(widest: peer.target.mtu, expected: limit(to: node))
             pause = .zero
         }
@@ -353,13 +367,16 @@ package struct Prober: Sendable {
     private mutating func advanceSearch(of node: NodeID, _ now: Instant) {
         guard let step = peers[node]?.search?.nextRound(), let target = peers[node]?.target else { return }
         // All searches together send about 30 bytes a second.
-        var (untilSearch, untilTest) = (jittered(.seconds(peers.count * target.mtu / 28)), jittered(interval))
+        var (untilSearch, untilTest) = (
+            jittered(.seconds(peers.count * target.mtu / 28)), jittered(interval(for: target))
+        )
         switch step {
         case .send(let sizes):
             for size in sizes { send(to: node, size: size) }
             return schedule(node, at: now + Self.roundLimit)
         case .abandoned: (untilSearch, untilTest) = (interval * 4, .zero)
         case .found(let size):
+            if target.isMetered { measuredAt[node] = now }
             let mtu = size < target.mtu ? size : nil
             guard mtu != limit(to: node) else { break }
             // The cause may be this machine's uplink, so the first path that changes has the others measured.

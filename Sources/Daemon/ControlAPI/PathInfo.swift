@@ -10,8 +10,10 @@ package struct PathInfo: Codable, Hashable, Sendable {
         /// Packets are sent, but nothing shows whether they arrive.
         package static let unproven = Kind(rawValue: "unproven")
         package static let missing = Kind(rawValue: "none")
+        /// A metered uplink lies on the path, and no container uses it. That is no fault and no proof.
+        package static let idle = Kind(rawValue: "idle")
 
-        package static let all = [lan, direct, relayed, unproven, missing]
+        package static let all = [lan, direct, relayed, unproven, missing, idle]
 
         package var words: String { self == .lan ? "LAN" : rawValue }
     }
@@ -55,6 +57,8 @@ package struct PathInfo: Codable, Hashable, Sendable {
     /// What carries the packets: vxlan, wireguard, or host-gw for a plain route.
     package var tunnel: String?
     package var encrypted: Bool?
+    /// True if a metered uplink lies between the two, so that they do not ping each other.
+    package var metered: Bool?
     package var cause: Cause?
     /// The machine at fault: here or there. Nil if unknown.
     package var side: String?
@@ -69,7 +73,7 @@ package struct PathInfo: Codable, Hashable, Sendable {
 
     package var isProven: Bool { [.lan, .direct, .relayed].contains(kind) }
 
-    /// LAN, direct, via NODE, unproven or none.
+    /// LAN, direct, via NODE, idle, unproven or none.
     package var words: String { kind == .relayed ? "via \(via ?? "a relay")" : kind.words }
 
     /// How packets travel, such as "through WireGuard via hq, encrypted". Nil if the peer has no route.

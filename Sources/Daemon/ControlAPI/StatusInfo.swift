@@ -134,6 +134,8 @@ package struct StatusInfo: Codable, Hashable, Sendable {
     package var access: AccessStatus?
     /// True if the node has a new identity or subnet, of which none of its peers has heard.
     package var alone: Bool?
+    /// Nil from an older daemon.
+    package var uplink: UplinkInfo?
     /// Counters by name.
     package var gossip: [String: UInt64]
 

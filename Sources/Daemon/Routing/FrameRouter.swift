@@ -28,8 +28,23 @@ package struct FrameRouter: Sendable {
         case drop
     }
 
+    /// What matters of a peer if a metered uplink lies on the way.
+    package struct Metering: Hashable, Sendable {
+        /// Nil unless the peer is metered.
+        package var contact: NodeID?
+        /// Whether the next packet from or to the peer is to be reported.
+        package var isIdle: Bool
+
+        package init(contact: NodeID? = nil, isIdle: Bool = false) {
+            self.contact = contact
+            self.isIdle = isIdle
+        }
+    }
+
     private struct Peer {
+        let nodeID: NodeID
         var route: Route
+        var metering = Metering()
         let address: IPv4Address
         /// The member that relayed the peer's latest frame. Answers go there until this node has a path of its own.
         var lastRelay: Endpoint?
@@ -43,6 +58,7 @@ package struct FrameRouter: Sendable {
     private let relays: Bool
     private var peers: [UInt64: Peer] = [:]
     private var owners: [IPv4Address: UInt64] = [:]
+    private var woken: [NodeID] = []
 
     /// - Parameter relays: false with --no-relay.
     package init(nodeID: NodeID, relays: Bool) { (own, self.relays) = (Self.tag(nodeID), relays) }
@@ -50,7 +66,7 @@ package struct FrameRouter: Sendable {
     private static func tag(_ node: NodeID) -> UInt64 { UInt64(truncatingIfNeeded: node.bits >> 64) }
 
     /// - Parameter route: nil if the node is no longer a member.
-    package mutating func setRoute(_ route: Route?, to node: NodeID) {
+    package mutating func setRoute(_ route: Route?, to node: NodeID, metering: Metering = Metering()) {
         let tag = Self.tag(node)
         guard let route else {
             if let gone = peers.removeValue(forKey: tag) { owners[gone.address] = nil }
@@ -60,21 +76,37 @@ package struct FrameRouter: Sendable {
             // From 127.64.0.0 on, clear of the addresses that other programs use.
             var address = IPv4Address(bits: 0x7F40_0000 | UInt32(truncatingIfNeeded: tag >> 42))
             while owners[address] != nil { address = address.advanced(by: 1) }
-            (peers[tag], owners[address]) = (Peer(route: route, address: address), tag)
+            (peers[tag], owners[address]) = (Peer(nodeID: node, route: route, address: address), tag)
         }
         peers[tag]?.route = route
+        peers[tag]?.metering = metering
+    }
+
+    /// The peers whose idle paths have carried a packet since the last call.
+    package mutating func takeWoken() -> [NodeID] {
+        defer { woken = [] }
+        return woken
+    }
+
+    private mutating func wake(_ tag: UInt64) {
+        guard let peer = peers[tag], peer.metering.isIdle else { return }
+        peers[tag]?.metering.isIdle = false
+        woken.append(peer.nodeID)
     }
 
     package func loopbackAddress(of node: NodeID) -> IPv4Address? { peers[Self.tag(node)]?.address }
 
     /// WireGuard has sent a packet to a peer's loopback address.
-    package func route(packet: [UInt8], sentTo address: IPv4Address) -> Action {
+    package mutating func route(packet: [UInt8], sentTo address: IPv4Address) -> Action {
         guard let tag = owners[address], let peer = peers[tag] else { return .drop }
+        wake(tag)
         let hop: Endpoint?
         switch peer.route {
         case .direct(let endpoint, isShared: true): return .sendPacket(packet, to: endpoint)
         case .direct(let endpoint, isShared: false): hop = endpoint
-        case .relayed(let relay), .detoured(let relay, _): hop = directEndpoint(of: Self.tag(relay))
+        case .relayed(let relay), .detoured(let relay, _):
+            let isContact = relay == peer.metering.contact
+            hop = isContact ? firstHop(to: Self.tag(relay)) : directEndpoint(of: Self.tag(relay))
         case .unknown: hop = peer.lastRelay
         }
         var frame = ByteWriter(reserving: Self.headerLength + packet.count)
@@ -85,15 +117,16 @@ package struct FrameRouter: Sendable {
     }
 
     /// A frame has arrived. It is passed on only from one direct path to another, so it makes at most one hop.
+    /// The contact of a metered sender or receiver does not count as one.
     package mutating func route(frame: [UInt8], from source: Endpoint) -> Action {
         var reader = ByteReader(frame)
         guard let sender = try? reader.integer(UInt64.self), let receiver = try? reader.integer(UInt64.self),
             reader.remaining > 0, sender != receiver, let peer = peers[sender]
         else { return .drop }
         guard receiver == own else {
-            guard relays, directEndpoint(of: sender)?.address == source.address else { return .drop }
-            return directEndpoint(of: receiver).map { .forward(to: $0) } ?? .drop
+            return nextHop(to: receiver, for: sender, at: source).map { .forward(to: $0) } ?? .drop
         }
+        wake(sender)
         if peer.route == .unknown, peer.lastRelay != source,
             peers.keys.contains(where: { directEndpoint(of: $0) == source })
         {
@@ -101,6 +134,23 @@ package struct FrameRouter: Sendable {
         }
         return .deliver(Array(frame[Self.headerLength...]), from: peer.address)
     }
+
+    private func nextHop(to receiver: UInt64, for sender: UInt64, at source: Endpoint) -> Endpoint? {
+        func comes(from tag: UInt64?) -> Bool { tag.flatMap(directEndpoint)?.address == source.address }
+        guard relays else { return nil }
+        let gate = contact(of: receiver) ?? receiver
+        let onward = directEndpoint(of: receiver) ?? directEndpoint(of: gate)
+        if comes(from: sender) { return onward ?? (contact(of: sender) == own ? firstHop(to: gate) : nil) }
+        if comes(from: contact(of: sender)) { return onward }
+        return gate == own && peers.keys.contains(where: comes) ? directEndpoint(of: receiver) : nil
+    }
+
+    private func firstHop(to tag: UInt64) -> Endpoint? {
+        guard case .relayed(let relay) = peers[tag]?.route else { return directEndpoint(of: tag) }
+        return directEndpoint(of: Self.tag(relay))
+    }
+
+    private func contact(of tag: UInt64) -> UInt64? { peers[tag]?.metering.contact.map(Self.tag) }
 
     private func directEndpoint(of tag: UInt64) -> Endpoint? {
         switch peers[tag]?.route {

@@ -30,6 +30,8 @@ struct PeerPath {
     /// Where WireGuard sends the peer's packets so that they travel in frames. Nil if there is no socket for that.
     var frameEndpoint: Endpoint?
     var hasLinkProof = false
+    /// False once feltd stops. Then no frames pass.
+    var isAttended = true
     /// What the kernel was last given for the peer's present subnet. Nil if nothing.
     var planned: NetworkPlan.Peer?
     /// The result of the last test with probes.
@@ -40,6 +42,11 @@ struct PeerPath {
     /// The path of the containers' packets. Nil if they have none.
     var route: NetworkPlan.Path? { try? planned?.path.get() }
 
+    /// Whether a metered uplink lies on the path, and no container uses it. A neighbour on the link is never idle.
+    var isIdle: Bool { status?.isIdle == true && !hasLinkProof }
+
+    private var isOnDemand: Bool { status?.isOnDemand == true && !hasLinkProof }
+
     private var isShared: Bool { own.sharesPort && peer.sharesPort }
 
     /// The member that passes the packets on.
@@ -49,6 +56,10 @@ struct PeerPath {
 
     var carrier: Carrier {
         guard let status else { return .published }
+        // Gossip may not know a neighbour whose feltd is stopped.
+        if status.isOnDemand, hasLinkProof { return .published }
+        // feltd must see the first packet. While one of the two is stopped, a contact's direct path still works.
+        if isIdle, relay != nil || isLive && isAttended { return .framed }
         let canRoam = own.canRoam(with: peer)
         let mayGuess = status.lastDirect == nil && relay == nil || status.evidence == .failed || status.isProven
         if canRoam, mayGuess, let fallback = status.fallback { return .guessed(fallback) }
@@ -66,7 +77,11 @@ struct PeerPath {
         guard let status else { return nil }
         if let relay { return status.path.endpoint.map { .detoured(by: relay, direct: $0) } ?? .relayed(by: relay) }
         let direct = status.lastDirect ?? (peer.isBehindNAT ? nil : peer.endpoints.first)
-        return direct.map { .direct($0, isShared: isShared) } ?? .unknown
+        return direct.map { .direct($0, isShared: isShared && !status.isIdle) } ?? .unknown
+    }
+
+    var frameMetering: FrameRouter.Metering {
+        FrameRouter.Metering(contact: peer.contact, isIdle: status?.isIdle == true)
     }
 
     /// From this, the plan derives both where the peer's packets go and which of them may come in.
@@ -96,20 +111,28 @@ struct PeerPath {
             path = ProvenPath(gossipAt: endpoint, to: peer, over: underlay)
             path?.isCurrent = status.isProven && status.path == .direct(endpoint)
         case .framed:
-            // Either leg may take IPv6.
-            let mayUseIPv6 = own.address(in: .v6) != nil || peer.address(in: .v6) != nil
-            let overhead = FrameRouter.overhead + (mayUseIPv6 ? IPFamily.v6.extraHeader : 0)
-            let mtu = max(underlay.mtu, overhead) - overhead
-            path = frameEndpoint.map { ProvenPath(endpoint: $0, kind: .relayed, mtu: mtu) }
-            path?.isCurrent = status.isProven
+            path = frameEndpoint.map { ProvenPath(endpoint: $0, kind: .relayed, mtu: framedMTU) }
+            path?.isCurrent = status.isProven || isOnDemand
         case .guessed(let endpoint):
             // Not `.translated`: nothing proves that the address is the peer's.
             path = ProvenPath(endpoint: endpoint, kind: .relayed)
             path?.isCurrent = false
         }
         let isKeptOpen = path?.isCurrent == true && own.isBehindNAT && isShared && isLive
-        path?.isKeptOpen = isKeptOpen
+        path?.isKeptOpen = isKeptOpen || isOnDemand
+        guard isOnDemand else { return path }
+        path?.isOnDemand = true
+        // Connections outlast the changes between the relay and a direct path, so both have the same MTU.
+        let extra = path?.endpoint.address.family.extraHeader ?? 0
+        path?.mtu = min(framedMTU + extra, underlay.mtu)
         return path
+    }
+
+    private var framedMTU: UInt32 {
+        // Either leg may take IPv6.
+        let mayUseIPv6 = own.address(in: .v6) != nil || peer.address(in: .v6) != nil
+        let overhead = FrameRouter.overhead + (mayUseIPv6 ? IPFamily.v6.extraHeader : 0)
+        return max(underlay.mtu, overhead) - overhead
     }
 
     // MARK: For the operator
@@ -128,7 +151,7 @@ struct PeerPath {
     /// allow that.
     func sshAddress(_ gossip: Gossip) -> AnyIPAddress? {
         if let outsideAddress { return outsideAddress }
-        guard isLive, case .passed = outcome else { return nil }
+        guard isLive, isIdle || outcome?.hasPassed == true else { return nil }
         let rules = gossip.ledger?.table.policy?.rules(from: own.nodeID, to: peer.nodeID) ?? [.everything]
         guard rules.contains(where: { $0.allows(.tcp(22...22)) }) else { return nil }
         return gossip.machineAddress(of: peer.nodeID).map { .v4($0) }
@@ -140,11 +163,13 @@ struct PeerPath {
     private var probedSubnet: IPv4Block? { peer.provesPaths ? planned?.subnet : nil }
 
     func probeTarget(in plan: NetworkPlan) -> Prober.Target? {
-        guard isLive, let subnet = probedSubnet, let route, plan.canProbe(route), peer.claim?.claimClass != .tentative
+        guard isLive, !isIdle, let subnet = probedSubnet, let route, plan.canProbe(route),
+            peer.claim?.claimClass != .tentative
         else { return nil }
         let endpoint = Endpoint(address: .v4(plan.probeAddress(in: subnet)), port: peer.endpoint.port)
         var target = Prober.Target(subnet: subnet, endpoint: endpoint, mtu: Int(route.widestMTU))
         target.mayLackAddress = plan.probesBridges
+        target.isMetered = isOnDemand
         target.underlay = [
             Endpoint(address: plan.underlay.address, port: 0),
             Endpoint(address: route.address ?? .unspecified, port: route.port ?? 0),

@@ -16,6 +16,7 @@ struct PublicNames: Sendable {
     private var budget = WorkBudget(burst: 4, interval: .milliseconds(500))
 
     private static let interval = Duration.seconds(10)
+    private static let meteredInterval = Duration.seconds(120)
 
     var nextDeadline: Instant? {
         entries.values.lazy.filter { !$0.isResolving }.map(\.due).min().map { max($0, budget.nextStep) }
@@ -28,9 +29,13 @@ struct PublicNames: Sendable {
 
     mutating func hasten(_ node: NodeID, at now: Instant) { entries[node]?.due = now }
 
-    /// - Parameter isNeeded: whether the node's address is in doubt.
+    /// - Parameters:
+    ///   - isMetered: whether the queries cross a metered uplink.
+    ///   - isNeeded: whether the node's address is in doubt.
     /// - Returns: the names to resolve now.
-    mutating func takeDue(at now: Instant, isNeeded: (NodeID) -> Bool) -> [(node: NodeID, name: String)] {
+    mutating func takeDue(at now: Instant, isMetered: Bool = false, isNeeded: (NodeID) -> Bool) -> [(
+        node: NodeID, name: String
+    )] {
         var names: [(node: NodeID, name: String)] = []
         let due = entries.filter { $0.value.due <= now && !$0.value.isResolving }
         for (node, entry) in due.sorted(by: { ($0.value.due, $0.key) < ($1.value.due, $1.key) }) {
@@ -39,7 +44,8 @@ struct PublicNames: Sendable {
                 entries[node]?.isResolving = true
                 names.append((node, entry.name))
             }
-            entries[node]?.due = now + Self.interval
+            let hasAsked = names.last?.node == node
+            entries[node]?.due = now + (isMetered && hasAsked ? Self.meteredInterval : Self.interval)
         }
         return names
     }

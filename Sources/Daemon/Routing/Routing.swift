@@ -33,6 +33,7 @@ package struct Routing: Sendable {
     private var underlayTrial: UnderlayTrial
     private var pathMemory: PathMemory
     private var names = PublicNames()
+    private var traffic = TrafficWatch()
     /// The same routes as in the router that the frames pass, so that it gives each peer the same address.
     private var frames: FrameRouter
     private var framePort: UInt16?
@@ -103,6 +104,12 @@ package struct Routing: Sendable {
             framePort = port
             awaitsFrameSocket = false
             mayGoalDiffer = true
+        case .packet(let node): carryOut(traffic.notePacket(of: node, at: now), moment)
+        case .counters(let counters):
+            func countersOf(_ node: NodeID) -> TrafficCounters? {
+                gossip.ledger?.table[node]?.record.wireGuard.flatMap { counters[$0.publicKey] }
+            }
+            carryOut(traffic.follow(countersOf, at: now), moment)
         case .probe(let probe, let source): receive(probe, from: source, moment)
         case .kernelAnswer(let probe, let answer): receive(answer, to: probe, moment)
         case .heard(let node, let source): feedUnderlayTrial(.heard(node, from: source), moment)
@@ -114,6 +121,10 @@ package struct Routing: Sendable {
             flannel.end([lease])
             flannelLeasesChanged()
         case .testPaths:
+            for node in gossip.members.all.keys.sorted() {
+                guard let path = peerPath(to: node, moment), path.isIdle, path.isLive else { continue }
+                carryOut(traffic.notePacket(of: node, at: now), moment)
+            }
             feedProber(.retest(nil), moment)
             feedLanes(.retest(nil), moment)
         case .audit(let hasSilentFirewall): audit(hasSilentFirewall, moment)
@@ -136,6 +147,7 @@ package struct Routing: Sendable {
         [
             reconciler.nextDeadline, pathMemory.nextDeadline, prober.nextDeadline, lanes.nextDeadline,
             underlayTrial.nextDeadline, links.nextDeadline, judge.nextDeadline, names.nextDeadline,
+            traffic.nextDeadline,
         ].lazy.compactMap(\.self).min()
     }
 
@@ -148,6 +160,7 @@ package struct Routing: Sendable {
         if isDue(lanes.nextDeadline) { feedLanes(.tick, moment) }
         if isDue(judge.nextDeadline) { feedJudge(.tick, moment) }
         if isDue(names.nextDeadline) { resolveNames(moment) }
+        if isDue(traffic.nextDeadline) { carryOut(traffic.advance(moment.now), moment) }
         if isDue(underlayTrial.nextDeadline) { feedUnderlayTrial(.tick, moment) }
     }
 
@@ -187,7 +200,11 @@ package struct Routing: Sendable {
         return (verdict.finding, verdict)
     }
 
-    func isTestingPath(to node: NodeID) -> Bool { prober.isTesting(node) }
+    /// The test of a path that was idle begins a moment after its first packet.
+    func isTestingPath(to node: NodeID, _ gossip: Gossip, at now: Instant) -> Bool {
+        guard let path = peerPath(to: node, gossip, at: now), !path.isIdle else { return false }
+        return prober.isTesting(node) || path.status?.isOnDemand == true && path.isLive && path.outcome == nil
+    }
 
     func peerPath(to node: NodeID, _ gossip: Gossip, at now: Instant) -> PeerPath? {
         peerPath(to: node, Moment(gossip: gossip, now: now))
@@ -203,6 +220,7 @@ package struct Routing: Sendable {
         path.status = gossip.path(to: node, at: moment.now)
         path.liveness = gossip.members[node]?.liveness
         path.isAssumed = gossip.isAssumed(node)
+        path.isAttended = !isStopping
         if let framePort, let address = frames.loopbackAddress(of: node) {
             path.frameEndpoint = Endpoint(address: .v4(address), port: framePort)
         }
@@ -306,7 +324,8 @@ package struct Routing: Sendable {
     private mutating func pathChanged(to node: NodeID, _ moment: Moment) {
         routeFrames(to: node, moment)
         reviewPath(to: node, moment)
-        feedProber(.retest(node), moment)
+        // A probe would wake a path that has just become idle.
+        if moment.gossip.path(to: node, at: moment.now)?.isOnDemand != true { feedProber(.retest(node), moment) }
         // Another relay does not change the plan.
         feedProber(.targetsMayDiffer, moment)
         if hasChoiceOfUnderlay { feedUnderlayTrial(.peersChanged, moment) }
@@ -329,7 +348,7 @@ package struct Routing: Sendable {
         }
         if node != moment.gossip.nodeID { names.set(path?.peer.publicName, of: node, at: moment.now) }
         frames.setRoute(route, to: node)
-        effects.append(.routeFrames(route, to: node))
+        effects.append(.routeFrames(route, to: node, metering: path?.frameMetering ?? FrameRouter.Metering()))
         guard path?.carrier == .framed, framePort == nil, !awaitsFrameSocket else { return }
         awaitsFrameSocket = true
         effects.append(.openFrameSocket)
@@ -354,11 +373,29 @@ package struct Routing: Sendable {
         mayGoalDiffer = true
     }
 
+    // MARK: Paths on demand
+
+    private mutating func carryOut(_ wanted: [TrafficWatch.Effect], _ moment: Moment) {
+        for effect in wanted {
+            switch effect {
+            case .readCounters: effects.append(.readCounters)
+            case .began(let node): effects.append(.gossip(.traffic(with: node, isActive: true)))
+            case .ended(let node): effects.append(.gossip(.traffic(with: node, isActive: false)))
+            case .doubt(let node):
+                effects.append(.gossip(.doubtPath(node)))
+                feedProber(.retest(node), moment)
+            case .test(let node): feedProber(.retest(node), moment)
+            }
+        }
+    }
+
     // MARK: Public names
 
     private mutating func resolveNames(_ moment: Moment) {
-        let due = names.takeDue(at: moment.now) { node in
+        let contact = moment.gossip.contact
+        let due = names.takeDue(at: moment.now, isMetered: contact != nil) { node in
             guard let status = moment.gossip.path(to: node, at: moment.now) else { return true }
+            if node != contact, status.isIdle { return false }
             return !status.isProven || status.path.relay != nil
         }
         effects += due.map { .resolve($0.name, of: $0.node) }

@@ -68,6 +68,10 @@ extension Routing {
         case frameSocket(port: UInt16?)
         /// Notifications of the kernel in their order, or the result of `readLink`.
         case link([LinkChange])
+        /// A packet from or to this peer has passed on its idle path.
+        case packet(of: NodeID)
+        /// The result of `readCounters`, by the peer's WireGuard key.
+        case counters([[UInt8]: TrafficCounters])
         case probe(Probe, from: Endpoint)
         case kernelAnswer(KernelProbe, KernelAnswer)
         /// Gossip has arrived. Needed only while `isTryingUnderlay`.
@@ -108,7 +112,9 @@ extension Routing {
         case sendKernelProbe(KernelProbe, from: AnyIPAddress, through: Int32?)
         case openFrameSocket
         /// Nil if the node is no longer a member.
-        case routeFrames(FrameRouter.Route?, to: NodeID)
+        case routeFrames(FrameRouter.Route?, to: NodeID, metering: FrameRouter.Metering)
+        /// Read what WireGuard has counted for each peer.
+        case readCounters
         /// The path to this endpoint is lost, so its datagrams may need another source address.
         case forgetSource(for: Endpoint)
         /// Look up the public name of a peer, or of this node.

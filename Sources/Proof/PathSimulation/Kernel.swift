@@ -16,6 +16,8 @@ struct Kernel {
     struct Session {
         var endpoint: Endpoint?
         var heardAt: Instant?
+        var counters = TrafficCounters()
+        var handshakeAt: Instant?
     }
 
     private(set) var plan: NetworkPlan?

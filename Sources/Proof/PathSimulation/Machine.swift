@@ -49,6 +49,7 @@ final class Machine: Host {
     var hasStrictReversePath = false
     /// False stands for --no-relay.
     var relaysPackets = true
+    var isMetered = false
     /// --public-ip NAME, and what that last led to.
     var publicName: String?
     var publicAddress: AnyIPAddress?
@@ -98,7 +99,7 @@ final class Machine: Host {
             ),
             routing: Routing(
                 options, attachment: NetworkAttachment(only: underlay), inheriting: left, seed: random.next(), at: now),
-            frames: FrameRouter(nodeID: nodeID, relays: relaysPackets),
+            frames: FrameRouter(nodeID: nodeID, relays: record.relaysPackets),
             framePort: UInt16.random(in: 32_768...60_999, using: &random))
     }
 
@@ -125,7 +126,9 @@ final class Machine: Host {
         record.publicIP = publicAddress ?? address
         record.publicName = publicName
         record.provesPaths = true
-        record.relaysPackets = relaysPackets
+        record.relaysPackets = relaysPackets && !isMetered
+        record.knowsContacts = true
+        record.isMetered = isMetered
         record.link = NodeLink(hardwareAddress: hardwareAddress)
         record.tunnels = settings.tunnels(vtepMAC: vtepMAC)
         if settings.isAutomatic {

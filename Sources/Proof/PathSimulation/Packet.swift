@@ -1,5 +1,7 @@
 internal import Addressing
 internal import DataPath
+internal import Gossip
+internal import Routing
 
 /// An IPv4 packet in the simulated network.
 struct Packet {
@@ -16,6 +18,8 @@ struct Packet {
         case data
         case vxlan(Packet)
         case wireGuard(Packet, from: [UInt8], to: [UInt8])
+        /// One of the packets with which WireGuard renews a session or answers data. Only its bytes matter.
+        case wireGuardUpkeep(length: Int)
         /// A WireGuard packet on its way through feltd, with the frame that `FrameRouter` has made for it.
         case frame([UInt8], Payload)
     }
@@ -31,12 +35,42 @@ struct Packet {
     static let gossipPort: UInt16 = 8_473
     static let vxlanPort: UInt16 = 8_472
 
+    /// With the IP and UDP headers.
+    var length: Int { 28 + payload.length }
+
     /// The address of the container whose data anybody can read in this packet. Nil if there is none.
     var readableDestination: AnyIPAddress? {
         switch payload {
         case .data: destination.address
         case .vxlan(let inner): inner.readableDestination
         default: nil
+        }
+    }
+}
+
+extension Packet.Payload {
+    var length: Int {
+        switch self {
+        case .gossip(let bytes): bytes.count + DatagramHeader.sealingOverhead
+        case .keepalive: 0
+        case .probe(let probe): probe.bytes.count
+        case .kernelProbe, .refusal, .data: 32
+        case .vxlan(let inner): 22 + inner.length
+        // WireGuard pads to 16 bytes.
+        case .wireGuard(let inner, _, _): 32 + (inner.length + 15) / 16 * 16
+        case .wireGuardUpkeep(let length): length
+        case .frame(_, let inner): Int(FrameRouter.overhead) + inner.length
+        }
+    }
+
+    var kind: String {
+        switch self {
+        case .gossip: "gossip"
+        case .keepalive: "empty datagram"
+        case .wireGuard: "WireGuard: probes"
+        case .wireGuardUpkeep: "WireGuard: handshakes and keepalives"
+        case .frame: "WireGuard: relayed"
+        case .probe, .kernelProbe, .refusal, .data, .vxlan: "other"
         }
     }
 }

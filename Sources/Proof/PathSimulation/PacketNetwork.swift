@@ -31,6 +31,7 @@ final class PacketNetwork {
     private var random: SplitMix64
     private var arrivals: [(Machine, Arrival)] = []
     private var publicAddresses: UInt32 = 0
+    private var siteIndexes: [AnyIPAddress: Int] = [:]
     /// The machine at which the last packet reached a container.
     private var reached: Machine?
 
@@ -194,11 +195,38 @@ final class PacketNetwork {
             let endpoint = machine.kernel.sessions[peer.publicKey]?.endpoint
         else { return }
         let payload = Packet.Payload.wireGuard(packet, from: machine.publicKey, to: peer.publicKey)
+        machine.kernel.sessions[peer.publicKey]?.counters.sent += UInt64(payload.length)
         guard let loopback = endpoint.address.v4, loopback.isLoopback else {
+            countUpkeep(of: peer.publicKey, at: endpoint, for: packet, on: machine)
             return transmit(Packet(source: machine.endpoint, destination: endpoint, payload: payload), from: machine)
         }
         guard let process = machine.process, process.framePort == endpoint.port else { return }
         carryOut(process.frames.route(packet: [0], sentTo: loopback), for: payload, frame: [], on: machine)
+    }
+
+    /// A session is renewed after two minutes, and data that get no answer draw a keepalive (WireGuard paper, §6).
+    private func countUpkeep(of peer: [UInt8], at endpoint: Endpoint, for packet: Packet, on machine: Machine) {
+        var lengths: [Int] = []
+        if machine.kernel.sessions[peer]?.handshakeAt.map({ now - $0 >= .seconds(120) }) ?? true {
+            machine.kernel.sessions[peer]?.handshakeAt = now
+            (hosts.first { ($0 as? Machine)?.publicKey == peer } as? Machine)?.kernel.sessions[machine.publicKey]?
+                .handshakeAt = now
+            lengths += [148, 92]
+        }
+        if case .probe(let probe) = packet.payload, probe.isAnswer { lengths.append(32) }
+        for length in lengths where !Site.isOnLink(endpoint.address) {
+            let upkeep = Packet(
+                source: machine.endpoint, destination: endpoint, payload: .wireGuardUpkeep(length: length))
+            for site in [machine.site, site(at: endpoint.address)] {
+                site?.uplinkBytes[upkeep.payload.kind, default: 0] += upkeep.length
+            }
+        }
+    }
+
+    private func site(at address: AnyIPAddress) -> Site? {
+        if let known = siteIndexes[address], sites[known].router.address == address { return sites[known] }
+        siteIndexes[address] = sites.firstIndex { $0.router.address == address }
+        return siteIndexes[address].map { sites[$0] }
     }
 
     private func carryOut(
@@ -207,6 +235,7 @@ final class PacketNetwork {
         func pass(_ payload: Packet.Payload, to endpoint: Endpoint) {
             transmit(Packet(source: machine.endpoint, destination: endpoint, payload: payload), from: machine)
         }
+        for node in machine.process?.frames.takeWoken() ?? [] { arrivals.append((machine, .input(.packet(of: node)))) }
         switch action {
         case .sendFrame(let frame, let endpoint): pass(.frame(frame, payload), to: endpoint)
         case .sendPacket(_, let endpoint): pass(payload, to: endpoint)
@@ -227,11 +256,13 @@ final class PacketNetwork {
         packets += 1
         guard host.hasCarrier else { return }
         if packet.readableDestination != nil { leak(from: host, to: "the Internet") }
+        site.uplinkBytes[packet.payload.kind, default: 0] += packet.length
         // No router hairpins.
         guard site.router.hasUplink, destination.address != site.router.address else { return }
         var packet = packet
         packet.source = site.router.send(from: packet.source, to: destination, at: now)
-        guard let other = sites.first(where: { $0.router.address == destination.address }), !loses(loss) else { return }
+        guard let other = self.site(at: destination.address), !loses(loss) else { return }
+        other.uplinkBytes[packet.payload.kind, default: 0] += packet.length
         if case .wireGuard = packet.payload, loses(wireGuardLoss[[site.index, other.index]] ?? 0) { return }
         guard let index = other.router.receiver(at: destination.port, from: packet.source, at: now),
             hosts[index].hasCarrier
@@ -292,7 +323,9 @@ final class PacketNetwork {
         guard case .wireGuard(let packet, let sender, machine.publicKey) = payload,
             let peer = machine.kernel.entries?.wireGuardPeers.first(where: { $0.publicKey == sender })
         else { return }
-        machine.kernel.sessions[sender] = Kernel.Session(endpoint: source, heardAt: now)
+        machine.kernel.sessions[sender]?.endpoint = source
+        machine.kernel.sessions[sender]?.heardAt = now
+        machine.kernel.sessions[sender]?.counters.received += UInt64(payload.length)
         if peer.subnets.contains(where: { $0.contains(packet.source.address) }) {
             accept(packet, on: machine, from: .wireGuard)
         }

@@ -27,6 +27,7 @@ package final class PathExperiment {
     }
 
     private let scenario: PathScenario
+    private let isMetered: Bool
     private let world: World
     private var random: SplitMix64
     private var strangers: [Host] = []
@@ -38,7 +39,9 @@ package final class PathExperiment {
     private var network: PacketNetwork { world.network }
     private static let hubName = "hub.example"
 
-    package init(_ scenario: PathScenario, mutant: PathMutant? = nil, seed: UInt64) throws {
+    /// - Parameter isMetered: whether about half of the machines have --metered.
+    package init(_ scenario: PathScenario, mutant: PathMutant? = nil, isMetered: Bool = false, seed: UInt64) throws {
+        self.isMetered = isMetered && scenario != .metered
         self.scenario = scenario
         random = SplitMix64(seed: seed)
         var settings = NetworkSettings(pool: try SubnetPool(network: try IPv4Block(parsing: "10.244.0.0/16")))
@@ -58,6 +61,7 @@ package final class PathExperiment {
         case .flush: flushRoutes()
         case .newAddress: renumberHub()
         case .mixed: mixFaults()
+        case .metered: spareUplinks()
         case .massStart, .changes: overload()
         }
         let found = network.violations + violations
@@ -70,6 +74,7 @@ package final class PathExperiment {
                 let machine = host as? Machine
                 return
                     "\(machine?.name ?? "a stranger") \(host.address)\(machine?.relaysPackets == false ? " --no-relay" : "")"
+                    + (machine?.isMetered == true ? " --metered" : "")
             }
             return "site \(site.index), \(site.router.kind): \(hosts.joined(separator: ", "))"
         }
@@ -90,6 +95,7 @@ package final class PathExperiment {
     }
 
     private func startAll() {
+        for machine in world.machines.dropFirst() where isMetered { machine.isMetered = chance(1, in: 2) }
         for machine in world.machines { world.start(machine) }
         pass(seconds: 25)
         expectRecovery()
@@ -160,7 +166,9 @@ package final class PathExperiment {
         func isFine(_ one: Machine, _ other: Machine) -> Bool {
             network.connects(one, to: other) || !canConnect(one, other) && report(of: one, on: other)?.fault == true
         }
-        expect("all pairs connect, or are reported", within: seconds) { pairs.allSatisfy(isFine) }
+        // A metered machine that was cut off calls only every two minutes.
+        let patience = isMetered ? 150 : 0
+        expect("all pairs connect, or are reported", within: seconds + patience) { pairs.allSatisfy(isFine) }
         for (one, other) in pairs.filter({ !isFine($0, $1) }).prefix(4) {
             let (here, there) = (report(of: one, on: other)?.details, report(of: other, on: one)?.details)
             fail("\(one.name) does not reach \(other.name). It says: \(here ?? "-"). The other: \(there ?? "-")")
@@ -315,6 +323,57 @@ package final class PathExperiment {
         expectRecovery(within: 60)
     }
 
+    // MARK: Metered machines
+
+    private func spareUplinks() {
+        let sites = build([(.oneToOne, 1), (.filtering, 1), (.filtering, 2), (.filtering, 1), (.symmetric, 1)])
+        sites[0][0].publicAddress = sites[0][0].site.router.address
+        let metered = sites[2...].flatMap(\.self)
+        for machine in metered { machine.isMetered = true }
+        let (shop, other) = (sites[2][0], sites[3][0])
+        startAll()
+        world.run(for: .seconds(240))
+        expectIdle(metered)
+        expect("neighbours keep their plain route", within: 0) { connect(shop, sites[2][1], on: .underlay) }
+        expectFirstPackets()
+        expect("a path in use becomes direct", within: 5) { report(of: shop, on: other)?.kind == .direct }
+        expect("it stays so", for: 400) { report(of: shop, on: other)?.kind == .direct }
+        world.run(for: .seconds(240))
+        guard let contact = world.machines.first(where: { $0.nodeID == shop.process?.gossip.contact }) else { return }
+        powerOff(contact)
+        world.run(for: .seconds(150))
+        expectFirstPackets()
+        if world.falseFailures > 0 { fail("live machines were declared down \(world.falseFailures) times") }
+        world.run(for: .seconds(240))
+        powerOff(other)
+        // Its contact's verdict takes five minutes, and reaches metered machines within two more.
+        world.run(for: .seconds(425))
+        for machine in world.machines where machine.process?.gossip.isLive(other.nodeID) == true {
+            fail("\(machine.name) has not noticed a power cut")
+        }
+    }
+
+    private func expectIdle(_ metered: [Machine]) {
+        for (one, other) in pairs where one.site !== other.site && (one.isMetered || other.isMetered) {
+            let path = report(of: one, on: other)
+            if path?.kind != .idle { fail("\(one.name)'s path to \(other.name) is \(path?.details ?? "missing")") }
+        }
+        for machine in metered { machine.site.uplinkBytes = [:] }
+        world.run(for: .seconds(1_200))
+        for machine in metered {
+            let bytesPerDay = machine.site.uplinkBytes.values.reduce(0, +) * 72 / machine.site.hosts.count
+            if bytesPerDay > 1_000_000 { fail("\(machine.name) uses \(bytesPerDay) bytes a day") }
+        }
+    }
+
+    /// No time passes, so no search can help.
+    private func expectFirstPackets() {
+        for (one, other) in pairs where one.process != nil && other.process != nil && !network.connects(one, to: other)
+        {
+            fail("the first packet from \(one.name) to \(other.name) is lost")
+        }
+    }
+
     // MARK: Random faults
 
     private func mixFaults() {
@@ -337,6 +396,7 @@ package final class PathExperiment {
         for _ in 0..<Int.random(in: 1...4, using: &random) {
             causeFault()
             pass(seconds: [1, 3, 10, 40].randomElement(using: &random) ?? 1)
+            if isMetered, chance(1, in: 2) { world.run(for: .seconds(Int.random(in: 100...400, using: &random))) }
         }
         network.loss = 0
         for site in network.sites { site.router.hasUplink = true }

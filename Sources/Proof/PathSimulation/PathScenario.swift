@@ -20,6 +20,8 @@ package enum PathScenario: String, CaseIterable, Sendable {
     case newAddress = "new-address"
     /// Ten machines on random sites, with random faults.
     case mixed
+    /// Metered machines fall silent, are called, and lose their contact.
+    case metered
     /// 64 slow machines start at once, with VXLAN.
     case massStart = "mass-start"
     /// Ten of them change their addresses in 3.5 s.

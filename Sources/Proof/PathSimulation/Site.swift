@@ -11,6 +11,8 @@ final class Site {
     var passesOnlyFeltPorts = false
     /// The switch drops packets whose source is not the host's address.
     var checksSources = false
+    /// What has left or reached the router's uplink, by the kind of packet.
+    var uplinkBytes: [String: Int] = [:]
 
     static let prefixLength = 24
 

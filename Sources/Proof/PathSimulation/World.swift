@@ -225,7 +225,9 @@ final class World {
             post(.addressChanged, to: machine)
         case .resolveSeeds:
             let seed = machines.first.map { first in
-                Endpoint(address: first.publicName.flatMap { names[$0] } ?? first.address, port: Packet.gossipPort)
+                Endpoint(
+                    address: first.publicName.flatMap { names[$0] } ?? first.publicAddress ?? first.address,
+                    port: Packet.gossipPort)
             }
             post(.gossip(.seeds([seed].compactMap(\.self))), to: machine, after: .milliseconds(1))
         case .event(.liveness(let node, .unreachable)):
@@ -265,7 +267,9 @@ final class World {
             network.send(
                 packet(for: probe, from: source), from: machine, through: device.flatMap(Kernel.Interface.init))
         case .openFrameSocket: feed(.frameSocket(port: process.framePort), to: machine, process)
-        case .routeFrames(let route, let node): process.frames.setRoute(route, to: node)
+        case .routeFrames(let route, let node, let metering):
+            process.frames.setRoute(route, to: node, metering: metering)
+        case .readCounters: answer(.counters(machine.kernel.sessions.mapValues(\.counters)))
         case .resolve(let name, let node):
             let found = machine.hasCarrier && machine.site.router.hasUplink ? names[name] : nil
             answer(.resolved(node, [found].compactMap(\.self)))

@@ -4,5 +4,5 @@ import ArgumentParser
 @main struct FeltSim: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "felt-sim", abstract: "Simulate a Felt cluster on virtual time.",
-        subcommands: [Run.self, Paths.self])
+        subcommands: [Run.self, Paths.self, Uplink.self])
 }

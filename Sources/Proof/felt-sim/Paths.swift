@@ -12,6 +12,7 @@ struct Paths: ParsableCommand {
     var scenario: String?
     @Option(help: "The first seed.") var seed: UInt64 = 1
     @Option(help: "How many seeds for each scenario.") var runs: UInt16 = 1
+    @Flag(help: "Give about half of the machines --metered.") var metered = false
     @Flag(help: "Play each mutant instead; exit 5 if one is not found.") var mutants = false
 
     func run() throws {
@@ -27,11 +28,11 @@ struct Paths: ParsableCommand {
     private func holds(_ scenario: PathScenario) throws -> Bool {
         var (failed, slowest) = (0, Duration.zero)
         for seed in (0..<runs).map({ seed &+ UInt64($0) }) {
-            let result = try PathExperiment(scenario, seed: seed).run()
+            let result = try PathExperiment(scenario, isMetered: metered, seed: seed).run()
             slowest = max(slowest, result.recovery)
             guard !result.violations.isEmpty else { continue }
             failed += 1
-            print("felt-sim paths --scenario \(scenario.rawValue) --seed \(seed)")
+            print("felt-sim paths --scenario \(scenario.rawValue) --seed \(seed)\(metered ? " --metered" : "")")
             for violation in result.violations { print("  \(violation)") }
         }
         print(

@@ -28,9 +28,22 @@ if [ "$size" = quick ]; then
     "$program" paths --runs 3 || failed=1
     "$program" paths --scenario mixed --runs 40 || failed=1
     "$program" paths --mutants || failed=1
+    for scenario in $scenarios; do play --scenario "$scenario" --nodes 16 --seed 1 --loss 0.05 --nat 0.5 --metered 0.4; done
+    for seed in 1 2; do play --scenario routers --nodes 10 --seed $seed --minutes 10 --loss 0.02 --metered 0.5; done
+    "$program" paths --scenario mixed --runs 10 --metered || failed=1
+    "$program" uplink --metered 9 --limit 1 || failed=1
 else
     "$program" paths --runs 20 --seed "$random" || failed=1
     "$program" paths --scenario mixed --runs 1000 || failed=1
+    "$program" paths --runs 5 --metered || failed=1
+    "$program" paths --scenario mixed --runs 300 --metered || failed=1
+    "$program" uplink --machines 200 --public 3 --metered 197 --limit 1 || failed=1
+    "$program" uplink --machines 200 --public 3 --metered 197 --reboots 1 --limit 3 || failed=1
+    for scenario in $scenarios routers; do
+        for seed in 1 2 "$random"; do
+            play --scenario "$scenario" --nodes 32 --seed "$seed" --loss 0.05 --nat 0.5 --metered 0.4 --minutes 10
+        done
+    done
     for seed in $(seq 50) "$random"; do play --scenario routers --nodes 12 --seed "$seed" --minutes 30 --loss 0.02; done
     for scenario in $scenarios; do
         for seed in 1 2 "$random"; do

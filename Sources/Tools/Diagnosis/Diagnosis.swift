@@ -36,7 +36,7 @@ package enum Diagnosis {
         PathChecks.pathMTU,
         one(NameChecks.answers), NameChecks.publishing, ContainerChecks.resolvers, ContainerChecks.shadowedServices,
         one(MachineChecks.checksums), one(ClusterChecks.fullPool), one(ClusterChecks.versions),
-        one(DaemonChecks.recovery),
+        one(DaemonChecks.recovery), one(MeteredChecks.contact), MeteredChecks.peers,
     ]
 
     package static var checkCount: Int { checks.count }

@@ -152,6 +152,11 @@ enum ClusterMetrics {
         metrics.add(
             "felt_store_writes_total", .counter, "Transactions written to the store since feltd's start.",
             status.store.writes)
+        if let usage = status.uplink?.usage {
+            metrics.add(
+                "felt_uplink_day_bytes", .gauge, "feltd's own bytes beyond the LAN in a day, at the last day's rate.",
+                usage.bytesPerDay)
+        }
         metrics.add("felt_store_healthy", "Whether the store has no problem.", status.store.problem == nil)
     }
 

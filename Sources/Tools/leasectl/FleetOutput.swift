@@ -55,8 +55,8 @@ struct MachineColumn {
         """
     static let pathLegend = """
         PATH is the way from this machine to the containers there. LAN or direct: proven by a recent probe. via NODE: \
-        through that relay. unproven: packets are sent, but nothing shows whether they arrive. none: they do not arrive, \
-        or the feltd there does not answer, so that nobody can tell.
+        through that relay. idle: one of the two is metered, and no container uses the path. unproven: packets are sent, \
+        but nothing shows whether they arrive. none: they do not arrive, or the feltd there does not answer, so that nobody can tell.
         """
 }
 

@@ -240,6 +240,19 @@ struct ShowStatus: ParsableCommand {
         return facts
     }
 
+    private func uplinkFacts(_ uplink: UplinkInfo) -> [Table.Fact] {
+        let usage = uplink.usage.map { "feltd uses \($0.words), measured over \(shortAge(Double($0.measuredSeconds)))" }
+        let facts: [Table.Fact] = [("Uplink", usage ?? "feltd's own bytes are being measured", .plain)]
+        if let obstacle = uplink.obstacle { return facts + [("Metered", "no effect: \(obstacle.words)", .doubtful)] }
+        guard let contact = uplink.contact else { return facts }
+        guard uplink.contactAnswers == true else {
+            return facts + [("Metered", "its contact \(contact) does not answer, and no other does", .bad)]
+        }
+        let costly = (uplink.earlierPeers ?? []) + (uplink.peersWithoutWireGuard ?? [])
+        let rest = costly.isEmpty ? "" : "; the paths to \(costly.listed(3)) cannot be idle, see `leasectl doctor`"
+        return facts + [("Metered", "its contact is \(contact)\(rest)", costly.isEmpty ? .good : .doubtful)]
+    }
+
     private func facts(_ status: StatusInfo) -> [Table.Fact] {
         let (peers, pool, plane) = (status.peers, status.pool, status.dataplane)
         let isMember = !status.ownProblems.contains(.departed)
@@ -259,6 +272,7 @@ struct ShowStatus: ParsableCommand {
             ("Store", "\(status.store.path), \(status.store.writes) writes", .plain),
         ]
         facts += (status.paths.map(pathFacts) ?? []) + problemFacts(status)
+        facts += status.uplink.map(uplinkFacts) ?? []
         if plane.automatic == true, let text = plane.encryption {
             facts.append(("Encryption", text, .plain))
         } else if let unencrypted = plane.unencrypted {

@@ -23,7 +23,9 @@ import Testing
     }
 
     private func frame() throws -> [UInt8] {
-        let action = router(0).route(packet: packet, sentTo: try #require(router(0).loopbackAddress(of: nodes[2])))
+        var sender = router(0)
+        let address = try #require(sender.loopbackAddress(of: nodes[2]))
+        let action = sender.route(packet: packet, sentTo: address)
         guard case .sendFrame(let frame, to: endpoints[1]) = action else { throw DecodingFailure.truncated }
         return frame
     }

@@ -62,6 +62,7 @@ extension Daemon {
         let (former, formerLocal, now) = (addresses.own, addresses.local, clock.now)
         addresses.own = own
         context.transport.publish(own.endpoints.map(\.address))
+        context.transport.setLANs(own.local.filter { !$0.isTunnel }.compactMap(\.network))
         addresses.unlisted = addresses.unlisted.filter { !own.contains($0.key) && now - $0.value < .seconds(5) }
         if addresses.local != formerLocal { feedGossip(.addresses(addresses.local)) }
         if let record = gossip.ledger?.own, record.endpoints != own.endpoints, let first = own.endpoints.first {
@@ -118,7 +119,8 @@ extension Daemon {
         let missesMember =
             gossip.aliveCount < gossip.members.count
             && gossip.members.all.values.contains { $0.liveness == .unreachable || isAlone && $0.liveness == .suspect }
-        let situation = Discovery.Situation(alivePeers: gossip.aliveCount, missesPeers: isJoining || missesMember)
+        let situation = Discovery.Situation(
+            alivePeers: gossip.aliveCount, missesPeers: isJoining || missesMember, isMetered: gossip.contact != nil)
         for effect in addresses.discovery.handle(input, situation, at: clock.now) {
             switch effect {
             case .announce:

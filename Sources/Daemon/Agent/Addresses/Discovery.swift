@@ -10,6 +10,8 @@ struct Discovery: Sendable {
         var alivePeers = 0
         /// Whether a member does not answer, or the cluster of the node's token has not answered yet.
         var missesPeers = false
+        /// The node's LAN may be a modem's interface.
+        var isMetered = false
     }
 
     enum Input {
@@ -33,6 +35,7 @@ struct Discovery: Sendable {
     static let announcementGroup = IPv4Address(bits: 0xEFFF_4654)
     private static let firstWait = Duration.milliseconds(500)
     private static let longestWait = Duration.seconds(30)
+    private static let meteredWait = Duration.seconds(600)
     private static let waitAmongPeers = Duration.seconds(120)
 
     init(searches: Bool, announces: Bool, seed: UInt64) {
@@ -73,7 +76,8 @@ struct Discovery: Sendable {
         }
         guard let present = search, present.next <= now else { return [] }
         let isUrgent = isAlone && now - present.since < .seconds(600)
-        let wait = min(present.wait, isUrgent ? .seconds(3) : max(Self.longestWait, share))
+        let longest = situation.isMetered ? Self.meteredWait : isUrgent ? .seconds(3) : max(Self.longestWait, share)
+        let wait = min(present.wait, longest)
         search = (present.since, now + jittered(wait), wait * 2)
         return [.search]
     }

@@ -31,6 +31,7 @@ package struct FeltdConfiguration: Sendable {
     /// not.
     package var relayPorts: ClosedRange<UInt16>?
     package var relays = true
+    package var isMetered = false
     /// False with --no-plain-routes.
     package var usesPlainRoutes = true
     package var device: String?

@@ -68,6 +68,9 @@ extension Setting {
         Row("no-relay", .flag, "Do not pass encrypted packets on between machines that cannot reach each other.") {
             $0.relays = try !$1.flag()
         },
+        Row("metered", .flag, "Spare a mobile plan: keep up only the paths that containers use. Implies --no-relay.") {
+            $0.isMetered = try $1.flag()
+        },
         Row(
             .relayPorts, .text("first-last"),
             "Pass encrypted packets on between nodes behind NAT that cannot reach each other, through these UDP"

@@ -272,6 +272,7 @@ struct ClusterView: Sendable {
             settingWarnings: context.configuration.warnings.map { .init(subject: $0.input, message: $0.problem) },
             names: context.names.status)
         status.access = accessStatus
+        status.uplink = UplinkInfo(usage: context.transport.uplinkUsage, gossip, name: name)
         if isAlone { status.alone = true }
         if status.access?.refusal != nil { (status.ready, status.state) = (false, "refused") }
         return status

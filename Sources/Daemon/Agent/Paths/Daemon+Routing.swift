@@ -39,8 +39,10 @@ extension Daemon {
                 if let answer = await socket.answer() { await self?.feedRouting(.kernelAnswer(probe, answer)) }
             }
         case .openFrameSocket: feedRouting(.frameSocket(port: frames.openLoopback()))
-        case .routeFrames(let route, let node):
-            frames.setRoute(route, to: node, devicePort: gossip.settings.flatMap(context.wireGuard(in:))?.port)
+        case .routeFrames(let route, let node, let metering):
+            let port = gossip.settings.flatMap(context.wireGuard(in:))?.port
+            frames.setRoute(route, to: node, metering: metering, devicePort: port)
+        case .readCounters: readCounters()
         case .forgetSource(let endpoint): context.transport.forgetSource(for: endpoint)
         case .resolve(let name, let node): resolve(name, of: node)
         case .publishAddress(let address):
@@ -49,6 +51,14 @@ extension Daemon {
         case .storePaths(let paths): storingPaths = Task { [store = context.store] in await store.save(paths) }
         case .storeFlannelLeases(let leases): save(leases)
         case .notify(let notice): notify(notice)
+        }
+    }
+
+    private func readCounters() {
+        Task { [weak self, context] in
+            let peers = await context.dataplane.wireGuardPeers(of: context.configuration.instance)
+            let counters = peers.map { ($0.publicKey, TrafficCounters(sent: $0.sentBytes, received: $0.receivedBytes)) }
+            await self?.feedRouting(.counters(Dictionary(counters) { first, _ in first }))
         }
     }
 
@@ -83,9 +93,18 @@ extension Daemon {
         guard probeSocket?.endpoint != wanted || !isUsable else { return }
         probeSocket.take()?.stop()
         guard isUsable, let socket = ProbeSocket(binding: wanted, beside: context.transport.socket),
-            socket.start({ [weak self] probe, source in await self?.feedRouting(.probe(probe, from: source)) })
+            socket.start({ [weak self] probe, source in await self?.receive(probe, from: source) })
         else { return }
         probeSocket = socket
+    }
+
+    private func receive(_ probe: Probe, from source: Endpoint) {
+        let firstHop = gossip.path(to: probe.sender, at: clock.now)?.path.relay ?? probe.sender
+        if let address = gossip.path(to: firstHop, at: clock.now)?.path.endpoint?.address {
+            // Each probe that arrives stands for a question and its answer, both with WireGuard's 32 bytes.
+            for size in [probe.size, Probe.leastSize] { context.transport.countOnUplink(size + 32, at: address) }
+        }
+        feedRouting(.probe(probe, from: source))
     }
 
     private func readPathEnd(_ query: Routing.PathEndQuery) {

@@ -119,6 +119,7 @@ actor Daemon {
             frames: { [frames] in frames.receive($0) },
             unreachable: { [weak self] endpoint in self?.assumeIsolated { $0.portUnreachable(endpoint) } },
             tick: { [weak self] in self?.assumeIsolated { $0.tick() } })
+        frames.onFirstPacket { [weak self] node in Task { [self] in await self?.feedRouting(.packet(of: node)) } }
         guard context.configuration.request.backend?.carriesPackets != false else { return }
         kernelWatch.start(
             requester: requester, log: log,
@@ -225,7 +226,7 @@ extension Daemon {
         case .saveAccess(let state): save(state)
         case .rosterChanged(let former): rosterChanged(from: former)
         case .refused(let reason, let endpoint): refused(reason, by: endpoint)
-        case .keepalive(let endpoint): context.transport.sendAsIs([], to: endpoint)
+        case .keepalive(let endpoint): context.transport.sendKeepalive(to: endpoint)
         case .pathChanged: reviewAddresses()
         case .resolveSeeds: resolveSeeds()
         case .commit(let commit):

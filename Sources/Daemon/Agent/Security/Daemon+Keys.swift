@@ -120,7 +120,11 @@ extension Daemon {
             let security = table[nodeID]?.record.security,
             let endpoint = endpoint ?? gossip.members[nodeID]?.endpoint
         else { return nil }
-        return KeyKeeper.Peer(nodeID: nodeID, endpoint: endpoint, security: security)
+        var peer = KeyKeeper.Peer(nodeID: nodeID, endpoint: endpoint, security: security)
+        if let member = gossip.members[nodeID], !member.isWatched {
+            peer.link = gossip.contact == nodeID || member.contact == gossip.nodeID ? .contact : .metered
+        }
+        return peer
     }
 
     var liveKeyPeers: [KeyKeeper.Peer] { gossip.ledger?.live.all.keys.compactMap { keyPeer($0) } ?? [] }

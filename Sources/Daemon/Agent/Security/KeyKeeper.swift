@@ -14,6 +14,15 @@ struct KeyKeeper: Sendable {
         var nodeID: NodeID
         var endpoint: Endpoint
         var security: NodeSecurity
+        var link = Link.ordinary
+    }
+
+    enum Link: Hashable, Sendable {
+        case ordinary
+        /// One of the two is the other's contact. The metered node gets the ring from nobody else.
+        case contact
+        /// A metered uplink lies between the two.
+        case metered
     }
 
     enum Input {
@@ -170,12 +179,16 @@ struct KeyKeeper: Sendable {
     private mutating func pass(to live: [Peer], _ now: Instant) -> [Effect] {
         guard let state else { return [] }
         if queue.isEmpty {
-            queue = live.filter(lacksKeys).shuffled(using: &random)
+            queue = live.filter { lacksKeys($0) && $0.link != .metered }.shuffled(using: &random)
             guard !queue.isEmpty else {
                 (passesAt, nextWait, sendsToAll) = (nil, Self.firstWait, false)
                 return []
             }
-            if !sendsToAll { queue = Array(queue.prefix(Self.helpedAtOnce)) }
+            if !sendsToAll {
+                queue =
+                    queue.filter { $0.link == .contact }
+                    + queue.filter { $0.link != .contact }.prefix(Self.helpedAtOnce)
+            }
         } else {
             // Peers that have left or were banned since the last batch.
             let present = Set(live.map(\.nodeID))

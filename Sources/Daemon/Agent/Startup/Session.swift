@@ -175,8 +175,11 @@ extension Launcher {
         record.link = addresses.link
         if configuration.wantsIPv6 { (record.hasIPv6, record.linkLocal) = (true, session.attachment.linkLocal) }
         record.isRelay = session.relay != nil
-        (record.provesPaths, record.relaysPackets) = (true, configuration.relays)
+        (record.provesPaths, record.relaysPackets) = (true, configuration.relays && !configuration.isMetered)
         record.reportsStatus = true
+        record.knowsContacts = true
+        record.isMetered = configuration.isMetered
+        record.contact = configuration.isMetered ? former?.contact : nil
         record.publicName = configuration.publicName
         record.isBehindNAT = former?.isBehindNAT == true && former?.publicIP == publicIP
         return record

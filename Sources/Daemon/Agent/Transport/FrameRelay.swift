@@ -20,6 +20,7 @@ final class FrameRelay: Sendable {
         var isStopped = false
         var relayed: (packets: UInt64, bytes: UInt64) = (0, 0)
         var dropped: UInt64 = 0
+        var onFirstPacket: @Sendable (NodeID) -> Void = { _ in }
     }
 
     private static let localhost = AnyIPAddress.v4(IPv4Address(bits: 0x7F00_0001))
@@ -32,11 +33,16 @@ final class FrameRelay: Sendable {
         state = Mutex(State(router: FrameRouter(nodeID: nodeID, relays: relays)))
     }
 
-    func setRoute(_ route: FrameRouter.Route?, to node: NodeID, devicePort: UInt16?) {
+    func setRoute(_ route: FrameRouter.Route?, to node: NodeID, metering: FrameRouter.Metering, devicePort: UInt16?) {
         state.withLock {
-            $0.router.setRoute(route, to: node)
+            $0.router.setRoute(route, to: node, metering: metering)
             $0.devicePort = devicePort
         }
+    }
+
+    /// The handler is called, on any thread, with each peer whose idle path carries a packet.
+    func onFirstPacket(_ handler: @escaping @Sendable (NodeID) -> Void) {
+        state.withLock { $0.onFirstPacket = handler }
     }
 
     /// - Returns: the port to which WireGuard sends the packets that travel in frames. Nil if no socket can be opened.
@@ -84,6 +90,7 @@ final class FrameRelay: Sendable {
     }
 
     private func carryOut(_ action: FrameRouter.Action, for datagram: ReceivedDatagram) {
+        state.withLock { $0.router.takeWoken().forEach($0.onFirstPacket) }
         switch action {
         case .sendFrame(let frame, let endpoint): transport.sendFrame(frame, to: endpoint)
         case .sendPacket(let packet, let endpoint): transport.sendAsIs(packet, to: endpoint)

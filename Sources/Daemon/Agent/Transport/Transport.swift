@@ -1,8 +1,10 @@
 internal import Addressing
+internal import ControlAPI
 internal import DataPath
 internal import LeaseLedger
 internal import Logging
 internal import POSIX
+internal import Routing
 internal import Synchronization
 
 /// The gossip socket with its sealing. Delivers opened plaintexts and sends sealed datagrams. If the daemon cannot keep
@@ -19,6 +21,7 @@ final class Transport: Sendable {
     /// This node's published addresses, the underlay's first.
     private let published = Mutex<[AnyIPAddress]>([])
     private let incompatible = Mutex(IncompatiblePeers())
+    private let uplink = Mutex((meter: UplinkMeter(at: BootClock().now), lans: [AnyIPBlock]()))
     private let log: Logger
     private let clock = BootClock()
     /// The pause between two log lines about datagrams that do not open.
@@ -51,7 +54,14 @@ final class Transport: Sendable {
     /// Seals with the ring's first key, or with `key` for a peer that lacks the first one.
     func send(_ plaintext: [UInt8], to endpoint: Endpoint, key: KeyID? = nil) {
         let sealer = sealer.withLock { $0 }
-        sendAsIs(sealer.seal(plaintext, with: key), to: endpoint)
+        let sealed = sealer.seal(plaintext, with: key)
+        countOnUplink(sealed.count, at: endpoint.address)
+        sendAsIs(sealed, to: endpoint)
+    }
+
+    func sendKeepalive(to endpoint: Endpoint) {
+        countOnUplink(0, at: endpoint.address)
+        sendAsIs([], to: endpoint)
     }
 
     func sendFrame(_ frame: [UInt8], to endpoint: Endpoint) {
@@ -78,6 +88,18 @@ final class Transport: Sendable {
     }
 
     func publish(_ addresses: [AnyIPAddress]) { published.withLock { $0 = addresses } }
+
+    /// Traffic within these networks does not count as that of the uplink.
+    func setLANs(_ lans: [AnyIPBlock]) { uplink.withLock { $0.lans = lans } }
+
+    /// Counts a UDP datagram of feltd's own, unless the other end is on a LAN.
+    func countOnUplink(_ payload: Int, at address: AnyIPAddress) {
+        guard address.isUsableUnicast else { return }
+        let (length, now) = (payload + 28 + Int(address.family.extraHeader), clock.now)
+        uplink.withLock { if !$0.lans.contains(where: { $0.contains(address) }) { $0.meter.count(length, at: now) } }
+    }
+
+    var uplinkUsage: UplinkInfo.Usage? { uplink.withLock { $0.meter.usage(at: clock.now) } }
 
     /// For IPv6 the kernel may choose a temporary address, which peers would take for a router's.
     private static func source(for destination: AnyIPAddress, among own: [AnyIPAddress]) -> AnyIPAddress? {
@@ -129,12 +151,14 @@ final class Transport: Sendable {
         for datagram in batch where Probe(datagram.bytes) == nil {
             if DatagramSealer.isFrame(datagram.bytes) {
                 frames(datagram)
-            } else if let gossip = open(datagram, sealer, now) {
-                opened.append(gossip)
-                replySources.withLock { sources in
-                    if sources.count >= OpenBudget.mostProven { sources = [:] }
-                    sources[datagram.source] = datagram.destination
-                }
+                continue
+            }
+            countOnUplink(datagram.bytes.count, at: datagram.source.address)
+            guard let gossip = open(datagram, sealer, now) else { continue }
+            opened.append(gossip)
+            replySources.withLock { sources in
+                if sources.count >= OpenBudget.mostProven { sources = [:] }
+                sources[datagram.source] = datagram.destination
             }
         }
         if !opened.isEmpty { deliver(opened) }

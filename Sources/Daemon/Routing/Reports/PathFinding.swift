@@ -9,7 +9,7 @@ struct PathFinding: Hashable, Sendable {
     enum State: UInt8, CaseIterable, Sendable {
         /// A later release has reported a state that this one does not know.
         case unknown = 0
-        case lan, direct, relayed
+        case lan, direct, relayed, idle
 
         // Unproven.
         case testing = 16
@@ -18,13 +18,14 @@ struct PathFinding: Hashable, Sendable {
         // Missing.
         case down = 32
         case skipped, unprovenLink, cannotEncrypt, noCommonFamily, notEncrypted, notOnLink
-        case noRoute, nat, noRelay, noPath, diverted, blocked
+        case noRoute, nat, noRelay, noPath, diverted, blocked, noContact
 
         var kind: PathInfo.Kind {
             switch self {
             case .lan: .lan
             case .direct: .direct
             case .relayed: .relayed
+            case .idle: .idle
             case .unknown, .testing, .oldRelease, .filtered, .noOwnAddress, .noAddress: .unproven
             default: .missing
             }
@@ -54,5 +55,5 @@ struct PathFinding: Hashable, Sendable {
     var isProven: Bool { [.lan, .direct, .relayed].contains(state) }
 
     /// Whether an operator would want to know more than that the path works.
-    var isUnusual: Bool { isNarrow || ![.lan, .direct, .down].contains(state) }
+    var isUnusual: Bool { isNarrow || ![.lan, .direct, .idle, .down].contains(state) }
 }

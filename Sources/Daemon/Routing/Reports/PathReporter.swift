@@ -25,7 +25,8 @@ package struct PathReporter {
             var info = describe(finding, by: gossip.nodeID, called: "this machine")
         else { return nil }
         info.nextHop = verdict?.nextHop?.description
-        info.testing = verdict != nil && routing.isTestingPath(to: node)
+        if gossip.members[node]?.isWatched == false { info.metered = true }
+        info.testing = verdict != nil && routing.isTestingPath(to: node, gossip, at: now)
         guard finding.isProven else { return info }
         info.provenSeconds = verdict?.provenAt.map { (now - $0).inSeconds }
         info.gossipVia = verdict?.gossipRelay.map(name)

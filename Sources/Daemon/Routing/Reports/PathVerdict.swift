@@ -63,6 +63,7 @@ struct PathVerdict {
 
     private var verdict: PathFinding {
         if case .failure(let reason) = planned { return skipped(reason) }
+        if path.isIdle { return idle }
         guard peer.provesPaths else { return found(.oldRelease) }
         guard peerHoldsSubnet else { return verdictOfGossip }
         guard let route else { return found(.testing) }
@@ -79,6 +80,16 @@ struct PathVerdict {
         case .diverted(let side): return found(.diverted, side)
         case .blocked(let side): return translation ?? lackOfPath ?? blocked(route, side)
         }
+    }
+
+    /// An idle path is no proof, but without the contacts it cannot work.
+    private var idle: PathFinding {
+        guard let contact = [own.contact, peer.contact].compactMap(\.self).first(where: { !gossip.isLive($0) }) else {
+            return found(.idle)
+        }
+        var finding = found(.noContact)
+        finding.relay = contact
+        return finding
     }
 
     private var verdictOfGossip: PathFinding {

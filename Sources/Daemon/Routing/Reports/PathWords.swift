@@ -46,7 +46,7 @@ struct PathWords {
 
     private var cause: PathInfo.Cause? {
         switch finding.state {
-        case .lan, .direct, .relayed, .unknown: nil
+        case .lan, .direct, .relayed, .idle, .unknown: nil
         case .testing: .testing
         case .oldRelease: .oldRelease
         case .filtered: .filtered
@@ -56,7 +56,7 @@ struct PathWords {
         case .noRoute: .noRoute
         case .nat: .nat
         case .noRelay: .noRelay
-        case .noPath: .noPath
+        case .noPath, .noContact: .noPath
         case .diverted: .diverted
         case .blocked: .blocked
         }
@@ -65,6 +65,7 @@ struct PathWords {
     private var message: String? {
         switch finding.state {
         case .lan, .direct, .relayed: nil
+        case .idle: "one of the two is metered, so the path is set up when a container uses it"
         case .unknown: "a problem that this release does not know"
         case .testing: "it is being tested"
         case .oldRelease: "its release answers no probes"
@@ -80,6 +81,7 @@ struct PathWords {
         case .nat: "\(culprit.name) is behind NAT, which only WireGuard can pass"
         case .noRelay: "there is no direct path, and \(relayName ?? "a member"), which reaches both, has --no-relay"
         case .noPath: "other machines hear both, but the two reach each other neither directly nor through a relay"
+        case .noContact: "one of the two is metered, and its contact \(relayName ?? "") is down; it looks for another"
         case .diverted:
             "a routing rule or blackhole on \(culprit.name), such as a VPN's, takes the containers' packets"
         case .blocked: blockedMessage
@@ -119,6 +121,7 @@ struct PathWords {
         case .noRelay: "# start feltd without --no-relay on node \(finding.relay?.short ?? "")"
         case .noPath:
             "# open UDP port \(there.record.endpoint.port) to one of the two, or to a third machine"
+        case .noContact: "# start node \(finding.relay?.short ?? ""), or add a second machine with a public address"
         case .diverted: command("ip rule add pref 1 to \(network) lookup main") + "   # and at each boot"
         // This machine's doctor names the command for the other one.
         case .blocked: command("leasectl doctor" + (culprit.isLocal ? "" : source))

@@ -8,7 +8,7 @@ package import LeaseLedger
 /// shell. The fields are tag 1 · length 2 · value. A later release can add tags, and append to a value or to a path.
 ///
 ///     1 state: ready 1, uptime in seconds 4, version of the roster 8 (0: none) · 2 problems: 1 each ·
-///     3 counts of paths: LAN, direct, relayed, unproven, missing, 2 each · 4 omitted paths 2 ·
+///     3 counts of paths: LAN, direct, relayed, unproven, missing, idle, 2 each · 4 omitted paths 2 ·
 ///     5 paths: length of each 1, then for each: the peer's first bytes 8, state 1, side 1 (1: here, 2: there),
 ///     flags 1 (1: fault, 2: encrypted, 4: narrow, 8: across NAT), tunnel 1 (0: none), port 2, MTU 2,
 ///     the relay's first bytes 8 (0: none)
@@ -80,7 +80,10 @@ package struct StatusReport: Hashable, Sendable {
                 let version = try value.integer(UInt64.self)
                 rosterVersion = version == 0 ? nil : version
             case .problems: readProblems(bytes)
-            case .counts: for kind in PathInfo.Kind.all { counts[kind] = Int(try value.integer(UInt16.self)) }
+            case .counts:
+                for kind in PathInfo.Kind.all where value.remaining > 0 {
+                    counts[kind] = Int(try value.integer(UInt16.self))
+                }
             case .omitted: omittedPaths += Int(try value.integer(UInt16.self))
             case .paths: try readPaths(&value, nodes)
             case nil: break

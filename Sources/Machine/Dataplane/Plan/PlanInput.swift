@@ -212,6 +212,8 @@ package struct ProvenPath: Hashable, Sendable {
     package var isCurrent = true
     /// Whether the tunnel's packets use the routers' mappings that gossip keeps open, and the peer's feltd runs.
     package var isKeptOpen = false
+    /// Whether a metered uplink lies on the path. Then the tunnel sends nothing of its own accord.
+    package var isOnDemand = false
 
     package init(endpoint: Endpoint, kind: Kind, mtu: UInt32? = nil) {
         (self.endpoint, self.kind, self.mtu) = (endpoint, kind, mtu)

@@ -67,8 +67,9 @@ extension PathReport {
 
     /// Whether other nodes hear the peer, but this one does not.
     func isOneWay(members: Int) -> Bool {
+        guard verdict?.metered != true else { return false }
         // A node probes one member a second, in turn.
-        isLive && (verdict?.gossipVia != nil || (heardSeconds ?? 0) > 20 + 3 * Double(members))
+        return isLive && (verdict?.gossipVia != nil || (heardSeconds ?? 0) > 20 + 3 * Double(members))
     }
 }
 

@@ -62,7 +62,9 @@ struct WireGuardPeers: ~Copyable {
                 continue
             }
             try withSocket { socket throws(NetlinkError) in
-                if endpoint != nil, present != nil, present?.lastHandshake == nil {
+                // On an idle path, the first packet and its handshake are under way through feltd.
+                let isWaking = present?.endpoint?.address.isLoopback == true && peer.keepalive == 0
+                if endpoint != nil, present != nil, present?.lastHandshake == nil, !isWaking {
                     // A new peer sends a handshake at once, an existing one only when its repetition is due.
                     try socket.removePeer(peer.publicKey, from: index)
                     present = nil

@@ -49,7 +49,9 @@ struct WireGuardTunnel: Tunnel {
         // The peer may see the pair otherwise.
         case .sameLink: return peer.plainRoute == .blocked ? .doubted(end) : .standby(end)
         case .encrypted, .unproven: return .usable(end)
-        case .fixed: return evidence.handshakes[offer.publicKey] == nil ? .untried(end) : .usable(end)
+        case .fixed:
+            let isUntried = evidence.handshakes[offer.publicKey] == nil && peer.path?.isOnDemand != true
+            return isUntried ? .untried(end) : .usable(end)
         }
     }
 
@@ -62,7 +64,9 @@ struct WireGuardTunnel: Tunnel {
             else {
                 continue
             }
-            let idleInterval = path.isKeptOpen && options.isAttended ? 0 : options.keepalive
+            // Once feltd has stopped, nothing answers on the loopback interface.
+            let needsNone = path.isKeptOpen && (options.isAttended || path.address?.isLoopback == true)
+            let idleInterval = needsNone ? 0 : options.keepalive
             // The kernel starts a handshake as soon as a peer gets a keepalive.
             let added = WireGuardPeer(
                 publicKey: offer.publicKey,

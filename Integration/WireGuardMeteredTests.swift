@@ -1,0 +1,59 @@
+import Testing
+
+/// Commands on machines with --metered. The path matrix has the bytes, the idle paths and the outages.
+@Suite(.serialized, .timeLimit(.minutes(15)), LabScope()) struct WireGuardMeteredTests {
+    /// The first node is public. The last is metered, and behind NAT.
+    private func chain(nodes count: Int) throws -> Lab {
+        let lab = try Lab(nodes: count)
+        lab.configure { ($0.backend, $0.join) = (.wireGuard, [lab.nodes[0].address]) }
+        try lab.putBehindNAT(lab.nodes[count - 1])
+        lab.nodes[count - 1].options.extra = ["--metered"]
+        return lab
+    }
+
+    private func waitIdle(_ node: Node, peers: Int) async throws {
+        try await waitUntil("the paths of \(node.name) are idle", node.leasectl.must("status").output) {
+            $0.contains("its contact is") && $0.contains("\(peers) idle")
+        }
+    }
+
+    @Test func `commands reach a metered machine whose paths are idle`() async throws {
+        let lab = try chain(nodes: 3)
+        let (office, shop) = (lab.nodes[1], lab.nodes[2])
+        office.options.extra = ["--no-relay"]
+        try await lab.nodes.bringUp()
+        // Probes from before the shop had its contact may have woken a path.
+        for node in lab.nodes { try await node.restart() }
+        try await waitIdle(shop, peers: 2)
+        #expect(try office.leasectl.must("status", shop.name).output.contains("idle"))
+        let (former, added) = (try office.leasectl.keys().sealing, try office.leasectl.addKey().id)
+        for words in [["use", added], ["remove", former]] {
+            try await waitUntil("key \(words[0]) succeeds", office.leasectl.run(["key"] + words)) { $0.succeeded }
+        }
+        try await waitUntil("the shop has only the new key", shop.leasectl.keys().keys.map(\.id)) { $0 == [added] }
+        try await waitIdle(shop, peers: 2)
+        try office.leasectl.must("ping", shop.name)
+        for node in lab.nodes {
+            try await waitUntil("doctor on \(node.name) is content", node.doctor()) { $0.ids.isEmpty }
+        }
+        #expect(try shop.leasectl.must("status").output.contains("2 direct"))
+    }
+
+    @Test func `doctor's remedies make a metered machine idle`() async throws {
+        let lab = try chain(nodes: 3)
+        let (hub, office, shop) = (lab.nodes[0], lab.nodes[1], lab.nodes[2])
+        hub.options.extra = ["--no-relay"]
+        office.options.extra = ["--no-relay", "--wireguard-port", "51820"]
+        try await lab.nodes.bringUp()
+        try await lab.administrator.cure("metered-without-contact", saying: ["no member"], on: shop) { fix, _ in
+            #expect(fix.contains("--no-relay"))
+            hub.options.extra = []
+            try await hub.restart()
+        }
+        try await lab.administrator.cure("metered-peer-busy", of: office.name, on: shop) { fix, _ in
+            #expect(fix.contains("--wireguard-port"))
+            office.options.extra = []
+            try await office.restart()
+        }
+    }
+}

@@ -1,0 +1,55 @@
+/// What feltd costs on this machine's uplink, and what --metered does about it.
+package struct UplinkInfo: Codable, Hashable, Sendable {
+    /// Gossip, keepalives and probes beyond the LAN, in both directions and with IP headers.
+    package struct Usage: Codable, Hashable, Sendable {
+        package var bytesPerDay: UInt64
+        /// The time over which that is the average: the last day, or less after a start.
+        package var measuredSeconds: Int
+
+        package init(bytesPerDay: UInt64, measuredSeconds: Int) {
+            self.bytesPerDay = bytesPerDay
+            self.measuredSeconds = measuredSeconds
+        }
+
+        /// Such as "0.4 MB a day".
+        package var words: String {
+            let megabytes = Double(bytesPerDay) / 1e6
+            return "\(megabytes.decimal(megabytes < 10 ? 1 : 0)) MB a day"
+        }
+    }
+
+    /// Why a metered machine has no contact, and so works like any other.
+    package struct Obstacle: OpenName {
+        package let rawValue: String
+        package init(rawValue: String) { self.rawValue = rawValue }
+
+        package static let noWireGuard = Obstacle(rawValue: "no-wireguard")
+        package static let wireGuardPort = Obstacle(rawValue: "wireguard-port")
+        package static let noCandidate = Obstacle(rawValue: "no-candidate")
+        package static let noAnswer = Obstacle(rawValue: "no-answer")
+
+        package var words: String {
+            switch self {
+            case .noWireGuard: "this machine does not use WireGuard"
+            case .wireGuardPort: "with --wireguard-port, WireGuard needs keepalives of its own"
+            case .noCandidate: "no member beyond this LAN can be its contact"
+            default: "no member that can be its contact answers"
+            }
+        }
+    }
+
+    /// Nil in the first two minutes.
+    package var usage: Usage?
+    package var metered = false
+    /// The name of the member through which a metered machine is reached.
+    package var contact: String?
+    /// Whether that member answers. Nil without a contact.
+    package var contactAnswers: Bool?
+    package var obstacle: Obstacle?
+    /// The live peers beyond the LAN that keep their paths to this metered machine up, by name: those of an earlier
+    /// release, and those without WireGuard on gossip's port. Nil if there are none.
+    package var earlierPeers: [String]?
+    package var peersWithoutWireGuard: [String]?
+
+    package init(usage: Usage?) { self.usage = usage }
+}

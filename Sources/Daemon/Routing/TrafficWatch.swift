@@ -1,0 +1,87 @@
+internal import LeaseLedger
+
+/// What WireGuard has counted for one peer, in bytes.
+package struct TrafficCounters: Hashable, Sendable {
+    package var sent: UInt64 = 0
+    package var received: UInt64 = 0
+
+    package init(sent: UInt64 = 0, received: UInt64 = 0) {
+        self.sent = sent
+        self.received = received
+    }
+}
+
+/// Knows which paths on demand are in use.
+///
+/// The first packet on an idle path passes through feltd. Later ones do not, so their end shows only in WireGuard's
+/// counters. These also stand in for gossip's pings: WireGuard answers any data within ten seconds.
+struct TrafficWatch: Sendable {
+    enum Effect: Equatable {
+        case readCounters
+        case began(NodeID)
+        case ended(NodeID)
+        /// Packets leave, and none return.
+        case doubt(NodeID)
+        /// So much has passed since the last test that another one costs little beside it.
+        case test(NodeID)
+    }
+
+    private struct Use {
+        var counters: TrafficCounters?
+        var receivedAt: Instant
+        /// Since when sent data have been without an answer.
+        var unansweredSince: Instant?
+        var lastTest: (bytes: UInt64, at: Instant)?
+    }
+
+    private var uses: [NodeID: Use] = [:]
+    private(set) var nextDeadline: Instant?
+
+    private static let idleTime = Duration.seconds(180)
+    private static let readInterval = Duration.seconds(4)
+    private static let patience = Duration.seconds(12)
+    private static let testInterval = Duration.seconds(18)
+    /// Far more than the tests of both ends add, so that they cannot keep each other going.
+    private static let bytesPerTest: UInt64 = 4_096
+    /// The size of WireGuard's keepalive, which gets no answer.
+    private static let keepaliveSize: UInt64 = 32
+
+    mutating func notePacket(of node: NodeID, at now: Instant) -> [Effect] {
+        uses[node, default: Use(receivedAt: now)].receivedAt = now
+        nextDeadline = nextDeadline ?? now + Self.readInterval
+        return [.began(node)]
+    }
+
+    mutating func advance(_ now: Instant) -> [Effect] {
+        nextDeadline = uses.isEmpty ? nil : now + Self.readInterval
+        return uses.isEmpty ? [] : [.readCounters]
+    }
+
+    /// Only what arrives keeps a path in use. Otherwise the probes of a dead path would.
+    mutating func follow(_ countersOf: (NodeID) -> TrafficCounters?, at now: Instant) -> [Effect] {
+        var effects: [Effect] = []
+        for (node, var use) in uses.sorted(by: { $0.key < $1.key }) {
+            let counters = countersOf(node) ?? TrafficCounters()
+            if let former = use.counters, counters.received != former.received {
+                use.receivedAt = now
+                use.unansweredSince = nil
+            } else if let former = use.counters, counters.sent > former.sent &+ Self.keepaliveSize {
+                use.unansweredSince = use.unansweredSince ?? now
+            }
+            use.counters = counters
+            if let since = use.unansweredSince, now - since >= Self.patience {
+                use.unansweredSince = nil
+                effects.append(.doubt(node))
+            }
+            let bytes = counters.sent &+ counters.received
+            let lastTest = use.lastTest ?? (bytes, now)
+            let isTestDue = bytes &- lastTest.bytes >= Self.bytesPerTest && now - lastTest.at >= Self.testInterval
+            use.lastTest = isTestDue ? (bytes, now) : lastTest
+            if isTestDue { effects.append(.test(node)) }
+            let hasEnded = now - use.receivedAt >= Self.idleTime
+            uses[node] = hasEnded ? nil : use
+            if hasEnded { effects.append(.ended(node)) }
+        }
+        return effects
+    }
+}

@@ -1,0 +1,44 @@
+internal import ControlAPI
+
+/// Why a machine with --metered costs more than it should.
+enum MeteredChecks {
+    static func contact(_ facts: Facts) -> Finding? {
+        guard let uplink = facts.status?.uplink, let obstacle = uplink.obstacle, facts.members.count > 1 else {
+            return nil
+        }
+        let fix =
+            switch obstacle {
+            case .noWireGuard: "feltd up --backend auto   # on all machines, with Linux 5.6 or later"
+            case .wireGuardPort: "# remove wireguard-port from this machine's settings, and restart feltd"
+            default:
+                "# let UDP port \(facts.gossipPort ?? 8_473) reach a machine without --metered and --no-relay that runs "
+                    + "this release. Behind a port forward, run there: feltd up --public-ip ADDRESS"
+            }
+        return Finding(
+            "metered-without-contact", subject: "--metered", what: "--metered has no effect: \(obstacle.words)",
+            why: "This machine keeps all its paths up, like any other.\(cost(uplink))", fix: fix)
+    }
+
+    static func peers(_ facts: Facts) -> [Finding] {
+        guard let uplink = facts.status?.uplink else { return [] }
+        let why =
+            "Each of them costs this metered machine 1 to 30 MB a day, the most in a small cluster.\(cost(uplink))"
+        let earlier = uplink.earlierPeers.map { names in
+            Finding(
+                "metered-earlier-release", subject: names[0],
+                what: "machines with an earlier release keep pinging this one: \(names.listed(8))", why: why,
+                fix: "# install this release on \(names.listed(8).shown)")
+        }
+        let others = uplink.peersWithoutWireGuard.map { names in
+            Finding(
+                "metered-peer-busy", subject: names[0],
+                what: "paths cannot be idle without WireGuard on gossip's port, which these lack: \(names.listed(8))",
+                why: why, fix: "feltd up --backend auto   # there, and without --wireguard-port")
+        }
+        return [earlier, others].compactMap(\.self)
+    }
+
+    private static func cost(_ uplink: UplinkInfo) -> String {
+        uplink.usage.map { " feltd now uses \($0.words) of its uplink." } ?? ""
+    }
+}

@@ -27,8 +27,6 @@ from network import sweep
 from topologies import TOPOLOGIES, Topology
 from world import PAYLOAD, PREFIX, Machine, World, wait_for
 
-# Seconds. Longer than the pause between two searches.
-LIMIT = 100
 STOPPED = threading.Event()
 
 
@@ -49,17 +47,17 @@ def judge(world: World, topology: Topology) -> str:
         return "" if topology.finding in findings else f"doctor finds {findings}"
 
     if topology.finding:
-        wait_for(lambda: shows("none") or diagnosis(), LIMIT)
+        wait_for(lambda: shows("none") or diagnosis(), topology.limit)
         assert not last.sends_to(peer), "doctor reports a path that works"
         return "doctor"
     pairs = list(itertools.permutations(world.machines, 2))
     for one, other in pairs:
-        wait_for(partial(transfer, one, other, b"x"), LIMIT)
+        wait_for(partial(transfer, one, other, b"x"), topology.limit)
     seconds = time.monotonic() - start
     for one, other in pairs:
-        wait_for(partial(transfer, one, other, PAYLOAD), LIMIT)
+        wait_for(partial(transfer, one, other, PAYLOAD), topology.limit)
     if topology.path:
-        wait_for(partial(shows, topology.path), LIMIT)
+        wait_for(partial(shows, topology.path), topology.limit)
     return f"{seconds:.1f}"
 
 

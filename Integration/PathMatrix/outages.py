@@ -23,7 +23,7 @@ def uplink(world: World, _: Topology, seconds: float) -> None:
 
 def first_off(world: World, topology: Topology, seconds: float) -> None:
     """The first machine loses power. A pair that it does not relay must not notice."""
-    first, one, other = world.machines
+    first, *_, one, other = world.machines
     first.power_off()
     end = time.monotonic() + seconds
     while time.monotonic() < end:

@@ -19,6 +19,8 @@ class Topology:
     trial: trials.Trial | None = None
     # The row is left out if the former release lacks this backend.
     former_backend: str = ""
+    # Seconds in which the containers must connect again. Longer than the pause between two searches.
+    limit: float = 100
 
 
 def lan(world: World, former: str = "") -> None:
@@ -90,12 +92,20 @@ def sites(
     homes(world, kind, host, flags, former)
 
 
-def neighbours(world: World) -> None:
+def metered_sites(world: World, kind: str = "filtering", former: str = "") -> None:
+    """Two machines can be contacts. Both sites are metered, unless the first of them runs the former release."""
+    Machine(world, "first")
+    Machine(world, "second")
+    Machine(world, "a", *([] if former else ["--metered"]), router=Router(world, "filtering"), former=bool(former))
+    Machine(world, "b", "--metered", router=Router(world, kind), host=20)
+
+
+def neighbours(world: World, flags: str = "") -> None:
     """Several machines behind one router want the same port (k3s-io/k3s#2701)."""
     Machine(world, "first")
     router = Router(world, "filtering")
-    Machine(world, "a", router=router)
-    Machine(world, "b", router=router, host=20)
+    Machine(world, "a", *flags.split(), router=router)
+    Machine(world, "b", *flags.split(), router=router, host=20)
 
 
 def cloud(world: World, kind: str = "filtering") -> None:
@@ -146,6 +156,8 @@ FILTER = "iifname $others oifname $others accept; udp dport { 8472, 8473 } accep
 REPEATER = "iifname $port add @spoken { ip saddr }; oifname $port ip daddr 10.244.0.0/16 ip daddr != @spoken drop"
 # Only a plain route or WireGuard passes this one, and no proof of the plain route does.
 NO_VXLAN = "iifname $first accept; oifname $first accept; udp dport 8472 drop; meta l4proto icmp drop"
+# A metered machine that was cut off calls only every two minutes.
+metered = partial(Topology, limit=200)
 TOPOLOGIES = {
     "vxlan-lan": Topology("vxlan", lan, "lan"),
     "host-gw-lan": Topology("host-gw", lan, "lan"),
@@ -181,12 +193,19 @@ TOPOLOGIES = {
     "auto-named": Topology("auto", named, "relayed", trial=trials.dynamic_address),
     "auto-sites": Topology("auto", sites, "direct"),
     "auto-neighbours": Topology("auto", neighbours, "lan"),
+    "metered-sites": metered("auto", metered_sites, "direct", trial=trials.silence),
+    "metered-symmetric": metered("wireguard", partial(metered_sites, kind="symmetric"), "relayed", trial=trials.silence),
+    "metered-failover": metered("auto", metered_sites, "direct", trial=trials.contact_off),
+    "metered-one-contact": metered("auto", partial(sites, flags="--metered"), "direct"),
+    "metered-neighbours": metered("auto", partial(neighbours, flags="--metered"), "lan"),
+    "metered-no-contact": metered("auto", partial(sites, first="--no-relay", flags="--metered"), "direct"),
     # A release without auto answers no probes either, so its path shows as unproven.
     "former-neighbour": Topology("auto", partial(lan, former="a")),
     "former-auto": Topology("auto", partial(lan, former="a"), "lan", former_backend="auto"),
     "former-no-vxlan": Topology("auto", partial(unkind_lan, rules=NO_VXLAN, former="a"), former_backend="auto"),
     "former-peer": Topology("wireguard", partial(sites, former="a")),
     "former-first": Topology("wireguard", partial(sites, former="first"), "direct"),
+    "former-metered": metered("wireguard", partial(metered_sites, former="a")),
     "former-peer-ports": Topology("wireguard", partial(sites, kind="symmetric", first=PORTS, former="a")),
     "former-first-ports": Topology("wireguard", partial(sites, kind="symmetric", first=PORTS, former="first")),
 }

@@ -1,5 +1,6 @@
 """What some rows do once before the outages. Each trial judges by packets, and leaves the world as it found it."""
 
+import itertools
 import socket
 import time
 from collections.abc import Callable
@@ -7,6 +8,7 @@ from contextlib import suppress
 from functools import partial
 
 from commands import run
+from felt import ask
 from world import Host, Machine, Router, World, wait_for
 
 Trial = Callable[[World], None]
@@ -214,3 +216,56 @@ def idle(world: World) -> None:
     last.router.mend()
     last.start()
     wait_for(keepalives, 100)
+
+
+def fall_silent(world: World) -> None:
+    def idleness() -> str:
+        metered = [machine for machine in world.machines if "--metered" in machine.flags]
+        busy = {machine.name: paths for machine in metered if set((paths := machine.paths()).values()) != {"idle"}}
+        return f"not all paths are idle: {busy}" if busy else ""
+
+    time.sleep(180)
+    wait_for(idleness, 60)
+
+
+def first_datagrams(machines: list[Machine]) -> None:
+    """A single datagram passes between each two containers, and is not repeated."""
+    for one, other in itertools.combinations(machines, 2):
+        with (other.container.inside(lambda: socket.socket(type=socket.SOCK_DGRAM)) as mailbox,
+              one.container.inside(lambda: socket.socket(type=socket.SOCK_DGRAM)) as mouth):
+            mailbox.bind((other.container_address, 0))
+            # WireGuard would repeat a lost handshake after five seconds.
+            mailbox.settimeout(2)
+            mouth.sendto(MARKER, mailbox.getsockname())
+            try:
+                mailbox.recv(100)
+            except TimeoutError:
+                raise AssertionError(f"the first datagram from {one.name} to {other.name} is lost") from None
+
+
+def silence(world: World) -> None:
+    """An idle site costs less than a megabyte a day, and can still be called when its router has forgotten its peers."""
+    last = world.machines[-1]
+    assert last.router
+    fall_silent(world)
+    last.router.nft("""table ip meter {
+        counter uplink {}
+        chain inward { type filter hook prerouting priority -450; iifname eth0 counter name uplink; }
+        chain outward { type filter hook postrouting priority 450; oifname eth0 counter name uplink; }
+    }""")
+    time.sleep(120)
+    words = run(*last.router.prefix, "nft", "list", "counter", "ip", "meter", "uplink").split()
+    daily = int(words[words.index("bytes") + 1]) * 720
+    assert 0 < daily < 1e6, f"{last.name} uses {daily} bytes a day"
+    first_datagrams(world.machines)
+
+
+def contact_off(world: World) -> None:
+    """The last machine's contact loses power. Within three minutes it is reached through the other candidate."""
+    fall_silent(world)
+    name = ask(world.machines[-1].socket, "status", timeout=20)["uplink"]["contact"]
+    contact = next(machine for machine in world.machines if machine.name == name)
+    contact.power_off()
+    time.sleep(170)
+    first_datagrams([machine for machine in reversed(world.machines) if machine is not contact])
+    contact.power_on()

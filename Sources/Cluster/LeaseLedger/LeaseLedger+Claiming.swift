@@ -179,7 +179,9 @@ extension LeaseLedger {
         let published = table[own.nodeID]?.claim?.claimClass
         guard published == claim.claimClass else { return }
         let isTimeOver = since + confirmationTime <= now
-        if live.isEmpty || isTimeOver && acknowledgements.isEmpty {
+        // Peers do not acknowledge a claim that got its first container while the node was alone.
+        let lacksAnswers = acknowledgements.isEmpty && claim.claimClass <= .isolated
+        if live.isEmpty || isTimeOver && lacksAnswers {
             return holdAlone(claim, now, &effects)
         }
         guard allPeersAcknowledged || isTimeOver else { return }

@@ -51,8 +51,9 @@ def kind_of(packet: bytes, cipher: ChaCha20Poly1305) -> str:
     if packet[9] != socket.IPPROTO_UDP or is_later_fragment:
         return "ICMP" if packet[9] == socket.IPPROTO_ICMP else "other"
     data = packet[(packet[0] & 15) * 4 + 8 :]
-    if not data:
-        return "empty datagram"
+    # See Beacon.swift.
+    if not data or (len(data) == 5 and data[:1] == b"K"):
+        return "keepalive"
     if data[1:4] == bytes(3):
         if data[0] != 4:
             return "WireGuard: handshake"

@@ -100,7 +100,7 @@ extension Integration {
             try shop.whilePaused {
                 let all = try hq.leasectl.run("status", "--all", "--timeout", "1")
                 #expect(all.status == .exited(5), "\(all)")
-                #expect(row("n3", in: all).hasSuffix("unknown (is running, but did not report)"), "\(all)")
+                #expect(row("n3", in: all).hasSuffix("unknown (counts as alive, but did not report)"), "\(all)")
             }
             try await hq.waitForHealthyFleet(of: 3)
             try shop.stop(SIGKILL)

@@ -156,7 +156,7 @@ FILTER = "iifname $others oifname $others accept; udp dport { 8472, 8473 } accep
 REPEATER = "iifname $port add @spoken { ip saddr }; oifname $port ip daddr 10.244.0.0/16 ip daddr != @spoken drop"
 # Only a plain route or WireGuard passes this one, and no proof of the plain route does.
 NO_VXLAN = "iifname $first accept; oifname $first accept; udp dport 8472 drop; meta l4proto icmp drop"
-# A metered machine that was cut off calls only every two minutes.
+# A metered machine calls its contact only every two minutes.
 metered = partial(Topology, limit=200)
 TOPOLOGIES = {
     "vxlan-lan": Topology("vxlan", lan, "lan"),

@@ -248,13 +248,13 @@ def silence(world: World) -> None:
     last = world.machines[-1]
     assert last.router
     fall_silent(world)
-    last.router.nft("""table ip meter {
+    last.router.nft("""table ip bill {
         counter uplink {}
         chain inward { type filter hook prerouting priority -450; iifname eth0 counter name uplink; }
         chain outward { type filter hook postrouting priority 450; oifname eth0 counter name uplink; }
     }""")
     time.sleep(120)
-    words = run(*last.router.prefix, "nft", "list", "counter", "ip", "meter", "uplink").split()
+    words = run(*last.router.prefix, "nft", "list", "counter", "ip", "bill", "uplink").split()
     daily = int(words[words.index("bytes") + 1]) * 720
     assert 0 < daily < 1e6, f"{last.name} uses {daily} bytes a day"
     first_datagrams(world.machines)

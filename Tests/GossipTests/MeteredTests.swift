@@ -59,6 +59,20 @@ import Testing
         #expect(cluster.deliversAll)
     }
 
+    @Test func `a first machine that had a container before it had peers stops asking them to confirm its claim`()
+        throws
+    {
+        var cluster = SimulatedCluster(seed: 1, settings: try testSettings("10.244.0.0/16"))
+        for _ in 0..<2 { cluster.addNode() }
+        cluster.start(0, seeds: [])
+        cluster.run(for: .seconds(5))
+        cluster.give(.ledger(.endpointAttached), to: 0)
+        cluster.start(1, seeds: [0])
+        cluster.run(for: .seconds(10))
+        #expect(cluster.nodes[0].claim?.claimClass == .used)
+        #expect(cluster.nodes[0].gossip?.ledger?.waitsForAcknowledgements == false)
+    }
+
     @Test func `a machine without a candidate works like any other, and takes the first one`() throws {
         var cluster = try chain { for index in 0...1 { $0.refuseRelaying(index) } }
         #expect(cluster.nodes[shop].gossip?.contact == nil)
@@ -135,10 +149,31 @@ import Testing
         #expect(!sees(office, from: shop, in: cluster))
         #expect(bytesSent(by: shop, in: &cluster, over: .seconds(3_600)) * 24 < 1_000_000)
         cluster.routers[router].hasUplink = true
-        cluster.run(for: .seconds(130))
+        cluster.run(for: .seconds(boots ? 130 : 20))
         #expect(cluster.deliversAll)
         cluster.run(for: .seconds(120))
         #expect(cluster.isConverged)
+    }
+
+    @Test func `the contact finds a router's new address within twenty seconds`() throws {
+        var cluster = try chain()
+        for _ in 0..<3 {
+            cluster.restartRouter(try #require(cluster.nodes[shop].router), renumbered: true)
+            cluster.run(for: .seconds(20))
+            #expect(cluster.deliversAll)
+        }
+    }
+
+    @Test(arguments: [0, 1, 2, 4]) func `a call reveals a power cut within a minute and a half`(caller: Int) throws {
+        var cluster = try chain()
+        cluster.kill(shop, power: true)
+        let nodeID = cluster.nodes[shop].identity.nodeID
+        cluster.give(.traffic(with: nodeID, isActive: true), to: caller)
+        // `Routing` does this when packets get no answer.
+        cluster.run(for: .seconds(16))
+        cluster.give(.doubtPath(nodeID), to: caller)
+        cluster.run(for: .seconds(74))
+        #expect(!sees(shop, from: caller, in: cluster))
     }
 
     // MARK: Removals
@@ -176,6 +211,13 @@ import Testing
         #expect(cluster.roster(of: shop)?.hasRemoved(removed) == true)
     }
 
+    @Test func `a removed machine backs off`() throws {
+        var cluster = try managedChain()
+        try cluster.change(.remove(cluster.nodes[shop].identity.nodeID), on: office)
+        cluster.run(for: .seconds(600))
+        #expect(bytesSent(by: shop, in: &cluster, over: .seconds(3_600)) * 24 < 3_000_000)
+    }
+
     /// A contact that is cut off from the others stands for a stolen one, which keeps answering and says nothing.
     @Test(arguments: [false, true]) func `the removal of the contact arrives`(isSilent: Bool) throws {
         var cluster = try managedChain()
@@ -205,13 +247,16 @@ import Testing
         cluster.give(.publish(.names, [0]), to: author)
         cluster.run(for: .seconds(12))
         #expect(list(of: author, on: reader, in: cluster) == [0])
+        cluster.give(.publish(.names, [0, 0]), to: author)
+        cluster.run(for: .seconds(12))
+        #expect(list(of: author, on: reader, in: cluster) == [0, 0])
         var seen: Set<[UInt8]?> = []
         for number in 1...UInt8(180) {
             cluster.give(.publish(.names, [number]), to: author)
             cluster.run(for: .seconds(10))
             seen.insert(list(of: author, on: reader, in: cluster))
         }
-        #expect((2...5).contains(seen.count))
+        #expect((3...8).contains(seen.count))
         cluster.run(for: .seconds(1_500))
         #expect(list(of: author, on: reader, in: cluster) == [180])
     }

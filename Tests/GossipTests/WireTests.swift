@@ -63,6 +63,7 @@ import Testing
             .summary(bucket: 9, last: true, entries: [.record(nodeID, version), .revocation(revocation)]),
             .summarised(differing: 10), .want([.record(nodeID, version)]), .claimAcknowledged(version),
             .view([LivenessUpdate(nodeID: nodeID, incarnation: 11)]), .stale(incarnation: 12),
+            .roll(Roll(tableHash: 13, liveCount: 14, bits: [0, 0x24])), .inquiry(sequence: 15, subject: nodeID),
             .keyRing([1, 2, 3]), .announcement,
         ] + requests(nodeID, try IPv4Block(parsing: "10.244.7.0/24"))
     }

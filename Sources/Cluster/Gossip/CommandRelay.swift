@@ -102,6 +102,11 @@ struct CommandRelay: Sendable {
         return effects
     }
 
+    /// The peers whose requests `advance` is about to give up.
+    func failingTargets(_ now: Instant) -> [NodeID] {
+        pending.values.filter { $0.nextAttempt <= now && $0.attempts >= Self.mostAttempts }.map(\.target).sorted()
+    }
+
     mutating func receive(_ answer: PeerAnswer, number: UInt64, from sender: NodeID) -> [Effect] {
         guard pending[number]?.target == sender else { return [] }
         pending[number] = nil

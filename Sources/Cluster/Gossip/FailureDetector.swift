@@ -36,6 +36,8 @@ struct FailureDetector: Sendable {
         case hasContact(Bool)
         /// What this node's contact says of the members.
         case roll([(node: NodeID, state: Roll.State)])
+        /// A member that this node does not watch has left a search or a request unanswered.
+        case unanswered(NodeID)
         /// This metered node reaches no contact.
         case cutOff
         /// The node at `origin` wants this node to ping a member.
@@ -148,6 +150,8 @@ struct FailureDetector: Sendable {
     /// The most pings on behalf of others or to check a rumour. The node's own probes are few.
     static let mostPings = 1_024
     static let mostContacts = 4_096
+    /// Each update goes to each of them. Further ones find it with their next check-in.
+    private static let mostClients = 512
     /// Routers remember a connection for at least 30 seconds.
     private static let keepaliveInterval = Duration.seconds(20)
     private static let contactsAtOnce = 8
@@ -164,6 +168,8 @@ struct FailureDetector: Sendable {
     /// A metered member misses two check-ins in this time, or finds another contact.
     private static let longestUnvouched = Duration.seconds(290)
     private static let reviewInterval = Duration.seconds(10)
+    /// Mobile networks have gaps of some seconds.
+    private static let longestUnanswered = Duration.seconds(15)
     /// The largest accepted gap between a datagram's incarnation and the sequence number that its sender has signed
     /// last. It is larger than that of a rumour, because a refutation exceeds the rumour.
     private static let largestIncarnationGap: UInt64 = 1 << 22
@@ -190,6 +196,7 @@ struct FailureDetector: Sendable {
         case .inquiry(let sequence, let subject, let origin): vouch(for: subject, sequence, to: origin)
         case .hasContact(let hasContact): setHasContact(hasContact, now)
         case .roll(let states): for (subject, state) in states { follow(state, of: subject, now) }
+        case .unanswered(let subject): unanswered(subject, now)
         case .cutOff: cutOff(now)
         case .indirectPing(let sequence, let target, let origin): relay(sequence, target, for: origin, now)
         case .portUnreachable(let endpoint): portUnreachable(endpoint, now)
@@ -247,8 +254,11 @@ struct FailureDetector: Sendable {
     /// The number of live members that get no probes or broadcasts.
     var unwatchedCount: Int { unwatched.count }
 
-    /// The live metered members whose contact this node is.
-    var clients: [NodeID] { unwatched.filter { members[$0]?.contact == nodeID } }
+    /// The live metered members whose contact this node is, and that have called it.
+    var clients: [NodeID] {
+        let all = unwatched.lazy.filter { members[$0]?.contact == nodeID && members[$0]?.lastHeard != nil }
+        return Array(all.prefix(Self.mostClients))
+    }
 
     /// For a `Roll`.
     func state(of subject: NodeID) -> Roll.State {
@@ -416,6 +426,7 @@ struct FailureDetector: Sendable {
         guard var member = members[header.sender] else { return }
         if member.window == nil { member.window = ReplayWindow(header) }
         member.lastHeard = now
+        member.unansweredSince = nil
         member.vouchedAt = now
         members[header.sender] = member
         if member.isOverridden(byLifeAt: header.incarnation) {
@@ -846,6 +857,18 @@ struct FailureDetector: Sendable {
         if let subject = unwatched.randomElement(using: &random) { inquire(about: subject, now) }
     }
 
+    /// A metered member that is needed and does not answer is judged before its five minutes are over.
+    private mutating func unanswered(_ subject: NodeID, _ now: Instant) {
+        guard let member = members[subject], !member.isWatched, member.liveness.isLive, let contact = member.contact
+        else { return }
+        guard contact == nodeID else { return ask(contact, toPing: subject, newSequence()) }
+        let since = member.unansweredSince ?? now
+        members[subject]?.unansweredSince = since
+        guard now - since >= Self.longestUnanswered else { return }
+        members[subject]?.unansweredSince = nil
+        change(subject, to: .unreachable, member.incarnation, accuser: nodeID, now)
+    }
+
     private mutating func inquire(about subject: NodeID, _ now: Instant) {
         guard !hasContact, pings.count < Self.mostPings, let member = members[subject], let contact = member.contact,
             members[contact]?.liveness.isLive == true
@@ -937,6 +960,8 @@ package struct Member: Sendable {
     fileprivate var isNear = false
     /// When the member was last heard or its contact was last seen live. Matters only if it is metered.
     fileprivate var vouchedAt = Instant.zero
+    /// Since when this metered member has left its contact's searches unanswered.
+    fileprivate var unansweredSince: Instant?
 
     /// Whether the liveness is only assumed: the peer comes from the store and was not heard yet.
     fileprivate(set) var isAssumed: Bool

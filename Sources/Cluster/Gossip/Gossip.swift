@@ -125,6 +125,7 @@ package struct Gossip: Sendable {
         case .start: start(now)
         case .datagrams(let batch): receive(batch, now)
         case .portUnreachable(let endpoint): detect(.portUnreachable(endpoint), now)
+        case .beacon(let beacon, let source): if isRunning { route(.beacon(beacon, from: source), now) }
         case .seeds(let endpoints):
             carryOut(joiner.resolved(endpoints, detector, hasStarted: isRunning, now, using: &random), now)
         case .ledger(let input): feed(input, now)
@@ -168,6 +169,10 @@ package struct Gossip: Sendable {
         let seedChecks = joiner.checkSeeds(detector, now, using: &random)
         if contact == nil { carryOut(seedChecks, now) }
         if let deadline = checkIns?.nextDeadline, deadline <= now { checkIn(now) }
+        for node in relay.failingTargets(now) where !isWatched(node) {
+            detect(.unanswered(node), now)
+            route(.doubted(node), now)
+        }
         carryOut(relay.advance(now))
         resendUnacknowledgedClaim(now)
         introduceNewcomers(now)
@@ -393,7 +398,10 @@ package struct Gossip: Sendable {
                 let ping = GossipMessage.ping(sequence: sequence, target: target, tableHash: tableHash)
                 send([ping], to: destination, piggyback: false)
             case .ask(let member, let request, let number): carryOut([.send(request, number: number, to: member)])
-            case .keepalive(let endpoint): effects.append(.keepalive(to: endpoint))
+            case .keepalive(let endpoint, let beacon): effects.append(.keepalive(to: endpoint, beacon))
+            case .failed(let node):
+                detect(.unanswered(node), now)
+                checkIns?.hasten(now)
             case .changed(let node):
                 effects.append(.pathChanged(node))
                 showPath(to: node, now)
@@ -802,6 +810,7 @@ package struct Gossip: Sendable {
         // A message may have banned this node or the sender.
         guard isRunning, ledger?.table.isBanned(header.sender) != true else { return }
         guard members[header.sender] != nil else { return requestRecord(header, at: source, now) }
+        if header.sender == contact, !isLive(header.sender) { checkIns?.callNow(now) }
         detect(.heard(header, from: source), now)
         route(.heard(header.sender, from: source), now)
         // Until now a peer had reported it live, but this node had not heard it.

@@ -8,6 +8,7 @@ package enum GossipInput: Sendable {
     case datagrams([IncomingDatagram])
     /// Nothing listens at this endpoint (ICMP port unreachable).
     case portUnreachable(Endpoint)
+    case beacon(Beacon, from: Endpoint)
     /// The present addresses of the seeds.
     case seeds([Endpoint])
     /// An input for the ledger: a commit, a new address, an operator command.
@@ -72,8 +73,8 @@ package enum GossipEffect: Sendable {
     case rosterChanged(former: Roster?)
     /// A member does not let this node in.
     case refused(Refusal.Reason, by: Endpoint)
-    /// Send an empty datagram, so that the routers on the path keep their mappings.
-    case keepalive(to: Endpoint)
+    /// Send an empty datagram, or the beacon, so that the routers on the path keep their mappings.
+    case keepalive(to: Endpoint, Beacon? = nil)
     /// The path to this peer, or the evidence for it, has changed.
     case pathChanged(NodeID)
     /// Resolve the names of the seeds, then call `handle(.seeds)`.

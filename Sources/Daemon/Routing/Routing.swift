@@ -295,7 +295,12 @@ package struct Routing: Sendable {
             switch effect {
             case .pathChanged(let node): pathChanged(to: node, moment)
             case .peersChanged(let nodes):
-                for node in nodes { routeFrames(to: node, moment) }
+                for node in nodes {
+                    routeFrames(to: node, moment)
+                    // A peer that has restarted may have lost its session, and sends nothing while its path is idle.
+                    let status = moment.gossip.path(to: node, at: moment.now)
+                    if status?.isOnDemand == true, status?.isIdle == false { feedProber(.retest(node), moment) }
+                }
                 feedProber(.targetsMayDiffer, moment)
             case .settled: for node in moment.gossip.members.all.keys.sorted() { routeFrames(to: node, moment) }
             case .translated: names.hasten(moment.gossip.nodeID, at: moment.now)
@@ -304,6 +309,9 @@ package struct Routing: Sendable {
                 feedProber(.targetsMayDiffer, moment)
                 if hasChoiceOfUnderlay { feedUnderlayTrial(.peersChanged, moment) }
             case .requested(.reportPathEnd, let number, let node):
+                if peerPath(to: node, moment)?.isIdle == true {
+                    carryOut(traffic.notePacket(of: node, at: moment.now), moment)
+                }
                 feedProber(.asked(by: node), moment)
                 begin(PathEndQuery(node: node, purpose: .answer(number)), moment)
             case .requested(.avoidPath(let seconds), let number, let node):

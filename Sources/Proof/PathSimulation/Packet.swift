@@ -9,7 +9,7 @@ struct Packet {
 
     indirect enum Payload {
         case gossip([UInt8])
-        case keepalive
+        case keepalive(Beacon?)
         case probe(Probe)
         case kernelProbe(KernelProbe)
         /// The ICMP error that answers it.
@@ -52,7 +52,7 @@ extension Packet.Payload {
     var length: Int {
         switch self {
         case .gossip(let bytes): bytes.count + DatagramHeader.sealingOverhead
-        case .keepalive: 0
+        case .keepalive(let beacon): beacon?.bytes.count ?? 0
         case .probe(let probe): probe.bytes.count
         case .kernelProbe, .refusal, .data: 32
         case .vxlan(let inner): 22 + inner.length
@@ -66,7 +66,7 @@ extension Packet.Payload {
     var kind: String {
         switch self {
         case .gossip: "gossip"
-        case .keepalive: "empty datagram"
+        case .keepalive: "keepalive"
         case .wireGuard: "WireGuard: probes"
         case .wireGuardUpkeep: "WireGuard: handshakes and keepalives"
         case .frame: "WireGuard: relayed"

@@ -13,6 +13,7 @@ final class PacketNetwork {
     /// What reaches a running feltd.
     enum Arrival {
         case datagram(IncomingDatagram)
+        case beacon(Beacon, from: Endpoint)
         case input(Routing.Input)
     }
 
@@ -300,6 +301,7 @@ final class PacketNetwork {
         switch packet.payload {
         case .gossip(let bytes):
             arrivals.append((machine, .datagram(IncomingDatagram(bytes: bytes, source: packet.source, isAtDoor: true))))
+        case .keepalive(let beacon?): arrivals.append((machine, .beacon(beacon, from: packet.source)))
         case .vxlan(let inner):
             if admits(inner, sentBy: packet.source.address, at: machine) { accept(inner, on: machine, from: .vxlan) }
         case .wireGuard: decrypt(packet.payload, from: packet.source, on: machine)

@@ -129,6 +129,7 @@ final class World {
             let event: Event =
                 switch arrival {
                 case .datagram(let datagram): .datagram(datagram)
+                case .beacon(let beacon, let source): .input(.gossip(.beacon(beacon, from: source)))
                 case .input(let input): .input(.routing(input))
                 }
             // A fixed delay keeps the kernel's notifications in their order.
@@ -217,7 +218,7 @@ final class World {
     private func carryOut(_ effect: GossipEffect, on machine: Machine, _ process: Machine.Process) {
         switch effect {
         case .send(let bytes, let endpoint): send(.gossip(bytes), from: machine, to: endpoint)
-        case .keepalive(let endpoint): send(.keepalive, from: machine, to: endpoint)
+        case .keepalive(let endpoint, let beacon): send(.keepalive(beacon), from: machine, to: endpoint)
         case .commit(let commit): post(.commit(commit), to: machine, after: .milliseconds(2))
         case .settled(let settings):
             machine.disk.settings = settings

@@ -10,6 +10,7 @@ package struct SimulatedCluster {
         case savedAccess(Int, run: Int, AccessState)
         case unreachable(at: Int32, from: Endpoint)
         case tick(Int)
+        case beacon(Beacon, from: Endpoint, to: Int)
         case committed(Int, run: Int, OwnCommit)
         case resume(Int)
         case resolved(Int, run: Int)
@@ -115,6 +116,8 @@ package struct SimulatedCluster {
             arrive(datagram, from: Int(source), at: Int(destination))
         case .unreachable(let index, let endpoint):
             give(.portUnreachable(endpoint), to: Int(index))
+        case .beacon(let beacon, let source, let index):
+            if !isPaused(index) { give(.beacon(beacon, from: source), to: index) }
         case .tick(let index):
             guard let scheduled = nodes[index].scheduledTick, scheduled <= now, !isPaused(index) else { return }
             nodes[index].scheduledTick = nil
@@ -161,10 +164,13 @@ package struct SimulatedCluster {
         case .send(let bytes, let destination): send(bytes, key: keys(of: index).first, from: index, to: destination)
         case .sendAtDoor(let bytes, let destination): send(bytes, key: nil, from: index, to: destination)
         case .saveAccess(let state): queue.add(.savedAccess(index, run: nodes[index].run, state), at: now + commitTime)
-        case .keepalive(let destination):
-            // It costs bytes on the wire, but no daemon handles it, so it does not count as a datagram.
-            nodes[index].bytesSent += Self.packetOverhead
-            _ = carry(from: index, to: destination)
+        case .keepalive(let destination, let beacon):
+            // It costs bytes on the wire, but hardly any work, so it does not count as a datagram.
+            nodes[index].bytesSent += Self.packetOverhead + (beacon?.bytes.count ?? 0)
+            guard let (target, source) = carry(from: index, to: destination), let beacon, !network.loses(&random) else {
+                break
+            }
+            queue.add(.beacon(beacon, from: source, to: target), at: now + network.delay(&random))
         case .commit(let commit):
             queue.add(.committed(index, run: nodes[index].run, commit), at: now + commitTime)
         case .peersChanged(let changed):

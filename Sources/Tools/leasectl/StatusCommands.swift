@@ -241,7 +241,11 @@ struct ShowStatus: ParsableCommand {
     }
 
     private func uplinkFacts(_ uplink: UplinkInfo) -> [Table.Fact] {
-        let usage = uplink.usage.map { "feltd uses \($0.words), measured over \(shortAge(Double($0.measuredSeconds)))" }
+        let usage = uplink.usage.map {
+            let span = shortAge(Double($0.measuredSeconds))
+            let doubt = uplink.metered && $0.measuredSeconds < 6 * 3_600 ? ", where each call still weighs much" : ""
+            return "feltd uses \($0.words), measured over \(span)\(doubt)"
+        }
         let facts: [Table.Fact] = [("Uplink", usage ?? "feltd's own bytes are being measured", .plain)]
         if let obstacle = uplink.obstacle { return facts + [("Metered", "no effect: \(obstacle.words)", .doubtful)] }
         guard let contact = uplink.contact else { return facts }

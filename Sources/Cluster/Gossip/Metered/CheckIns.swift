@@ -79,6 +79,9 @@ struct CheckIns: Sendable {
         nextDeadline = now
     }
 
+    /// The contact was down, and has been heard again.
+    mutating func callNow(_ now: Instant) { nextDeadline = now }
+
     /// The contact has stopped or can serve no longer, or a node without one has a new candidate.
     mutating func callCandidates(_ now: Instant) {
         misses = contact == nil ? 0 : Self.patientRounds

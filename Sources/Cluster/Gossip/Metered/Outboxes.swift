@@ -27,8 +27,16 @@ struct Outboxes: Sendable {
         mutating func delay(by span: Duration) { deadline = deadline + span }
     }
 
+    /// The changes of a document since it was last quiet for ten minutes.
+    private struct Changes {
+        var last: Instant
+        var offers = 0
+        /// When the latest offer leaves. It covers all changes until then.
+        var offeredAt = Instant.zero
+    }
+
     private var outboxes: [NodeID: Outbox] = [:]
-    private var documentChanges: [DocumentID: Instant] = [:]
+    private var documentChanges: [DocumentID: Changes] = [:]
     private var comparisons: [NodeID: Instant] = [:]
 
     private static let mostItems = 64
@@ -38,15 +46,14 @@ struct Outboxes: Sendable {
     private static let updateDelay = Duration.milliseconds(50)
     private static let documentDelay = Duration.seconds(5)
     private static let documentInterval = Duration.seconds(600)
+    private static let mostOffers = 4
 
     var nextDeadline: Instant? { outboxes.earliestDeadline }
 
     mutating func add(_ item: Item, for receivers: [NodeID], _ now: Instant) {
         var due = now + Self.updateDelay
         if case .document(let id) = item {
-            // A document that keeps changing waits for the comparison of digests.
-            let former = documentChanges.updateValue(now, forKey: id)
-            if let former, now - former < Self.documentInterval { return }
+            guard admitChange(of: id, now) else { return }
             due = now + Self.documentDelay
         }
         for receiver in receivers {
@@ -56,6 +63,19 @@ struct Outboxes: Sendable {
             outbox.deadline = min(outbox.deadline, due)
             outboxes[receiver] = outbox
         }
+    }
+
+    /// - Returns: whether to offer the new version. A document that keeps changing waits for the comparison of digests.
+    private mutating func admitChange(of id: DocumentID, _ now: Instant) -> Bool {
+        var changes =
+            documentChanges[id].flatMap { now - $0.last < Self.documentInterval ? $0 : nil } ?? Changes(last: now)
+        changes.last = now
+        if changes.offeredAt < now, changes.offers < Self.mostOffers {
+            changes.offers += 1
+            changes.offeredAt = now + Self.documentDelay
+        }
+        documentChanges[id] = changes
+        return changes.offeredAt >= now
     }
 
     mutating func takeDue(_ now: Instant, using random: inout SplitMix64) -> [Parcel] {

@@ -32,6 +32,7 @@ struct PathTable: Sendable {
         case contacted(NodeID)
         /// A datagram of the peer has arrived.
         case heard(NodeID, from: Destination)
+        case beacon(Beacon, from: Endpoint)
         /// An acknowledgement, or a message about paths. `isSeed`: the operator has named its source.
         case message(GossipMessage, by: NodeID, from: Destination, isSeed: Bool)
         /// The containers' packets do not arrive.
@@ -52,7 +53,9 @@ struct PathTable: Sendable {
         case send(GossipMessage, to: Destination)
         case ping(NodeID, sequence: UInt32, to: Destination)
         case ask(NodeID, PeerRequest, number: UInt64)
-        case keepalive(Endpoint)
+        case keepalive(Endpoint, Beacon? = nil)
+        /// A search across a metered uplink has found no path.
+        case failed(NodeID)
         /// The peer's `PathStatus` has changed in more than the age of its proof.
         case changed(NodeID)
         /// A peer sees this node at an address that is not its own.
@@ -68,6 +71,8 @@ struct PathTable: Sendable {
     /// The peers with a working direct path. Only these are asked to relay.
     private var reached: Set<NodeID> = []
     private var detoured: Set<NodeID> = []
+    /// The metered peers whose contact this node is.
+    private var beacons: [Beacon: NodeID] = [:]
     private var challenges = Challenges()
     private var checks: [NodeID: PathCheck] = [:]
     private var searches: [NodeID: PathSearch] = [:]
@@ -89,6 +94,8 @@ struct PathTable: Sendable {
     private static let sourcePause = Duration.milliseconds(250)
     private static let roundPause = Duration.milliseconds(20)
     private static let relaysPerRound = 2
+    /// Anybody on the way can repeat a beacon, and the probes cost the metered node.
+    private static let beaconPause = Duration.seconds(10)
 
     init(identity: LeaseLedger.Identity, verify: @escaping SignatureCheck, seed: UInt64) {
         self.identity = identity
@@ -114,6 +121,7 @@ struct PathTable: Sendable {
         case .pinged(let node, let sequence): pinged(node, sequence, now)
         case .contacted(let node): contact(node, now)
         case .heard(let node, let source): heard(node, from: source, now)
+        case .beacon(let beacon, let source): if let node = beacons[beacon] { heardBeacon(of: node, at: source, now) }
         case .message(let message, let node, let source, let isSeed):
             receive(message, by: node, from: source, isSeed: isSeed, now)
         case .doubted(let node): if peers[node]?.isLost == false { check(node, now) }
@@ -158,6 +166,7 @@ struct PathTable: Sendable {
         (peers[node], findings[node], checks[node], searches[node]) = (nil, nil, nil, nil)
         detoured.remove(node)
         loseRelay(node, now)
+        forgetBeacon(of: node)
         defer { effects = [] }
         return effects
     }
@@ -288,6 +297,8 @@ struct PathTable: Sendable {
 
     private mutating func follow(_ record: NodeRecord, stored: Endpoint?, _ now: Instant) {
         let node = record.nodeID
+        if peers[node]?.published.contact == identity.nodeID { forgetBeacon(of: node) }
+        if record.contact == identity.nodeID { beacons[Beacon(runNonce: record.version.runNonce)] = node }
         guard var peer = peers[node] else {
             peers[node] = PeerPaths(record, stored: stored)
             return reviewUpkeep(of: node, now)
@@ -369,6 +380,18 @@ struct PathTable: Sendable {
 
     private func hasMeteredEnd(_ peer: PeerPaths) -> Bool {
         surroundings.contact != nil || peer.published.contact != nil
+    }
+
+    private mutating func forgetBeacon(of node: NodeID) { beacons = beacons.filter { $0.value != node } }
+
+    /// The peer's router may have another address, or its uplink may be back.
+    private mutating func heardBeacon(of node: NodeID, at source: Endpoint, _ now: Instant) {
+        guard let peer = peers[node], peer.upkeep == .contact, !peer.works || peer.path != .direct(source),
+            findings[node]?.sourceTested.map({ now - $0 >= Self.beaconPause }) ?? true
+        else { return }
+        heard(node, from: Destination(source), now)
+        findings[node, default: .init()].sourceTested = now
+        if !peer.works, peer.path == .direct(source) { probe(node, on: peer.path, now) }
     }
 
     /// Whether the pair's upkeep permits a probe on `path`.
@@ -574,6 +597,7 @@ struct PathTable: Sendable {
             peers[node]?.evidence = .failed
             effects.append(.changed(node))
         }
+        if !peer.works, peer.crossesMeteredUplink { effects.append(.failed(node)) }
         findings[node]?.source = nil
         // In a large cluster, all searches together send a few datagrams a second.
         var longest = Duration.seconds(max(60, searches.count * (peer.worksDirectly ? 2 : 6)))
@@ -812,7 +836,10 @@ struct PathTable: Sendable {
             // Without a relay the two nodes cannot search at the same time.
             if peer.isLive, peer.isLost, let reported = findings[node]?.reported.first { endpoints.insert(reported) }
         }
-        effects += endpoints.filter(surroundings.mayBePeer).sorted().map { .keepalive($0) }
+        let contact = surroundings.contact.flatMap { peers[$0]?.path.endpoint }
+        effects += endpoints.filter(surroundings.mayBePeer).sorted().map {
+            .keepalive($0, $0 == contact ? Beacon(runNonce: identity.runNonce) : nil)
+        }
         nextKeepalive = now + Self.keepaliveInterval
     }
 }

@@ -117,6 +117,9 @@ actor Daemon {
         context.transport.start(
             datagrams: { [weak self] batch in self?.assumeIsolated { $0.receive(batch) } },
             frames: { [frames] in frames.receive($0) },
+            beacons: { [weak self] beacon, source in
+                self?.assumeIsolated { $0.feedGossip(.beacon(beacon, from: source)) }
+            },
             unreachable: { [weak self] endpoint in self?.assumeIsolated { $0.portUnreachable(endpoint) } },
             tick: { [weak self] in self?.assumeIsolated { $0.tick() } })
         frames.onFirstPacket { [weak self] node in Task { [self] in await self?.feedRouting(.packet(of: node)) } }
@@ -226,7 +229,7 @@ extension Daemon {
         case .saveAccess(let state): save(state)
         case .rosterChanged(let former): rosterChanged(from: former)
         case .refused(let reason, let endpoint): refused(reason, by: endpoint)
-        case .keepalive(let endpoint): context.transport.sendKeepalive(to: endpoint)
+        case .keepalive(let endpoint, let beacon): context.transport.sendKeepalive(beacon, to: endpoint)
         case .pathChanged: reviewAddresses()
         case .resolveSeeds: resolveSeeds()
         case .commit(let commit):

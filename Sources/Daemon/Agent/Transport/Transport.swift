@@ -1,6 +1,7 @@
 internal import Addressing
 internal import ControlAPI
 internal import DataPath
+internal import Gossip
 internal import LeaseLedger
 internal import Logging
 internal import POSIX
@@ -59,9 +60,10 @@ final class Transport: Sendable {
         sendAsIs(sealed, to: endpoint)
     }
 
-    func sendKeepalive(to endpoint: Endpoint) {
-        countOnUplink(0, at: endpoint.address)
-        sendAsIs([], to: endpoint)
+    func sendKeepalive(_ beacon: Beacon?, to endpoint: Endpoint) {
+        let bytes = beacon?.bytes ?? []
+        countOnUplink(bytes.count, at: endpoint.address)
+        sendAsIs(bytes, to: endpoint)
     }
 
     func sendFrame(_ frame: [UInt8], to endpoint: Endpoint) {
@@ -134,15 +136,18 @@ final class Transport: Sendable {
     func start(
         datagrams: @escaping @Sendable ([OpenedDatagram]) -> Void,
         frames: @escaping @Sendable (ReceivedDatagram) -> Void = { _ in },
+        beacons: @escaping @Sendable (Beacon, Endpoint) -> Void = { _, _ in },
         unreachable: @escaping @Sendable (Endpoint) -> Void, tick: @escaping @Sendable () -> Void
     ) {
         loop.attach(
             EventLoop.Handlers(
-                datagrams: { [self] batch in open(batch, datagrams, frames) }, unreachable: unreachable, tick: tick))
+                datagrams: { [self] batch in open(batch, datagrams, frames, beacons) }, unreachable: unreachable,
+                tick: tick))
     }
 
     private func open(
-        _ batch: [ReceivedDatagram], _ deliver: ([OpenedDatagram]) -> Void, _ frames: (ReceivedDatagram) -> Void
+        _ batch: [ReceivedDatagram], _ deliver: ([OpenedDatagram]) -> Void, _ frames: (ReceivedDatagram) -> Void,
+        _ beacons: (Beacon, Endpoint) -> Void
     ) {
         let sealer = sealer.withLock { $0 }
         let now = clock.now
@@ -154,6 +159,10 @@ final class Transport: Sendable {
                 continue
             }
             countOnUplink(datagram.bytes.count, at: datagram.source.address)
+            if let beacon = Beacon(datagram.bytes) {
+                beacons(beacon, datagram.source)
+                continue
+            }
             guard let gossip = open(datagram, sealer, now) else { continue }
             opened.append(gossip)
             replySources.withLock { sources in

@@ -49,7 +49,7 @@ package struct MachineProblem: OpenName {
         case .alone: "has a new subnet that no peer has confirmed"
         case .split: "hears a member that follows another admin"
         case .down: "does not answer"
-        case .unanswered: "is running, but did not report"
+        case .unanswered: "counts as alive, but did not report"
         case .conflict: "claims the same subnet as another machine"
         case .oldRoster: "has not applied the latest groups and rules"
         default: "has a problem that this release does not know"

@@ -17,7 +17,9 @@ struct PathVerdict {
 
     var finding: PathFinding {
         var finding = path.isLive ? verdict : found(.down)
-        finding.isFault = finding.state.kind == .missing && peer.provesPaths && path.liveness == .alive
+        finding.isFault =
+            finding.state.kind == .missing && finding.state != .down && peer.provesPaths
+            && path.liveness == .alive
         finding.isAcrossNAT = status.isTranslated || relay != nil && (own.isBehindNAT || peer.isBehindNAT)
         guard let route else { return finding }
         finding.tunnel = route.tunnel
@@ -63,7 +65,10 @@ struct PathVerdict {
 
     private var verdict: PathFinding {
         if case .failure(let reason) = planned { return skipped(reason) }
-        if path.isIdle { return idle }
+        // An idle path is no proof, but without the contacts it cannot work.
+        if path.isIdle { return lackOfContact ?? found(.idle) }
+        // No other machine has heard the peer since, so it may well be off.
+        if status.isOnDemand, status.evidence == .failed { return lackOfContact ?? found(.down) }
         guard peer.provesPaths else { return found(.oldRelease) }
         guard peerHoldsSubnet else { return verdictOfGossip }
         guard let route else { return found(.testing) }
@@ -82,10 +87,10 @@ struct PathVerdict {
         }
     }
 
-    /// An idle path is no proof, but without the contacts it cannot work.
-    private var idle: PathFinding {
+    /// Nil unless the contact of either machine is down.
+    private var lackOfContact: PathFinding? {
         guard let contact = [own.contact, peer.contact].compactMap(\.self).first(where: { !gossip.isLive($0) }) else {
-            return found(.idle)
+            return nil
         }
         var finding = found(.noContact)
         finding.relay = contact

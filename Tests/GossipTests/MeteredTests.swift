@@ -49,6 +49,18 @@ import Testing
         #expect(try NodeRecord(encoded: record.encoded()) == record)
     }
 
+    @Test func `a slow uplink costs no more than a fast one`() throws {
+        var cluster = SimulatedCluster(seed: 1, settings: try testSettings("10.244.0.0/16"))
+        for _ in 0..<2 { cluster.addNode() }
+        cluster.addSite([1], behind: .filtering)
+        cluster.meter(1)
+        for index in 0..<2 { cluster.start(index, seeds: index == 0 ? [] : [0]) }
+        cluster.run(for: .seconds(1_200))
+        let fast = bytesSent(by: 1, in: &cluster, over: .seconds(1_200))
+        cluster.network.latency = .milliseconds(600) ... .milliseconds(1_200)
+        #expect(bytesSent(by: 1, in: &cluster, over: .seconds(1_200)) < fast + 200)
+    }
+
     @Test func `an idle machine sends little, stays alive for all, and can be called`() throws {
         var cluster = try chain()
         cluster.network.loss = 0.05

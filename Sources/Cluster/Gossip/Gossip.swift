@@ -554,9 +554,7 @@ package struct Gossip: Sendable {
         guard let destination = callDestination(of: node, now) else { return }
         let sequence = UInt32(truncatingIfNeeded: random.next())
         let digests = node == contact ? exchange.digests.map(GossipMessage.document) : []
-        send(
-            [.ping(sequence: sequence, target: node, tableHash: tableHash)] + digests, to: destination, piggyback: false
-        )
+        sendAll([.ping(sequence: sequence, target: node, tableHash: tableHash)] + digests, to: destination)
         if isManaged, mayHaveOtherRoster { doubted.append(destination.endpoint) }
         if node == contact { route(.pinged(node, sequence: sequence), now) }
     }
@@ -579,15 +577,13 @@ package struct Gossip: Sendable {
     }
 
     private mutating func answer(ping sequence: UInt32, of sender: NodeID, at source: Destination) {
-        var messages = [GossipMessage.acknowledgement(sequence: sequence, tableHash: tableHash)]
+        let acknowledgement = GossipMessage.acknowledgement(sequence: sequence, tableHash: tableHash)
         let isCaller = ledger?.table[sender]?.record.isMetered == true && source.forwarding == nil
-        if isCaller, let ledger, ledger.own.canBeContact, !paths.isNear(sender) {
-            let roll = Roll(ledger.table, liveCount: liveCount) { $0 == sender ? .live : detector.state(of: $0) }
-            messages += [.roll(roll)] + exchange.digests.map(GossipMessage.document)
-            if members[sender]?.contact != nil { return sendAll(messages, to: source) }
-            messages.removeLast(exchange.digests.count)
+        guard isCaller, let ledger, ledger.own.canBeContact, !paths.isNear(sender) else {
+            return send([acknowledgement], to: source, piggyback: members[sender] != nil && isWatched(sender))
         }
-        send(messages, to: source, piggyback: members[sender] != nil && isWatched(sender))
+        let roll = Roll(ledger.table, liveCount: liveCount) { $0 == sender ? .live : detector.state(of: $0) }
+        sendAll([acknowledgement, .roll(roll)] + exchange.digests.map(GossipMessage.document), to: source)
     }
 
     private mutating func receive(_ roll: Roll, from sender: NodeID, _ now: Instant) {

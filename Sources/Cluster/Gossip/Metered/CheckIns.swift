@@ -44,7 +44,7 @@ struct CheckIns: Sendable {
 
     static let interval = Duration.seconds(120)
     /// The pause after each unanswered round. The last one repeats.
-    private static let pauses: [Duration] = [2, 3, 5, 10, 10, 15, 30, 60, 120].map { .seconds($0) }
+    private static let pauses: [Duration] = [3, 3, 4, 10, 10, 15, 30, 60, 120].map { .seconds($0) }
     /// So many rounds go to the contact alone. They last ten seconds, in which its feltd can restart.
     private static let patientRounds = 3
     private static let roundsUntilCutOff = 5

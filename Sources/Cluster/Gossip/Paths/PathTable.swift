@@ -448,7 +448,7 @@ struct PathTable: Sendable {
     private mutating func pinged(_ node: NodeID, _ sequence: UInt32, _ now: Instant) {
         guard let peer = peers[node], !peer.isDormant else { return }
         let pings = peer.isLive && !peer.isLost ? PathCheck.pings : 0
-        checks[node, default: PathCheck(pingsLeft: pings, deadline: now + PathCheck.patience)].add(sequence)
+        checks[node, default: PathCheck(pingsLeft: pings, deadline: now + peer.patience)].add(sequence)
     }
 
     private mutating func check(_ node: NodeID, _ start: Instant) {
@@ -464,7 +464,8 @@ struct PathTable: Sendable {
         let sequence = UInt32(truncatingIfNeeded: random.next())
         checks[node]?.add(sequence)
         checks[node]?.pingsLeft -= 1
-        checks[node]?.deadline = now + (check.pingsLeft > 1 ? PathCheck.interval : PathCheck.patience)
+        let patience = peers[node]?.patience ?? PathCheck.patience
+        checks[node]?.deadline = now + (check.pingsLeft > 1 ? PathCheck.interval : patience)
         effects.append(.ping(node, sequence: sequence, to: destination))
     }
 

@@ -87,6 +87,8 @@ struct PeerPaths: Sendable {
     /// Nothing is sent for a dormant path, except on the LAN.
     var isDormant: Bool { goBetween != nil && !isInUse }
     var crossesMeteredUplink: Bool { upkeep == .contact || goBetween != nil }
+    /// How long to wait for the answer to a ping. A modem that has been idle needs a second or two to wake up.
+    var patience: Duration { crossesMeteredUplink ? .seconds(3) : PathCheck.patience }
     var worksDirectly: Bool { works && path.endpoint != nil }
     var lacksDetour: Bool { detour == nil && avoids(path) }
     var isLost: Bool { evidence == .lost || evidence == .failed }

@@ -44,6 +44,8 @@ GOSSIP_HEADER = 50
 ETH_P_ALL, ETH_P_IP = 0x0003, 0x0800
 # linux/if_packet.h.
 SOL_PACKET, PACKET_STATISTICS = 263, 6
+# asm-generic/socket.h.
+SO_RCVBUFFORCE = 33
 
 
 def kind_of(packet: bytes, cipher: ChaCha20Poly1305) -> str:
@@ -100,6 +102,8 @@ class Site:
 
     def open_tap(self) -> socket.socket:
         tap: socket.socket = self.router.inside(lambda: socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM))
+        # An emulated machine can keep this process waiting for a long time.
+        tap.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, 1 << 24)
         tap.bind(("eth0", ETH_P_ALL))
         return tap
 

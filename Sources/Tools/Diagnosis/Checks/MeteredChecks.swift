@@ -8,7 +8,7 @@ enum MeteredChecks {
         }
         let fix =
             switch obstacle {
-            case .noWireGuard: "feltd up --backend auto   # on all machines, with Linux 5.6 or later"
+            case .noWireGuard: "feltd up --backend wireguard   # on all machines, with Linux 5.6 or later"
             case .wireGuardPort: "# remove wireguard-port from this machine's settings, and restart feltd"
             default:
                 "# let UDP port \(facts.gossipPort ?? 8_473) reach a machine without --metered and --no-relay that runs "
@@ -33,7 +33,7 @@ enum MeteredChecks {
             Finding(
                 "metered-peer-busy", subject: names[0],
                 what: "paths cannot be idle without WireGuard on gossip's port, which these lack: \(names.listed(8))",
-                why: why, fix: "feltd up --backend auto   # there, and without --wireguard-port")
+                why: why, fix: "# start feltd there with --backend wireguard, and without --wireguard-port")
         }
         return [earlier, others].compactMap(\.self)
     }

@@ -252,7 +252,7 @@ import Testing
     }
 
     @Test(arguments: [(2, 3), (3, 2), (3, 4)])
-    func `a new list arrives within seconds, and one that keeps changing every ten minutes`(author: Int, reader: Int)
+    func `a new list arrives within seconds, and a restless list only every ten minutes`(author: Int, reader: Int)
         throws
     {
         var cluster = try chain()

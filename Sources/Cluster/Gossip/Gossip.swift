@@ -757,7 +757,7 @@ package struct Gossip: Sendable {
         }
     }
 
-    /// A datagram from or to a metered node may pass more members than the one that it names.
+    /// A datagram from or to a metered node may pass further members besides the relay that it names.
     private func isRelay(_ forwarding: Forwarding, from sender: NodeID) -> Bool {
         forwarding.relay == nodeID || members[sender]?.contact != nil || members[forwarding.target]?.contact != nil
     }

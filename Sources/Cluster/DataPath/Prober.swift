@@ -35,6 +35,10 @@ package struct Prober: Sendable {
         case targets([NodeID: Target], routed: Set<IPv4Block>)
         /// Test and measure the path to one peer, or at an operator's request the paths to all.
         case retest(NodeID?)
+        /// Data on a metered path get no answer.
+        case unanswered(NodeID)
+        /// A metered path has carried enough to be worth another test.
+        case busy(NodeID)
         /// The daemon has answered it already if it is a question.
         case received(Probe)
         /// The peer has asked for this node's report.
@@ -110,6 +114,8 @@ package struct Prober: Sendable {
     private static let recently = Duration.seconds(4)
     /// Longer than the silence after which such a path becomes idle, which the probes would otherwise prevent.
     private static let meteredInterval = Duration.seconds(600)
+    /// How often a test without an answer is repeated before it waits for that long.
+    private static let meteredRetries = 2
     private static let meteredSearchInterval = Duration.seconds(6 * 3_600)
 
     /// - Parameter routeMTUs: those that an earlier instance has left in the kernel.
@@ -152,6 +158,9 @@ package struct Prober: Sendable {
             routeMTUs = routeMTUs.filter { routed.contains($0.key) }
             follow(targets, now)
         case .retest(let node?): retest(node, now)
+        // After a failed test, the unanswered data may be its probes. Another series would count as traffic, too.
+        case .unanswered(let node): if peers[node]?.nextTest == nil { retest(node, now) }
+        case .busy(let node): if peers[node]?.nextTest == nil { retest(node, now) } else { hasten(node, now) }
         case .retest(nil):
             measuredAt = [:]
             for node in Array(peers.keys) {
@@ -276,7 +285,7 @@ package struct Prober: Sendable {
             peers[node]?.testedAt = now
             send(to: node)
             let pause = peer.outcome?.hasFailed == true ? Duration.seconds(2 * unansweredCount) : interval
-            return schedule(node, at: min(next, now + pause))
+            return schedule(node, at: peer.target.isMetered ? next : min(next, now + pause))
         }
         var test = peer.test ?? ReachTest()
         guard !test.isOver else { return endTest(of: node, test.outcome, now) }
@@ -319,7 +328,9 @@ package struct Prober: Sendable {
         } else {
             // Without probes, only a test finds out that the path is back.
             let longest = max(interval, .seconds((peer.mayProbe ? 120 : 20) * unansweredCount))
-            peer.nextTest = now + min(.seconds(4 << min(2 * peer.unansweredTests, 16)), longest)
+            let wait = min(.seconds(4 << min(2 * peer.unansweredTests, 16)), longest)
+            let mustSpare = peer.target.isMetered && peer.unansweredTests >= Self.meteredRetries
+            peer.nextTest = now + (mustSpare ? Self.meteredInterval : wait)
             (peer.nextSearch, peer.unansweredTests) = (nil, peer.unansweredTests + 1)
         }
         let isMeasured = peer.target.isMetered && measuredAt[node].map { now - $0 < Self.meteredSearchInterval } == true

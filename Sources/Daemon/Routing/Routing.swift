@@ -391,8 +391,8 @@ package struct Routing: Sendable {
             case .ended(let node): effects.append(.gossip(.traffic(with: node, isActive: false)))
             case .doubt(let node):
                 effects.append(.gossip(.doubtPath(node)))
-                feedProber(.retest(node), moment)
-            case .test(let node): feedProber(.retest(node), moment)
+                feedProber(.unanswered(node), moment)
+            case .test(let node): feedProber(.busy(node), moment)
             }
         }
     }

@@ -47,6 +47,10 @@ final class Machine: Host {
     var kernel = Kernel()
     var disk = Disk()
     var hasStrictReversePath = false
+    /// A firewall keeps the probes from feltd.
+    var dropsProbes = false
+    /// WireGuard takes no packet, on any path.
+    var dropsWireGuard = false
     /// False stands for --no-relay.
     var relaysPackets = true
     var isMetered = false

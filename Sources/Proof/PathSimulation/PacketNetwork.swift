@@ -322,7 +322,7 @@ final class PacketNetwork {
     }
 
     private func decrypt(_ payload: Packet.Payload, from source: Endpoint, on machine: Machine) {
-        guard case .wireGuard(let packet, let sender, machine.publicKey) = payload,
+        guard case .wireGuard(let packet, let sender, machine.publicKey) = payload, !machine.dropsWireGuard,
             let peer = machine.kernel.entries?.wireGuardPeers.first(where: { $0.publicKey == sender })
         else { return }
         machine.kernel.sessions[sender]?.endpoint = source
@@ -339,7 +339,7 @@ final class PacketNetwork {
         if interface != .underlay { machine.kernel.received += 1 }
         switch packet.payload {
         case .data: reached = machine
-        case .probe(let probe):
+        case .probe(let probe) where !machine.dropsProbes:
             if let read = Probe(probe.bytes) { arrivals.append((machine, .input(.probe(read, from: packet.source)))) }
         case .kernelProbe(let probe) where packet.expires || machine.process == nil:
             let source = Endpoint(address: .v4(subnet.base), port: 0)

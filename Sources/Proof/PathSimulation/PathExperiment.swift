@@ -41,7 +41,7 @@ package final class PathExperiment {
 
     /// - Parameter isMetered: whether about half of the machines have --metered.
     package init(_ scenario: PathScenario, mutant: PathMutant? = nil, isMetered: Bool = false, seed: UInt64) throws {
-        self.isMetered = isMetered && scenario != .metered
+        self.isMetered = isMetered && scenario != .metered && scenario != .meteredBroken
         self.scenario = scenario
         random = SplitMix64(seed: seed)
         var settings = NetworkSettings(pool: try SubnetPool(network: try IPv4Block(parsing: "10.244.0.0/16")))
@@ -62,6 +62,7 @@ package final class PathExperiment {
         case .newAddress: renumberHub()
         case .mixed: mixFaults()
         case .metered: spareUplinks()
+        case .meteredBroken: callOnBrokenPaths()
         case .massStart, .changes: overload()
         }
         let found = network.violations + violations
@@ -350,6 +351,28 @@ package final class PathExperiment {
         world.run(for: .seconds(425))
         for machine in world.machines where machine.process?.gossip.isLive(other.nodeID) == true {
             fail("\(machine.name) has not noticed a power cut")
+        }
+    }
+
+    /// The tests of a path must not keep it in use.
+    private func callOnBrokenPaths() {
+        let machines = build([(.filtering, 1), (.filtering, 1), (.symmetric, 1)]).flatMap(\.self)
+        let (shop, metered) = (machines[0], [machines[0], machines[2]])
+        for machine in metered { machine.isMetered = true }
+        startAll()
+        world.run(for: UplinkExperiment.settling)
+        for peer in world.machines where peer !== shop {
+            for fault in [\Machine.dropsProbes, \Machine.dropsWireGuard] {
+                for broken in [[shop], [peer], [shop, peer]] {
+                    for machine in broken { machine[keyPath: fault] = true }
+                    _ = network.connects(shop, to: peer)
+                    world.run(for: .seconds(600))
+                    expectIdle(metered)
+                    for machine in broken { machine[keyPath: fault] = false }
+                    expect("the mended path is proven", within: 10) { report(of: shop, on: peer)?.isProven == true }
+                    world.run(for: .seconds(240))
+                }
+            }
         }
     }
 

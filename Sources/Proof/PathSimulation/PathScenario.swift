@@ -22,6 +22,8 @@ package enum PathScenario: String, CaseIterable, Sendable {
     case mixed
     /// Metered machines fall silent, are called, and lose their contact.
     case metered
+    /// A metered machine is called once, on a path whose tests keep failing.
+    case meteredBroken = "metered-broken"
     /// 64 slow machines start at once, with VXLAN.
     case massStart = "mass-start"
     /// Ten of them change their addresses in 3.5 s.

@@ -31,7 +31,7 @@ package final class UplinkExperiment {
     private let world: World
 
     /// Each machine publishes its record once more when it has held its subnet for 1,024 seconds.
-    private static let settling = Duration.seconds(1_100)
+    static let settling = Duration.seconds(1_100)
     private static let idleTime = Duration.seconds(240)
     private static let bootTime = Duration.seconds(45)
 

@@ -215,11 +215,13 @@ package struct Routing: Sendable {
     }
 
     private func peerPath(to peer: NodeRecord, _ moment: Moment) -> PeerPath {
-        let (gossip, node) = (moment.gossip, peer.nodeID)
-        var path = PeerPath(own: gossip.ledger?.own ?? options.firstRecord, peer: peer, underlay: reconciler.underlay)
-        path.status = gossip.path(to: node, at: moment.now)
-        path.liveness = gossip.members[node]?.liveness
-        path.isAssumed = gossip.isAssumed(node)
+        // This runs for every peer, and a local copy of `moment.gossip` would take a third of its time.
+        let node = peer.nodeID
+        let own = moment.gossip.ledger?.own ?? options.firstRecord
+        var path = PeerPath(own: own, peer: peer, underlay: reconciler.underlay)
+        path.status = moment.gossip.path(to: node, at: moment.now)
+        path.liveness = moment.gossip.members[node]?.liveness
+        path.isAssumed = moment.gossip.isAssumed(node)
         path.isAttended = !isStopping
         if let framePort, let address = frames.loopbackAddress(of: node) {
             path.frameEndpoint = Endpoint(address: .v4(address), port: framePort)

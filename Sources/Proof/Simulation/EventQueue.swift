@@ -2,10 +2,17 @@ package import LeaseLedger
 
 /// Events sorted by virtual time. Events at the same time keep the order in which they were added.
 package struct EventQueue<Event> {
-    private struct Entry {
+    /// A class, so that sorting does not copy events.
+    private final class Entry {
         let time: Instant
         let number: UInt64
         let event: Event
+
+        init(time: Instant, number: UInt64, event: Event) {
+            self.time = time
+            self.number = number
+            self.event = event
+        }
     }
 
     /// A binary heap.

@@ -78,6 +78,11 @@ struct BadValue: Sendable, CustomTestStringConvertible {
         #expect(line.hasPrefix("--subnet-min") && line.contains("10.244.9.0") && line.contains("10.244.3.0"))
     }
 
+    @Test func `a metered machine does not relay on ports of its own`() throws {
+        let line = try refusal(["metered": ["true"], .relayPorts: ["40000-40010"]])
+        #expect(line.hasPrefix("--metered: contradicts --relay-ports"))
+    }
+
     @Test func `an unknown variable is refused, and the error names it`() throws {
         #expect(try refusal(environment: ["FELTD_NETWROK": "10.0.0.0/8"]).hasPrefix("FELTD_NETWROK"))
     }

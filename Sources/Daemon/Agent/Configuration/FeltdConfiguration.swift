@@ -191,6 +191,11 @@ extension FeltdConfiguration {
                 chosen[.relayPorts]?.input ?? Setting.relayPorts.flag,
                 "contains port \(taken), which gossip, VXLAN or WireGuard uses; give other ports")
         }
+        if isMetered, relayPorts != nil {
+            throw ConfigurationError(
+                chosen["metered"]?.input ?? "--metered",
+                "contradicts --relay-ports, which carries other machines' packets over this uplink; leave one out")
+        }
         if requiresEncryption, settings.backend == .alloc {
             throw ConfigurationError(
                 chosen[.requireEncryption]?.input ?? Setting.requireEncryption.flag,

@@ -108,6 +108,14 @@ import Testing
         #expect(status.ownProblems == [.notReady])
     }
 
+    @Test func `a metered machine without a contact needs attention`() {
+        var status = cluster.status
+        status.uplink = UplinkInfo(usage: nil)
+        status.uplink?.obstacle = .noCandidate
+        #expect(status.ownProblems == [.notSparing])
+        #expect(!MachineProblem.notSparing.failsStatus)
+    }
+
     @Test func `status fails on a machine that trusts a removed one, and not for names`() {
         var status = cluster.status
         status.names?.problems = ["a line is wrong"]

@@ -16,10 +16,11 @@ struct SubnetEnv: Equatable {
         try self.init(parsing: try readText(path))
     }
 
-    /// Accepts only the four lines of an IPv4 lease and the two of IPv6, in flannel's order.
+    /// Accepts only the four lines of an IPv4 lease and the two of IPv6, in flannel's order, and then Felt's line for guests.
     init(parsing text: String) throws {
         let keys = ["FLANNEL_NETWORK", "FLANNEL_SUBNET", "FLANNEL_MTU", "FLANNEL_IPMASQ"]
         var lines = text.split(separator: "\n", omittingEmptySubsequences: false)
+        if lines.dropLast().last?.hasPrefix("FELT_GUESTS=") == true { lines.remove(at: lines.count - 2) }
         if lines.count == 7 {
             ipv6Network = try AnyIPBlock(parsing: lines.remove(at: 2).trimmingPrefix("FLANNEL_IPV6_NETWORK="))
             let first = lines.remove(at: 2).trimmingPrefix("FLANNEL_IPV6_SUBNET=")

@@ -37,6 +37,10 @@ import Testing
                 networks: [network], uplinks: ["eth0", "a\"b"], exits: ["eth0", "eth1"],
                 overlaps: [.init(name: "eth1", address: machine, lan: own)], guarded: ["eth0", "br0"],
                 guardedBridges: ["br0"], guardsAll: variant == 4, separatesExits: variant == 7)
+            if let subnet = own.v4, variant & 1 != 0 {
+                rules.guests = GuestPlan(try Guests.sample(in: subnet), in: subnet, gateway: ClientGateway())
+                rules.filter?.callers = rules.guests?.callers ?? []
+            }
             all.append(rules)
         }
         return all

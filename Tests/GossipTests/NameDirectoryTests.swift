@@ -35,6 +35,16 @@ import Testing
         .map { $0.split(separator: " ") }.filter { $0.contains("\(name).x") }.map { $0[0] }.sorted()
     }
 
+    @Test func `a list says which names are guests'`() throws {
+        let printer = NameList.Entry(
+            label: try #require(NameLabel("printer")), address: try AnyIPAddress(parsing: "10.244.1.224"),
+            guest: .device)
+        let list = NameList(sources: ["file": "10.244.1.2 db\n10.244.1.230 web"], guests: [printer], in: subnet(1))
+        let read = NameList(encoded: list.encoded, in: subnet(1))
+        #expect(pairs(read) == ["10.244.1.2 db", "10.244.1.224 printer", "10.244.1.230 web"])
+        #expect(read.entries.map(\.guest) == [nil, .device, nil])
+    }
+
     @Test func `a bad line is reported by its number, and the other names stay`() {
         let text = [
             "# tills", " 10.244.1.2\tDB my.App_1 db # two", "", "web 10.244.1.3", "10.244.2.3 other", "10.244.1.4",

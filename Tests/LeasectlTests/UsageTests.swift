@@ -23,6 +23,9 @@ import Testing
         (["access", "recovery-line"], []),
         (["invite", "create"], []), (["invite", "cancel"], ["b53ae5d6"]), (["node", "remove"], ["alpha"]),
         (["node", "approve"], ["alpha"]), (["node", "groups"], ["alpha", "shops"]), (["allow"], ["shops", "hq"]),
+        (["device", "list"], []), (["device", "add"], ["printer", "192.168.1.50"]),
+        (["device", "remove"], ["printer"]),
+        (["client", "list"], []), (["client", "add"], ["laptop"]), (["client", "remove"], ["laptop"]),
     ]
 
     private static func run(_ arguments: [String]) throws -> LeasectlRun {
@@ -53,7 +56,8 @@ import Testing
     /// Commands that change nothing, or run as a service.
     private static let reading: Set = [
         "list", "ping", "members", "status", "graph", "top", "trace", "routes", "explain", "events", "token",
-        "key list", "db check", "version", "names list", "names serve", "names watch", "access show",
+        "key list", "db check", "version", "names list", "names serve", "names watch", "access show", "device list",
+        "client list",
     ]
     /// Commands that begin something which other nodes finish.
     private static let waiting: Set = [

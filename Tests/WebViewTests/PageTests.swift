@@ -26,6 +26,10 @@ import Testing
         snapshot.status?.dataplane.failures = [.init(subject: Self.hostile, message: Self.hostile)]
         snapshot.status?.dataplane.skipped = [.init(subject: Self.hostile, message: Self.hostile)]
         snapshot.status?.store.problem = Self.hostile
+        var guests = GuestsInfo()
+        guests.devices = [DeviceInfo(name: Self.hostile, address: Self.hostile, target: "", interface: Self.hostile)]
+        guests.problem = Self.hostile
+        snapshot.status?.guests = guests
         snapshot.problem = Self.hostile
         snapshot.version = VersionInfo(version: Self.hostile, methods: [])
         for index in snapshot.leases.indices {
@@ -55,6 +59,19 @@ import Testing
         }
         #expect(!text.contains(" on") || !text.contains("onload"))
         #expect(!text.contains(" style="))
+    }
+
+    @Test func `the page shows this machine's guests`() {
+        var snapshot = Sample.snapshot(of: FakeCluster(size: 2))
+        var guests = GuestsInfo()
+        guests.devices = [
+            DeviceInfo(name: "printer", address: "10.244.1.224", target: "192.168.1.50", interface: "eth0")
+        ]
+        guests.clients = [ClientInfo(name: "laptop", address: "10.244.1.225", publicKey: "")]
+        guests.clients[0].outdated = true
+        snapshot.status?.guests = guests
+        #expect(page(snapshot).contains("the device 192.168.1.50 on eth0 (all traffic)"))
+        #expect(page(snapshot).contains("a client that needs a new configuration"))
     }
 
     @Test(arguments: [0, 1, 3, 200]) func `tags are balanced, and nothing is loaded from elsewhere`(size: Int) {

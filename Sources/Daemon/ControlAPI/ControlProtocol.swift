@@ -53,6 +53,7 @@ package enum ControlMethods {
     package static let token = ControlMethod<NoParameters, TokenInfo>("token")
     package static let keyList = ControlMethod<NoParameters, KeyRingInfo>("keyList")
     package static let access = ControlMethod<NoParameters, AccessInfo>("access")
+    package static let guests = ControlMethod<NoParameters, GuestsInfo>("guests")
     // Operations. Each takes `dryRun`, and refuses parameters that it does not know.
     package static let keyAdd = ControlMethod<KeyAddition, KeyAddedInfo>("keyAdd")
     package static let keyUse = ControlMethod<KeyChoice, KeyRingInfo>("keyUse")
@@ -80,6 +81,10 @@ package enum ControlMethods {
     package static let nodeGroups = ControlMethod<MachineRequest, AccessResult>(
         "nodeGroups", without: "recoveryCode", "local", "replace", "undoRemoval", "force")
     package static let allow = ControlMethod<RuleRequest, AccessResult>("allow")
+    package static let deviceAdd = ControlMethod<DeviceRequest, DeviceChange>("deviceAdd")
+    package static let deviceRemove = ControlMethod<GuestChoice, DeviceChange>("deviceRemove")
+    package static let clientAdd = ControlMethod<ClientRequest, ClientChange>("clientAdd")
+    package static let clientRemove = ControlMethod<GuestChoice, ClientChange>("clientRemove")
     package static let explain = ControlMethod<LeaseSelection, Explanation>("explain")
     package static let events = ControlMethod<EventSelection, [EventInfo]>("events")
     /// The control server itself answers it.
@@ -89,7 +94,7 @@ package enum ControlMethods {
     /// and the daemon's own user.
     package static let forReaders: Set<String> = [
         hello.name, version.name, list.name, get.name, members.name, status.name, watch.name, dataplane.name,
-        explain.name, events.name, keyList.name, names.name, access.name, fleet.name,
+        explain.name, events.name, keyList.name, names.name, access.name, fleet.name, guests.name,
     ]
 
     static func mayChangeState(_ method: String) -> Bool { !forReaders.contains(method) && method != token.name }

@@ -65,6 +65,8 @@ package struct DataplaneInfo: Codable, Hashable, Sendable {
         package var tos: UInt8?
         /// True for the route that delivers the answers to probes to this machine. Nil for other routes.
         package var local: Bool?
+        /// True for a route that refuses packets with an error. Nil for other routes, and from an older daemon.
+        package var unreachable: Bool?
 
         package init(
             subnet: String, via: String?, device: String?, metric: UInt32, mtu: UInt32? = nil, nextHop: String? = nil,
@@ -202,7 +204,8 @@ package struct DataplaneInfo: Codable, Hashable, Sendable {
 
     package func text(_ route: Route) -> String {
         guard let device = route.device else {
-            return "\(route.subnet == ipv6Network ? "unreachable" : "blackhole") \(route.subnet) metric \(route.metric)"
+            let refuses = route.unreachable == true || route.subnet == ipv6Network
+            return "\(refuses ? "unreachable" : "blackhole") \(route.subnet) metric \(route.metric)"
         }
         let mark = route.tos.map { " tos 0x\($0.hexadecimal)" } ?? ""
         let type = route.local == true ? "local " : ""

@@ -136,6 +136,8 @@ package struct StatusInfo: Codable, Hashable, Sendable {
     package var alone: Bool?
     /// Nil from an older daemon.
     package var uplink: UplinkInfo?
+    /// Nil without guests.
+    package var guests: GuestsInfo?
     /// Counters by name.
     package var gossip: [String: UInt64]
 

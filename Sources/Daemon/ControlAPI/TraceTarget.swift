@@ -96,6 +96,12 @@ package struct TracedPort: Sendable {
         return PortVerdict(service: "\(transport)/\(number)", allowed: rules?.isEmpty != true, rules: rules ?? [])
     }
 
+    /// For a device of this machine, which needs no allow rule.
+    package func verdict(on device: DeviceInfo) -> PortVerdict {
+        let isOpen = device.services.isEmpty || isNamed(in: device.services.joined(separator: ","))
+        return PortVerdict(service: "\(transport)/\(number)", allowed: isOpen, rules: [], device: device.name)
+    }
+
     /// - Parameter rule: one that ends with its services, such as `allow shops hq tcp/80-90,udp`.
     private func isNamed(in rule: String) -> Bool {
         (rule.split(separator: " ").last ?? "").split(separator: ",").contains { service in
@@ -114,7 +120,11 @@ package struct PortVerdict: Codable, Hashable, Sendable {
     /// The rules that allow it. Empty if none does, or if none is needed.
     package var rules: [String]
 
+    /// The device whose services decide. Nil if allow rules do.
+    package var device: String?
+
     package var words: String {
+        if let device { return "\(service) is \(allowed ? "" : "not ")among the services of \(device)" }
         guard allowed else { return "\(service) is denied: no rule allows it from this machine" }
         guard !rules.isEmpty else { return "\(service) is allowed: no allow rules apply" }
         return "\(service) is allowed by " + rules.map { "`\($0)`" }.joined(separator: ", ")

@@ -48,6 +48,7 @@ extension DataplaneInfo {
         }
         let ownTrials = [configuration.ownSubnet.map { AnyIPBlock(only: .v4($0.trialAddress)) }, plan.ipv6Trial?.block]
         routes = desired.routes.filter { isAsked($0.destination) }.map { route in
+            if let guests = plan.guests, let described = Route(ofGuests: route, guests) { return described }
             let path = paths[route.destination]
             let isForTrials = ownTrials.contains { $0?.contains(route.destination) == true }
             return Route(
@@ -103,6 +104,24 @@ extension DataplaneInfo {
             } else if tunnel.kind == .wireGuard {
                 wireGuard = WireGuard(name: name, port: port, mtu: mtu, peers: peers.map { WireGuardPeerInfo($0) })
             }
+        }
+    }
+}
+
+extension DataplaneInfo.Route {
+    /// Nil unless the route exists for the guests.
+    fileprivate init?(ofGuests route: Route, _ guests: GuestPlan) {
+        let address = route.destination.base.v4
+        self.init(subnet: "\(route.destination)", via: nil, device: nil, metric: route.metric)
+        if route.destination.v4 == guests.block {
+            unreachable = true
+        } else if guests.devices.contains(where: { guests.address(of: $0) == address }) {
+            device = "lo"
+            local = true
+        } else if guests.clients.contains(where: { guests.address(of: $0) == address }) {
+            device = guests.gateway.device
+        } else {
+            return nil
         }
     }
 }

@@ -340,6 +340,10 @@ package struct TraceInfo: Codable, Hashable, Sendable {
     package var access: AccessVerdict?
     /// Nil unless a port was asked for.
     package var port: PortVerdict?
+    /// The device or client that has the address. Nil for any other address.
+    package var guest: NameInfo?
+    /// Where it leads, if it is a device of this machine.
+    package var device: DeviceInfo?
 
     init(_ address: AnyIPAddress, kind: String, owner: LeaseInfo? = nil, steps: [TraceStep]) {
         self.address = address.description

@@ -138,6 +138,12 @@ package struct StoredCluster {
                 return PeerEvidence(path: path, hasLinkProof: peer.claim.map { cleartext.contains($0.subnet) } == true)
             })
         input.routeMTUs = PathEnd.routeMTUs()
+        if let guests = try? GuestsFile(besideDatabase: path).read() {
+            let gateway = ClientGateway(
+                instance: instance, port: guests.clients.compactMap(\.port).last ?? 0,
+                publicKey: guests.clients.last?.machineKey ?? [])
+            input.guests = GuestPlan(guests, in: configuration.ownSubnet, gateway: gateway)
+        }
         let known = configuration.wireGuard == nil ? [] : try driver.wireGuardPeers(of: instance)
         return DataplaneInfo(try driver.plan(input), peers: known)
     }

@@ -16,7 +16,11 @@ package struct Goal: Equatable, Sendable {
     /// - Parameters:
     ///   - clampsSegments: whether some path is narrower than the containers' MTU, or has been.
     ///   - namePort: where this machine answers for containers' names.
-    init(_ input: PlanInput, _ gossip: Gossip, _ options: Routing.Options, clampsSegments: Bool, namePort: UInt16?) {
+    ///   - guests: all of them. The input has only those whose rules are in place.
+    init(
+        _ input: PlanInput, _ gossip: Gossip, _ options: Routing.Options, clampsSegments: Bool, namePort: UInt16?,
+        guests: GuestPlan? = nil
+    ) {
         self.input = input
         holding = gossip.holding
         keepsUnknown = gossip.mayLackPeers
@@ -41,6 +45,7 @@ package struct Goal: Equatable, Sendable {
         if let access = input.access {
             plan.enforce(AccessRules(access, configuration, probePort: options.port, allowed: options.allowedSources))
         }
+        if let guests { plan.admit(guests) }
         firewall = plan
     }
 

@@ -23,6 +23,7 @@ package struct Routing: Sendable {
     package private(set) var isNameUnresolved = false
     /// Since when a change has waited for its reconciliation. Nil if none waits.
     package private(set) var outdatedSince: Instant?
+    package private(set) var guests: Guests
 
     private let options: Options
     private var random: SplitMix64
@@ -39,6 +40,7 @@ package struct Routing: Sendable {
     private var framePort: UInt16?
     private var awaitsFrameSocket = false
     private var namePort: UInt16?
+    private var guardedGuests: GuestPlan?
     /// Whether no other network or program uses what this network needs.
     private var isKernelFree = false
     private var mayGoalDiffer = true
@@ -74,6 +76,7 @@ package struct Routing: Sendable {
         pathMemory = PathMemory(stored: left.paths)
         frames = FrameRouter(nodeID: nodeID, relays: false)
         namePort = left.namePort
+        guests = left.guests
         hasChoiceOfUnderlay = attachment.hasChoice && !options.isBound
         names.set(options.firstRecord.publicName, of: nodeID, at: now)
     }
@@ -117,6 +120,14 @@ package struct Routing: Sendable {
         case .namePort(let port):
             namePort = port
             mayGoalDiffer = true
+        case .guests(let new):
+            guests = new
+            mayGoalDiffer = true
+            // Only a full reconciliation writes the files for container runtimes.
+            feedReconciler(.audit(includingRules: false), moment)
+        case .guarded(let kept):
+            if kept != guardedGuests { mayGoalDiffer = true }
+            guardedGuests = kept
         case .endLease(let lease):
             flannel.end([lease])
             flannelLeasesChanged()
@@ -183,6 +194,16 @@ package struct Routing: Sendable {
     /// Whether the kernel has the present routes and allow rules, or has refused them.
     package func hasCaughtUp(with gossip: Gossip) -> Bool { reconciler.hasCaughtUp(with: situation(gossip)) }
 
+    /// Nil without guests, and while the node holds no subnet.
+    package func guestPlan(_ gossip: Gossip) -> GuestPlan? {
+        GuestPlan(guests, in: gossip.ledger?.heldClaim?.subnet, gateway: options.clientGateway)
+    }
+
+    /// Whether the kernel has the present guests' rules and routes, and no former guest's.
+    package func servesGuests(_ gossip: Gossip) -> Bool {
+        guestPlan(gossip) == guardedGuests && guardedGuests == reconciler.report?.guests
+    }
+
     /// Whether containers' packets reach a peer. Nil if none travel between the two nodes.
     /// - Returns: no verdict until the kernel has a plan and gossip has a path.
     func examinePath(to node: NodeID, _ gossip: Gossip, at now: Instant) -> (PathFinding, PathVerdict?)? {
@@ -240,7 +261,8 @@ package struct Routing: Sendable {
         mayGoalDiffer = false
         let new = Goal(
             planInput(settings, moment), moment.gossip, options,
-            clampsSegments: reconciler.hasSeenNarrowPath || !prober.routeMTUs.isEmpty, namePort: namePort)
+            clampsSegments: reconciler.hasSeenNarrowPath || !prober.routeMTUs.isEmpty, namePort: namePort,
+            guests: guestPlan(moment.gossip))
         guard new != goal else { return }
         goal = new
         feedReconciler(.planChanged, moment)
@@ -263,6 +285,7 @@ package struct Routing: Sendable {
             flannel: flannel.leases.map { PeerLease($0, settings) }, plainRoutes: lanes.states,
             evidence: { peerPath(to: $0, moment).evidence })
         input.routeMTUs = prober.routeMTUs
+        input.guests = guestPlan(moment.gossip)?.guarded(by: guardedGuests)
         return input
     }
 

@@ -19,6 +19,7 @@ extension Routing {
         /// The bridge of --cni-conf.
         package var bridge: String?
         package var allowedSources: [AnyIPBlock] = []
+        package var clientGateway = ClientGateway()
         package var filtersTunnels = true
         package var forwardsContainers = false
         /// Whether gossip listens on one address only, so that the underlay cannot move.
@@ -49,6 +50,7 @@ extension Routing {
         package var routeMTUs: [IPv4Block: UInt32] = [:]
         package var plainRoutes: [IPv4Block: PlainRouteState] = [:]
         package var namePort: UInt16?
+        package var guests = Guests()
 
         package init() {}
     }
@@ -80,6 +82,10 @@ extension Routing {
         case resolved(NodeID, [AnyIPAddress])
         /// This machine answers for containers' names at this port from now on.
         case namePort(UInt16)
+        /// The operator has changed the guests, and they are on the disk.
+        case guests(Guests)
+        /// A check of the firewall has ended with rules for these guests.
+        case guarded(GuestPlan?)
         /// The operator ends the lease of a machine that runs flannel and will not join.
         case endLease(FlannelLease)
         /// The operator wants all paths tested.

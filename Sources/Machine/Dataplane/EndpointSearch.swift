@@ -1,4 +1,5 @@
 package import Addressing
+internal import Glibc
 package import Netlink
 
 /// Finds containers that are attached to a subnet, by the kernel's state.
@@ -27,6 +28,26 @@ package enum EndpointSearch {
             found += (ports + answering).map { "\($0) on \(base.name)" }
         }
         return Set(found).sorted()
+    }
+
+    /// Finds out which of these addresses belong to containers or to the machine. Blocks for a moment.
+    /// - Parameter poke: sends a packet to an address, so that the kernel asks for it by ARP.
+    package static func taken(among addresses: [IPv4Address], poke: (IPv4Address) -> Void) throws(NetlinkError)
+        -> Set<IPv4Address>
+    {
+        var socket = try NetlinkSocket()
+        let own = try socket.addresses()
+        let routed = try socket.routes { $0.leadsToOneContainer && $0.routeProtocol != DesiredState.routeProtocol }
+        var found = own.map(\.address) + routed.map(\.destination.base)
+        let bridges = own.filter { entry in !entry.isSingle && addresses.contains { entry.block.contains(.v4($0)) } }
+        for address in addresses where bridges.contains(where: { $0.block.contains(.v4(address)) }) { poke(address) }
+        if !bridges.isEmpty { usleep(200_000) }
+        for bridge in bridges {
+            found += try socket.neighbours(of: bridge.interfaceIndex) { $0.mac != nil }.map(\.address)
+            // Containers send to the first and the last address of their network as to no host.
+            found += [bridge.block.base] + (bridge.block.v4.map { [.v4($0.last)] } ?? [])
+        }
+        return Set(found.compactMap(\.v4)).intersection(addresses)
     }
 }
 

@@ -12,7 +12,8 @@ package enum FormerCluster {
         // The database goes last: after a crash in between, it shows the next start that the rest may go.
         let paths =
             [PathsFile(besideDatabase: database).path, ClusterFile(stateDirectory: stateDirectory).path]
-            + [KeysFile.file(in: stateDirectory).path] + (DatabaseFiles.companions + [""]).map { database + $0 }
+            + [stateDirectory + "/guests", KeysFile.file(in: stateDirectory).path]
+            + (DatabaseFiles.companions + [""]).map { database + $0 }
         do {
             try Files.makeDirectories(folder, mode: 0o700)
             for path in paths where Files.exists(path) {

@@ -14,6 +14,8 @@ package enum KernelChange: Hashable, Sendable {
     case removeNeighbour(Neighbour)
     case putForwarding(ForwardingEntry)
     case removeForwarding(ForwardingEntry)
+    case putProxy(ProxyEntry)
+    case removeProxy(ProxyEntry)
     /// Replaces the first route of the same destination, type of service and metric, of any owner.
     case putRoute(Route)
     /// Inserts the route before those of the same destination, type of service and metric.
@@ -25,7 +27,7 @@ extension KernelChange {
     /// Removing an object that does not exist counts as success.
     package var isRemoval: Bool {
         switch self {
-        case .deleteLink, .removeAddress, .removeNeighbour, .removeForwarding, .removeRoute: true
+        case .deleteLink, .removeAddress, .removeNeighbour, .removeForwarding, .removeProxy, .removeRoute: true
         default: false
         }
     }
@@ -41,6 +43,7 @@ extension KernelChange {
             "neighbour \(entry.address)" + (entry.mac.map { " lladdr \($0)" } ?? "")
         case .putForwarding(let entry), .removeForwarding(let entry):
             "fdb \(entry.mac)" + (entry.destination.map { " dst \($0)" } ?? "")
+        case .putProxy(let entry), .removeProxy(let entry): "neighbour proxy \(entry.address)"
         case .putRoute(let route), .addRoute(let route), .removeRoute(let route):
             "\(route.type == Route.blackhole ? "blackhole" : "route") \(route.destination)"
                 + (route.gateway.map { " via \($0)" } ?? "")

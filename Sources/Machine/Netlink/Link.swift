@@ -139,3 +139,8 @@ extension VXLANParameters {
         }
     }
 }
+
+extension Link {
+    /// LOOPBACK_IFINDEX (net/flow.h). It is the same in every network namespace.
+    package static let loopbackIndex: Int32 = 1
+}

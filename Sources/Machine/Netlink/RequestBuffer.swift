@@ -72,6 +72,8 @@ extension RequestBuffer {
         case .removeNeighbour(let entry): append(entry, type: RTM_DELNEIGH, flags: 0, sequence: sequence)
         case .putForwarding(let entry): append(entry, type: RTM_NEWNEIGH, flags: Self.put, sequence: sequence)
         case .removeForwarding(let entry): append(entry, type: RTM_DELNEIGH, flags: 0, sequence: sequence)
+        case .putProxy(let entry): append(entry, type: RTM_NEWNEIGH, flags: Self.put, sequence: sequence)
+        case .removeProxy(let entry): append(entry, type: RTM_DELNEIGH, flags: 0, sequence: sequence)
         case .putRoute(let route): append(route, type: RTM_NEWROUTE, flags: Self.put, sequence: sequence)
         case .addRoute(let route): append(route, type: RTM_NEWROUTE, flags: NLM_F_CREATE, sequence: sequence)
         case .removeRoute(let route): append(route, type: RTM_DELROUTE, flags: 0, sequence: sequence)
@@ -148,6 +150,17 @@ extension RequestBuffer {
         append(type: type, flags: flags, sequence: sequence, header: header) { message in
             message.put(NDA_DST, entry.address)
             if let mac = entry.mac { message.put(NDA_LLADDR, mac) }
+        }
+    }
+
+    private mutating func append(_ entry: ProxyEntry, type: Int, flags: Int32, sequence: UInt32) {
+        var header = ndmsg()
+        header.ndm_family = UInt8(AF_INET)
+        header.ndm_ifindex = entry.interfaceIndex
+        header.ndm_flags = UInt8(NTF_PROXY)
+        append(type: type, flags: flags, sequence: sequence, header: header) { message in
+            message.put(NDA_DST, entry.address)
+            message.put(NDA_PROTOCOL, entry.routeProtocol)
         }
     }
 

@@ -37,6 +37,8 @@ package struct Route: Hashable, Sendable {
     package static let local: UInt8 = 2
     /// RT_SCOPE_LINK: the scope of routes without a gateway.
     package static let linkScope = UInt8(RT_SCOPE_LINK.rawValue)
+    /// RT_SCOPE_HOST: the scope of local routes.
+    package static let hostScope = UInt8(RT_SCOPE_HOST.rawValue)
     /// RTPROT_BOOT: the protocol of routes whose maker sets none, such as ip and flannel.
     package static let bootProtocol = UInt8(RTPROT_BOOT)
     /// RTN_BLACKHOLE.

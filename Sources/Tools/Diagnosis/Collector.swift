@@ -104,6 +104,7 @@ package struct Collector {
         }
         readRuntime(&facts)
         enterContainers(&facts, progress)
+        askDevices(&facts, progress)
         if isConnected {
             traceFirewall(&facts, progress)
             compareKernel(&facts)
@@ -511,6 +512,16 @@ package struct Collector {
         }
     }
 
+    private func askDevices(_ facts: inout Facts, _ progress: (String) -> Void) {
+        guard let devices = facts.status?.guests?.devices, !devices.isEmpty, let network = facts.network else { return }
+        progress("looking for \(devices.count) devices on their LAN")
+        facts.devices = DeviceState.survey(devices, outside: network)
+        for device in devices {
+            guard case .unknown(let reason) = facts.devices[device.name] else { continue }
+            facts.unknown.append(.init(what: "the device \(device.name)", reason: reason))
+        }
+    }
+
     // MARK: Firewall
 
     /// Sends packets to and from the containers, and lets the kernel name the rules that drop packets.
@@ -533,8 +544,7 @@ package struct Collector {
         }
         let gateway = facts.ownSubnet?.base.advanced(by: 1)
         // A container's address. What goes to the machine itself may be dropped, as is what goes to a closed network.
-        let spare = facts.ownSubnet?.last.advanced(by: .max)
-        let target = facts.closedNetworks.isEmpty ? spare : facts.containers.first?.address
+        let target = facts.closedNetworks.isEmpty ? facts.spareAddress : facts.containers.first?.address
         do {
             // A node sends gossip to one that does not answer at least every ten seconds.
             let waits = subjects.contains { $0.traffic == .gossip }
@@ -572,10 +582,12 @@ package struct Collector {
 
     private func containerProbe(_ facts: inout Facts) -> ContainerProbe? {
         let peers = testPeers(facts)
-        guard let own = facts.ownSubnet, let first = peers.first else { return nil }
-        let closed = facts.closedNetworks
+        guard let own = facts.ownSubnet, let spare = facts.spareAddress, let first = peers.first else { return nil }
+        let closed = facts.closedNetworks + facts.containersAtGuestAddresses
         func makeProbe(with peer: (lease: LeaseInfo, subnet: IPv4Block)) throws(DoctorFailure) -> ContainerProbe {
-            try ContainerProbe(subnet: own, besides: closed, peer: peer.lease.nodeID, peerSubnet: peer.subnet) {
+            try ContainerProbe(
+                subnet: own, besides: closed, spare: spare, peer: peer.lease.nodeID, peerSubnet: peer.subnet
+            ) {
                 node, addresses in
                 let request = TestPacketRequest(node: node, addresses: addresses.map(\.description))
                 return (try? connect().call(ControlMethods.testPackets, request))?.sent ?? 0

@@ -46,9 +46,11 @@ final class ContainerProbe {
     ///   - subnet: this machine's.
     ///   - peer: the nodeID of the peer with which the containers exchange packets.
     ///   - closed: the parts of the subnet that do not belong to the cluster.
+    ///   - spare: the target if no container runs here.
     /// - Throws: if there is nothing to send to.
     init(
-        subnet: IPv4Block, besides closed: [AnyIPBlock], peer: String, peerSubnet: IPv4Block, request: @escaping Request
+        subnet: IPv4Block, besides closed: [AnyIPBlock], spare: IPv4Address, peer: String, peerSubnet: IPv4Block,
+        request: @escaping Request
     ) throws(DoctorFailure) {
         (self.subnet, self.peer, self.request) = (subnet, peer, request)
         let containers = Container.all(in: subnet, besides: closed).prefix(32)
@@ -59,7 +61,7 @@ final class ContainerProbe {
                 throw DoctorFailure("no container with an address of \(subnet) runs here\(exception)")
             }
             // The machine sends an ARP request for this address when it forwards the packet.
-            targets = [subnet.last.advanced(by: .max)]
+            targets = [spare]
         } else {
             targets = containers.map(\.address)
         }

@@ -37,6 +37,7 @@ package enum Diagnosis {
         one(NameChecks.answers), NameChecks.publishing, ContainerChecks.resolvers, ContainerChecks.shadowedServices,
         one(MachineChecks.checksums), one(ClusterChecks.fullPool), one(ClusterChecks.versions),
         one(DaemonChecks.recovery), one(MeteredChecks.contact), MeteredChecks.peers,
+        one(GuestChecks.problem), GuestChecks.devices, GuestChecks.addresses, GuestChecks.clients,
     ]
 
     package static var checkCount: Int { checks.count }
@@ -208,6 +209,8 @@ package struct Facts: Sendable {
     var usesPlainRoutes = false
     /// The containers of this machine that belong to the cluster, from inside.
     var containers: [ContainerFacts] = []
+    /// This machine's devices, by name.
+    var devices: [String: DeviceState] = [:]
     /// All running containers, as Docker describes them.
     var dockerContainers: [RuntimeContainer] = []
     /// The parts of this machine's subnets that are no part of the cluster: Docker's internal networks.
@@ -255,6 +258,19 @@ package struct Facts: Sendable {
     var silentSeeds: [String] {
         guard isRunning, members.count <= 1, leases.count <= 1, let seeds = status?.seeds else { return [] }
         return seeds.filter { $0 != ownAddress && !$0.hasPrefix("\(ownAddress):") }
+    }
+
+    /// Packets for these addresses reach a guest instead of the container.
+    var containersAtGuestAddresses: [AnyIPBlock] {
+        guard let guests = status?.guests else { return [] }
+        let addresses = guests.devices.map(\.address) + guests.clients.map(\.address)
+        return containers.filter { addresses.contains("\($0.address)") }.map { AnyIPBlock(only: .v4($0.address)) }
+    }
+
+    /// An address of the subnet that a container is unlikely to have, and no guest has.
+    var spareAddress: IPv4Address? {
+        let guests = status?.guests?.block.flatMap { try? IPv4Block(parsing: $0) }
+        return (guests?.base ?? ownSubnet?.last)?.advanced(by: .max)
     }
 
     /// The prefix length of the nodes' subnets.

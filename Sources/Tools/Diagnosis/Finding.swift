@@ -145,7 +145,7 @@ enum DropIn {
             contents: """
                 # feltd keeps these devices; systemd-networkd leaves them alone.
                 [Match]
-                Name=\(names(device, "flannel.* flannel-v6.* flannel-wg*"))
+                Name=\(names(device, "flannel.* flannel-v6.* flannel-wg* felt-clients wgc-*"))
 
                 [Link]
                 Unmanaged=yes
@@ -164,7 +164,7 @@ enum DropIn {
             """)
 
     static func networkManager(_ device: String) -> Remedy {
-        let devices = names(device, "flannel.* flannel-v6.* flannel-wg*").split(separator: " ").map {
+        let devices = names(device, "flannel.* flannel-v6.* flannel-wg* felt-clients wgc-*").split(separator: " ").map {
             "interface-name:\($0)"
         }
         return .file(

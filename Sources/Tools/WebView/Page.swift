@@ -118,7 +118,21 @@ enum OwnMachineView {
                 "Routes", dataplane.inSync ? "as planned" : "not as planned", "\(dataplane.desired) entries, \(repair)"),
             figure("Store", status.store.problem == nil ? "healthy" : "failing", "\(status.store.writes) writes"),
         ]
-        return "<dl class=\"figures\">\(figures.joined())</dl>\(notes(status))"
+        return "<dl class=\"figures\">\(figures.joined())</dl>\(notes(status))\(status.guests.map(guests) ?? "")"
+    }
+
+    private static func guests(_ guests: GuestsInfo) -> String {
+        let devices = guests.devices.map { ($0.name, $0.address ?? "none", "the device \($0.words)") }
+        let clients = guests.clients.map {
+            ($0.name, $0.address, $0.outdated ? "a client that needs a new configuration" : "a client")
+        }
+        let rows = (devices + clients).map { name, address, words in
+            "<tr><td>\(name.html)</td><td class=\"subnet\">\(address.html)</td><td>\(words.cut(200).html)</td></tr>"
+        }
+        return """
+            <table><thead><tr><th scope="col">Guest</th><th scope="col">Address</th><th scope="col">Leads to</th></tr>\
+            </thead><tbody>\(rows.joined())</tbody></table>\(guests.problem.map { note($0.cut(400).html) } ?? "")
+            """
     }
 
     private static func figure(_ name: String, _ value: String, _ detail: String) -> String {

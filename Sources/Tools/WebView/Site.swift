@@ -208,7 +208,7 @@ package struct Site: Sendable {
     private func trace(_ address: String, _ snapshot: ClusterSnapshot) async throws(ControlError) -> TraceResult {
         let target = try TraceTarget(parsing: String(address.prefix(Page.longestTarget)), among: snapshot.leases)
         let isAddress = (try? AnyIPAddress(parsing: target.host)) != nil
-        let known = isAddress ? [] : await names.names(matching: "", in: snapshot)
+        let known = await names.names(matching: isAddress ? target.host : "", in: snapshot)
         var trace = try TraceResult(target.host, in: snapshot, names: known)
         if snapshot.isUp, let subnet = trace.subnet {
             trace.addSteps(await dataplane.answer(for: subnet), port: target.port, in: snapshot)

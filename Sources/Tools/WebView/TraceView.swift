@@ -10,6 +10,7 @@ enum TraceView {
         let row = snapshot.fleet().rows.first { $0.nodeID == owner.nodeID }
         let roundTrip = row?.roundTripMilliseconds
         var facts = [("Subnet", trace.prefix ?? owner.subnet), ("Machine's address", owner.publicIP)]
+        if let guest = trace.guest?.guestWords { facts.append(("Guest", guest)) }
         if let tunnel = owner.path?.tunnel { facts.append(("Tunnel", tunnel)) }
         if let path = owner.path { facts.append(("Path", path.isProven ? path.details : path.words)) }
         if let roundTrip { facts.append(("Round trip", milliseconds(roundTrip))) }
@@ -70,6 +71,8 @@ struct TraceResult: Codable, Sendable {
     var access: AccessVerdict?
     /// Nil unless a port was asked for.
     var port: PortVerdict?
+    /// The device or client that has the address.
+    var guest: NameInfo?
     /// Why there is no owner or no step, in one sentence.
     var problem: String?
 
@@ -77,6 +80,7 @@ struct TraceResult: Codable, Sendable {
     init(_ text: String, in snapshot: ClusterSnapshot, names: [NameInfo] = []) throws(ControlError) {
         let address = try Self.address(of: text, in: snapshot, names)
         self.address = address.description
+        guest = names.first { $0.guest != nil && $0.address == address.description }
         do {
             owner = try LeaseSelection(address: address.description).pick(from: snapshot.leases)
         } catch {
@@ -121,6 +125,9 @@ struct TraceResult: Codable, Sendable {
         case .success(let wanted):
             access = wanted.access?[owner.subnet]
             self.port = port.flatMap { wanted.verdict(on: $0, of: owner) }
+            if let port, let device = status.guests?.devices.first(where: { $0.address == address }) {
+                self.port = port.verdict(on: device)
+            }
             let member = snapshot.members.first { $0.nodeID == owner.nodeID }
             steps =
                 TraceSteps(

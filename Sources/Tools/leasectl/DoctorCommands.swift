@@ -168,7 +168,9 @@ struct Cleanup: ParsableCommand {
         if !dryRun {
             refused = try Progress.during("\(forFlannel ? "handing over" : "removing") \(rows.count) things") {
                 let failures =
-                    try forFlannel ? driver.handOverToFlannel(found).failures : driver.cleanup(ownership).failures
+                    try forFlannel
+                    ? driver.handOverToFlannel(found, of: options.instance).failures
+                    : driver.cleanup(ownership).failures
                 IPv6Role(stateDirectory: Files.parent(of: options.database)).end(in: ownership.ipv6Network)
                 _ = try FirewallKeeper.clean(
                     network, ipv6Network: ownership.ipv6Network, of: options.instance, devices: devices)
@@ -211,7 +213,11 @@ struct Cleanup: ParsableCommand {
         case .removeRoute(let route):
             // Flannel has no blackhole.
             Removal(kind: "route", object: change.object, staysForFlannel: forFlannel ? route.gateway != nil : nil)
-        case .deleteLink: Removal(kind: "device", object: change.object, staysForFlannel: forFlannel ? true : nil)
+        case .deleteLink(_, let name):
+            Removal(
+                kind: "device", object: change.object,
+                staysForFlannel: forFlannel ? name != options.instance.clientDevice : nil)
+        case .removeProxy: Removal(kind: "entry", object: change.object, staysForFlannel: forFlannel ? false : nil)
         default: Removal(kind: "entry", object: change.object, staysForFlannel: forFlannel ? true : nil)
         }
     }

@@ -12,7 +12,7 @@ internal import LeaseStore
         commandName: "leasectl", abstract: "Show and change the subnet leases of a Felt cluster.",
         usage: "leasectl [<options>] <command>",
         discussion: """
-            Commands that only show something also work while feltd is down: they read its database.
+            Most commands that only show something also work while feltd is down: they read its database.
 
             Exit status: 0 success, 1 failure, 3 feltd unreachable, 4 not found, 5 conflict or unhealthy, 6 no subnet free, \
             64 usage error, 124 timed out.
@@ -37,6 +37,7 @@ internal import LeaseStore
             CommandGroup(
                 name: "Cluster",
                 subcommands: [Token.self, Key.self, AccessCommand.self, InviteCommand.self, Allow.self]),
+            CommandGroup(name: "Guest", subcommands: [DeviceCommand.self, ClientCommand.self]),
             CommandGroup(
                 name: "Database",
                 subcommands: [BackupCommand.self, ExportCommand.self, ImportCommand.self, DatabaseCommand.self]),

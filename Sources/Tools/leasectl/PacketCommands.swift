@@ -71,6 +71,13 @@ struct Trace: ParsableCommand {
         if let owner, machine == nil { inspector.peersElsewhere = [owner.nodeID] }
         var trace = try inspector.trace(target)
         if let port = asked.port, let owner { trace.port = inspector.wanted.verdict(on: port, of: owner) }
+        trace.guest = options.guest(at: target)
+        if owner?.isSelf == true {
+            trace.device = (try? options.connect().call(ControlMethods.guests))?.devices.first {
+                $0.address == "\(target)"
+            }
+        }
+        if let port = asked.port, let device = trace.device { trace.port = port.verdict(on: device) }
         if probe {
             trace.probe = Progress.during("sending a packet to \(trace.owner ?? "\(target)")") {
                 self.probe(trace, target)
@@ -84,6 +91,7 @@ struct Trace: ParsableCommand {
     /// Pings the owner's gateway, the first address of its subnet. A node without containers has no gateway address:
     /// only its VXLAN device answers, at the subnet's base.
     private func probe(_ trace: TraceInfo, _ target: AnyIPAddress) -> ProbeResult? {
+        guard trace.guest == nil, trace.device == nil else { return EchoProbe.run(to: target, limit: pingLimit) }
         guard let subnet = trace.subnet.flatMap({ try? AnyIPBlock(parsing: $0) }) else {
             return trace.kind == "outside" ? EchoProbe.run(to: target, limit: pingLimit) : nil
         }
@@ -106,6 +114,12 @@ struct Trace: ParsableCommand {
             owner = "\(name), \(subnet), \(place)" + (trace.kind == "own" ? ", this node" : "")
         }
         var facts: [Table.Fact] = [("Address", trace.address, .plain), ("Owner", owner, .plain)]
+        if let guest = trace.guest?.guestWords ?? trace.device?.name {
+            let remote =
+                trace.guest?.guest == "client"
+                ? "takes no calls" : "has the services that `leasectl device` shows there"
+            facts.append(("Guest", "\(guest), which \(trace.device.map { "is \($0.words)" } ?? remote)", .plain))
+        }
         for step in trace.steps {
             facts.append(
                 (step.heading, "\(step.ok ? "ok" : "WRONG")  \(step.actual ?? "nothing")", step.ok ? .good : .bad))
@@ -168,6 +182,7 @@ struct Ping: ParsableCommand {
         }
         let dataplane = try? options.connect().call(ControlMethods.dataplane, LeaseSelection(subnet: lease.subnet))
         let access = lease.isSelf ? nil : dataplane?.access?[lease.subnet]
+        let guest = options.guest(at: address)
         var isAnswered = false
         for number in 0..<count {
             if number > 0 { sleep(1) }
@@ -178,16 +193,22 @@ struct Ping: ParsableCommand {
             isAnswered = result.ok
             try options.print(result, names: [result.target]) { _ in
                 let route = result.ok ? result.path?.route.map { ", \($0)" } : nil
-                let text = "\(lease.node) at \(result.target): \(result.words)\(route ?? "")"
+                let text =
+                    "\(guest?.guestWords.map { $0 + "," } ?? lease.node) at \(result.target): \(result.words)\(route ?? "")"
                 return Table(facts: [(text, "", result.ok ? .good : .bad)]).text(headings: false)
-                    + (number == count - 1 ? notes(on: result) : "")
+                    + (number == count - 1 ? notes(on: result, guest) : "")
             }
         }
         if !isAnswered { throw ExitCode(Status.unhealthy) }
     }
 
-    private func notes(on result: ProbeResult) -> String {
+    private func notes(on result: ProbeResult, _ guest: NameInfo?) -> String {
         var lines: [String] = []
+        if !result.ok, let guest, result.path?.fault != true {
+            let command = guest.guest == "client" ? "client" : "doctor"
+            lines.append(
+                "It may be off, ignore pings, or be behind a firewall. Run `leasectl \(command)` on \(guest.node).")
+        }
         if !result.ok, let path = result.path, path.fault { lines.append("The path is \(path.details)") }
         if let access = result.access, !access.unlimited {
             lines.append("This ping needs no rule. Other traffic is \(access.words)")

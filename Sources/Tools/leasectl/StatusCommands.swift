@@ -257,6 +257,14 @@ struct ShowStatus: ParsableCommand {
         return facts + [("Metered", "its contact is \(contact)\(rest)", costly.isEmpty ? .good : .doubtful)]
     }
 
+    private func guestFacts(_ guests: GuestsInfo) -> [Table.Fact] {
+        var facts: [Table.Fact] = [("Guests", guests.words + (guests.block.map { " in \($0)" } ?? ""), .plain)]
+        if let problem = guests.problem { facts.append(("", problem, .bad)) }
+        guard !guests.outdatedClients.isEmpty else { return facts }
+        let names = guests.outdatedClients.listed(8)
+        return facts + [("", "these clients need a new configuration, so remove and add them: \(names)", .doubtful)]
+    }
+
     private func facts(_ status: StatusInfo) -> [Table.Fact] {
         let (peers, pool, plane) = (status.peers, status.pool, status.dataplane)
         let isMember = !status.ownProblems.contains(.departed)
@@ -306,13 +314,16 @@ struct ShowStatus: ParsableCommand {
             let text = "\(names.total) in \(names.suffix), \(names.own) on this node"
             facts.append(("Names", text, names.problems.isEmpty ? .plain : .doubtful))
         }
+        facts += status.guests.map(guestFacts) ?? []
         if let banned = status.banned, !banned.isEmpty {
             facts.append(("Banned", banned.joined(separator: ", "), .plain))
         }
         if let problem = status.store.problem { facts.append(("", problem, .bad)) }
         facts += plane.failures.map { ("Refused", "\($0.subject): \($0.message)", .bad) }
         facts += plane.skipped.map { ("Skipped", "\($0.subject): \($0.message)", .doubtful) }
-        facts += (plane.notes ?? []).map { ("Note", "\($0.subject): \($0.message)", .doubtful) }
+        facts += (plane.notes ?? []).filter { $0.subject != "clients" }.map {
+            ("Note", "\($0.subject): \($0.message)", .doubtful)
+        }
         return facts
     }
 }

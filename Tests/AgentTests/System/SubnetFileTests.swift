@@ -45,6 +45,15 @@ import Testing
                 """)
     }
 
+    @Test func `CNI leaves the guests' block alone`() throws {
+        var lease = try contents()
+        lease.guests = try IPv4Block(parsing: "10.5.72.224/27")
+        try CNIFile(path: "\(scratch.path)/felt.conflist").write(lease)
+        let list = try JSONValue(parsing: (scratch.text("felt.conflist") ?? "").utf8)
+        let range = list["plugins"]?.elements.first?["ipam"]?["ranges"]?.elements.first?.elements.first
+        #expect(range?["rangeEnd"]?.string == "10.5.72.223")
+    }
+
     @Test func `everybody can read the file and its folders, whatever the umask`() throws {
         let before = umask(0o077)
         defer { umask(before) }

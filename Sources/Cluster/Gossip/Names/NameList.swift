@@ -35,12 +35,30 @@ package struct NameLabel: Hashable, Sendable, CustomStringConvertible {
 }
 
 /// The names of one machine's containers. Each is encoded as: address · length 1 · label.
+///
+/// A guest's name is followed by one with the label `!device` or `!client`. Earlier releases skip that as malformed.
 package struct NameList: Sendable {
     package struct Entry: Hashable, Sendable {
         package var label: NameLabel
         package var address: AnyIPAddress
+        /// Nil for a container.
+        package var guest: GuestKind?
 
-        fileprivate var encodedLength: Int { 2 + address.family.bitWidth / 8 + label.description.utf8.count }
+        package init(label: NameLabel, address: AnyIPAddress, guest: GuestKind? = nil) {
+            self.label = label
+            self.address = address
+            self.guest = guest
+        }
+
+        /// The texts that follow the address in the encoded list.
+        fileprivate var texts: [String] { [label.description] + (guest.map { [$0.mark] } ?? []) }
+        fileprivate var encodedLength: Int { texts.reduce(0) { $0 + 2 + address.family.bitWidth / 8 + $1.utf8.count } }
+    }
+
+    package enum GuestKind: String, CaseIterable, Sendable {
+        case device, client
+
+        fileprivate var mark: String { "!\(rawValue)" }
     }
 
     /// Bytes of an encoded list.
@@ -59,6 +77,11 @@ package struct NameList: Sendable {
         while let address = try? reader.address(), let length = try? reader.integer(UInt8.self),
             let bytes = try? reader.slice(Int(length))
         {
+            if entries.last?.address == address,
+                let kind = GuestKind.allCases.first(where: { $0.mark.utf8.elementsEqual(bytes) })
+            {
+                entries[entries.count - 1].guest = kind
+            }
             guard subnets[address.family]?.contains(address) == true, let label = NameLabel(exactly: bytes)
             else { continue }
             let entry = Entry(label: label, address: address)
@@ -67,11 +90,20 @@ package struct NameList: Sendable {
     }
 
     /// Reads texts with lines of `ADDRESS NAME…`. Short texts come first, so that a long one cannot displace them.
-    /// - Parameter sources: the texts, by what problems call them.
-    package init(sources: [String: String], in subnets: [AnyIPBlock], spelling: NameSpelling = NameSpelling()) {
-        var seen: Set<Entry> = []
+    /// - Parameters:
+    ///   - sources: the texts, by what problems call them.
+    ///   - guests: these come before all texts.
+    package init(
+        sources: [String: String], guests: [Entry] = [], in subnets: [AnyIPBlock],
+        spelling: NameSpelling = NameSpelling()
+    ) {
+        var seen = Set(guests.map { Entry(label: $0.label, address: $0.address) })
         var parser = LineParser(subnets: subnets, spelling: spelling)
         var room = Self.longest
+        for guest in guests where guest.encodedLength <= room {
+            room -= guest.encodedLength
+            entries.append(guest)
+        }
         for (source, text) in sources.sorted(by: { ($0.value.utf8.count, $0.key) < ($1.value.utf8.count, $1.key) }) {
             var (faults, excess) = (0, 0)
             let lines = text.split(omittingEmptySubsequences: false, whereSeparator: \.isNewline)
@@ -104,8 +136,10 @@ package struct NameList: Sendable {
     package var encoded: [UInt8] {
         var writer = ByteWriter()
         for entry in entries {
-            writer.address(entry.address)
-            writer.text(entry.label.description)
+            for text in entry.texts {
+                writer.address(entry.address)
+                writer.text(text)
+            }
         }
         return writer.bytes
     }

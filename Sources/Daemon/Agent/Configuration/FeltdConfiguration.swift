@@ -30,6 +30,8 @@ package struct FeltdConfiguration: Sendable {
     /// The UDP ports through which this node passes on packets between nodes that cannot reach each other. Nil: it does
     /// not.
     package var relayPorts: ClosedRange<UInt16>?
+    /// The UDP port to which clients connect.
+    package var clientPort: UInt16 = 8471
     package var relays = true
     package var isMetered = false
     /// False with --no-plain-routes.

@@ -76,6 +76,9 @@ extension Setting {
             "Pass encrypted packets on between nodes behind NAT that cannot reach each other, through these UDP"
                 + " ports."
         ) { $0.relayPorts = try $1.ports() },
+        Row("client-port", .number("port"), "UDP port for the WireGuard apps of `leasectl client` (default: 8471).") {
+            $0.clientPort = UInt16(try $1.number(in: 1...65_535))
+        },
         Row("device", .text("name"), "Name of the VXLAN device (default: flannel.<vni>).") {
             $0.device = try $1.deviceName()
         },

@@ -273,6 +273,7 @@ struct ClusterView: Sendable {
             names: context.names.status)
         status.access = accessStatus
         status.uplink = UplinkInfo(usage: context.transport.uplinkUsage, gossip, name: name)
+        if case let guests = guests(), !guests.isEmpty || guests.problem != nil { status.guests = guests }
         if isAlone { status.alone = true }
         if status.access?.refusal != nil { (status.ready, status.state) = (false, "refused") }
         return status

@@ -54,6 +54,12 @@ struct ControlHandlers: Sendable {
         registry.on(ControlMethods.allow) { try await access.allow($0) }
         registry.on(ControlMethods.names) { try await NameOperations(daemon: daemon).list($0) }
         registry.on(ControlMethods.serveNames) { try await NameOperations(daemon: daemon).serve() }
+        let guests = GuestOperations(daemon: daemon)
+        registry.on(ControlMethods.guests) { await guests.list() }
+        registry.on(ControlMethods.deviceAdd) { try await guests.add($0) }
+        registry.on(ControlMethods.deviceRemove) { try await guests.removeDevice($0) }
+        registry.on(ControlMethods.clientAdd) { try await guests.add($0) }
+        registry.on(ControlMethods.clientRemove) { try await guests.removeClient($0) }
         return registry
     }
 

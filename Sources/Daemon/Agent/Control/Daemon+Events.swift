@@ -75,6 +75,9 @@ extension Daemon {
     private func notify(_ event: LeaseEvent) {
         let (info, level) = view.describe(event)
         record(info, level: level, isLeaseHistory: true)
+        guard case .adopted = event else { return }
+        context.store.mayHaveFormerGuests = true
+        if let warning = view.warningOfFormerGuests { log.warning(warning, id: "guests-restored") }
     }
 
     func record(_ info: EventInfo, level: Logger.Level, isLeaseHistory: Bool) {

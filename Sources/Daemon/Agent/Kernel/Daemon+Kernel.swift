@@ -23,6 +23,7 @@ extension Daemon {
             }
             Task { [weak self] in
                 let outcome = await worker.keep(plan)
+                await self?.feedRouting(.guarded(await worker.guardedGuests))
                 await self?.feedReconciler(.rulesKept(outcome, plan))
             }
         case .searchContainers: searchContainers()
@@ -106,6 +107,8 @@ extension Daemon {
     private func publishLease(_ subnet: IPv4Block, mtu: UInt32) {
         guard let network = gossip.settings?.pool.network else { return }
         var lease = LeaseForRuntimes(network: network, subnet: subnet, mtu: mtu, masquerades: context.masquerades)
+        // Guests whose file is damaged come back when it is restored.
+        if !routing.guests.isEmpty || context.store.guests.problem != nil { lease.guests = subnet.guestBlock }
         if let pool = view.usableIPv6Pool {
             (lease.ipv6Network, lease.ipv6Subnet) = (pool.network, pool.subnet(beside: subnet))
         }

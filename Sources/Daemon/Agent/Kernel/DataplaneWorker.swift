@@ -1,5 +1,6 @@
 internal import Addressing
 internal import Dataplane
+internal import Inspection
 internal import LeaseLedger
 internal import Netlink
 internal import Routing
@@ -105,6 +106,21 @@ actor DataplaneWorker {
     /// The WireGuard device's peers, as the kernel knows them.
     func wireGuardPeers(of instance: Instance) -> [WireGuardPeer] {
         (try? openedDriver().wireGuardPeers(of: instance)) ?? []
+    }
+
+    func clientPeers(of instance: Instance) -> [WireGuardPeer] { (try? openedDriver().clientPeers(of: instance)) ?? [] }
+
+    func checkClientGateway(_ gateway: ClientGateway, network: IPv4Block) throws {
+        try openedDriver().checkClientGateway(gateway, network: network)
+    }
+
+    func link(to target: IPv4Address, outside network: IPv4Block) throws -> DeviceLink {
+        try DeviceLink(to: target, outside: network)
+    }
+
+    /// The addresses of the guests' block that containers have.
+    func takenGuestAddresses(in subnet: IPv4Block) throws -> Set<IPv4Address> {
+        try EndpointSearch.taken(among: subnet.guestAddresses) { TestPacket.send(to: $0) }
     }
 
     /// The port of the socket that changes the kernel. 0 if there is none.

@@ -36,6 +36,8 @@ actor FirewallWorker {
         return keeper.isOutdated
     }
 
+    var guardedGuests: GuestPlan? { keeper.guardedGuests }
+
     /// - Returns: whether anything was changed.
     func keep(_ plan: FirewallPlan) -> Result<Bool, FirewallError> {
         var plan = plan

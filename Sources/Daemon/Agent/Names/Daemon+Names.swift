@@ -34,7 +34,7 @@ extension Daemon {
 
     private func publishNames() { feedGossip(.publish(.names, context.names.ownList)) }
 
-    private func updateNames() {
+    func updateNames() {
         guard let ledger = gossip.ledger else { return }
         // A machine without IPv6 must not answer with addresses that its containers cannot reach.
         let pool = view.usableIPv6Pool
@@ -77,8 +77,17 @@ extension Daemon {
         context.names.update(
             NameKeeper.Situation(
                 network: ledger.pool.network, ipv6Network: pool?.network, ownName: ledger.own.name,
-                ownSubnets: subnets(ledger.heldClaim?.subnet, of: ledger.own),
+                ownSubnets: subnets(ledger.heldClaim?.subnet, of: ledger.own), guests: guestNames,
                 underlay: routing.reconciler.underlay.name,
                 machines: machines, machineNames: machineNames))
+    }
+
+    private var guestNames: [NameList.Entry] {
+        guard let plan = routing.guestPlan(gossip) else { return [] }
+        func entry(_ name: String, _ address: IPv4Address, _ kind: NameList.GuestKind) -> NameList.Entry? {
+            NameLabel(name).map { NameList.Entry(label: $0, address: .v4(address), guest: kind) }
+        }
+        return plan.devices.compactMap { entry($0.name, plan.address(of: $0), .device) }
+            + plan.clients.compactMap { entry($0.name, plan.address(of: $0), .client) }
     }
 }

@@ -17,6 +17,7 @@ struct NameKeeper {
         var ipv6Network: AnyIPBlock?
         var ownName: String
         var ownSubnets: [AnyIPBlock]
+        var guests: [NameList.Entry]
         var underlay: String
         var machines: [NodeID: NameDirectory.Machine]
         var machineNames: MachineNames
@@ -64,7 +65,8 @@ struct NameKeeper {
     }
 
     mutating func keepFiles(_ situation: Situation) {
-        let mayDiffer = watch?.consumeChanges() != false || hasFailed || situation.ownSubnets != last?.ownSubnets
+        let isNew = situation.ownSubnets != last?.ownSubnets || situation.guests != last?.guests
+        let mayDiffer = watch?.consumeChanges() != false || hasFailed || isNew
         var problems: [String] = []
         do throws(SystemFailure) {
             if mayDiffer { try readSources(situation) }
@@ -95,7 +97,8 @@ struct NameKeeper {
         } catch {
             watch = nil
         }
-        let (list, problems) = store.readSources(of: situation.ownName, in: situation.ownSubnets)
+        let (list, problems) = store.readSources(
+            of: situation.ownName, guests: situation.guests, in: situation.ownSubnets)
         (ownList, sourceProblems) = (list.encoded, problems)
     }
 

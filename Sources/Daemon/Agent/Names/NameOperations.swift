@@ -28,10 +28,11 @@ struct NameOperations: Sendable {
             }
             let domain = listing.label.map { "\($0).\(suffix)" } ?? suffix
             let liveness = node == daemon.nodeID ? .alive : ClusterView.liveness(members[node])
-            page.names += listing.entries.filter { wanted == nil || wanted == $0.label }.map {
+            let entries = listing.entries.filter { wanted == nil || wanted == $0.label }
+            page.names += entries.filter { selection.address == nil || selection.address == "\($0.address)" }.map {
                 NameInfo(
                     name: "\($0.label)", fullName: "\($0.label).\(domain)", address: "\($0.address)",
-                    node: listing.machine.name, nodeID: nodeID, liveness: liveness)
+                    node: listing.machine.name, nodeID: nodeID, liveness: liveness, guest: $0.guest?.rawValue)
             }
         }
         return page

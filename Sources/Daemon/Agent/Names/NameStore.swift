@@ -27,7 +27,9 @@ struct NameStore {
     }
 
     /// The names of this machine's containers, and what is wrong with their files.
-    func readSources(of machine: String, in subnets: [AnyIPBlock]) -> (list: NameList, problems: [String]) {
+    func readSources(of machine: String, guests: [NameList.Entry], in subnets: [AnyIPBlock]) -> (
+        list: NameList, problems: [String]
+    ) {
         let paths = Files.entries(of: files.sources).filter { !$0.hasPrefix(".") && !$0.hasSuffix("~") }.sorted()
             .map { "\(files.sources)/\($0)" }
         var (texts, problems, room) = ([String: String](), [String](), Self.longestSources)
@@ -51,7 +53,8 @@ struct NameStore {
                 }
             }
         }
-        let list = NameList(sources: texts, in: subnets, spelling: NameSpelling(suffix: suffix, machine: machine))
+        let list = NameList(
+            sources: texts, guests: guests, in: subnets, spelling: NameSpelling(suffix: suffix, machine: machine))
         return (list, problems + list.problems)
     }
 

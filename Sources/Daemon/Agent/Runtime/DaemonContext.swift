@@ -19,6 +19,7 @@ struct DaemonContext: Sendable {
     /// The VXLAN device's address, unless another node turns out to have the same one.
     let vtepMAC: MACAddress
     let wireGuardKey: WireGuardKey?
+    let clientKey: WireGuardKey?
     /// The WireGuard device's port, if its packets travel through gossip's port.
     let hiddenWireGuardPort: UInt16?
     /// Whether the disk belonged to another identity at the start.
@@ -55,12 +56,19 @@ struct DaemonContext: Sendable {
         SubnetFile(path: configuration.subnetFile, copy: configuration.runDirectory + "/subnet.env")
     }
 
+    var clientGateway: ClientGateway {
+        ClientGateway(
+            instance: configuration.instance, port: configuration.clientPort, privateKey: clientKey?.privateKey ?? [],
+            publicKey: clientKey?.publicKey ?? [])
+    }
+
     var routingOptions: Routing.Options {
         var options = Routing.Options(clusterID: clusterID, firstRecord: firstRecord, vtepMAC: vtepMAC) {
             dataplaneConfiguration(settings: $0, vtepMAC: $1, ownSubnet: $2)
         }
         options.bridge = configuration.cniConfiguration.map { _ in configuration.instance.bridge }
         options.allowedSources = configuration.allowedSources
+        options.clientGateway = clientGateway
         options.filtersTunnels = configuration.filtersTunnels
         options.forwardsContainers = configuration.forwardsContainers
         options.isBound = configuration.boundAddress != nil
@@ -81,6 +89,7 @@ struct DaemonContext: Sendable {
         left.routeMTUs = PathEnd.routeMTUs()
         left.plainRoutes = PathEnd.plainRoutes()
         left.namePort = names.servedPort
+        left.guests = store.guests.list
         return left
     }
 

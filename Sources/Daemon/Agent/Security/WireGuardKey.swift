@@ -12,7 +12,14 @@ package struct WireGuardKey: Sendable {
     package let publicKey: [UInt8]
 
     package init?(identity: NodeIdentity) {
-        guard let key = identity.agreementKey(for: "felt wireguard", salt: currentBootID()) else { return nil }
+        self.init(identity.agreementKey(for: "felt wireguard", salt: currentBootID()))
+    }
+
+    /// The key for clients lasts as long as the identity. Clients begin the handshakes, so this clock does not matter.
+    init?(forClientsOf identity: NodeIdentity) { self.init(identity.agreementKey(for: "felt clients")) }
+
+    private init?(_ key: Curve25519.KeyAgreement.PrivateKey?) {
+        guard let key else { return nil }
         var clamped = Array(key.rawRepresentation)
         // The kernel returns the key in this form (RFC 7748 §5).
         clamped[0] &= 248

@@ -164,7 +164,9 @@ package struct Launcher: Sendable {
             canReach: configuration.canReach,
             publicIP: configuration.publicIP ?? configuration.boundAddress?.v6.map { .v6($0) },
             seeds: seeds.compactMap { try? AnyIPAddress(parsing: $0.host) },
-            ownDevices: [configuration.device, configuration.instance.wireGuardDevice].compactMap { $0 })
+            ownDevices: [
+                configuration.device, configuration.instance.wireGuardDevice, configuration.instance.clientDevice,
+            ].compactMap { $0 })
     }
 
     /// Waits for problems that may resolve themselves: an edge machine may boot before its network is up. But at a

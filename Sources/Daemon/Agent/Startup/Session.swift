@@ -68,6 +68,7 @@ extension Launcher {
             configuration: warningOfKeyFile(naming: session.keyFileCluster, in: clusterID), log: log,
             clusterID: clusterID, keyRing: keyRing, keySealing: keySealing,
             seeds: seeds, vtepMAC: vtepMAC, wireGuardKey: WireGuardKey(identity: identity),
+            clientKey: WireGuardKey(forClientsOf: identity),
             hiddenWireGuardPort: hiddenPort, hasNewIdentity: isAnother,
             firstRecord: firstRecord(
                 identity, own, session, settings.settings, vtepMAC, fingerprint, sequence: published,
@@ -101,6 +102,11 @@ extension Launcher {
         var options = configuration.dataplaneOptions
         if configuration.choosesInterface { options.interface = session.attachment.underlay.name }
         await session.store.save(options)
+        do {
+            try await session.store.changeGuests(dryRun: true) { _ in }
+        } catch {
+            log.error("\(error)", id: "guests-unreadable")
+        }
         let gossip = makeGossip(context, session, identity, settings, reserved: reserved, earlier: earlier)
         let daemon = Daemon(
             context: context, gossip: gossip, own: own, attachment: session.attachment,

@@ -21,6 +21,8 @@ actor StoreWriter {
     private var formerWrites: UInt64 = 0
     private var contents = StoreContents()
     private let progress = Mutex(Progress())
+    private let lastGuests = Mutex<(list: Guests, problem: String?)>((Guests(), nil))
+    private let isRestored = Atomic(false)
 
     /// What `status` reports about the disk without waiting for it.
     private struct Progress {
@@ -74,6 +76,35 @@ actor StoreWriter {
 
     /// Only commands read the options. If the disk refuses them, commands infer them from the kernel.
     func save(_ options: DataplaneOptions) { try? OptionsFile(besideDatabase: path).write(options) }
+
+    /// The guests as they were last read or written, and why their file cannot be read.
+    nonisolated var guests: (list: Guests, problem: String?) { lastGuests.withLock { $0 } }
+
+    /// Whether the disk has turned out to be an older copy, and no operator has changed the guests since.
+    nonisolated var mayHaveFormerGuests: Bool {
+        get { isRestored.load(ordering: .relaxed) }
+        set { isRestored.store(newValue, ordering: .relaxed) }
+    }
+
+    /// Reads the file of guests, and writes it durably if `change` changes them.
+    @discardableResult func changeGuests<Result: Sendable>(
+        dryRun: Bool, _ change: @Sendable (inout Guests) throws -> Result
+    ) throws -> Result {
+        let file = GuestsFile(besideDatabase: path)
+        let former: Guests
+        do { former = try file.read() } catch {
+            lastGuests.withLock { $0.problem = "\(error)" }
+            throw error
+        }
+        lastGuests.withLock { $0 = (former, nil) }
+        var guests = former
+        let result = try change(&guests)
+        guard !dryRun, guests != former else { return result }
+        try file.write(guests)
+        mayHaveFormerGuests = false
+        lastGuests.withLock { $0 = (guests, nil) }
+        return result
+    }
 
     /// If the disk refuses the paths, the next instance searches for them.
     func save(_ paths: StoredPaths) {

@@ -12,6 +12,8 @@ struct LeaseForRuntimes: Hashable, Sendable {
     var masquerades: Bool
     var ipv6Network: AnyIPBlock?
     var ipv6Subnet: AnyIPBlock?
+    /// The part of the subnet that containers must leave to guests.
+    var guests: IPv4Block?
 
     fileprivate var subnets: [AnyIPBlock] { [AnyIPBlock(subnet), ipv6Subnet].compactMap(\.self) }
 }
@@ -64,6 +66,7 @@ package struct SubnetFile: Sendable {
             return "\(key)_NETWORK=\(network)\n\(key)_SUBNET=\(subnet.base.advanced(by: 1))/\(subnet.prefixLength)\n"
         }
         return families.joined() + "FLANNEL_MTU=\(lease.mtu)\nFLANNEL_IPMASQ=\(lease.masquerades)\n"
+            + (lease.guests.map { "FELT_GUESTS=\($0)\n" } ?? "")
     }
 }
 
@@ -108,7 +111,9 @@ package struct CNIFile: Sendable {
     /// Without CHECK, because the portmap plugin up to 1.1.1 wrongly reports an error once a port is published. Nomad
     /// leaves the loopback interface to the list; other runtimes have set it up already.
     private func text(of lease: LeaseForRuntimes) -> String {
-        let ranges = lease.subnets.map { #"[{ "subnet": "\#($0)" }]"# }.joined(separator: ", ")
+        let end = lease.guests.map { #", "rangeEnd": "\#($0.base.advanced(by: .max))""# } ?? ""
+        let ranges = lease.subnets.map { #"[{ "subnet": "\#($0)"\#($0.family == .v4 ? end : "") }]"# }
+            .joined(separator: ", ")
         let routes = lease.subnets.map { #"{ "dst": "\#($0.family.unspecified)/0" }"# }.joined(separator: ", ")
         return head(version: Self.version) + """
 

@@ -19,6 +19,7 @@ package struct MachineProblem: OpenName {
     package static let alone = MachineProblem(rawValue: "alone")
     package static let split = MachineProblem(rawValue: "access-split")
     package static let notSparing = MachineProblem(rawValue: "metered-without-contact")
+    package static let guests = MachineProblem(rawValue: "guests")
     /// A later release has reported it.
     package static let unknown = MachineProblem(rawValue: "unknown")
 
@@ -30,7 +31,9 @@ package struct MachineProblem: OpenName {
 
     /// Whether `leasectl status` exits with 5 for it. A machine that is off changes nothing, and neither does a problem
     /// that ends by itself or leaves the containers connected.
-    package var failsStatus: Bool { ![.names, .split, .notSparing, .down, .conflict, .oldRoster].contains(self) }
+    package var failsStatus: Bool {
+        ![.names, .split, .notSparing, .guests, .down, .conflict, .oldRoster].contains(self)
+    }
 
     /// Completes a sentence that begins with the machine's name.
     package var words: String {
@@ -50,6 +53,7 @@ package struct MachineProblem: OpenName {
         case .alone: "has a new subnet that no peer has confirmed"
         case .split: "hears a member that follows another admin"
         case .notSparing: "has --metered without effect, and uses its uplink like any other"
+        case .guests: "has a problem with its devices or clients"
         case .down: "does not answer"
         case .unanswered: "counts as alive, but did not report"
         case .conflict: "claims the same subnet as another machine"
@@ -83,6 +87,7 @@ extension StatusInfo {
         if paths?.faults.isEmpty == false { found.append(.noPath) }
         if access?.rival != nil { found.append(.split) }
         if uplink?.obstacle != nil, peers.alive > 0 { found.append(.notSparing) }
+        if guests?.problem != nil || guests?.outdatedClients.isEmpty == false { found.append(.guests) }
         if names?.diversionProblem != nil || names?.problems.isEmpty == false { found.append(.names) }
         return found
     }

@@ -8,11 +8,22 @@ package struct NameInfo: Codable, Hashable, Sendable {
     package var node: String
     package var nodeID: String
     package var liveness: Liveness
+    /// "device" or "client". Nil for a container.
+    package var guest: String?
 
-    package init(name: String, fullName: String, address: String, node: String, nodeID: String, liveness: Liveness) {
+    package init(
+        name: String, fullName: String, address: String, node: String, nodeID: String, liveness: Liveness,
+        guest: String? = nil
+    ) {
+        self.guest = guest
         (self.name, self.fullName, self.address) = (name, fullName, address)
         (self.node, self.nodeID, self.liveness) = (node, nodeID, liveness)
     }
+
+    package var kind: String { guest ?? "container" }
+
+    /// Such as "printer, a device of shop2". Nil for a container.
+    package var guestWords: String? { guest.map { "\(name), a \($0) of \(node)" } }
 
     /// Whether the text is this name, with or without the machine and the suffix.
     package func isCalled(_ text: String) -> Bool {
@@ -26,10 +37,15 @@ package struct NameInfo: Codable, Hashable, Sendable {
 package struct NameSelection: Codable, Hashable, Sendable {
     /// Only this name, without machine and suffix.
     package var name: String?
+    /// Only the names of this address. An earlier release ignores it.
+    package var address: String?
     /// The `next` of the previous answer.
     package var from: String?
 
-    package init(name: String? = nil) { self.name = name }
+    package init(name: String? = nil, address: String? = nil) {
+        self.name = name
+        self.address = address
+    }
 }
 
 package struct NamePage: Codable, Hashable, Sendable {

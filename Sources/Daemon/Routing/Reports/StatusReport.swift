@@ -28,7 +28,7 @@ package struct StatusReport: Hashable, Sendable {
     /// A problem's number is its place in this list, so the list only grows at its end.
     static let numberedProblems: [MachineProblem] = [
         .unknown, .notReady, .noSubnet, .store, .dataplane, .unenforced, .names, .noPath, .departed, .refused, .banned,
-        .trustsRemoved, .alone, .split, .forwarding, .notSparing,
+        .trustsRemoved, .alone, .split, .forwarding, .notSparing, .guests,
     ]
 
     private enum Tag: UInt8 {

@@ -24,6 +24,7 @@ package struct AccessRules: Hashable, Sendable {
     private let allowed: [AnyIPBlock]
     /// Whether the table checks that a VXLAN packet's source is its sender's, because the `PacketFilter` does not.
     var checksSenders = false
+    var guests: GuestPlan?
 
     private typealias Chain = TableContents.Chain
 
@@ -107,6 +108,7 @@ package struct AccessRules: Hashable, Sendable {
             matching("daddr", [AnyIPBlock(only: overlap.address)], "accept")
                 + matching("daddr", [overlap.lan], "fib daddr oifname \(overlap.name.asInterface) accept")
         }
+        rules += (guests?.callers ?? []).map { "\($0) accept" }
         rules += interfaces.uplinks.map { "iifname \($0.asInterface) goto from_peer" }
         rules += matching("saddr", ingress.ownPrefixes, "meta iifkind \"bridge\" accept")
         rules += matching("saddr", ingress.ownPrefixes, "fib saddr . iif oif exists accept")
@@ -194,7 +196,10 @@ package struct AccessRules: Hashable, Sendable {
         for own in ingress.ownPrefixes {
             let (here, icmp) = ("\(own.family.keyword) \(way.ownAddress)", own.family.icmp)
             let machine = "\(here) \(own) fib \(way.ownAddress) type local"
-            rules.append("\(machine) udp \(way.ownPort) \(probePort) accept")
+            // A device's address is local, too.
+            let devices = guests.flatMap { own.family == .v4 ? $0.devices.map($0.address) : nil } ?? []
+            let isNoDevice = devices.map { "\(here) != \($0) " }.joined()
+            rules.append("\(machine) \(isNoDevice)udp \(way.ownPort) \(probePort) accept")
             guard way == .from else {
                 rules.append("\(icmp) type echo-reply accept")
                 continue

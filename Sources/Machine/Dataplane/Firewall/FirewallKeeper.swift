@@ -37,6 +37,7 @@ package struct FirewallPlan: Hashable, Sendable {
     /// Nil in an open cluster.
     package private(set) var access: AccessRules?
     package var policy: AccessPolicy? { access?.plan.policy }
+    package var guests: GuestPlan? { runtimes.guests }
     /// --forward-containers.
     package var forwardsContainers = false
     /// The address at which VXLAN may stay out of connection tracking. Nil with --track-tunnel.
@@ -44,9 +45,10 @@ package struct FirewallPlan: Hashable, Sendable {
 
     /// Whether the rules have to be tried before the devices and routes. WireGuard's first packet opens this site's
     /// router only for the port that it leaves from, and a route that is removed must not let cleartext out. No
-    /// tunnel opens before its allow rules.
+    /// tunnel opens before its allow rules, and a restart must not take the guests' routes away.
     package var comesFirst: Bool {
         access?.plan.restricts == true || sharedPort != nil || filter?.ingress.refusesCleartext == true
+            || guests != nil
     }
 
     package init(
@@ -66,6 +68,17 @@ package struct FirewallPlan: Hashable, Sendable {
         filter?.vouchesForSources = true
     }
 
+    /// Call this after the filter and the allow rules are set.
+    package mutating func admit(_ guests: GuestPlan) {
+        runtimes.guests = guests
+        filter?.callers = guests.callers
+        access?.guests = guests
+        guard !guests.clients.isEmpty else { return }
+        runtimes.ports.append(guests.gateway.port)
+        runtimes.pathPorts.append(guests.gateway.port)
+        runtimes.clientPort = guests.gateway.port
+    }
+
     fileprivate func interfacesOfBothFamilies() throws(FirewallError) -> Interfaces {
         do {
             var interfaces = try Interfaces(for: self, beside: [])
@@ -81,6 +94,8 @@ package struct FirewallPlan: Hashable, Sendable {
         guard let ipv6 else { return nil }
         var plan = self
         plan.runtimes.pathAddresses.removeAll { $0.family == .v4 }
+        plan.runtimes.guests = nil
+        plan.filter?.callers = []
         if filter?.ingress.networks[.v6] == nil {
             guard ipv6.underlayAddress != nil || !plan.runtimes.pathAddresses.isEmpty else { return nil }
             (plan.runtimes.devices, plan.runtimes.usesPlainRoutes, plan.runtimes.bridge) = ([], false, nil)
@@ -114,6 +129,8 @@ package struct FirewallKeeper {
     private var swept: Set<IPFamily> = []
     /// What is weaker than planned although the last check succeeded.
     package private(set) var note: String?
+    /// The guests for which the last check has found or written rules.
+    package private(set) var guardedGuests: GuestPlan?
 
     package init(instance: Instance, members: MemberSets = MemberSets(), bootRules: BootRules? = nil) {
         (self.instance, self.bootRules) = (instance, bootRules)
@@ -147,6 +164,7 @@ package struct FirewallKeeper {
 
     private mutating func check(_ plan: FirewallPlan) throws(FirewallError) -> Bool {
         note = nil
+        guardedGuests = nil
         // Other firewalls can take a second, so the allow rules come first if their filter is in place already.
         var early = isVouched(plan) ? keepAccess(of: plan) : nil
         let wasUnpaired = unpaired
@@ -228,6 +246,7 @@ package struct FirewallKeeper {
             guardedInterface: plan.keepsRuntimes && others.hasFirewalld ? plan.runtimes.underlay : nil,
             sharedPort: plan.sharedPort, filter: plan.filter, interfaces: interfaces)
         if family == .v6 { rules.published = plan.runtimes.pathAddresses }
+        rules.guests = plan.guests
         attempt {
             rules.keepsSources = try plan.keepsRuntimes && others.masquerade()
             return false
@@ -249,6 +268,7 @@ package struct FirewallKeeper {
         }
         problem = problem ?? outcome.problem
         if outcome.lacksPairs { unpaired.insert(family) }
+        if isGuarded, family == .v4 { guardedGuests = plan.guests }
         if isGuarded, plan.filter?.vouchesForSources == true { vouching.insert(family) }
         if isGuarded {
             if needsGuard { attempt { try checked[family]?.interfaces.ipv6Forwarding?.apply() == true } }
@@ -338,6 +358,9 @@ package struct FirewallKeeper {
             for name in Forwarding.opened { try Forwarding.off.set(on: name) }
         }
         try listing.removeTable()
+        if listing.hasDevices, let network = listing.network, var socket = try? FirewallSocket(.v4) {
+            try? socket.forgetFlows { $0.contradicts(nil, in: [network]) }
+        }
         return table.name
     }
 

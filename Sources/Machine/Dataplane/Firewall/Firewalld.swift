@@ -49,7 +49,10 @@ struct FirewalldZones {
     ///
     /// The tunnels' devices join the zone `trusted`, and so do this node's containers. Peers that send without a tunnel
     /// are known only by their containers' addresses.
-    func changes(for rules: RuntimeRules, alternatives: [String]) throws(FirewallError) -> [[String]] {
+    /// - Parameter closed: a port that this network has needed until now.
+    func changes(for rules: RuntimeRules, alternatives: [String], closed: UInt16? = nil) throws(FirewallError)
+        -> [[String]]
+    {
         var changes = rules.devices.filter { !trusted.interfaces.contains($0) }.map { "--change-interface=\($0)" }
         let source = rules.usesPlainRoutes ? rules.network : rules.ownSubnet
         if let source, !trusted.sources.contains(source) { changes.append("--add-source=\(source)") }
@@ -66,12 +69,15 @@ struct FirewalldZones {
             changes.append("--remove-source=\(rules.network)")
         }
         changes += former.map { "--remove-source=\($0)" }
-        return try portChanges(for: rules, alternatives: alternatives) + changes.map { ["--zone=trusted", $0] }
+        return try portChanges(for: rules, alternatives: alternatives, closed: closed)
+            + changes.map { ["--zone=trusted", $0] }
     }
 
     /// Opens the ports in each zone that may get peers' packets, and closes gossip's in the others. A zone with sources
     /// precedes the zone of the interface.
-    private func portChanges(for rules: RuntimeRules, alternatives: [String]) throws(FirewallError) -> [[String]] {
+    private func portChanges(for rules: RuntimeRules, alternatives: [String], closed: UInt16?) throws(FirewallError)
+        -> [[String]]
+    {
         var open: [String: [UInt16]] = [:]
         for interface in alternatives { open[try zone(of: interface)] = rules.pathPorts }
         for (name, zone) in zones where zone.hasSources && !rules.pathPorts.isEmpty {
@@ -83,7 +89,7 @@ struct FirewalldZones {
             let wanted = (open[name] ?? []).map(rules.richRule)
             let missing = wanted.filter { !zone.richRules.contains($0) }
             // Only gossip's port is certain to be this network's: networks can share VXLAN's.
-            let surplus = rules.ports.prefix(1).map(rules.richRule).filter {
+            let surplus = [rules.ports.first, closed].compactMap(\.self).map(rules.richRule).filter {
                 zone.richRules.contains($0) && !wanted.contains($0)
             }
             return [missing.map { "--add-rich-rule=\($0)" }, surplus.map { "--remove-rich-rule=\($0)" }]
@@ -115,6 +121,8 @@ struct FirewalldKeeper {
     /// What was last found in place, and firewalld's table at that time. firewall-cmd takes half a second, so it is asked
     /// again only if one of them has changed.
     private var kept: (rules: RuntimeRules, alternatives: [String], table: [FirewallTable.Rule])?
+    /// The clients' port, until it has been closed again.
+    private var clientPort: UInt16?
 
     /// - Returns: whether anything was changed.
     mutating func keep(_ rules: RuntimeRules, on interfaces: Interfaces) throws(FirewallError) -> Bool {
@@ -122,9 +130,11 @@ struct FirewalldKeeper {
         if let kept, kept.rules == rules, kept.alternatives == interfaces.alternatives, kept.table == table {
             return false
         }
-        let changes = try FirewalldZones.read().changes(for: rules, alternatives: interfaces.alternatives)
+        let changes = try FirewalldZones.read().changes(
+            for: rules, alternatives: interfaces.alternatives, closed: clientPort)
         kept = changes.isEmpty ? table.map { (rules, interfaces.alternatives, $0) } : nil
         for change in changes { _ = try FirewallCommand.run(["firewall-cmd"] + change) }
+        clientPort = rules.clientPort
         return !changes.isEmpty
     }
 }

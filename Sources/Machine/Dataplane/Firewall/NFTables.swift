@@ -167,6 +167,9 @@ struct TableListing {
         return words.compactMap { try? IPv4Block(parsing: $0) }.first ?? rules.lazy.compactMap(\.firstPrefix).first
     }
 
+    /// Whether the table translates the addresses of devices.
+    var hasDevices: Bool { chains.contains { $0.name == GuestRules.deviceChain } }
+
     func removeTable() throws(FirewallError) {
         do { try table.remove() } catch { throw .failed("\(error)") }
     }

@@ -55,6 +55,8 @@ package struct OtherFirewalls: Hashable, Sendable {
         (try? FirewallTable(family: UInt8(family.number), name: "filter").chains()) ?? []
     }
 
+    package static var hasFirewalld: Bool { OtherFirewalls().hasFirewalld }
+
     /// Whether iptables-legacy has tables. Changes to them cause no notification.
     package static var hasLegacyTables: Bool { IPFamily.allCases.contains { !legacyTables($0).isEmpty } }
 

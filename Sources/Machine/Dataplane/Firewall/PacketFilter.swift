@@ -40,6 +40,8 @@ package struct PacketFilter: Hashable, Sendable {
     var network: AnyIPBlock
     /// Whether VXLAN's outer packets have that family.
     var hasVXLAN = true
+    /// See `GuestPlan.callers`.
+    var callers: [String] = []
     private let ipv4SubnetLength: Int
 
     /// --allow-from.
@@ -213,6 +215,7 @@ package struct PacketFilter: Hashable, Sendable {
     private var outside: Chain {
         var rules = ingress.refusesCleartext ? ["\(ip) saddr \(network) \(Drop.cleartext.verdict)"] : []
         guard admitsOnlyMembers else { return Chain(name: "outside", rules: rules) }
+        rules += callers.map { "\($0) accept" }
         rules += own.map { "\(ip) saddr \($0) \(Drop.outsiders.verdict)" }
         if ingress.acceptsPlainRoutes {
             rules += ["\(ip) saddr \(network) \(isFromMembersSubnet) accept", "\(ip) saddr @sources accept"]

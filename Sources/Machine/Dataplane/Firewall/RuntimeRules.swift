@@ -32,6 +32,10 @@ package struct RuntimeRules: Hashable, Sendable {
     package var bridge: String?
     /// The port to which `NameDiversion` sends queries. firewalld accepts diverted packets by itself.
     package var namePort: UInt16?
+    /// Nil without guests, and for IPv6.
+    var guests: GuestPlan?
+    /// The one of `ports` that is open only while there are clients.
+    var clientPort: UInt16?
 
     package init(
         network: IPv4Block, ownSubnet: IPv4Block? = nil, devices: [String], usesPlainRoutes: Bool = false,
@@ -115,6 +119,10 @@ package struct RuntimeRules: Hashable, Sendable {
             if own?.filter?.admitsOnlyMembers == true { routed = plain([underlay]).map { "-d \(network) -i \($0)" } }
         }
         routed += (own?.filter?.allowed ?? []).map { ($0.prefixLength == 0 ? "" : "-s \($0) ") + "-d \(network)" }
+        // Felt's own table sets the guests' limits.
+        let guests = own?.guests.map(conditions)
+        incoming += guests?.incoming ?? []
+        outgoing += guests?.others ?? []
         if !routed.isEmpty { outgoing.append("-s \(network) \(answers)") }
         let cluster = incoming + routed.map { "\($0) -m conntrack ! --ctstate DNAT" } + outgoing
 
@@ -142,6 +150,21 @@ package struct RuntimeRules: Hashable, Sendable {
             + (exits.map { "-s \(ownSubnet) -o \($0)" } + ["-d \(ownSubnet) \(answers)"]).map {
                 rule("FORWARD", $0, isLast: true)
             }
+    }
+
+    /// - Returns: the conditions for guests' packets to containers, and for all their other packets.
+    private func conditions(for guests: GuestPlan) -> (incoming: [String], others: [String]) {
+        var incoming: [String] = []
+        var others = guests.devices.isEmpty ? [] : ["-m conntrack --ctstate DNAT --ctorigdst \(guests.block)"]
+        for link in guests.devices.filter(\.calls).map(\.link) {
+            incoming += plain([link.interface]).map { "-s \(link.target)/32 -d \(network) -i \($0)" }
+            others.append("-s \(network) -d \(link.target)/32 -m conntrack --ctstate RELATED,ESTABLISHED")
+        }
+        if !guests.clients.isEmpty {
+            incoming.append("-i \(guests.gateway.device)")
+            others.append("-o \(guests.gateway.device)")
+        }
+        return (incoming, others)
     }
 
     /// For feltd's own packets and the tunnels'.

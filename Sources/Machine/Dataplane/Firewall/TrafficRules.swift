@@ -28,6 +28,8 @@ package struct TrafficRules: Hashable, Sendable {
     var untracked: AnyIPAddress?
     /// This node's published IPv6 addresses.
     var published: [AnyIPAddress] = []
+    /// Nil without guests, and for IPv6.
+    var guests: GuestPlan?
 
     /// Gossip and WireGuard use one UDP port towards peers, so that a router needs one mapping for both, and a firewall
     /// one rule. Bytes 2 to 4 are zero in WireGuard's packets, and never in gossip's. Other
@@ -48,8 +50,10 @@ package struct TrafficRules: Hashable, Sendable {
     var contents: TableContents {
         TableContents(
             network: identity, counters: PacketFilter.Drop.allCases.map(\.rawValue), sets: filter?.sets ?? [],
-            chains: [translation, sharing, untracking, besideFirewalld, transit, filter?.chains(on: interfaces) ?? []]
-                .flatMap(\.self), family: ip)
+            chains: [
+                translation, sharing, untracking, besideFirewalld, transit, filter?.chains(on: interfaces) ?? [],
+                guests.map { GuestRules(guests: $0, network: network).chains } ?? [],
+            ].flatMap(\.self), family: ip)
     }
 
     /// Without a subnet the kernel may send from a temporary address, by which no peer knows this machine.
@@ -142,6 +146,7 @@ package struct TrafficRules: Hashable, Sendable {
     private var transit: [Chain] {
         guard !interfaces.guarded.isEmpty || interfaces.guardsAll || interfaces.separatesExits else { return [] }
         var rules = interfaces.networks.map { "\(ip) daddr \($0) accept" } + ["ct direction reply accept"]
+        rules += (guests?.devices ?? []).map { "ct status dnat ip daddr \($0.link.target) accept" }
         if network.family == .v6 {
             rules += interfaces.guardedBridges.map { "iifname \($0.asInterface) oifname \($0.asInterface) accept" }
         }

@@ -25,6 +25,8 @@ struct TrafficTableKeeper {
     private var unsupported: Set<TableDraft.Part> = []
     /// The rules as the kernel listed them after the last check. Comments alone would hide an edit.
     private var placed: [IPFamily: [FirewallTable.Rule]] = [:]
+    /// The guests' block at the last change of the table.
+    private var guestBlock: IPv4Block?
     let rescue: TableRescue
     /// For felt-guard.service.
     private(set) var bootScripts: [IPFamily: String] = [:]
@@ -39,10 +41,11 @@ struct TrafficTableKeeper {
     mutating func keep(_ rules: TrafficRules) throws(FirewallError) -> Outcome {
         let family = rules.network.family
         var table = try RulesTable.own(of: instance, in: rules.identity, family)
+        let hadDevices = table.listing?.hasDevices == true
         if let former = placed.removeValue(forKey: family), former != table.listing?.rules { table.listing = nil }
         // Listing the flows walks the kernel's whole table, even if it is empty, as after a boot.
         let hadFlows = KernelSetting(name: "netfilter/nf_conntrack_count").value ?? 0 > 0
-        let outcome = try place(rules, in: table)
+        var outcome = try place(rules, in: table)
         rescue.expect(fallback(for: rules), as: table.name, in: family)
         placed[family] = (outcome.isChanged ? try TableListing.read(table.name, family) : table.listing)?.rules
         // The flows end by themselves on a kernel that cannot list them.
@@ -51,8 +54,22 @@ struct TrafficTableKeeper {
         {
             try? socket.forgetUnansweredFlows(from: subnet, leaving: rules.network)
         }
+        if outcome.isChanged, hadFlows, hadDevices || rules.guests?.devices.isEmpty == false {
+            do { try forgetFlowsOfDevices(contradicting: rules) } catch {
+                // The chain of the remaining devices drops such flows anyway.
+                let problem = FirewallError.failed("a removed device's open connections may go on: \(error)")
+                if rules.guests?.devices.isEmpty != false { outcome.problem = outcome.problem ?? problem }
+            }
+        }
+        if family == .v4 { guestBlock = rules.guests?.block }
         bootScripts[family] = rules.contentsAtBoot?.script(for: table.name) ?? ""
         return outcome
+    }
+
+    private func forgetFlowsOfDevices(contradicting rules: TrafficRules) throws(NetlinkError) {
+        let blocks = [guestBlock, rules.ownSubnet?.v4?.guestBlock].compactMap(\.self)
+        var socket = try FirewallSocket(.v4)
+        try socket.forgetFlows { $0.contradicts(rules.guests, in: blocks) }
     }
 
     /// Call this when the table of a family is no longer wanted.
@@ -180,6 +197,7 @@ extension TrafficRules {
             return nil
         }
         filter.clampsSegments = false
+        filter.callers = []
         let interfaces = Interfaces(uplinks: interfaces.uplinks, overlaps: interfaces.overlaps)
         var contents = TrafficRules(identity: identity, network: network, filter: filter, interfaces: interfaces)
             .contents

@@ -11,6 +11,7 @@ package import Netlink
 package final class DataplaneDriver {
     let kernel: KernelSession
     let keepers: [BackendKind: any TunnelKeeper]
+    let clients: ClientKeeper
     private var claim: NetworkClaim?
     /// What the kernel was last given. Nil unless it took all of that, and holds nothing else.
     private var applied: (desired: DesiredState, devices: [BackendKind: Link], report: ReconcileReport)?
@@ -26,6 +27,7 @@ package final class DataplaneDriver {
         guard readingOnly || NetlinkSocket.mayChangeNetwork else { throw .notPermitted }
         let kernel = try KernelSession()
         self.kernel = kernel
+        clients = ClientKeeper(kernel)
         keepers = Dictionary(uniqueKeysWithValues: Tunnels.all.map { ($0.kind, $0.makeKeeper(kernel)) })
     }
 
@@ -63,11 +65,12 @@ package final class DataplaneDriver {
         report.notes += ForwardingSettings(
             configuration: configuration, underlay: input.underlay, bridge: try bridge(of: configuration)
         ).apply()
+        try reconcileClients(&input, report: &report)
         var evidence = try evidence(input, devices)
         evidence.unavailable = Set(tunnels.filter { $0.device != nil && devices[$0.kind] == nil }.map(\.kind))
         if let lastResort = tunnels.first, evidence.unavailable.contains(lastResort.kind) { return report }
         let plan = try NetworkPlan(input, evidence)
-        let desired = DesiredState(plan, devices: report.devices)
+        let desired = DesiredState(plan, devices: report.devices, clientDevice: report.clientDevice)
         lastDesired = desired
         report.describe(plan, desired)
         for (kind, device) in devices { try keepers[kind]?.addPeers(desired, to: device, report: &report) }
@@ -84,15 +87,31 @@ package final class DataplaneDriver {
         return report
     }
 
+    /// Takes the clients out of the input if they cannot connect.
+    private func reconcileClients(_ input: inout PlanInput, report: inout ReconcileReport) throws(DataplaneError) {
+        let ownership = input.configuration.ownership
+        let addresses = input.guests == nil ? [] : try kernel.withSocket { try $0.addresses() }
+        report.guests = input.guests
+        do {
+            report.clientDevice =
+                try clients.reconcile(input.guests, ownership, addresses: addresses, report: &report) ?? 0
+        } catch {
+            report.notes.append(DataplaneNote(subject: DataplaneNote.clients, message: "\(error)"))
+            input.guests?.clients = []
+            // A device that stayed would keep its former peers.
+            _ = try? clients.reconcile(nil, ownership, addresses: addresses, report: &report)
+        }
+    }
+
     /// Sends only what the peers' changes require, without reading the kernel's entries. Other programs' changes are
     /// left to `reconcile`.
     /// - Returns: nil if that is not enough. Then call `reconcile`.
     package func update(_ input: PlanInput) throws(DataplaneError) -> ReconcileReport? {
         guard let (former, devices, last) = applied.take(), last.plan?.configuration == input.configuration,
-            last.plan?.underlay == input.underlay
+            last.plan?.underlay == input.underlay, last.plan?.guests == input.guests
         else { return nil }
         let plan = try NetworkPlan(input, try evidence(input, devices))
-        let desired = DesiredState(plan, devices: last.devices)
+        let desired = DesiredState(plan, devices: last.devices, clientDevice: last.clientDevice)
         lastDesired = desired
         var report = last
         (report.changesSent, report.hasMovedEndpoints) = (0, false)
@@ -140,6 +159,11 @@ package final class DataplaneDriver {
             let own = input.configuration.ownPrefixes[network.family]
             evidence.lans += try kernel.withSocket { try LAN.all(overlapping: network, besides: own, &$0) }
                 .map(\.block).filter { $0.prefixLength > network.prefixLength }
+        }
+        if let block = input.guests?.block {
+            evidence.hasGuestsOnBridge = try kernel.withSocket { try $0.addresses() }.contains {
+                $0.prefixLength < block.prefixLength && $0.block.contains(AnyIPBlock(block))
+            }
         }
         for tunnel in input.configuration.tunnels {
             try keepers[tunnel.kind]?.gather(&evidence, input, device: devices[tunnel.kind])
@@ -216,8 +240,12 @@ package final class DataplaneDriver {
     // MARK: Removing
 
     /// The changes that remove everything that `reconcile` put into the kernel: the network's routes of our protocol,
-    /// and its devices that have our alias or such a route.
+    /// its devices that have our alias or such a route, and the clients' device.
     package func leftovers(of ownership: Ownership) throws(DataplaneError) -> [KernelChange] {
+        try entriesAndTunnels(of: ownership) + clients.leftovers(of: ownership)
+    }
+
+    private func entriesAndTunnels(of ownership: Ownership) throws(DataplaneError) -> [KernelChange] {
         try kernel.withSocket { socket in
             let found = try socket.tunnelDevices(of: ownership)
             let routes = try socket.allRoutes(routeProtocol: DesiredState.routeProtocol) {
@@ -244,7 +272,7 @@ package final class DataplaneDriver {
         report.effectiveMTU = try input.configuration.effectiveMTU(over: input.underlay)
         let fences = input.configuration.networks.map { DesiredState.refusal(of: $0, Route.blackhole) }
         let removals = try leftovers(of: input.configuration.ownership).filter {
-            if case .removeRoute(let route) = $0 { route.type == Route.unicast } else { true }
+            if case .removeRoute(let route) = $0 { [Route.unicast, Route.local].contains(route.type) } else { true }
         }
         try kernel.send(fences.map { .putRoute($0) } + removals, report: &report)
         return report
@@ -265,14 +293,16 @@ package final class DataplaneDriver {
     /// Makes the routes and the device look as if flannel had made them. Traffic is not interrupted. Flannel may run
     /// already, and may have taken over some of them.
     /// - Parameter leftovers: the changes that would remove them.
-    package func handOverToFlannel(_ leftovers: [KernelChange]) throws(DataplaneError) -> ReconcileReport {
+    package func handOverToFlannel(_ leftovers: [KernelChange], of instance: Instance = .unnamed) throws(DataplaneError)
+        -> ReconcileReport
+    {
         var routes: [Route] = []
         var others: [KernelChange] = []
         for change in leftovers {
             switch change {
             case .removeRoute(let route) where route.gateway?.v4 != nil && route.typeOfService == 0:
                 routes.append(route)
-            case .deleteLink(let index, let name):
+            case .deleteLink(let index, let name) where name != instance.clientDevice:
                 others.append(.configureLink(index: index, name: name, settings: LinkSettings(alias: "")))
             default: others.append(change)
             }

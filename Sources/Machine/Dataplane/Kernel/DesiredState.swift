@@ -30,8 +30,10 @@ package struct DesiredState: Hashable, Sendable {
             * deviceCount
     }
 
-    /// - Parameter devices: the indices of the tunnels' devices, as far as they exist.
-    package init(_ plan: NetworkPlan, devices: [BackendKind: Int32] = [:]) {
+    /// - Parameters:
+    ///   - devices: the indices of the tunnels' devices, as far as they exist.
+    ///   - clientDevice: the index of the clients' device.
+    package init(_ plan: NetworkPlan, devices: [BackendKind: Int32] = [:], clientDevice: Int32 = 0) {
         let configuration = plan.configuration
         deviceCount = plan.ingress.devices.count
         guard configuration.changesKernel else { return }
@@ -43,6 +45,10 @@ package struct DesiredState: Hashable, Sendable {
         }
         if configuration.blackhole { routes += configuration.ownPrefixes.map { Self.refusal(of: $0, Route.blackhole) } }
         routes += Self.fences(configuration)
+        if let guests = plan.guests {
+            let source = (addresses + [plan.underlay.address]).first { $0.family == .v4 }
+            routes += guests.routes(from: source, clientDevice: clientDevice, isOnBridge: plan.hasGuestsOnBridge)
+        }
         withheld = plan.peers.filter { !$0.pairing.allowsCleartext && (try? $0.path.get()) == nil }.flatMap(\.prefixes)
     }
 

@@ -223,14 +223,16 @@ private func replace<Entry: Equatable>(
 
 extension DesiredState {
     /// Leaves out removals of entries whose subnet, address or MAC address is not part of this state.
-    /// - Parameter ownSubnet: other programs' routes to it are removed anyway.
+    /// - Parameter ownSubnet: routes into it are removed anyway.
     func withoutRemovalsOfUnknown(_ changes: [KernelChange], ownSubnet: IPv4Block?) -> [KernelChange] {
         let subnets = Set(routes.map(\.destination) + withheld + [ownSubnet].compactMap { $0.map { AnyIPBlock($0) } })
         let addresses = Set(neighbours.map(\.address))
         let macs = Set(forwarding.map(\.mac))
         return changes.filter { change in
             switch change {
-            case .removeRoute(let route): subnets.contains(route.destination) || route.typeOfService != 0
+            case .removeRoute(let route):
+                subnets.contains(route.destination) || route.typeOfService != 0 || route.type == Route.local
+                    || route.destination.v4.map { ownSubnet?.contains($0) == true } == true
             case .removeNeighbour(let neighbour): addresses.contains(neighbour.address)
             case .removeForwarding(let entry): macs.contains(entry.mac)
             default: true

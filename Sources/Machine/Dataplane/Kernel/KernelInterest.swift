@@ -27,6 +27,7 @@ package struct KernelInterest: Hashable, Sendable {
         if !peers.isEmpty, input.peers.contains(where: \.involvesIPv6) {
             sources = input.configuration.ownPrefixes.map { $0.base.advanced(by: 1) }
         }
+        if let guests = input.guests, !guests.clients.isEmpty { self.devices[guests.gateway.device] = 0 }
         for tunnel in input.configuration.tunnels {
             if let name = tunnel.device { self.devices[name] = devices[tunnel.kind] ?? 0 }
             if tunnel.hasNeighbours, let index = devices[tunnel.kind] { neighbourDevices.append(index) }

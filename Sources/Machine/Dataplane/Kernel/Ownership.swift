@@ -52,6 +52,7 @@ extension DataplaneConfiguration {
     /// Whether a feltd with these settings may have put routes or addresses on the interface.
     func mayHaveUsed(_ link: Link, isMember: Bool) -> Bool {
         let (alias, unnamed) = (link.alias ?? "", Instance.unnamed.deviceAlias)
+        if link.isLoopback || link.clientNetwork == settings.pool.network { return true }
         // The tunnels that --require-encryption turns off count, too: the flag may be new.
         guard let tunnel = Tunnels.kind(of: link), tunnel.mayOwn(link) else {
             return Tunnels.all.contains { $0.deviceKind == nil && $0.init(self) != nil }

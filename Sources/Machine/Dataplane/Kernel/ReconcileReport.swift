@@ -15,6 +15,12 @@ package struct ReconcileReport: Hashable, Sendable {
     package var plan: NetworkPlan?
     /// The indices of the tunnels' devices.
     package var devices: [BackendKind: Int32] = [:]
+    /// The index of the clients' device. 0 if there is none.
+    var clientDevice: Int32 = 0
+    /// The guests that were asked for. The plan has no clients if they cannot connect.
+    package var guests: GuestPlan?
+    /// Why they cannot, and what to do.
+    package var clientProblem: String? { notes.first { $0.subject == DataplaneNote.clients }?.message }
     /// How many peers wait for a better path to start working.
     package var pendingPaths = 0
     /// Whether a peer was put on a newly proven path. A late packet on the old one can draw it back, unnoticed.
@@ -37,6 +43,8 @@ package struct ReconcileReport: Hashable, Sendable {
 
 /// Something about the machine that an operator should know, although the data plane works.
 package struct DataplaneNote: Hashable, Sendable, CustomStringConvertible {
+    static let clients = "clients"
+
     /// The setting, device or option.
     package var subject: String
     /// What is wrong and what to do.

@@ -73,6 +73,10 @@ package struct NetworkPlan: Hashable, Sendable {
     package let ingress: Ingress
     /// Nil in an open cluster.
     package let access: AccessPlan?
+    /// Nil without guests.
+    package let guests: GuestPlan?
+    /// Whether the guests' block is a part of a wider network of containers.
+    let hasGuestsOnBridge: Bool
     /// See `KernelEvidence.ownGateways`.
     let ownGateways: [AnyIPAddress]
     package private(set) var peers: [Peer] = []
@@ -108,6 +112,8 @@ package struct NetworkPlan: Hashable, Sendable {
     package init(_ input: PlanInput, _ evidence: KernelEvidence) throws(DataplaneError) {
         (configuration, underlay, ingress) = (input.configuration, input.underlay, input.ingress)
         access = input.access
+        guests = input.guests
+        hasGuestsOnBridge = evidence.hasGuestsOnBridge
         ownGateways = evidence.ownGateways
         mtu = try input.configuration.effectiveMTU(over: input.underlay)
         for tunnel in tunnels {
@@ -239,6 +245,7 @@ package struct KernelEvidence: Hashable, Sendable {
     var lans: [AnyIPBlock] = []
     /// The first addresses of this node's subnets, as far as the machine has them.
     var ownGateways: [AnyIPAddress] = []
+    var hasGuestsOnBridge = false
     /// Tunnels whose device the kernel refused to create.
     var unavailable: Set<BackendKind> = []
 }

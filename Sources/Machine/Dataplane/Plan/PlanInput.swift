@@ -16,6 +16,8 @@ package struct PlanInput: Hashable, Sendable {
     private var withheld: [Ingress.Member] = []
     /// The measured MTUs of the paths that are narrower than their tunnel, by the peer's subnet.
     package var routeMTUs: [IPv4Block: UInt32] = [:]
+    /// Nil without guests.
+    package var guests: GuestPlan?
     /// Nil in an open cluster.
     package private(set) var access: AccessPlan?
 

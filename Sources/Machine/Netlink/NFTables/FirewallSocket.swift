@@ -69,21 +69,30 @@ package struct FirewallSocket: ~Copyable {
     package mutating func forgetUnansweredFlows(from subnet: AnyIPBlock, leaving network: AnyIPBlock)
         throws(NetlinkError)
     {
+        try forgetFlows {
+            subnet.contains($0.source) && !network.contains($0.destination) && !$0.isAnsweredOrMasqueraded
+        }
+    }
+
+    /// The next packet of a forgotten flow begins a new one.
+    package mutating func forgetFlows(where isStale: (TrackedFlow) -> Bool) throws(NetlinkError) {
         // IPCTNL_MSG_CT_NEW, GET and DELETE, and CTA_* (linux/netfilter/nfnetlink_conntrack.h).
         let (new, get, delete) = (0x100, 0x101, 0x102)
-        let (original, status, addresses): (UInt32, UInt32, UInt32) = (1, 3, 1)
-        // IPS_SEEN_REPLY and IPS_SRC_NAT (linux/netfilter/nf_conntrack_common.h).
-        let isAlive: UInt32 = 0x12
+        let (original, reply, status, addresses): (UInt32, UInt32, UInt32, UInt32) = (1, 2, 3, 1)
         // CTA_IP_V4_SRC or CTA_IP_V6_SRC. The destination is next.
         let first: UInt32 = family == .v4 ? 1 : 3
         let tuples: [[UInt8]] = try socket.dump("connections", get, header, nil, answer: new) { message in
-            let flow = message.payload.aligned(from: 4)
-            guard let tuple = flow.nested(original), let source = tuple.nested(addresses, first)?.ip,
-                let destination = tuple.nested(addresses, first + 1)?.ip, subnet.contains(source),
-                !network.contains(destination), let bits = flow.nested(status)?.integer(at: 0, as: UInt32.self),
-                UInt32(bigEndian: bits) & isAlive == 0
+            let entry = message.payload.aligned(from: 4)
+            guard let tuple = entry.nested(original), let source = tuple.nested(addresses, first)?.ip,
+                let destination = tuple.nested(addresses, first + 1)?.ip,
+                let replySource = entry.nested(reply, addresses, first)?.ip,
+                let replyDestination = entry.nested(reply, addresses, first + 1)?.ip,
+                let bits = entry.nested(status)?.integer(at: 0, as: UInt32.self)
             else { return nil }
-            return Array(tuple)
+            let flow = TrackedFlow(
+                source: source, destination: destination, replySource: replySource, replyDestination: replyDestination,
+                status: UInt32(bigEndian: bits))
+            return isStale(flow) ? Array(tuple) : nil
         }
         for tuple in tuples {
             do {
@@ -95,4 +104,16 @@ package struct FirewallSocket: ~Copyable {
             }
         }
     }
+}
+
+/// A connection that the kernel tracks. The addresses of its answers differ from those of its requests where NAT applies.
+package struct TrackedFlow {
+    package let source: AnyIPAddress
+    package let destination: AnyIPAddress
+    package let replySource: AnyIPAddress
+    package let replyDestination: AnyIPAddress
+    let status: UInt32
+
+    /// IPS_SEEN_REPLY and IPS_SRC_NAT (linux/netfilter/nf_conntrack_common.h).
+    fileprivate var isAnsweredOrMasqueraded: Bool { status & 0x12 != 0 }
 }

@@ -62,6 +62,13 @@ struct RuleExpression {
         Self("ct", [.number(NFTA_CT_DREG, register), .number(NFTA_CT_KEY, key)])
     }
 
+    /// A part of the connection's tuple in one direction (IP_CT_DIR_ORIGINAL is 0).
+    static func connection(_ key: nft_ct_keys, isReply: Bool) -> Self {
+        Self(
+            "ct",
+            [.number(NFTA_CT_DREG, register), .number(NFTA_CT_KEY, key), .bytes(NFTA_CT_DIRECTION, [isReply ? 1 : 0])])
+    }
+
     /// - Parameter flags: NFTA_FIB_F_*.
     static func routeLookup(_ result: nft_fib_result, by flags: nft_fib_flags...) -> Self {
         let bits = flags.reduce(0) { $0 | $1.rawValue }
@@ -143,11 +150,11 @@ struct RuleExpression {
             ])
     }
 
-    static func translateSource(_ family: IPFamily) -> Self {
+    static func translate(_ kind: nft_nat_types, _ family: IPFamily) -> Self {
         Self(
             "nat",
             [
-                .number(NFTA_NAT_TYPE, NFT_NAT_SNAT), .number(NFTA_NAT_FAMILY, family.number),
+                .number(NFTA_NAT_TYPE, kind), .number(NFTA_NAT_FAMILY, family.number),
                 .number(NFTA_NAT_REG_ADDR_MIN, register),
             ])
     }

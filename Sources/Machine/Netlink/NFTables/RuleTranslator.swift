@@ -12,8 +12,8 @@ struct RuleTranslator {
     private let family: IPFamily
     private var words: ArraySlice<Substring>
     private var expressions: [RuleExpression] = []
-    /// Whether the rule has checked that the packet is UDP.
-    private var isUDP = false
+    /// The transport protocol that the rule has checked for.
+    private var transport: Int?
 
     /// Nil if the rule has an unknown statement.
     static func translate(_ rule: String, in family: IPFamily) -> [RuleExpression]? {
@@ -51,10 +51,13 @@ struct RuleTranslator {
             isProtocol(IPPROTO_TCP) + [.load(.transport(offset: 13, length: 1)), .mask([0x06]), .compare([0x02])]
         ),
         ("tcp option maxseg size set rt mtu", [.routeSegmentSize, .toNetworkOrder, .storeSegmentSize]),
+        // RFC 792.
+        ("icmp type echo-reply", hasType(0, in: IPPROTO_ICMP)),
+        ("icmp type echo-request", hasType(8, in: IPPROTO_ICMP)),
         // RFC 4443 §3.2, RFC 4861 §4.3 and §4.4.
-        ("icmpv6 type packet-too-big", isICMPv6(type: 2)),
-        ("icmpv6 type nd-neighbor-solicit", isICMPv6(type: 135)),
-        ("icmpv6 type nd-neighbor-advert", isICMPv6(type: 136)),
+        ("icmpv6 type packet-too-big", hasType(2, in: IPPROTO_ICMPV6)),
+        ("icmpv6 type nd-neighbor-solicit", hasType(135, in: IPPROTO_ICMPV6)),
+        ("icmpv6 type nd-neighbor-advert", hasType(136, in: IPPROTO_ICMPV6)),
     ]
 
     private static func hasAny(of bits: UInt32) -> [RuleExpression] {
@@ -69,8 +72,8 @@ struct RuleTranslator {
         [.meta(NFT_META_L4PROTO), .compare([UInt8(number)])]
     }
 
-    private static func isICMPv6(type: UInt8) -> [RuleExpression] {
-        isProtocol(IPPROTO_ICMPV6) + [.load(.transport(offset: 0, length: 1)), .compare([type])]
+    private static func hasType(_ type: UInt8, in icmp: Int) -> [RuleExpression] {
+        isProtocol(icmp) + [.load(.transport(offset: 0, length: 1)), .compare([type])]
     }
 
     // MARK: Statements
@@ -88,22 +91,28 @@ struct RuleTranslator {
         case "oifname": try compareName(.meta(NFT_META_OIFNAME))
         case "meta" where skip("iifkind"): try compareName(.meta(NFT_META_IIFKIND))
         case "meta" where skip("oifkind"): try compareName(.meta(NFT_META_OIFKIND))
+        case "meta" where skip("l4proto"): expressions += Self.isProtocol(try nextNumber(as: UInt8.self))
+        case "meta" where skip("length"):
+            expressions += [.meta(NFT_META_LEN), .compare(try nextNumber(as: UInt32.self).bytesInMemory)]
         case "meta" where skip("mark &"): try compareMark()
         case "fib" where skip("daddr oifname"):
             try compareName(.routeLookup(NFT_FIB_RESULT_OIFNAME, by: NFTA_FIB_F_DADDR))
         case "rt" where skip("mtu"):
             expressions += [.routeSegmentSize, .compare(try nextNumber(as: UInt16.self).bytesInMemory)]
-        case "rt" where skip("\(ip) nexthop"):
-            expressions += [.nextHop(family), .isElement(of: try nextWord().dropFirst())]
+        case "rt" where skip("\(ip) nexthop"): try compareAddress(.nextHop(family))
         case "tcp" where skip("option maxseg size set"):
             expressions += [.constant(try nextNumber(length: 2)), .storeSegmentSize]
         case "snat" where skip("to"):
             let isOwnSource = skip("\(ip) saddr")
             expressions.append(isOwnSource ? .load(.source(family)) : .constant(try nextAddress()))
-            expressions.append(.translateSource(family))
+            expressions.append(.translate(NFT_NAT_SNAT, family))
+        case "dnat" where skip("to"): expressions += [.constant(try nextAddress()), .translate(NFT_NAT_DNAT, family)]
+        case "ct" where skip("original ip daddr"): try compareAddress(.connection(NFT_CT_DST_IP, isReply: false))
+        case "ct" where skip("reply ip saddr"): try compareAddress(.connection(NFT_CT_SRC_IP, isReply: true))
         case ip where skip("saddr"): try translateAddress(.source(family))
         case ip where skip("daddr"): try translateAddress(.destination(family))
-        case "udp": try translateUDP()
+        case "udp": try translatePort(of: IPPROTO_UDP)
+        case "tcp": try translatePort(of: IPPROTO_TCP)
         default: try translateRawField(word)
         }
     }
@@ -130,7 +139,11 @@ struct RuleTranslator {
             expressions += [.constant(try nextAddress()), .store(field, checksum: .pseudoHeader)]
             return
         }
-        expressions.append(.load(field))
+        try compareAddress(.load(field))
+    }
+
+    private mutating func compareAddress(_ load: RuleExpression) throws {
+        expressions.append(load)
         if skip("&") { expressions.append(.mask(try nextAddress())) }
         if words.first?.hasPrefix("@") == true {
             expressions.append(.isElement(of: try nextWord().dropFirst()))
@@ -148,12 +161,16 @@ struct RuleTranslator {
         expressions.append(.compare(block.base.networkBytes, relation))
     }
 
-    private mutating func translateUDP() throws {
-        if !isUDP { expressions += Self.isProtocol(IPPROTO_UDP) }
-        isUDP = true
-        // RFC 768.
+    private mutating func translatePort(of number: Int) throws {
+        if transport != number { expressions += Self.isProtocol(number) }
+        transport = number
+        // RFC 768, RFC 9293 §3.1.
         guard let offset = ["sport": 0, "dport": 2][try nextWord()] else { throw UnknownWord() }
-        try translateNumber(in: .transport(offset: offset, length: 2), checksum: .udp)
+        let field = PacketField.transport(offset: offset, length: 2)
+        let ends = (words.first ?? "").split(separator: "-").compactMap { UInt16($0)?.bigEndian.bytesInMemory }
+        guard ends.count == 2 else { return try translateNumber(in: field, checksum: .udp) }
+        words.removeFirst()
+        expressions += [.load(field), .compare(ends[0], NFT_CMP_GTE), .compare(ends[1], NFT_CMP_LTE)]
     }
 
     /// `@th,OFFSET,LENGTH`, in bits.

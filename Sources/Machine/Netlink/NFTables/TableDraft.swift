@@ -72,7 +72,8 @@ package struct TableDraft {
         if let hook {
             let words = hook.split(separator: " ").map(String.init)
             guard words.count >= 5, let number = Self.hooks.firstIndex(of: words[2]),
-                let priority = Self.priorities[words[4]], let offset = words.count == 5 ? 0 : Int(words[5...].joined())
+                let priority = Self.priorities[words[4]] ?? Int(words[4]),
+                let offset = words.count == 5 ? 0 : Int(words[5...].joined())
             else { throw untranslatable(hook) }
             let place: [TableAttribute] = [
                 .number(NFTA_HOOK_HOOKNUM, number), .number(NFTA_HOOK_PRIORITY, priority + offset),

@@ -1,5 +1,6 @@
 internal import Addressing
 internal import ControlAPI
+internal import Dataplane
 internal import Diagnosis
 internal import Documents
 internal import Netlink
@@ -16,6 +17,8 @@ struct LeaseVariables: Equatable {
     let ipv6Subnet: AnyIPBlock?
     let ipv6Network: AnyIPBlock?
     let mtu: UInt32?
+    /// The end of the subnet, which containers must leave to guests. Nil without guests.
+    let guests: IPv4Block?
     /// Whether feltd masquerades traffic that leaves the cluster's network. Nil if the file does not say.
     let masquerading: Bool?
     var isMasqueraded: Bool { masquerading == true }
@@ -40,6 +43,7 @@ struct LeaseVariables: Equatable {
             else { throw DocumentError(path, at: "FLANNEL_IPV6_SUBNET", "must be an IPv6 ADDRESS/LENGTH") }
             return subnet
         }
+        guests = values["FELT_GUESTS"] == nil ? nil : subnet.guestBlock
         if let given = values["FLANNEL_MTU"] {
             guard let number = UInt32(given), (68...65_535).contains(number) else {
                 throw DocumentError(path, at: "FLANNEL_MTU", "must be a number from 68 to 65535")

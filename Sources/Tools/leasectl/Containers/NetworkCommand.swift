@@ -66,24 +66,30 @@ struct NetworkCommand: ParsableCommand {
         var steps: [RuntimeNetwork.Step]
         var (outdated, keepsSubnet): ([AttachedContainer], Bool) = ([], false)
         var pinned: [String] = []
+        if let block = lease.guests { GuestReservation.explain(network.reservation, of: block) }
         switch try network.presence() {
         case .fitting: steps = network.connecting(containers)
+        case .unreserved(_, canChange: false):
+            Console.note(
+                "\(network.name) stays as it is, because a container was started with its ID; Docker reaches the guests' "
+                    + "addresses only when all others are in use")
+            steps = network.connecting(containers)
+        case .unreserved(let present, canChange: true):
+            result.state = .changed
+            keepsSubnet = true
+            steps = moving(network, present, waiting: &containers)
         case .none:
             try lease.checkFree()
             try network.checkBridge()
             result.state = .made
-            steps = network.making() + network.connecting(containers)
+            steps = network.making(for: containers) + network.connecting(containers)
         case .outdated(let present, let hasSubnet):
             if !hasSubnet { try lease.checkFree() }
             result.state = .changed
             keepsSubnet = hasSubnet && network.oldPodman == nil
             if network.oldPodman != nil, !hasSubnet { pinned = present.filter(\.isFixed).map(\.name).sorted() }
-            steps = network.moving(present)
-            if runtime.isLikeDocker {
-                containers.removeAll { container in present.contains { $0.name == container.name } }
-                steps += network.connecting(containers)
-                containers += present
-            } else {
+            steps = moving(network, present, waiting: &containers)
+            if !runtime.isLikeDocker {
                 outdated = present
                 result.toRestart = present.map(\.name)
             }
@@ -116,6 +122,16 @@ struct NetworkCommand: ParsableCommand {
                     + "recreate containers that need their --mac-address")
         }
         if !containers.isEmpty || !result.toRecreate.isEmpty { throw ExitCode(Status.unhealthy) }
+    }
+
+    /// - Parameter waiting: the containers without a network. Those that the steps disconnect are added.
+    private func moving(
+        _ network: RuntimeNetwork, _ present: [AttachedContainer], waiting: inout [AttachedContainer]
+    ) -> [RuntimeNetwork.Step] {
+        guard runtime.isLikeDocker else { return network.moving(present, before: []) }
+        let others = waiting.filter { container in !present.contains { $0.name == container.name } }
+        waiting = others + present
+        return network.moving(present, before: others) + network.connecting(others)
     }
 
     /// If a container cannot be connected, the others still are. After any other failure the remaining commands are

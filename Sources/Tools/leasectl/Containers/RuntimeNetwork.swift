@@ -81,6 +81,8 @@ struct RuntimeNetwork {
     /// The version of a podman before 4. It takes only one subnet, and chooses the addresses of containers that are
     /// connected later. Nil for all others.
     let oldPodman: ProgramVersion?
+    /// Nil without guests, and if the runtime cannot leave their block alone.
+    let reservation: GuestReservation?
 
     /// Asks the runtime what it can do.
     init(runtime: ContainerRuntime, name: String, lease: LeaseVariables) throws {
@@ -90,6 +92,7 @@ struct RuntimeNetwork {
         usesNftables = try runtime.usesNftables()
         let podman = runtime == .podman ? ProgramVersion(in: try runtime.run(["--version"])) : nil
         oldPodman = podman.flatMap { $0 < ProgramVersion(4) ? $0 : nil }
+        reservation = GuestReservation(for: runtime, podman: podman, lease: lease)
     }
 
     /// The IPv6 subnet that the network gets.
@@ -141,13 +144,16 @@ struct RuntimeNetwork {
         case fitting
         /// leasectl created it for another lease. `hasSubnet`: the subnet is the same, so its bridge has it.
         case outdated([Container], hasSubnet: Bool)
+        /// It fits, but was created before the first guest. `canChange`: all its containers would keep their addresses.
+        case unreserved([Container], canChange: Bool)
     }
 
     /// The network's label, which lists everything that it was created from.
     private var label: String {
         "\(lease.gateway)/\(lease.subnet.prefixLength) mtu \(mtu) nat \(!lease.isMasqueraded)"
-            + (ipv6Subnet.map { " ipv6 \($0)" } ?? "")
+            + (ipv6Subnet.map { " ipv6 \($0)" } ?? "") + (reservation == nil ? "" : Self.guestMark)
     }
+    private static let guestMark = " guests"
     private static let labelName = "felt.lease"
     private var mtu: UInt32 { lease.mtu ?? 1_450 }
 
@@ -195,11 +201,13 @@ struct RuntimeNetwork {
         }
         var label = found.split(separator: "\n").last.map(String.init) ?? ""
         var isUnprotected = false
+        var identifier = ""
         if runtime.isLikeDocker {
             let network = (try? JSONValue(parsing: found.utf8))?.elements.first
             // Docker, podman, and podman 3, which shows a CNI configuration.
             let labels = network?["Labels"] ?? network?["labels"] ?? network?["args"]?["podman_labels"]
             label = labels?[Self.labelName]?.string ?? ""
+            identifier = network?["Id"]?.string ?? ""
             isUnprotected =
                 network?["Options"]?["com.docker.network.bridge.gateway_mode_ipv4"] == .string("nat-unprotected")
         }
@@ -209,8 +217,12 @@ struct RuntimeNetwork {
             )
         }
         let hasSubnet = label.hasPrefix("\(lease.gateway)/\(lease.subnet.prefixLength) ")
-        if label == self.label, isUnprotected == usesNftables { return .fitting }
+        // The block stays reserved after the last guest, so that containers are not reconnected for nothing.
+        if [self.label, self.label + Self.guestMark].contains(label), isUnprotected == usesNftables { return .fitting }
         let containers = try containers()
+        if label + Self.guestMark == self.label, isUnprotected == usesNftables {
+            return .unreserved(containers, canChange: try !isAnyBound(containers, to: identifier))
+        }
         // It would disconnect them, and then refuse to remove the network.
         if let oldPodman, oldPodman < Requirement.podman.oldest, !containers.isEmpty {
             throw ControlError(
@@ -220,6 +232,13 @@ struct RuntimeNetwork {
             )
         }
         return .outdated(containers, hasSubnet: hasSubnet)
+    }
+
+    /// Whether Docker has started one of the containers with the network's ID. It could not join a new network.
+    private func isAnyBound(_ containers: [Container], to identifier: String) throws -> Bool {
+        guard runtime == .docker, !containers.isEmpty else { return false }
+        let modes = try runtime.run(["inspect", "--format", "{{.HostConfig.NetworkMode}}"] + containers.map(\.name))
+        return modes.split(separator: "\n").contains { $0 != name && identifier.hasPrefix($0) }
     }
 
     private func containers() throws -> [Container] {
@@ -306,7 +325,9 @@ struct RuntimeNetwork {
     // MARK: Commands
 
     /// The commands that create the network.
-    func making() -> [Step] {
+    /// - Parameter containers: those that are connected afterwards.
+    func making(for containers: [Container]) -> [Step] {
+        let reserved = reservation?.options(besides: containers.compactMap { $0.address(in: lease) }) ?? []
         let program = runtime.program
         let base = ["\(lease.gateway)", "\(lease.subnet)", "\(mtu)"]
         let ipv6 =
@@ -324,7 +345,7 @@ struct RuntimeNetwork {
                     arguments: [
                         program, "network", "create", "--subnet", base[1], "--gateway", base[0], "--label",
                         "\(Self.labelName)=\(label)",
-                    ] + ipv6 + options.flatMap { ["--opt", $0] } + [name])
+                    ] + reserved + ipv6 + options.flatMap { ["--opt", $0] } + [name])
             ]
         case .podman:
             // podman refuses a subnet that an interface uses, and the VXLAN device has its base address. In an empty
@@ -334,12 +355,12 @@ struct RuntimeNetwork {
                     arguments: [
                         "unshare", "--net", program, "network", "create", "--subnet", base[1], "--gateway", base[0],
                         "--label", "\(Self.labelName)=\(label)", "--opt", "mtu=\(base[2])",
-                    ] + ipv6 + (lacksNameServer ? ["--disable-dns"] : []) + [name])
+                    ] + reserved + ipv6 + (lacksNameServer ? ["--disable-dns"] : []) + [name])
             ]
         case .incus, .lxd:
             return [
                 Step(
-                    arguments: [program, "network", "create", name] + settings
+                    arguments: [program, "network", "create", name] + settings + reserved
                         + (ipv6.isEmpty ? ["ipv6.address=none"] : []))
             ]
         }
@@ -363,17 +384,27 @@ struct RuntimeNetwork {
         ]
     }
 
+    /// The addresses that Incus or LXD has given to its containers.
+    private var leasedAddresses: [IPv4Address] {
+        let leases = (try? runtime.run(["network", "list-leases", name, "--format", "csv"])) ?? ""
+        return leases.split { $0 == "," || $0.isNewline }.compactMap { try? IPv4Address(parsing: $0) }
+    }
+
     /// The commands that give the network the present lease. Containers keep the host parts of their addresses.
-    func moving(_ containers: [Container]) -> [Step] {
+    /// - Parameter waiting: further containers, which are connected afterwards.
+    func moving(_ containers: [Container], before waiting: [Container]) -> [Step] {
         let program = runtime.program
         guard runtime.isLikeDocker else {
             // IPv6 that the user has added stays.
-            let losesIPv6 =
-                lease.ipv6Subnet == nil
-                && (try? runtime.run(["network", "get", name, "user.\(Self.labelName)"]))?.contains(" ipv6 ") == true
+            let former = (try? runtime.run(["network", "get", name, "user.\(Self.labelName)"])) ?? ""
+            let losesIPv6 = lease.ipv6Subnet == nil && former.contains(" ipv6 ")
+            let ranges =
+                reservation?.options(besides: leasedAddresses)
+                ?? (former.contains(Self.guestMark) ? [GuestReservation.rangesKey] : [])
             var steps = [
                 Step(
-                    arguments: [program, "network", "set", name] + settings + (losesIPv6 ? ["ipv6.address=none"] : []))
+                    arguments: [program, "network", "set", name] + settings + ranges
+                        + (losesIPv6 ? ["ipv6.address=none"] : []))
             ]
             for container in containers {
                 guard let device = container.device, let address = container.address(in: lease),
@@ -390,7 +421,7 @@ struct RuntimeNetwork {
         }
         return containers.map { Step(arguments: [program, "network", "disconnect", "--force", name, $0.name]) }
             + [Step(arguments: [program, "network", "rm", name])]
-            + making() + connecting(containers)
+            + making(for: containers + waiting) + connecting(containers)
     }
 
     /// The commands that put containers on the network, in the order of their addresses.

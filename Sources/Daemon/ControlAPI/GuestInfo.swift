@@ -1,0 +1,190 @@
+/// This machine's devices and clients: the answer to `guests`, and `guests` in `leasectl status -o json`.
+package struct GuestsInfo: Codable, Hashable, Sendable {
+    /// The part of the subnet that containers leave to them. Nil without guests or a subnet.
+    package var block: String?
+    package var devices: [DeviceInfo] = []
+    package var clients: [ClientInfo] = []
+    /// Whether the kernel has followed the last change.
+    package var inEffect = true
+    /// Why it cannot, and what to do.
+    package var problem: String?
+
+    package init() {}
+
+    package var isEmpty: Bool { devices.isEmpty && clients.isEmpty }
+    package var outdatedClients: [String] { clients.filter(\.outdated).map(\.name) }
+
+    /// Such as "2 devices, 1 client".
+    package var words: String {
+        let counts = [(devices.count, "device"), (clients.count, "client")].filter { $0.0 > 0 }
+        return counts.isEmpty ? "none" : counts.map { "\($0) \($1)\($0 == 1 ? "" : "s")" }.joined(separator: ", ")
+    }
+}
+
+/// A host on a machine's LAN. The keys are those of `leasectl device -o json`.
+package struct DeviceInfo: Codable, Hashable, Sendable {
+    package var name: String
+    /// Its address in the cluster. Null while the machine holds no subnet.
+    @ExplicitNull package var address: String?
+    /// Its address on the LAN.
+    package var target: String
+    package var interface: String
+    /// The router before it. Nil if it is on the interface's link.
+    package var gateway: String?
+    /// Empty for all traffic.
+    package var services: [String] = []
+    /// Whether it may open connections to containers.
+    package var calls = false
+
+    package init(name: String, address: String?, target: String, interface: String) {
+        self.name = name
+        self.address = address
+        self.target = target
+        self.interface = interface
+    }
+
+    package var serviceWords: String { services.isEmpty ? "all traffic" : services.joined(separator: ", ") }
+
+    /// Such as "192.168.1.50 on eth0 (tcp/9100, icmp)".
+    package var words: String {
+        let way = gateway.map { " via \($0)" } ?? ""
+        return "\(target)\(way) on \(interface) (\(serviceWords)\(calls ? "; may open connections" : ""))"
+    }
+
+    /// The command that adds it as it is.
+    package var command: String {
+        let list = services.isEmpty ? "" : " " + services.joined(separator: ",")
+        return "leasectl device add \(name) \(target)\(list)\(calls ? " --calls" : "")"
+    }
+}
+
+/// A WireGuard app. The keys are those of `leasectl client -o json`.
+package struct ClientInfo: Codable, Hashable, Sendable {
+    package var name: String
+    /// The address in its configuration.
+    package var address: String
+    package var publicKey: String
+    /// The DNS server in its configuration.
+    package var dns: String?
+    /// Seconds since its last handshake. Null if there was none, and in `status`.
+    @ExplicitNull package var handshakeSeconds: Int? = nil
+    /// Whether the machine's subnet, key or port is no longer that of its configuration, so that it cannot connect.
+    package var outdated = false
+
+    package init(name: String, address: String, publicKey: String) {
+        self.name = name
+        self.address = address
+        self.publicKey = publicKey
+    }
+}
+
+/// The parameters of `deviceAdd`.
+package struct DeviceRequest: Codable, Hashable, Sendable {
+    package var name: String
+    package var target: String
+    /// Nil for all traffic.
+    package var services: [String]?
+    package var calls: Bool?
+    package var dryRun: Bool?
+
+    package init(name: String, target: String) {
+        self.name = name
+        self.target = target
+    }
+}
+
+/// The parameters of `clientAdd`.
+package struct ClientRequest: Codable, Hashable, Sendable {
+    package var name: String
+    package var publicKey: String
+    /// HOST or HOST:PORT. Nil for the machine's public address.
+    package var endpoint: String?
+    package var dns: String?
+    package var dryRun: Bool?
+
+    package init(name: String, publicKey: String) {
+        self.name = name
+        self.publicKey = publicKey
+    }
+}
+
+/// The parameters of `deviceRemove` and `clientRemove`.
+package struct GuestChoice: Codable, Hashable, Sendable {
+    package var name: String
+    package var dryRun: Bool?
+
+    package init(name: String, dryRun: Bool?) {
+        self.name = name
+        self.dryRun = dryRun
+    }
+}
+
+/// What all changes of guests report.
+package struct GuestChange: Codable, Hashable, Sendable {
+    /// added, changed, unchanged or removed.
+    package var state: String
+    package var dryRun: Bool
+    package var node: String
+    /// Such as felt.internal. Nil with --no-names.
+    package var suffix: String?
+    /// Such as printer.shop2.felt.internal. Nil with --no-names.
+    package var fullName: String?
+    /// The block that the first guest takes from the containers. Nil for later guests.
+    package var reserved: String?
+
+    package init(state: String, dryRun: Bool, node: String) {
+        self.state = state
+        self.dryRun = dryRun
+        self.node = node
+    }
+}
+
+package struct DeviceChange: Codable, Hashable, Sendable {
+    package var device: DeviceInfo
+    package var change: GuestChange
+    /// What it was before. Nil unless it was changed.
+    package var former: DeviceInfo?
+
+    package init(device: DeviceInfo, change: GuestChange, former: DeviceInfo? = nil) {
+        self.device = device
+        self.former = former
+        self.change = change
+    }
+}
+
+package struct ClientChange: Codable, Hashable, Sendable {
+    /// The machine's part of a client's configuration.
+    package struct Gateway: Codable, Hashable, Sendable {
+        package var publicKey: String
+        package var endpoint: String
+        /// The UDP port on the machine itself.
+        package var port: UInt16
+        package var mtu: UInt32
+        /// What the client sends into the tunnel.
+        package var allowedIPs: [String]
+        /// Where the client asks for Felt's names.
+        package var nameServer: String
+
+        package init(
+            publicKey: String, endpoint: String, port: UInt16, mtu: UInt32, allowedIPs: [String], nameServer: String
+        ) {
+            self.publicKey = publicKey
+            self.endpoint = endpoint
+            self.port = port
+            self.mtu = mtu
+            self.allowedIPs = allowedIPs
+            self.nameServer = nameServer
+        }
+    }
+
+    package var client: ClientInfo
+    package var change: GuestChange
+    /// Nil after a removal.
+    package var gateway: Gateway?
+
+    package init(client: ClientInfo, change: GuestChange, gateway: Gateway? = nil) {
+        self.client = client
+        self.change = change
+        self.gateway = gateway
+    }
+}

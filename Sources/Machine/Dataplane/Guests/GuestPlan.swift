@@ -1,0 +1,91 @@
+package import Addressing
+internal import Netlink
+
+/// The guests in this node's present subnet. The routes, the firewall and the names all follow this one value.
+package struct GuestPlan: Hashable, Sendable {
+    package let subnet: IPv4Block
+    package let block: IPv4Block
+    package let gateway: ClientGateway
+    package private(set) var devices: [Guests.Device]
+    /// Without those whose configuration names another subnet, key or port.
+    package internal(set) var clients: [Guests.Client]
+
+    /// Nil without guests, and without a subnet that has room for them.
+    package init?(_ guests: Guests, in subnet: IPv4Block?, gateway: ClientGateway) {
+        guard !guests.isEmpty, let subnet, let block = subnet.guestBlock else { return nil }
+        let addresses = Set(subnet.guestAddresses)
+        func fits(_ host: UInt32) -> Bool { addresses.contains(subnet.base.advanced(by: host)) }
+        self.subnet = subnet
+        self.block = block
+        self.gateway = gateway
+        devices = guests.devices.filter { fits($0.host) }
+        clients = guests.clients.filter {
+            let isCurrent = $0.subnet == subnet && $0.machineKey == gateway.publicKey
+            return fits($0.host) && isCurrent && ($0.port == nil || $0.port == gateway.port)
+        }
+    }
+
+    package func address(of device: Guests.Device) -> IPv4Address { subnet.base.advanced(by: device.host) }
+    package func address(of client: Guests.Client) -> IPv4Address { subnet.base.advanced(by: client.host) }
+
+    /// Only the guests for which the firewall has rules. Without them, a device's address would lead to the machine's own
+    /// ports, and a client could use the machine as its way to any network.
+    /// - Parameter kept: the guests of the kernel's present table.
+    package func guarded(by kept: GuestPlan?) -> GuestPlan {
+        let translated = Set(kept.map { $0.devices.map($0.address) } ?? [])
+        var plan = self
+        plan.devices.removeAll { !translated.contains(address(of: $0)) }
+        plan.clients.removeAll { kept?.clients.contains($0) != true }
+        return plan
+    }
+
+    /// - Parameters:
+    ///   - source: the address from which this machine's own programs call a device.
+    ///   - isOnBridge: whether a wider network of containers includes the block.
+    func routes(from source: AnyIPAddress?, clientDevice: Int32, isOnBridge: Bool) -> [Route] {
+        func route(to address: IPv4Address, device: Int32, scope: UInt8) -> Route {
+            var route = Route(
+                to: AnyIPBlock(only: .v4(address)), via: nil, interfaceIndex: device,
+                routeProtocol: DesiredState.routeProtocol)
+            route.scope = scope
+            return route
+        }
+        // The machine answers its containers' ARP requests for a local address.
+        var routes = devices.map { device in
+            var local = route(to: address(of: device), device: Link.loopbackIndex, scope: Route.hostScope)
+            local.type = Route.local
+            local.preferredSource = source
+            return local
+        }
+        routes += clients.map { route(to: address(of: $0), device: clientDevice, scope: Route.linkScope) }
+        // Docker gives no Compose project a network with such a route. On a bridge it would cut off the containers that
+        // still have an address of the block.
+        guard !isOnBridge else { return routes }
+        var reservation = DesiredState.refusal(of: AnyIPBlock(block), Route.unreachable)
+        reservation.scope = Route.linkScope
+        return routes + [reservation]
+    }
+}
+
+/// This machine's end of its clients' tunnels.
+package struct ClientGateway: Hashable, Sendable {
+    package let device: String
+    package let port: UInt16
+    let privateKey: [UInt8]
+    package let publicKey: [UInt8]
+
+    /// The smallest MTU of IPv6, which passes every network that a laptop may be in.
+    package static let mtu: UInt32 = 1_280
+
+    package init(instance: Instance = .unnamed, port: UInt16 = 0, privateKey: [UInt8] = [], publicKey: [UInt8] = []) {
+        device = instance.clientDevice
+        self.port = port
+        self.privateKey = privateKey
+        self.publicKey = publicKey
+    }
+}
+
+extension Instance {
+    /// The WireGuard device for clients. A device name has 15 bytes at most.
+    package var clientDevice: String { name.map { "wgc-\($0)" } ?? "felt-clients" }
+}

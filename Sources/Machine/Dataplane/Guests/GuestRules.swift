@@ -1,0 +1,133 @@
+internal import Addressing
+internal import LeaseLedger
+internal import Netlink
+
+/// The guests' part of `TrafficRules`. The filter and the allow rules come earlier, and see a guest as a container.
+struct GuestRules {
+    let guests: GuestPlan
+    let network: AnyIPBlock
+
+    private typealias Chain = TableContents.Chain
+
+    /// The table has this chain exactly if it translates devices' addresses. `devices` is a reserved word in nft.
+    static let deviceChain = "known_devices"
+
+    var chains: [TableContents.Chain] { sources + devices + clients }
+
+    /// The request of `leasectl ping`, which passes like it does under allow rules.
+    private static var testEcho: String {
+        let (text, digits) = (TestTraffic.echoText, TestTraffic.echoText.map(\.hexadecimal))
+        return "icmp type echo-request meta length \(28 + text.count) @th,64,64 0x\(digits.prefix(8).joined())"
+    }
+
+    /// Before `sources` and `postrtg`, because the first chain that sets a connection's source decides.
+    private var sources: [Chain] {
+        var rules = guests.devices.map {
+            "ct status dnat ct original ip daddr \(guests.address(of: $0)) masquerade fully-random"
+        }
+        rules += guests.devices.filter(\.calls).map {
+            "ip saddr \($0.link.target) ip daddr \(network) snat to \(guests.address(of: $0))"
+        }
+        for client in guests.clients {
+            // With host-gw, a machine pings from its own address, which the client would not take from the tunnel.
+            rules.append("ip saddr != \(network) ip daddr \(guests.address(of: client)) masquerade fully-random")
+            guard let resolver = client.resolver, !network.contains(.v4(resolver)) else { continue }
+            rules.append("ip saddr \(guests.address(of: client)) ip daddr \(resolver) masquerade fully-random")
+        }
+        let chain = Chain(name: "guest_sources", hook: "nat hook postrouting priority srcnat - 2", rules: rules)
+        return rules.isEmpty ? [] : [chain]
+    }
+
+    // MARK: Devices
+
+    /// NAT decides once for each connection, so every packet is judged again by the present devices. That happens in
+    /// postrouting, which the machine's own packets pass too.
+    private var devices: [Chain] {
+        guard !guests.devices.isEmpty else { return [] }
+        let targets = guests.devices.map { "ip daddr \(guests.address(of: $0)) dnat to \($0.link.target)" }
+        let isTranslated = "ct status dnat ct original ip daddr \(guests.block) ct reply ip saddr != \(network)"
+        let known = guests.devices.map {
+            "ct original ip daddr \(guests.address(of: $0)) ct reply ip saddr \($0.link.target) goto device_\($0.host)"
+        }
+        return [
+            Chain(name: "targets", hook: "nat hook prerouting priority dstnat - 2", rules: targets),
+            Chain(name: "own_targets", hook: "nat hook output priority -102", rules: targets),
+            Chain(
+                name: "to_devices", hook: "filter hook postrouting priority filter - 2",
+                rules: ["\(isTranslated) goto \(Self.deviceChain)"]),
+            Chain(name: Self.deviceChain, rules: known + ["drop"]),
+            // The machine's own ports stay closed, although a device's address is local, and its target may become so.
+            Chain(
+                name: "not_for_machine", hook: "filter hook input priority filter - 2",
+                rules: guests.devices.map(guests.address).flatMap {
+                    ["ip daddr \($0) drop", "ct direction original ct original ip daddr \($0) drop"]
+                }),
+        ] + guests.devices.map(services)
+    }
+
+    private func services(of device: Guests.Device) -> Chain {
+        let link = device.link
+        var rules = [
+            "ct direction original oifname != \(link.interface.asInterface) drop",
+            "ct direction original rt ip nexthop != \(link.gateway ?? link.target) drop",
+        ]
+        guard !device.services.isEmpty else { return Chain(name: "device_\(device.host)", rules: rules) }
+        func open(_ transport: String, _ ports: ClosedRange<UInt16>) {
+            let range = ports.count == 1 ? "\(ports.lowerBound)" : "\(ports.lowerBound)-\(ports.upperBound)"
+            rules.append("ct direction original \(transport) dport \(range) accept")
+            rules.append("ct direction reply \(transport) sport \(range) accept")
+        }
+        for service in device.services {
+            switch service {
+            case .tcp(let ports): open("tcp", ports)
+            case .udp(let ports): open("udp", ports)
+            case .icmp: rules.append("meta l4proto 1 accept")
+            }
+        }
+        rules += ["ct state related accept", "\(Self.testEcho) accept", "icmp type echo-reply accept", "drop"]
+        return Chain(name: "device_\(device.host)", rules: rules)
+    }
+
+    // MARK: Clients
+
+    /// A client chooses its own routes, so its limits must hold here. They apply before any destination is translated.
+    private var clients: [Chain] {
+        guard !guests.clients.isEmpty else { return [] }
+        let device = guests.gateway.device.asInterface
+        var outgoing = ["iifname != \(device) accept", "ip daddr \(network) accept"]
+        for client in guests.clients {
+            guard let resolver = client.resolver else { continue }
+            outgoing += ["udp", "tcp"].map {
+                "ip saddr \(guests.address(of: client)) ip daddr \(resolver) \($0) dport 53 accept"
+            }
+        }
+        let incoming = ["oifname != \(device) accept", "ct direction reply accept", "\(Self.testEcho) accept"]
+        return [
+            Chain(name: "from_clients", hook: "filter hook prerouting priority mangle", rules: outgoing + ["drop"]),
+            Chain(name: "to_clients", hook: "filter hook forward priority filter - 12", rules: incoming + ["drop"]),
+        ]
+    }
+}
+
+extension GuestPlan {
+    /// The conditions for the packets of devices that may call containers, in nft's syntax.
+    var callers: [String] {
+        devices.filter(\.calls).map { "iifname \($0.link.interface.asInterface) ip saddr \($0.link.target)" }
+    }
+}
+
+extension TrackedFlow {
+    /// Whether the kernel translates the connection otherwise than the rules would now. Then a removed device would go on
+    /// answering, and a sender that began before its device was added would never reach it.
+    /// - Parameter blocks: where guests are, or have been.
+    func contradicts(_ guests: GuestPlan?, in blocks: [IPv4Block]) -> Bool {
+        func isInBlock(_ address: AnyIPAddress) -> Bool { blocks.contains { $0.contains(address) } }
+        func device(at address: AnyIPAddress) -> Guests.Device? {
+            guests?.devices.first { guests?.address(of: $0) == address.v4 }
+        }
+        let expected = device(at: destination).map { AnyIPAddress.v4($0.link.target) } ?? destination
+        if isInBlock(destination), replySource != expected { return true }
+        guard isInBlock(replyDestination), replyDestination != source else { return false }
+        return device(at: replyDestination).map { !$0.calls || $0.link.target != source.v4 } ?? true
+    }
+}

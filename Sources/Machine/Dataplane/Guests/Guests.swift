@@ -1,0 +1,90 @@
+package import Addressing
+internal import DataPath
+package import LeaseLedger
+
+/// The outsiders that have an address in this machine's subnet. To all other machines they are containers.
+///
+/// A guest has a host part instead of an address, so it follows a move of the subnet.
+package struct Guests: Hashable, Sendable {
+    /// A host on one of the machine's LANs.
+    package struct Device: Hashable, Sendable {
+        package let name: String
+        package let host: UInt32
+        package let link: DeviceLink
+        /// Empty for all traffic.
+        package let services: [AllowRule.Service]
+        /// Whether it may open connections to containers.
+        package let calls: Bool
+
+        package init(name: String, host: UInt32, link: DeviceLink, services: [AllowRule.Service], calls: Bool) {
+            self.name = name
+            self.host = host
+            self.link = link
+            self.services = services
+            self.calls = calls
+        }
+    }
+
+    /// A WireGuard app that connects to this machine.
+    package struct Client: Hashable, Sendable {
+        package let name: String
+        package let host: UInt32
+        package let publicKey: [UInt8]
+        /// The DNS server that it reaches through this machine.
+        package let resolver: IPv4Address?
+        /// The machine's subnet and public key, as the client's configuration has them.
+        package let subnet: IPv4Block
+        package let machineKey: [UInt8]
+        /// Its port, likewise. Nil if a router translates the port.
+        package let port: UInt16?
+
+        package init(
+            name: String, host: UInt32, publicKey: [UInt8], resolver: IPv4Address?, subnet: IPv4Block,
+            machineKey: [UInt8], port: UInt16? = nil
+        ) {
+            self.name = name
+            self.host = host
+            self.publicKey = publicKey
+            self.resolver = resolver
+            self.subnet = subnet
+            self.machineKey = machineKey
+            self.port = port
+        }
+    }
+
+    package var devices: [Device] = []
+    package var clients: [Client] = []
+
+    package init() {}
+
+    package var isEmpty: Bool { devices.isEmpty && clients.isEmpty }
+    package var hosts: [UInt32] { devices.map(\.host) + clients.map(\.host) }
+
+    /// A guest's name in lower case. Nil unless the text is one label of a domain name, and cannot pass for an option.
+    package static func name(_ text: String) -> String? {
+        func isPlain(_ character: Character) -> Bool { character.isASCII && (character.isLetter || character.isNumber) }
+        let isLabel = text.utf8.count <= 63 && text.allSatisfy { isPlain($0) || $0 == "-" || $0 == "_" }
+        return isLabel && text.contains(where: isPlain) && !text.hasPrefix("-") ? text.lowercased() : nil
+    }
+
+    /// The host part for a new guest. Nil if none is free.
+    /// - Parameter taken: the addresses that containers have.
+    package func freeHost(in subnet: IPv4Block, besides taken: Set<IPv4Address>) -> UInt32? {
+        let used = taken.union(hosts.map(subnet.base.advanced))
+        return subnet.guestAddresses.first { !used.contains($0) }.map { $0.bits - subnet.base.bits }
+    }
+}
+
+extension IPv4Block {
+    /// The last eighth of a node's subnet. Nil if the subnet is smaller than a /26.
+    package var guestBlock: IPv4Block? {
+        prefixLength <= 26 ? IPv4Block(containing: last, prefixLength: prefixLength + 3) : nil
+    }
+
+    /// The addresses of that block which guests can get: the first 256, without the broadcast address and the one at
+    /// which peers try plain routes.
+    package var guestAddresses: [IPv4Address] {
+        guard let block = guestBlock else { return [] }
+        return (block.base.bits..<last.bits).prefix(256).map(IPv4Address.init(bits:)).filter { $0 != trialAddress }
+    }
+}

@@ -1,0 +1,67 @@
+internal import Addressing
+internal import ControlAPI
+
+/// Why this machine's devices and clients are not reached.
+enum GuestChecks {
+    private static let mostFindings = 8
+
+    static func devices(_ facts: Facts) -> [Finding] {
+        let findings = (facts.status?.guests?.devices ?? []).compactMap { device -> Finding? in
+            let (title, interface) = ("the device \(device.name) (\(device.target))", device.interface.shown)
+            switch facts.devices[device.name] {
+            case .silent:
+                return Finding(
+                    "device-silent", subject: device.name, what: "\(title) does not answer on \(interface)",
+                    why: "It is off or unplugged, or DHCP has given it another address.",
+                    fix: "# turn it on, and reserve \(device.target) for it in the router. For another address, "
+                        + "change that in: \(device.command)")
+            case .moved(let isReachable):
+                return Finding(
+                    "device-moved", subject: device.name, what: "\(title) is no longer on the LAN of \(interface)",
+                    why: "Its packets take no other way, where the address may be a stranger's.",
+                    fix: isReachable
+                        ? "\(device.command)   # if that is still the same device"
+                        : "# bring that LAN back, or put its new address into: \(device.command)")
+            default: return nil
+            }
+        }
+        return Array(findings.prefix(mostFindings))
+    }
+
+    static func addresses(_ facts: Facts) -> [Finding] {
+        guard let guests = facts.status?.guests else { return [] }
+        let all = guests.devices.map { ($0.name, $0.address) } + guests.clients.map { ($0.name, $0.address) }
+        let findings = facts.containers.compactMap { container in
+            all.first { $0.1 == "\(container.address)" }.map { name, _ in
+                let isUnnamed = [name, "\(container.address)"].contains(container.name)
+                let title = isUnnamed ? "a container" : "the container \(container.name.shown)"
+                return Finding(
+                    "guest-address-taken", subject: name,
+                    what: "\(title) has \(container.address), the address of the guest \(name)",
+                    why: "Other machines reach only the guest, and this machine's containers either of the two.",
+                    fix: "# run leasectl network for its runtime, and give the container an address outside "
+                        + "\(guests.block ?? "the guests' block")")
+            }
+        }
+        return Array(findings.prefix(mostFindings))
+    }
+
+    static func clients(_ facts: Facts) -> [Finding] {
+        (facts.status?.guests?.outdatedClients ?? []).prefix(mostFindings).map { name in
+            Finding(
+                "client-outdated", subject: name, what: "the client \(name) needs a new configuration",
+                why: "This machine has another subnet, identity or --client-port than when the client was added.",
+                fix: "leasectl client remove \(name) && leasectl client add \(name)   # with its former options; "
+                    + "import the printed configuration in its app")
+        }
+    }
+
+    static func problem(_ facts: Facts) -> Finding? {
+        guard let problem = facts.status?.guests?.problem else { return nil }
+        let parts = problem.split(separator: "; ", maxSplits: 1)
+        return Finding(
+            "guests-unserved", what: String(parts.first ?? ""),
+            why: "This machine may not serve the devices and clients that you expect.",
+            fix: "# \(parts.dropFirst().first ?? "see leasectl status"), and restart feltd".shown)
+    }
+}

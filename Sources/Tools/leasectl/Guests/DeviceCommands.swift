@@ -1,0 +1,92 @@
+import ArgumentParser
+internal import ControlAPI
+internal import Dataplane
+
+struct DeviceCommand: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "device", abstract: "Let containers reach a printer or another host on this machine's LAN.",
+        discussion: """
+            A device gets a name, and an address in this machine's subnet. So all sites can use the same LAN addresses.
+
+            Example: leasectl device add printer 192.168.1.50 tcp/9100
+            """,
+        subcommands: [ListDevices.self, AddDevice.self, RemoveDevice.self], defaultSubcommand: ListDevices.self)
+}
+
+struct ListDevices: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "list", abstract: "Show this machine's devices.",
+        discussion: "`leasectl names` shows those of all machines. Example: leasectl device list")
+    @OptionGroup(visibility: .hidden) var options: GlobalOptions
+
+    func run() throws {
+        let devices = try options.guests().devices
+        try options.print(devices, name: \.name) { _ in
+            Table(
+                columns: ["NAME", "ADDRESS", "TARGET", "INTERFACE", "SERVICES", "CALLS"],
+                rows: devices.map { device in
+                    let services = device.services.isEmpty ? "all" : device.services.joined(separator: ",")
+                    return [
+                        device.name, device.address ?? "-", device.target, device.interface, services,
+                        device.calls ? "yes" : "no",
+                    ]
+                })
+        }
+    }
+}
+
+struct AddDevice: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "add", abstract: "Add a device, or change it.",
+        discussion: """
+            The device needs no setup: it sees this machine's LAN address. Reserve its own address in the router's DHCP. \
+            Allow rules treat it as a part of this machine. A changed device keeps its address.
+
+            Example: leasectl device add printer 192.168.1.50 tcp/9100,icmp
+            """)
+    @OptionGroup var guest: GuestOptions
+    @Flag(help: "Give it the rights of a container, too. It needs a route to the cluster through this machine.")
+    var calls = false
+    @Argument(help: "Its name in the cluster, such as printer.")
+    var name: String
+    @Argument(help: "Its IPv4 address on the LAN.")
+    var address: String
+    @Argument(help: ArgumentHelp("Such as tcp/9100,udp/161,icmp (default: all traffic).", valueName: "services"))
+    var services: [String] = []
+
+    func run() throws {
+        var request = DeviceRequest(name: name, target: address)
+        request.services = try TypedServices.parse(services)
+        request.calls = calls
+        request.dryRun = guest.dryRun
+        let result = try guest.options.connect().call(ControlMethods.deviceAdd, request)
+        let device = result.device
+        try guest.options.print(device, names: [device.name]) { _ in
+            guest.line(
+                "\(result.change.fullName ?? device.name) is \(device.address ?? "-"), and leads to \(device.words)")
+        }
+        if let former = result.former { guest.note("until now it led to \(former.words)") }
+        if calls, OtherFirewalls.hasFirewalld {
+            guest.note("firewalld passes its calls only if a policy accepts \(device.target) towards the zone trusted")
+        }
+        try guest.finish(result.change)
+    }
+}
+
+struct RemoveDevice: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "remove", abstract: "Remove a device, and end its connections.",
+        discussion: "Example: leasectl device remove printer")
+    @OptionGroup var guest: GuestOptions
+    @Argument(help: "The device's name.")
+    var name: String
+
+    func run() throws {
+        let choice = GuestChoice(name: name, dryRun: guest.dryRun)
+        let result = try guest.options.connect().call(ControlMethods.deviceRemove, choice)
+        try guest.finish(result.change)
+        try guest.options.print(result.device, names: [result.device.name]) { _ in
+            guest.line("\(result.device.name) is removed; it led to \(result.device.words)")
+        }
+    }
+}

@@ -1,0 +1,51 @@
+internal import Addressing
+import ArgumentParser
+internal import ControlAPI
+
+/// The options of the commands that change this machine's devices and clients.
+struct GuestOptions: ParsableArguments {
+    @OptionGroup(visibility: .hidden) var options: GlobalOptions
+    @Flag(help: "Only say what would happen.")
+    var dryRun = false
+
+    /// The rules of other firewalls can take far longer than --timeout's default.
+    private static let leastPatience = 60.0
+
+    /// Says what is left to do, and returns when the kernel has followed the change.
+    func finish(_ change: GuestChange) throws {
+        if let block = change.reserved {
+            note("\(block) is for guests now; to keep containers out, run `leasectl network docker` (or podman, incus)")
+        }
+        guard !change.dryRun else { return }
+        var patient = options
+        patient.timeout = max(options.timeout, Self.leastPatience)
+        let guests = try Patience(patient).wait(for: { try options.connect().call(ControlMethods.guests) }) {
+            $0.inEffect || $0.problem != nil ? nil : "the kernel's rules and routes"
+        }
+        if !guests.inEffect, let problem = guests.problem {
+            throw ControlError(.unhealthy, "the change is stored, but not in effect: \(problem)")
+        }
+        guests.problem.map(note)
+    }
+
+    func note(_ text: String) { Console.note(options.instance.qualified(sentence: text)) }
+
+    /// One line for standard output.
+    func line(_ text: String) -> String { ((dryRun ? "would: " : "") + text).shown + "\n" }
+}
+
+extension GlobalOptions {
+    func guests() throws -> GuestsInfo {
+        let guests = try connect().call(ControlMethods.guests)
+        if guests.isEmpty, let problem = guests.problem { throw ControlError(.unhealthy, problem) }
+        guests.problem.map(Console.note)
+        return guests
+    }
+
+    /// The guest of any machine that has this address. Nil for a container, and without names.
+    func guest(at address: AnyIPAddress) -> NameInfo? {
+        (try? connect().names(NameSelection(address: "\(address)")))?.first {
+            $0.guest != nil && $0.address == "\(address)"
+        }
+    }
+}

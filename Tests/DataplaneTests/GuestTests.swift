@@ -1,0 +1,67 @@
+import Addressing
+import LeaseLedger
+import Netlink
+import Testing
+
+@testable import Dataplane
+
+extension Guests {
+    /// A device with each kind of service, one that calls through a router, and a client.
+    static func sample(in subnet: IPv4Block) throws -> Guests {
+        var guests = Guests()
+        let printer = DeviceLink(target: try address("192.168.1.50"), interface: "eth0", gateway: nil)
+        let plc = DeviceLink(target: try address("192.168.9.7"), interface: "eth1", gateway: try address("192.168.2.1"))
+        guests.devices = [
+            .init(
+                name: "printer", host: 224, link: printer, services: [.tcp(80...80), .udp(161...162), .icmp],
+                calls: false),
+            .init(name: "plc", host: 225, link: plc, services: [], calls: true),
+        ]
+        guests.clients = [
+            .init(
+                name: "phone", host: 226, publicKey: [1], resolver: try address("192.0.2.53"), subnet: subnet,
+                machineKey: [])
+        ]
+        return guests
+    }
+}
+
+@Suite struct GuestTests {
+    private func plan(_ guests: Guests, in subnet: String = "10.244.7.0/24", key: [UInt8] = []) throws -> GuestPlan {
+        try #require(GuestPlan(guests, in: try IPv4Block(parsing: subnet), gateway: ClientGateway(publicKey: key)))
+    }
+
+    @Test(arguments: [
+        ("10.244.7.0/24", "10.244.7.224/27", 30), ("10.244.7.64/26", "10.244.7.120/29", 6),
+        ("10.4.0.0/16", "10.4.224.0/19", 256),
+    ])
+    func `guests take the last eighth of a subnet`(subnet: String, block: String, count: Int) throws {
+        let subnet = try IPv4Block(parsing: subnet)
+        #expect(subnet.guestBlock?.description == block)
+        #expect(subnet.guestAddresses.count == count)
+        #expect(!subnet.guestAddresses.contains(subnet.last))
+    }
+
+    @Test func `a small subnet has no room for guests`() throws {
+        #expect(Guests().freeHost(in: try IPv4Block(parsing: "10.244.7.0/27"), besides: []) == nil)
+    }
+
+    @Test func `a guest gets no route before the firewall has its rules`() throws {
+        let all = try Guests.sample(in: try block("10.244.7.0/24"))
+        var first = all
+        first.devices.removeLast()
+        first.clients = []
+        #expect(try plan(all).guarded(by: nil).devices == [])
+        #expect(try plan(all).guarded(by: plan(first)) == plan(first))
+        #expect(try plan(first).guarded(by: plan(all)) == plan(first))
+        #expect(try plan(all, in: "10.244.8.0/24").guarded(by: plan(all)).devices == [])
+    }
+
+    @Test func `devices follow a new subnet or identity, and clients do not`() throws {
+        let all = try Guests.sample(in: try block("10.244.7.0/24"))
+        for changed in [try plan(all, in: "10.244.8.0/24"), try plan(all, key: [2])] {
+            #expect(changed.devices == all.devices)
+            #expect(changed.clients == [])
+        }
+    }
+}

@@ -178,16 +178,17 @@ SUITE = trixie
 .PHONY: newer-firewalls-test
 newer-firewalls-test: test-deps build build-tests
 	Integration/Containers/unpack-debian $(SUITE) .build/$(SUITE)
-	FELT_RUNTIMES=$(CURDIR)/.build/$(SUITE)/bin $(call TESTS,/AccessTests /Firewall\w*Tests /RuntimeTests /Name\w+Tests)
+	FELT_RUNTIMES=$(CURDIR)/.build/$(SUITE)/bin $(call TESTS,/AccessTests /Firewall\w*Tests /RuntimeTests /Device\w*Tests /Name\w+Tests)
 
 # The filter, names, CNI and the runtimes with the oldest programs that can be had (micromamba). .ci/run takes a sample
 # with the old nft.
-OLD_NFT_SAMPLE = a.tunnel.takes.only.members a.shop.cannot.borrow a.saved.ruleset doctor.resolves.a.real.name
+OLD_NFT_SAMPLE = a.tunnel.takes.only.members a.shop.cannot.borrow a.saved.ruleset doctor.resolves.a.real.name \
+    a.removal.ends.open.connections
 .PHONY: oldest-programs-test old-nft-sample
 oldest-programs-test: test-deps build build-tests
 	Integration/Containers/unpack-oldest .build/oldest
 	FELT_RUNTIMES=$(CURDIR)/.build/oldest/bin $(call TESTS,/FilterTests /AllowRuleTests /Name\w*Tests /CNITests \
-	    /RuntimeTests /AccessTests /Firewall\w*Tests)
+	    /RuntimeTests /AccessTests /Firewall\w*Tests /Device\w*Tests)
 
 old-nft-sample: test-deps build build-tests
 	Integration/Containers/unpack-oldest .build/old-nft nft
@@ -260,6 +261,7 @@ bench-dataplane: build
 	Benchmarks/packets.py --feltd $(RELEASE)/feltd --json .build/bench/packets.json
 	Benchmarks/packets.py --feltd $(RELEASE)/feltd --ipv6 --json .build/bench/packets-ipv6.json
 	Benchmarks/rules.py --feltd $(RELEASE)/feltd
+	Benchmarks/devices.py --feltd $(RELEASE)/feltd
 	Benchmarks/dataplane.py --programs $(RELEASE) --json .build/bench/dataplane.json
 
 # Measures how soon a new machine's containers are reachable. Measures flannel too if flanneld and etcd are in PATH.

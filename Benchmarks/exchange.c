@@ -45,9 +45,12 @@ int main(int count, char **words) {
     socklen_t length = server->ai_addrlen;
     enter(words[3]);
     int listener = CHECK(socket(server->ai_family, SOCK_STREAM, 0));
-    CHECK(bind(listener, server->ai_addr, length));
+    // It listens on all addresses, because a device has another one than its callers use.
     CHECK(listen(listener, 16));
-    CHECK(getsockname(listener, server->ai_addr, &length));
+    struct sockaddr_in6 bound;
+    CHECK(getsockname(listener, (struct sockaddr *)&bound, &(socklen_t){sizeof bound}));
+    // Both families have the port at the same place.
+    ((struct sockaddr_in *)server->ai_addr)->sin_port = bound.sin6_port;
     if (CHECK(fork()) == 0) serve(listener, reconnects);
     enter(words[2]);
     alarm(seconds + 10);

@@ -46,6 +46,8 @@ class Pair:
     def __init__(self, network: Network, tunnel: str, ipv6: bool) -> None:
         self.network, self.tunnel, self.ipv6 = network, tunnel, ipv6
         self.samples: list[list[float]] = []
+        # The namespace that answers, and its address.
+        self.server = (self.pod(2), "fd00:0:0:2::2" if ipv6 else "10.244.2.2")
         if ipv6:
             network.enable_ipv6()
         # A real switch costs the machines nothing.
@@ -150,8 +152,8 @@ class Pair:
                     self.run(node, f"{ip}tables -t {table} {rule}")
 
     def measure(self, exchange: str) -> None:
-        spaces = [f"/run/netns/{self.pod(node)}" for node in (1, 2)]
-        target = "fd00:0:0:2::2" if self.ipv6 else "10.244.2.2"
+        space, target = self.server
+        spaces = [f"/run/netns/{name}" for name in (self.pod(1), space)]
         run("ip", "netns", "exec", self.pod(1), "ping", "-c", "1", "-w", "10", target)
         figures = [float(run(exchange, kind, *spaces, target, "0.25")) for kind in ("trips", "connections")]
         # All namespaces share the kernel's table of connections.

@@ -1,0 +1,140 @@
+internal import ControlAPI
+import Testing
+
+extension Integration {
+    /// What the commands say about devices.
+    @Suite(.serialized) struct DeviceCommandTests {
+        @Test func `every machine names, pings and traces a device`() async throws {
+            let lab = try await Lab.shops(2)
+            let (hq, shop) = (lab.nodes[0], lab.nodes[1])
+            let lan = try await ShopLAN(behind: shop)
+            let dry = try shop.leasectl.must("device", "add", "Printer", ShopLAN.printer, "9100/tcp", "--dry-run")
+            #expect(try shop.devices() == [])
+            let added = try shop.leasectl.must("device", "add", "Printer", ShopLAN.printer, "9100/tcp")
+            #expect(
+                added.output
+                    == "printer.n2.felt.internal is 10.244.2.224, and leads to 192.168.1.50 on lan0 (tcp/9100)\n")
+            #expect(dry.output == "would: " + added.output)
+            #expect(added.errors.contains("leasectl network"))
+            try await hq.expectNames("printer")
+            #expect(try hq.leasectl.must("names").lines.last == "printer 10.244.2.224 n2 alive device")
+            try await hq.pods[0].namespace.expectAnswer(lan.answer, from: "10.244.2.224")
+            for node in lab.nodes {
+                #expect(try node.leasectl.must("ping", "printer").output.hasPrefix("printer, a device of n2,"))
+                #expect(try node.leasectl.must("trace", "printer.n2", "--probe").output.contains("a device of n2"))
+                #expect(try node.faults() == [])
+            }
+            #expect(try shop.leasectl.must("trace", "printer:80").output.contains("tcp/80 is not among the services"))
+            #expect(try shop.leasectl.must("status").output.contains("1 device in 10.244.2.224/27"))
+            let widened = try shop.leasectl.must("device", "add", "printer", ShopLAN.printer)
+            #expect(widened.errors.contains("until now it led to 192.168.1.50 on lan0 (tcp/9100)"))
+            #expect(try shop.leasectl.run("device", "add", "n1", ShopLAN.till).status == .exited(5))
+            try shop.leasectl.must("device", "remove", "printer")
+            try await hq.expectNames()
+        }
+
+        @Test func `doctor finds a device that is off, and one whose LAN has gone`() async throws {
+            let lab = try await Lab.shops(2)
+            let (pod, shop) = (lab.nodes[0].pods[0].namespace, lab.nodes[1])
+            let lan = try await ShopLAN(behind: shop)
+            let address = try shop.addDevice("printer", ShopLAN.printer, "tcp/9100,udp/\(Mailbox.port)")
+            try await pod.expectAnswer(lan.answer, from: address)
+            try lan.hosts.ip("addr flush dev eth0")
+            try await lab.administrator.cure("device-silent", of: "printer", on: shop) { _, _ in
+                try lan.hosts.ip("addr add \(ShopLAN.printer)/24 dev eth0")
+            }
+
+            // The LAN gets other addresses, and beyond its router a stranger has the printer's.
+            try shop.namespace.ip(
+                "addr flush dev lan0", "addr add 192.168.2.2/24 dev lan0", "route replace default via 192.168.2.1")
+            try lan.hosts.ip("addr add 192.168.2.1/24 dev eth0")
+            let letters = [pod.letter("astray", to: address), shop.namespace.letter("control", to: ShopLAN.printer)]
+            #expect(try await Mailbox.deliver(letters, to: [lan.box], awaiting: ["control"]) == ["control"])
+
+            // The cable is plugged into another port.
+            try shop.namespace.ip(
+                "route replace default via 192.168.50.254", "link set lan0 down", "link set lan0 name lan1",
+                "addr add \(ShopLAN.machine)/24 dev lan1", "link set lan1 up")
+            try await lab.administrator.cure("device-moved", of: "printer", on: shop)
+            try await pod.expectAnswer(lan.answer, from: address)
+            #expect(try pod.call(address, 80) == [])
+        }
+
+        @Test func `every machine shows that a restored disk may have brought a guest back`() async throws {
+            let lab = try await Lab.shops(2)
+            let (hq, shop) = (lab.nodes[0], lab.nodes[1])
+            try shop.addDevice("printer", "192.168.50.77")
+            try shop.stop()
+            try shop.namespace.run("cp", "-a", shop.stateFolder, "\(shop.folder)/backup")
+            try await shop.bringUp()
+            try shop.leasectl.must("device", "remove", "printer")
+            try await shop.restart()
+            try await waitUntil("n2 has no problem", hq.leasectl.run("status", "--all")) { $0.succeeded }
+            try shop.stop()
+            try shop.namespace.shell("rm -r \(shop.stateFolder)/*; cp -a \(shop.folder)/backup/* \(shop.stateFolder)")
+            try await shop.bringUp()
+            try await waitUntil("n1 shows it", hq.leasectl.run("status", "--all").output) { $0.contains("its devices") }
+            #expect(try shop.leasectl.run("status").output.contains("removed guests among printer"))
+            try shop.leasectl.must("device", "remove", "printer")
+            #expect(try !shop.leasectl.run("status").output.contains("older copy"))
+        }
+
+        @Test func `bad input gets one line, and changes nothing`() async throws {
+            let lab = try await Lab.shops(1)
+            let shop = lab.nodes[0]
+            let lan = try await ShopLAN(behind: shop)
+            try shop.addDevice("printer")
+            let before = try readText("\(shop.stateFolder)/guests")
+            let targets = [
+                ShopLAN.machine, "224.0.0.1", "127.0.0.2", "169.254.1.1", "10.244.9.9", "198.51.100.7", "192.168.1.255",
+                "192.168.1.0", "0.0.0.0", "192.168.1.0/24", "fd00::1", "printer.local", "192.168.1.50\" accept",
+            ]
+            let names = ["", "a.b", "a b", "a\nb", "drücker", "$(id)", "_", String(repeating: "a", count: 64)]
+            let lines =
+                targets.map { ["printer", $0] } + names.map { [$0, ShopLAN.till] }
+                + ["9100", "tcp/0", "tcp/9-1", "http", ""].map { ["printer", ShopLAN.printer, $0] }
+            for words in lines {
+                let run = try shop.leasectl.run(["device", "add"] + words)
+                #expect(run.status == .exited(64), "\(run)")
+                #expect(run.errors.count(where: \.isNewline) == 1, "\(run)")
+            }
+            #expect(try shop.leasectl.run("device", "remove", "till").status == .exited(4))
+            let key = String(repeating: "A", count: 43) + "="
+            for words in [["--public-key", key], ["--public-key", "x"], ["--endpoint", "a;b"], ["--dns", "hq"]] {
+                let run = try shop.leasectl.run(["client", "add", "laptop"] + words)
+                #expect(run.status == .exited(64), "\(run)")
+                #expect(run.output == "")
+            }
+            #expect(try readText("\(shop.stateFolder)/guests") == before)
+            try await shop.pods[0].namespace.expectAnswer(lan.answer, from: "10.244.1.224")
+        }
+
+        @Test func `a full block is refused, and a damaged file is left alone`() async throws {
+            let lab = try Lab(nodes: 1)
+            let shop = lab.nodes[0]
+            shop.options.extra = ["--subnet-len", "26", "--subnet", "10.244.1.0/26"]
+            try await shop.bringUp()
+            let addresses = try (1...6).map { try shop.addDevice("d\($0)", "192.168.50.\(100 + $0)") }
+            #expect(addresses == [56, 57, 58, 59, 60, 62].map { "10.244.1.\($0)" })
+            #expect(try shop.leasectl.run("device", "add", "more", "192.168.50.99").status == .exited(6))
+
+            let path = "\(shop.stateFolder)/guests"
+            let whole = try readText(path)
+            let damages = [String(whole.dropLast(40)), whole.replacing("\"format\": 1", with: "\"format\": 2")]
+            for text in damages + [whole.replacing("\"services\": []", with: "\"services\": [\"sctp/9\"]")] {
+                try writeText(text, to: path)
+                try await shop.restart()
+                #expect(try !shop.kernel().contains { $0.contains(addresses[0]) })
+                #expect(try shop.leasectl.run("device", "add", "more", "192.168.50.99").status == .exited(5))
+                #expect(try readText(path) == text)
+                #expect(try shop.leasectl.run("device").status == .exited(5))
+                #expect(try readText(shop.subnetFile).hasSuffix("FELT_GUESTS=10.244.1.56/29\n"))
+            }
+            try await lab.administrator.cure("guests-unserved", saying: ["guests"]) { _, _ in
+                try writeText(whole, to: path)
+                try await shop.restart()
+            }
+            #expect(try shop.devices().map(\.address) == addresses)
+        }
+    }
+}

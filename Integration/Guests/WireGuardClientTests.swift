@@ -1,0 +1,177 @@
+internal import ControlAPI
+import Testing
+
+extension Node {
+    /// firewall-cmd takes many seconds in the emulator.
+    fileprivate func changeClient(_ words: [String]) throws -> Command {
+        try Command.run(namespace.inside(leasectl.base + ["--timeout", "240", "client"] + words), limit: .seconds(250))
+    }
+}
+
+/// A host outside the cluster that runs the configuration of `leasectl client add`, as wg-quick(8) would.
+private struct Laptop {
+    let space: NetworkNamespace
+    let configuration: String
+
+    var address: String { value("Address").replacing("/32", with: "") }
+
+    init(_ name: String, of node: Node, host: Int, _ options: String...) throws {
+        let added = try node.changeClient(["add", name] + options)
+        guard added.succeeded else { throw LabError(added.report) }
+        configuration = added.output
+        space = try node.lab.addHost(name, address: "192.168.50.\(host)")
+        let file = "\(node.lab.folder)/\(name).conf"
+        try writeText(configuration.replacing(/(Address|MTU|DNS) = .*\n/, with: ""), to: file)
+        let routes = value("AllowedIPs").split(separator: ", ").map { "ip route add \($0) dev wg0" }
+        try space.shell(
+            """
+            set -e; ip link add wg0 up mtu \(value("MTU")) type wireguard
+            wg setconf wg0 \(file)
+            ip address add \(value("Address")) dev wg0; \(routes.joined(separator: "; "))
+            """)
+    }
+
+    func value(_ key: String) -> String {
+        configuration.split(separator: "\n").first { $0.hasPrefix("\(key) = ") }.map {
+            String($0.dropFirst(key.count + 3))
+        } ?? ""
+    }
+
+    /// Sends these addresses into the tunnel too, as its user can.
+    func widen(to addresses: String...) throws {
+        try space.run("wg", "set", "wg0", "peer", value("PublicKey"), "allowed-ips", "0.0.0.0/0")
+        for address in addresses { try space.ip("route replace \(address) dev wg0") }
+    }
+}
+
+/// Laptops and phones, on a kernel that has WireGuard.
+@Suite(.serialized, .timeLimit(.minutes(20)), LabScope()) struct WireGuardClientTests {
+    @Test func `a client reaches containers and devices, and nothing else`() async throws {
+        let lab = try await Lab.shops(2)
+        let hq = lab.nodes[0]
+        let servers = try lab.nodes.map { try $0.pods[0].answerCallers(log: "\($0.folder)/callers") }
+        let lan = try await ShopLAN(behind: hq)
+        let printer = try hq.addDevice("printer")
+        let laptop = try Laptop("laptop", of: hq, host: 201)
+        #expect(laptop.address == "10.244.1.225")
+        for node in lab.nodes {
+            try await laptop.space.expectAnswer([laptop.address], from: node.pods[0].address, 7_000)
+        }
+        let stream = try await laptop.space.listen(to: printer, log: "\(lab.folder)/stream")
+
+        try laptop.widen(to: ShopLAN.till, ShopLAN.machine, "192.168.50.254")
+        var boxes = [lan.box]
+        for space in [laptop.space, lab.fabric, hq.namespace] { boxes.append(try await lab.mailbox(in: space)) }
+        let targets = [printer, "10.244.1.0", ShopLAN.till, ShopLAN.machine, "192.168.50.254"]
+        let letters =
+            targets.map { laptop.space.letter($0, to: $0) }
+            + lab.nodes.map { $0.pods[0].namespace.letter($0.name, to: laptop.address) }
+        let open = Set(targets.prefix(2))
+        #expect(try await Mailbox.deliver(letters, to: boxes, awaiting: open) == open, "\(servers.map(\.log))")
+
+        let files = try Command.run(["grep", "-rlF", laptop.value("PrivateKey"), hq.folder])
+        #expect(files.lines == [])
+        try hq.leasectl.must("client", "remove", "laptop")
+        #expect(try await !stream.isFlowing)
+        #expect(try !hq.kernel().contains { $0.contains("clients") || $0.contains(laptop.address) })
+    }
+
+    @Test(arguments: [Backend.hostGateway, .auto])
+    func `a configuration outlasts a power cut, and status says when it is void`(backend: Backend) async throws {
+        let lab = try await Lab.shops(2, backend: backend) { $0.nodes[0].options.extra.removeLast(2) }
+        let (hq, shop) = (lab.nodes[0], lab.nodes[1])
+        let server = try shop.pods[0].answerCallers(log: "\(shop.folder)/callers")
+        let laptop = try Laptop("laptop", of: hq, host: 201)
+        try await laptop.space.expectAnswer([laptop.address], from: shop.pods[0].address, 7_000)
+        #expect(try hq.leasectl.run("client", "add", "laptop").status == .exited(5), "\(server.log)")
+        let clients: [ClientInfo] = try hq.leasectl.decode(["client"])
+        #expect(clients.map { $0.handshakeSeconds != nil } == [true])
+        #expect(try hq.leasectl.lease(of: hq)?.class == LeaseClass.pinned.rawValue)
+        #expect(try shop.names().map(\.kind) == ["client"])
+        try shop.leasectl.must("ping", "laptop")
+        try hq.leasectl.must("routes", "--diff")
+        try await waitUntil("doctor is content", hq.faults()) { $0.isEmpty }
+
+        try hq.loseKernel()
+        try await hq.bringUp()
+        try await laptop.space.expectAnswer([laptop.address], from: shop.pods[0].address, 7_000)
+
+        hq.options.extra += ["--client-port", "9000"]
+        try await hq.restart()
+        #expect(try hq.leasectl.run("status").output.contains("need a new configuration"))
+        hq.options.extra.removeLast(2)
+        try await hq.restart()
+        #expect(try !hq.leasectl.run("status").output.contains("need a new configuration"))
+
+        try hq.namespace.ip("link delete cni0")
+        let subnet = try lab.freeSubnet()
+        #expect(try hq.leasectl.run("reserve", "self", subnet).status == .exited(5))
+        try hq.leasectl.must("reserve", "self", subnet, "--force", "--wait")
+        #expect(try hq.leasectl.run("status").output.contains("need a new configuration"))
+        try await lab.administrator.cure("client-outdated", of: "laptop") { _, output in
+            #expect(output.contains("Address = \(subnet.replacing(".0/24", with: ".224/32"))"))
+        }
+        try hq.stop()
+        try hq.leasectl.must("cleanup")
+        #expect(try !hq.kernel().contains { $0.contains("clients") || $0.contains("proxy") })
+    }
+
+    @Test(arguments: Firewall.allCases)
+    func `a phone resolves names and obeys its machine's allow rules`(firewall: Firewall) async throws {
+        let lab = try await Lab.shops(2)
+        let (hq, shop) = (lab.nodes[0], lab.nodes[1])
+        try hq.stop()
+        let machine = try await Machine(hq)
+        Firewall.prepare(machine)
+        var services = try await firewall.start(on: machine)
+        defer { withExtendedLifetime(services) {} }
+        try await hq.bringUp()
+        services += try [hq.serveNames(), lab.startDNS()]
+        let server = try shop.pods[0].answerCallers(log: "\(shop.folder)/callers")
+        let phone = try Laptop("phone", of: hq, host: 201, "--dns", "192.168.50.254")
+        try await lab.enableRoster()
+        try hq.leasectl.must("allow", "n1", "n2", "tcp/7000")
+        try hq.leasectl.must("allow", "all", "all", "--remove", "--wait", "--timeout", "55")
+        try await phone.space.expectAnswer([phone.address], from: try shop.publish("db"), 7_000)
+        let expected = [
+            ("db.felt.internal", "192.168.50.254", shop.pods[0].address),
+            ("db.felt.internal", "10.244.1.0", shop.pods[0].address),
+            ("example.org", "192.168.50.254", Lab.outsideAddress),
+        ]
+        for (name, resolver, address) in expected {
+            try await waitUntil(
+                "\(resolver) knows \(name)", phone.space.attempt(["busybox", "nslookup", "-type=a", name, resolver])
+            ) {
+                $0.output.contains(address)
+            }
+        }
+        var boxes: [Mailbox] = []
+        for space in [lab.fabric, shop.pods[0].namespace, hq.pods[0].namespace] {
+            boxes.append(try await lab.mailbox(in: space))
+        }
+        let letters = ["192.168.50.254", shop.pods[0].address, hq.pods[0].address].map {
+            phone.space.letter($0, to: $0)
+        }
+        let open: Set = [hq.pods[0].address]
+        #expect(try await Mailbox.deliver(letters, to: boxes, awaiting: open) == open, "\(server.log)")
+        #expect(try hq.changeClient(["remove", "phone"]).succeeded)
+        #expect(try !hq.kernel().contains { $0.contains("8471") })
+    }
+
+    @Test func `a device is reached through a relay, and by a client`() async throws {
+        let lab = try await Lab.shops(3, backend: .wireGuard) { lab in
+            for node in lab.nodes.dropFirst() { try lab.putBehindNAT(node, .symmetric) }
+            for node in lab.nodes { node.options.join = [lab.nodes[0].address] }
+        }
+        let (hq, shop, other) = (lab.nodes[0], lab.nodes[1], lab.nodes[2])
+        let lan = try await ShopLAN(behind: shop)
+        let printer = try shop.addDevice("printer", ShopLAN.printer, "tcp/9100")
+        try await other.pods[0].namespace.expectAnswer(lan.answer, from: printer)
+        try await waitUntil("trace names the relay", other.leasectl.run("trace", printer).output) {
+            $0.contains("relay")
+        }
+        #expect(try other.pods[0].namespace.call(printer, 80) == [])
+        #expect(try shop.leasectl.run("client", "add", "laptop").status == .exited(64))
+        try await Laptop("laptop", of: hq, host: 201).space.expectAnswer(lan.answer, from: printer)
+    }
+}

@@ -6,7 +6,7 @@ import Testing
 @testable import Dataplane
 
 extension Guests {
-    /// A device with each kind of service, one that calls through a router, and a client.
+    /// Three guests: a printer with limited services, a device behind a router with --calls, and a client.
     static func sample(in subnet: IPv4Block) throws -> Guests {
         var guests = Guests()
         let printer = DeviceLink(target: try address("192.168.1.50"), interface: "eth0", gateway: nil)

@@ -325,7 +325,7 @@ struct RuntimeNetwork {
     // MARK: Commands
 
     /// The commands that create the network.
-    /// - Parameter containers: those that are connected afterwards.
+    /// - Parameter containers: the containers that will rejoin the network. Their addresses are not reserved.
     func making(for containers: [Container]) -> [Step] {
         let reserved = reservation?.options(besides: containers.compactMap { $0.address(in: lease) }) ?? []
         let program = runtime.program

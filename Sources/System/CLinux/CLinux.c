@@ -10,6 +10,7 @@
 #include <malloc.h>
 #include <math.h>
 #include <pthread.h>
+#include <signal.h>
 #include <sched.h>
 #include <sys/eventfd.h>
 #include <sys/mman.h>
@@ -122,7 +123,12 @@ int clinux_spawn(
     char *const *environment, const int kept[3]) {
     struct spawn_request request = {pid, actions, attributes, arguments, environment, kept, 0};
     pthread_t thread;
+    // The thread inherits this mask. A handler that ran there would find its descriptors closed, and lose the signal.
+    sigset_t all, former;
+    sigfillset(&all);
+    pthread_sigmask(SIG_SETMASK, &all, &former);
     int code = pthread_create(&thread, NULL, spawn_with_own_descriptors, &request);
+    pthread_sigmask(SIG_SETMASK, &former, NULL);
     if (code != 0) return code;
     pthread_join(thread, NULL);
     return request.code;

@@ -1,5 +1,11 @@
+import Agent
+import Glibc
 import POSIX
+import Synchronization
 import Testing
+
+private let missedDescriptors = Atomic(0)
+private let handlersDescriptor = dup(STDERR_FILENO)
 
 @Suite struct ChildProcessTests {
     @Test(arguments: [(0, "answer\n"), (3, "answer\nwarning\n")])
@@ -25,6 +31,25 @@ import Testing
     func `a crash and too much output are neither a timeout nor a success`(script: String, words: String?) throws {
         let end = try ChildProcess.run(["sh", "-c", "ulimit -c 0; " + script], limit: .seconds(60)).end
         #expect(end.interruption(after: .seconds(60)) == words)
+    }
+
+    @Test func `a signal's handler finds its descriptors while a program is started`() async {
+        await #expect(processExitsWith: .success) {
+            precondition(handlersDescriptor >= 0)
+            signal(SIGUSR1) { _ in
+                if fcntl(handlersDescriptor, F_GETFD) < 0 { missedDescriptors.add(1, ordering: .relaxed) }
+            }
+            Threads.start {
+                // The kernel prefers the thread whose ID it is given.
+                while true {
+                    for name in Files.entries(of: "/proc/self/task") {
+                        if let thread = Int32(name) { kill(thread, SIGUSR1) }
+                    }
+                }
+            }
+            for _ in 1...300 { _ = try ChildProcess.run(["true"], limit: .seconds(60)) }
+            exit(missedDescriptors.load(ordering: .relaxed) == 0 ? 0 : 1)
+        }
     }
 
     @Test func `a program that exceeds its limit is killed`() throws {

@@ -13,7 +13,7 @@ package final class UplinkExperiment {
         package var publicMachines = 1
         /// How many of the last machines have --metered.
         package var metered = 0
-        /// How often in a day each other machine boots.
+        /// How often in a day each machine boots.
         package var reboots = 0.0
         package var span = Duration.seconds(2_400)
         package var seed: UInt64 = 1
@@ -61,26 +61,36 @@ package final class UplinkExperiment {
         rebootOthers()
         world.run(for: max(.zero, start + configuration.span - world.now))
         let days = (world.now - start).inSeconds / 86_400
-        let bytesPerDay = measured.site.uplinkBytes.mapValues { Double($0) / days }
-        if configuration.reboots > 0 { world.run(for: Self.idleTime) }
+        var bytesPerDay = measured.site.uplinkBytes.mapValues { Double($0) / days }
+        if configuration.reboots > 0 {
+            // These cost the site far more than the others, so a sample of a part of the day would give them a wrong weight.
+            for machine in world.machines.prefix(configuration.publicMachines) + [measured] {
+                measured.site.uplinkBytes = [:]
+                reboot(machine, within: Self.bootTime + Self.idleTime)
+                bytesPerDay.merge(measured.site.uplinkBytes.mapValues { Double($0) * configuration.reboots }) {
+                    $0 + $1
+                }
+            }
+        }
         let cutOff = world.machines.dropLast().filter { !world.network.connects($0, to: measured) }
         return Result(
             bytesPerDay: bytesPerDay, violations: world.network.violations + cutOff.map { "\($0.name) cannot call it" })
     }
 
-    /// The machines take turns, the public ones first.
+    /// The other machines behind NAT take turns.
     private func rebootOthers() {
-        let others = Array(world.machines.dropLast())
+        let others = Array(world.machines.dropFirst(configuration.publicMachines).dropLast())
         let count = Int(
             (configuration.reboots * Double(others.count) * configuration.span.inSeconds / 86_400).rounded())
-        for turn in 0..<count {
-            let machine = others[turn % others.count]
-            let pause = configuration.span / count
-            world.stop(machine)
-            machine.kernel = Kernel()
-            world.run(for: min(Self.bootTime, pause / 2))
-            world.start(machine)
-            world.run(for: pause - min(Self.bootTime, pause / 2))
-        }
+        for turn in 0..<count { reboot(others[turn % others.count], within: configuration.span / count) }
+    }
+
+    private func reboot(_ machine: Machine, within span: Duration) {
+        let downtime = min(Self.bootTime, span / 2)
+        world.stop(machine)
+        machine.kernel = Kernel()
+        world.run(for: downtime)
+        world.start(machine)
+        world.run(for: span - downtime)
     }
 }

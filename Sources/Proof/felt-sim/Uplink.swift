@@ -10,7 +10,7 @@ struct Uplink: ParsableCommand {
     @Option(help: "How many machines.") var machines = 10
     @Option(name: .customLong("public"), help: "How many of them have a public address.") var publicMachines = 1
     @Option(help: "How many have --metered, the measured one first.") var metered = 0
-    @Option(help: "How often in a day each other machine boots.") var reboots = 0.0
+    @Option(help: "How often in a day each machine boots.") var reboots = 0.0
     @Option(help: "Virtual minutes of counting.") var minutes = 40
     @Option(help: "The most megabytes a day that pass.") var limit = Double.infinity
     @Option(help: "The seed.") var seed: UInt64 = 1

@@ -3,24 +3,17 @@
 
 Each rule opens one port, and the measured ports are added last. A second open cluster shows the noise."""
 
-import argparse
 import os
-import random
-import signal
 import sys
-import tempfile
-from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../Integration/PythonLab"))
 
 from commands import run, try_run
+from comparison import MEASURED, compare
 from felt import Felt
-from network import Network
 from packets import Pair
-
-# For ping, iperf3 and exchange.c.
-MEASURED = "icmp,tcp/5201-65535,udp/5201-65535"
 
 
 def restrict(pair: Pair, felt: Felt, count: int) -> None:
@@ -40,32 +33,5 @@ def restrict(pair: Pair, felt: Felt, count: int) -> None:
         raise RuntimeError("the rules are not in force")
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--feltd", default=".build/release/feltd")
-    parser.add_argument("--backend", default="vxlan", choices=["vxlan", "host-gw", "wireguard"])
-    parser.add_argument("--rounds", type=int, default=31)
-    options = parser.parse_args()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
-    pairs: dict[str, Pair] = {}
-    with tempfile.TemporaryDirectory(prefix="feltbench") as folder, ExitStack() as stack:
-        run("gcc", "-O2", "-o", f"{folder}/exchange", str(Path(__file__).with_name("exchange.c")))
-        for name, count in {"open": 0, "open again": 0, "1 rule": 1, "100 rules": 100}.items():
-            network = stack.enter_context(Network(2, f"feltrules{len(pairs)}x"))
-            pairs[name] = Pair(network, options.backend, ipv6=False)
-            felt = stack.enter_context(Felt(network, f"{folder}/{len(pairs)}", options.feltd))
-            pairs[name].start(felt, f"--backend {options.backend}")
-            if count:
-                restrict(pairs[name], felt, count)
-        os.sched_setaffinity(0, {max(os.sched_getaffinity(0))})
-        os.nice(-20)
-        for seed in range(options.rounds):
-            for pair in random.Random(seed).sample(list(pairs.values()), len(pairs)):
-                pair.measure(f"{folder}/exchange")
-    print("Round trips, connections and throughput, relative to an open cluster")
-    for name, pair in list(pairs.items())[1:]:
-        print(f"{name:12}{pair.ratios(pairs['open'])}")
-
-
 if __name__ == "__main__":
-    main()
+    compare(__doc__, {"open again": None, "1 rule": partial(restrict, count=1), "100 rules": partial(restrict, count=100)})

@@ -16,6 +16,9 @@ package enum KernelChange: Hashable, Sendable {
     case removeForwarding(ForwardingEntry)
     case putProxy(ProxyEntry)
     case removeProxy(ProxyEntry)
+    /// Creates the queueing discipline that a fence needs.
+    case putFenceHook(interfaceIndex: Int32)
+    case putFence(Fence)
     /// Replaces the first route of the same destination, type of service and metric, of any owner.
     case putRoute(Route)
     /// Inserts the route before those of the same destination, type of service and metric.
@@ -44,6 +47,8 @@ extension KernelChange {
         case .putForwarding(let entry), .removeForwarding(let entry):
             "fdb \(entry.mac)" + (entry.destination.map { " dst \($0)" } ?? "")
         case .putProxy(let entry), .removeProxy(let entry): "neighbour proxy \(entry.address)"
+        case .putFenceHook: "qdisc clsact"
+        case .putFence(let fence): "tc filter for \(fence.network)"
         case .putRoute(let route), .addRoute(let route), .removeRoute(let route):
             "\(route.type == Route.blackhole ? "blackhole" : "route") \(route.destination)"
                 + (route.gateway.map { " via \($0)" } ?? "")

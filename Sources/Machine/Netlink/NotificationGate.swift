@@ -56,7 +56,7 @@ extension NotificationGate.Rule {
     }
 
     var program: [sock_filter] {
-        var code = Assembler()
+        var code = BPFAssembler()
         if requester != 0 {
             code.load(word: Offset.port)
             code.drop(ifEqual: requester.bigEndian)
@@ -89,47 +89,24 @@ extension NotificationGate.Rule {
     }
 }
 
-private struct Assembler {
-    private(set) var instructions: [sock_filter] = []
-
-    mutating func emit(_ code: Int32, _ operand: UInt32 = 0, true yes: UInt8 = 0, false no: UInt8 = 0) {
-        instructions.append(sock_filter(code: UInt16(code), jt: yes, jf: no, k: operand))
-    }
-
-    mutating func load(word offset: UInt32) { emit(BPF_LD | BPF_W | BPF_ABS, offset) }
-    mutating func load(half offset: UInt32) { emit(BPF_LD | BPF_H | BPF_ABS, offset) }
-    mutating func load(byte offset: UInt32) { emit(BPF_LD | BPF_B | BPF_ABS, offset) }
-    mutating func mask(_ bits: UInt32) { emit(BPF_ALU | BPF_AND | BPF_K, bits) }
-    mutating func accept() { emit(BPF_RET | BPF_K, .max) }
-    mutating func drop() { emit(BPF_RET | BPF_K, 0) }
-
-    mutating func accept(ifEqual value: UInt32) {
-        emit(BPF_JMP | BPF_JEQ | BPF_K, value, false: 1)
-        accept()
-    }
-
-    mutating func drop(ifEqual value: UInt32) {
-        emit(BPF_JMP | BPF_JEQ | BPF_K, value, false: 1)
-        drop()
-    }
-
+extension BPFAssembler {
     /// Loads the offset of an attribute, or 0 if there is none.
-    mutating func findAttribute(_ type: UInt32, from offset: UInt32) {
+    fileprivate mutating func findAttribute(_ type: UInt32, from offset: UInt32) {
         emit(BPF_LDX | BPF_W | BPF_IMM, type)
         emit(BPF_LD | BPF_W | BPF_IMM, offset)
         emit(BPF_LD | BPF_W | BPF_ABS, UInt32(bitPattern: SKF_AD_OFF + SKF_AD_NLATTR))
     }
 
     /// Loads the first four bytes of the attribute that `findAttribute` has found.
-    mutating func loadWordOfAttribute() {
+    fileprivate mutating func loadWordOfAttribute() {
         emit(BPF_MISC | BPF_TAX)
         emit(BPF_LD | BPF_W | BPF_IND, cnetlink_attribute_header_length)
     }
 
     /// Runs `body`, which returns, for messages of these types. Expects the type in the accumulator, and keeps it
     /// there.
-    mutating func skipUnless(_ types: [Int], _ body: (inout Assembler) -> Void) {
-        var inner = Assembler()
+    fileprivate mutating func skipUnless(_ types: [Int], _ body: (inout BPFAssembler) -> Void) {
+        var inner = BPFAssembler()
         body(&inner)
         for (index, type) in types.enumerated() {
             let isLast = index == types.count - 1
@@ -138,6 +115,6 @@ private struct Assembler {
                 BPF_JMP | BPF_JEQ | BPF_K, value, true: UInt8(types.count - 1 - index),
                 false: isLast ? UInt8(inner.instructions.count) : 0)
         }
-        instructions += inner.instructions
+        append(inner)
     }
 }

@@ -8,7 +8,7 @@ struct RequestBuffer: ~Copyable {
     private var used = 0
     private var last: UnsafeMutablePointer<nlmsghdr>?
 
-    /// More than any request needs: names are cut at 15 bytes, and the rest has a fixed size.
+    /// More than any request needs: names are cut at 15 bytes, and the rest has a bounded size.
     private static let largestRequest = 512
 
     init(capacity: Int) {
@@ -74,6 +74,8 @@ extension RequestBuffer {
         case .removeForwarding(let entry): append(entry, type: RTM_DELNEIGH, flags: 0, sequence: sequence)
         case .putProxy(let entry): append(entry, type: RTM_NEWNEIGH, flags: Self.put, sequence: sequence)
         case .removeProxy(let entry): append(entry, type: RTM_DELNEIGH, flags: 0, sequence: sequence)
+        case .putFenceHook(let index): appendFenceHook(index, flags: Self.put, sequence: sequence)
+        case .putFence(let fence): append(fence, flags: Self.put, sequence: sequence)
         case .putRoute(let route): append(route, type: RTM_NEWROUTE, flags: Self.put, sequence: sequence)
         case .addRoute(let route): append(route, type: RTM_NEWROUTE, flags: NLM_F_CREATE, sequence: sequence)
         case .removeRoute(let route): append(route, type: RTM_DELROUTE, flags: 0, sequence: sequence)

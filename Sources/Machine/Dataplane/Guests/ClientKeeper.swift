@@ -13,6 +13,7 @@ final class ClientKeeper {
 
     private let kernel: KernelSession
     private var peers = WireGuardPeers()
+    private var lastFence: Fence?
 
     private static let aliasPrefix = "felt-clients "
 
@@ -56,6 +57,7 @@ final class ClientKeeper {
         if link.alias != Self.aliasPrefix + "\(network)" { settings.alias = Self.aliasPrefix + "\(network)" }
         if link.mtu != ClientGateway.mtu { settings.mtu = ClientGateway.mtu }
         try configure(link, settings, report: &report)
+        try keepFence(on: link, around: network, resolvers: Set(guests.clients.compactMap(\.resolver)))
         try peers.read(link.index)
         let wanted = guests.clients.map {
             WireGuardPeer(
@@ -97,6 +99,16 @@ final class ClientKeeper {
         }
         try peers.read(link.index)
         return peers.device.privateKey == nil
+    }
+
+    /// The device outlives the firewall's rules if they are flushed while feltd is stopped, or by an earlier release. A
+    /// kernel that lacks the filter refuses it, and only those rules apply.
+    private func keepFence(on link: Link, around network: IPv4Block, resolvers: Set<IPv4Address>) throws {
+        let fence = Fence(interfaceIndex: link.index, network: network, resolvers: resolvers)
+        guard fence != lastFence else { return }
+        var ignored = ReconcileReport()
+        try kernel.send([.putFenceHook(interfaceIndex: link.index), .putFence(fence)], report: &ignored)
+        lastFence = fence
     }
 
     private func keepProxies(

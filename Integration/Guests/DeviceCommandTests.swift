@@ -60,23 +60,33 @@ extension Integration {
             #expect(try pod.call(address, 80) == [])
         }
 
-        @Test func `every machine shows that a restored disk may have brought a guest back`() async throws {
+        @Test(arguments: ["*", "guests"])
+        func `a restored backup brings no removed device back`(files: String) async throws {
             let lab = try await Lab.shops(2)
             let (hq, shop) = (lab.nodes[0], lab.nodes[1])
-            try shop.addDevice("printer", "192.168.50.77")
-            try shop.stop()
-            try shop.namespace.run("cp", "-a", shop.stateFolder, "\(shop.folder)/backup")
-            try await shop.bringUp()
-            try shop.leasectl.must("device", "remove", "printer")
-            try await shop.restart()
-            try await waitUntil("n2 has no problem", hq.leasectl.run("status", "--all")) { $0.succeeded }
-            try shop.stop()
-            try shop.namespace.shell("rm -r \(shop.stateFolder)/*; cp -a \(shop.folder)/backup/* \(shop.stateFolder)")
-            try await shop.bringUp()
+            let (pod, lan) = (hq.pods[0].namespace, try await ShopLAN(behind: shop))
+            let (printer, till) = (try shop.addDevice("printer"), try shop.addDevice("till", ShopLAN.till))
+            try await shop.backUp()
+            try await shop.restore(files)
+            try await pod.expectAnswer(lan.answer, from: till)
+
+            try shop.leasectl.must("device", "remove", "till")
+            try await hq.expectNames("printer")
+            try await shop.restore(files)
             try await waitUntil("n1 shows it", hq.leasectl.run("status", "--all").output) { $0.contains("its devices") }
-            #expect(try shop.leasectl.run("status").output.contains("removed guests among printer"))
-            try shop.leasectl.must("device", "remove", "printer")
-            #expect(try !shop.leasectl.run("status").output.contains("older copy"))
+            #expect(try shop.leasectl.run("status").output.contains("suspended after a restore: printer"))
+            try await hq.expectNames()
+            for _ in 1...2 {
+                for address in [printer, till] { #expect(try pod.call(address, 9_100) == []) }
+                try await shop.restart()
+            }
+
+            try await lab.administrator.cure("guest-suspended", of: "printer", on: shop)
+            try await shop.restart()
+            try await pod.expectAnswer(lan.answer, from: printer)
+            #expect(try pod.call(till, 9_100) == [])
+            try shop.leasectl.must("device", "remove", "till")
+            try await waitUntil("n2 has no problem", hq.leasectl.run("status", "--all")) { $0.succeeded }
         }
 
         @Test func `bad input gets one line, and changes nothing`() async throws {

@@ -98,6 +98,20 @@ extension Node {
             .lines
     }
 
+    /// Copies the state directory.
+    func backUp() async throws {
+        try stop()
+        try namespace.run("cp", "-a", stateFolder, "\(folder)/backup")
+        try await bringUp()
+    }
+
+    /// Puts the files of that copy back which match a pattern of the shell.
+    func restore(_ files: String = "*") async throws {
+        try stop()
+        try namespace.shell("rm -r \(stateFolder)/\(files); cp -a \(folder)/backup/\(files) \(stateFolder)")
+        try await bringUp()
+    }
+
     /// Kills feltd, and empties the kernel as a power cut does. Containers and LANs stay.
     func loseKernel() throws {
         try stop(9)

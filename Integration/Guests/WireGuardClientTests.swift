@@ -57,7 +57,6 @@ private struct Laptop {
         for node in lab.nodes {
             try await laptop.space.expectAnswer([laptop.address], from: node.pods[0].address, 7_000)
         }
-        let stream = try await laptop.space.listen(to: printer, log: "\(lab.folder)/stream")
 
         try laptop.widen(to: ShopLAN.till, ShopLAN.machine, "192.168.50.254")
         var boxes = [lan.box]
@@ -69,11 +68,36 @@ private struct Laptop {
         let open = Set(targets.prefix(2))
         #expect(try await Mailbox.deliver(letters, to: boxes, awaiting: open) == open, "\(servers.map(\.log))")
 
+        // Without feltd, nothing brings the rules back.
+        try hq.stop()
+        try hq.namespace.run("nft", "flush ruleset")
+        let unguarded = targets.dropFirst().map { laptop.space.letter("to \($0)", to: $0) }
+        #expect(try await Mailbox.deliver(unguarded, to: boxes, awaiting: ["to 10.244.1.0"]) == ["to 10.244.1.0"])
+        try await hq.bringUp()
+        let stream = try await laptop.space.listen(to: printer, log: "\(lab.folder)/stream")
+
         let files = try Command.run(["grep", "-rlF", laptop.value("PrivateKey"), hq.folder])
         #expect(files.lines == [])
         try hq.leasectl.must("client", "remove", "laptop")
         #expect(try await !stream.isFlowing)
         #expect(try !hq.kernel().contains { $0.contains("clients") || $0.contains(laptop.address) })
+    }
+
+    @Test func `a restored backup does not let a stolen laptop back in`() async throws {
+        let lab = try await Lab.shops(2)
+        let (hq, shop) = (lab.nodes[0], lab.nodes[1])
+        let (server, pod) = (try shop.pods[0].answerCallers(log: "\(shop.folder)/callers"), shop.pods[0].address)
+        let (stolen, kept) = (try Laptop("stolen", of: hq, host: 201), try Laptop("kept", of: hq, host: 202))
+        try await stolen.space.expectAnswer([stolen.address], from: pod, 7_000)
+        try await hq.backUp()
+        try hq.leasectl.must("client", "remove", "stolen")
+        try await shop.expectNames("kept")
+        try await hq.restore()
+        try await waitUntil("both are suspended", hq.leasectl.run("status").output) { $0.contains("suspended") }
+        try await lab.administrator.cure("guest-suspended", of: "kept")
+        try await kept.space.expectAnswer([kept.address], from: pod, 7_000)
+        #expect(try stolen.space.call(pod, 7_000) == [], "\(server.log)")
+        #expect(try hq.namespace.run("wg", "show", "felt-clients", "peers").lines.count == 1)
     }
 
     @Test(arguments: [Backend.hostGateway, .auto])
@@ -125,7 +149,8 @@ private struct Laptop {
         Firewall.prepare(machine)
         var services = try await firewall.start(on: machine)
         defer { withExtendedLifetime(services) {} }
-        try await hq.bringUp()
+        try hq.start()
+        try await hq.waitReady(within: .seconds(240))
         services += try [hq.serveNames(), lab.startDNS()]
         let server = try shop.pods[0].answerCallers(log: "\(shop.folder)/callers")
         let phone = try Laptop("phone", of: hq, host: 201, "--dns", "192.168.50.254")
@@ -168,7 +193,7 @@ private struct Laptop {
         let printer = try shop.addDevice("printer", ShopLAN.printer, "tcp/9100")
         try await other.pods[0].namespace.expectAnswer(lan.answer, from: printer)
         try await waitUntil("trace names the relay", other.leasectl.run("trace", printer).output) {
-            $0.contains("relay")
+            $0.contains("via n1")
         }
         #expect(try other.pods[0].namespace.call(printer, 80) == [])
         #expect(try shop.leasectl.run("client", "add", "laptop").status == .exited(64))

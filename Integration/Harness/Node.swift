@@ -99,8 +99,8 @@ final class Node {
     }
 
     /// Waits until feltd reports that it holds its lease and the data plane is up.
-    func waitReady() async throws {
-        try await waitUntil("\(name) is ready") {
+    func waitReady(within limit: Duration = .seconds(60)) async throws {
+        try await waitUntil("\(name) is ready", within: limit) {
             if let status = daemon?.status { throw LabError("feltd of \(name) has ended: \(status)") }
             return try leasectl.status().ready ? nil : "status says not ready"
         }

@@ -46,6 +46,28 @@ extension Guests {
         #expect(Guests().freeHost(in: try IPv4Block(parsing: "10.244.7.0/27"), besides: []) == nil)
     }
 
+    @Test func `a copy from before a removal or a change serves no guest`() throws {
+        let backup = try Guests.sample(in: try block("10.244.7.0/24"))
+        var (removed, changed, added) = (backup, backup, backup)
+        removed.change { $0.clients = [] }
+        let printer = backup.devices[0]
+        changed.change {
+            $0.devices[0] = .init(name: "printer", host: 224, link: printer.link, services: [.icmp], calls: false)
+        }
+        added.change {
+            $0.devices.append(.init(name: "till", host: 230, link: printer.link, services: [], calls: false))
+        }
+        #expect([removed, changed, added].map(\.removals) == [1, 1, 0])
+        #expect(removed.checked(againstRemovals: 1) == removed)
+
+        var restored = backup.checked(againstRemovals: 1)
+        #expect(try plan(restored).devices.isEmpty && plan(restored).clients.isEmpty)
+        restored.change { _ = $0.suspended.remove("plc") }
+        #expect(try plan(restored.checked(againstRemovals: 1)).devices.map(\.name) == ["plc"])
+        restored.change { $0.clients = [] }
+        #expect(restored.suspended == ["printer"] && restored.removals == 2)
+    }
+
     @Test func `a guest gets no route before the firewall has its rules`() throws {
         let all = try Guests.sample(in: try block("10.244.7.0/24"))
         var first = all

@@ -88,6 +88,24 @@ import Testing
         #expect(restored.claim?.subnet == changed.claim?.subnet)
     }
 
+    @Test func `a restored disk learns of the guests that were removed since, however often it restarts`() throws {
+        var node = try LedgerHarness()
+        node.start()
+        let backup = try #require(node.commits.last)
+        node.give(.guestRemovals(1))
+        let changed = try #require(node.announced.last)
+        #expect(node.commits.last?.record == changed)
+        var restored = try node.restarted(from: backup)
+        for nonce in 3...12 as ClosedRange<UInt64> {
+            restored.start(peersExpected: true)
+            restored = try restored.restarted(runNonce: nonce)
+        }
+        restored.start()
+        restored.give(.record(changed))
+        #expect(restored.commits.last?.record.record.guestRemovals == 1)
+        #expect(restored.claim?.subnet == node.claim?.subnet)
+    }
+
     /// Found by the search: a restart without peers began again at epoch 1, and an old revocation matched the new
     /// claim.
     @Test func `no epoch is used twice, whatever a restart has forgotten about the other nodes`() throws {

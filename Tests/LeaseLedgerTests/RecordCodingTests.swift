@@ -59,6 +59,14 @@ import Testing
         #expect(try NodeRecord(encoded: record.encoded()).publicName == nil)
     }
 
+    @Test func `only a machine that has removed a guest says so in its record`() throws {
+        var record = try record(next: nil)
+        let length = record.encoded().count
+        record.guestRemovals = 3
+        #expect(record.encoded().count == length + 7)
+        #expect(try NodeRecord(encoded: record.encoded()) == record)
+    }
+
     @Test func `the label of an unknown value can be parsed back`() {
         for number in UInt8.min ... .max {
             let kind = BackendKind(rawValue: number)

@@ -154,6 +154,7 @@ extension LeaseLedger {
         own.version.sequence = version.sequence + Self.reservation
         durable = Standing(record.record)
         own.pin = configuredPin ?? record.record.pin
+        own.guestRemovals = max(own.guestRemovals, record.record.guestRemovals)
         abandonMove()
         inherit(record.record, now)
         changeOwn(&effects) { _ in }
@@ -262,11 +263,13 @@ struct Standing: Hashable, Sendable {
     var next: Claim?
     var pin: IPv4Block?
     var role: NodeRole
+    var guestRemovals: UInt32
 
     init(_ record: NodeRecord) {
         claim = record.claim
         next = record.next
         pin = record.pin
+        guestRemovals = record.guestRemovals
         // Not on disk: whether a subnet is free is no decision of this node, and its configuration makes it an
         // observer.
         role = [.exhausted, .observer].contains(record.role) ? .member : record.role

@@ -183,6 +183,8 @@ package struct LeaseLedger: Sendable {
             guard !own.isBehindNAT else { break }
             changeOwn(&effects) { $0.isBehindNAT = true }
         case .contact(let contact): if own.contact != contact { changeOwn(&effects) { $0.contact = contact } }
+        case .guestRemovals(let count):
+            if own.guestRemovals < count { changeOwn(&effects) { $0.guestRemovals = count } }
         case .secured(let security):
             guard own.security != security else { break }
             if phase == .stopped {

@@ -85,6 +85,7 @@ package enum ControlMethods {
     package static let deviceRemove = ControlMethod<GuestChoice, DeviceChange>("deviceRemove")
     package static let clientAdd = ControlMethod<ClientRequest, ClientChange>("clientAdd")
     package static let clientRemove = ControlMethod<GuestChoice, ClientChange>("clientRemove")
+    package static let guestResume = ControlMethod<GuestChoice, GuestChange>("guestResume")
     package static let explain = ControlMethod<LeaseSelection, Explanation>("explain")
     package static let events = ControlMethod<EventSelection, [EventInfo]>("events")
     /// The control server itself answers it.

@@ -13,6 +13,11 @@ package struct GuestsInfo: Codable, Hashable, Sendable {
 
     package var isEmpty: Bool { devices.isEmpty && clients.isEmpty }
     package var outdatedClients: [String] { clients.filter(\.outdated).map(\.name) }
+    /// The names of the suspended devices and clients.
+    package var suspended: [String] {
+        devices.filter(\.suspended).map(\.name) + clients.filter(\.suspended).map(\.name)
+    }
+    package var needsOperator: Bool { problem != nil || !outdatedClients.isEmpty || !suspended.isEmpty }
 
     /// Such as "2 devices, 1 client".
     package var words: String {
@@ -35,6 +40,8 @@ package struct DeviceInfo: Codable, Hashable, Sendable {
     package var services: [String] = []
     /// Whether it may open connections to containers.
     package var calls = false
+    /// Whether it comes from a backup that is older than a removal, and is cut off until the operator resumes it.
+    package var suspended = false
 
     package init(name: String, address: String?, target: String, interface: String) {
         self.name = name
@@ -70,6 +77,8 @@ package struct ClientInfo: Codable, Hashable, Sendable {
     @ExplicitNull package var handshakeSeconds: Int? = nil
     /// Whether the machine's subnet, key or port is no longer that of its configuration, so that it cannot connect.
     package var outdated = false
+    /// As for a device.
+    package var suspended = false
 
     package init(name: String, address: String, publicKey: String) {
         self.name = name
@@ -108,7 +117,7 @@ package struct ClientRequest: Codable, Hashable, Sendable {
     }
 }
 
-/// The parameters of `deviceRemove` and `clientRemove`.
+/// The parameters of `deviceRemove`, `clientRemove` and `guestResume`.
 package struct GuestChoice: Codable, Hashable, Sendable {
     package var name: String
     package var dryRun: Bool?
@@ -121,7 +130,7 @@ package struct GuestChoice: Codable, Hashable, Sendable {
 
 /// What all changes of guests report.
 package struct GuestChange: Codable, Hashable, Sendable {
-    /// added, changed, unchanged or removed.
+    /// added, changed, resumed, unchanged or removed.
     package var state: String
     package var dryRun: Bool
     package var node: String

@@ -15,6 +15,8 @@ package struct GuestsFile {
         var format: Int
         var devices: [Device]
         var clients: [Client]
+        var removals: UInt32?
+        var suspended: [String]?
     }
 
     private struct Device: Codable {
@@ -57,6 +59,8 @@ package struct GuestsFile {
             var guests = Guests()
             guests.devices = try contents.devices.map(Self.device)
             guests.clients = try contents.clients.map(Self.client)
+            guests.removals = contents.removals ?? 0
+            guests.suspended = Set(try (contents.suspended ?? []).map { try Self.parsed($0, Guests.name) })
             guard Set(guests.hosts).count == guests.hosts.count else {
                 throw Damage(description: "a host is there twice")
             }
@@ -82,7 +86,10 @@ package struct GuestsFile {
                 dns: $0.resolver?.description, subnet: "\($0.subnet)",
                 machineKey: ClientKey.text(ofPublic: $0.machineKey), port: $0.port)
         }
-        let text = try JSONValue(encoding: Contents(format: Self.format, devices: devices, clients: clients)).pretty
+        let contents = Contents(
+            format: Self.format, devices: devices, clients: clients, removals: guests.removals,
+            suspended: guests.suspended.sorted())
+        let text = try JSONValue(encoding: contents).pretty
         do { try Files.write(Array((text + "\n").utf8), to: path) } catch {
             throw ControlError(.failed, "\(path.shown) cannot be written: \(error.reason); nothing has changed")
         }

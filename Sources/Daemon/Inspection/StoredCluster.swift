@@ -142,7 +142,9 @@ package struct StoredCluster {
             let gateway = ClientGateway(
                 instance: instance, port: guests.clients.compactMap(\.port).last ?? 0,
                 publicKey: guests.clients.last?.machineKey ?? [])
-            input.guests = GuestPlan(guests, in: configuration.ownSubnet, gateway: gateway)
+            input.guests = GuestPlan(
+                guests.checked(againstRemovals: record?.guestRemovals ?? 0), in: configuration.ownSubnet,
+                gateway: gateway)
         }
         let known = configuration.wireGuard == nil ? [] : try driver.wireGuardPeers(of: instance)
         return DataplaneInfo(try driver.plan(input), peers: known)

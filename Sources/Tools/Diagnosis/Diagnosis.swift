@@ -38,6 +38,7 @@ package enum Diagnosis {
         one(MachineChecks.checksums), one(ClusterChecks.fullPool), one(ClusterChecks.versions),
         one(DaemonChecks.recovery), one(MeteredChecks.contact), MeteredChecks.peers,
         one(GuestChecks.problem), GuestChecks.devices, GuestChecks.addresses, GuestChecks.clients,
+        GuestChecks.suspended,
     ]
 
     package static var checkCount: Int { checks.count }

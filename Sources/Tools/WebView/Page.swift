@@ -126,8 +126,10 @@ enum OwnMachineView {
         let clients = guests.clients.map {
             ($0.name, $0.address, $0.outdated ? "a client that needs a new configuration" : "a client")
         }
-        let rows = (devices + clients).map { name, address, words in
-            "<tr><td>\(name.html)</td><td class=\"subnet\">\(address.html)</td><td>\(words.cut(200).html)</td></tr>"
+        let suspended = Set(guests.suspended)
+        let rows = (devices + clients).map { name, address, target in
+            let words = (suspended.contains(name) ? "suspended after a restore: " : "") + target.cut(200)
+            return "<tr><td>\(name.html)</td><td class=\"subnet\">\(address.html)</td><td>\(words.html)</td></tr>"
         }
         return """
             <table><thead><tr><th scope="col">Guest</th><th scope="col">Address</th><th scope="col">Leads to</th></tr>\

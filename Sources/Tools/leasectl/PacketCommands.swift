@@ -119,6 +119,9 @@ struct Trace: ParsableCommand {
                 trace.guest?.guest == "client"
                 ? "takes no calls" : "has the services that `leasectl device` shows there"
             facts.append(("Guest", "\(guest), which \(trace.device.map { "is \($0.words)" } ?? remote)", .plain))
+            if trace.device?.suspended == true {
+                facts.append(("", "It is suspended after a restore; see `leasectl doctor`", .bad))
+            }
         }
         for step in trace.steps {
             facts.append(

@@ -260,6 +260,7 @@ struct ShowStatus: ParsableCommand {
     private func guestFacts(_ guests: GuestsInfo) -> [Table.Fact] {
         var facts: [Table.Fact] = [("Guests", guests.words + (guests.block.map { " in \($0)" } ?? ""), .plain)]
         if let problem = guests.problem { facts.append(("", problem, .bad)) }
+        if let warning = guests.suspensionWords { facts.append(("", warning, .bad)) }
         guard !guests.outdatedClients.isEmpty else { return facts }
         let names = guests.outdatedClients.listed(8)
         return facts + [("", "these clients need a new configuration, so remove and add them: \(names)", .doubtful)]

@@ -15,10 +15,15 @@ extension ClusterView {
         let reconciler = routing.reconciler
         var info = GuestsInfo()
         info.block = plan?.block.description
-        info.devices = routing.guests.devices.map { DeviceInfo($0, in: subnet) }
+        info.devices = routing.guests.devices.map { device in
+            var row = DeviceInfo(device, in: subnet)
+            row.suspended = routing.guests.suspended.contains(device.name)
+            return row
+        }
         info.clients = routing.guests.clients.map { client in
             var row = ClientInfo(client)
-            row.outdated = subnet != nil && plan?.clients.contains(client) != true
+            row.suspended = routing.guests.suspended.contains(client.name)
+            row.outdated = subnet != nil && !row.suspended && plan?.clients.contains(client) != true
             row.handshakeSeconds = peers.first { $0.publicKey == client.publicKey }.flatMap {
                 WireGuardPeerInfo($0).handshakeSeconds
             }
@@ -30,15 +35,7 @@ extension ClusterView {
         let clientProblem = reconciler.report?.clientProblem.map { "clients cannot connect: \($0)" }
         let isWaiting = !info.inEffect && !(info.isEmpty && reconciler.report == nil)
         info.problem = context.store.guests.problem ?? (isWaiting ? kernelProblem : info.isEmpty ? nil : clientProblem)
-        if info.problem == nil, info.inEffect { info.problem = warningOfFormerGuests }
         return info
-    }
-
-    var warningOfFormerGuests: String? {
-        let names = routing.guests.devices.map(\.name) + routing.guests.clients.map(\.name)
-        guard context.store.mayHaveFormerGuests, !names.isEmpty else { return nil }
-        return "the disk is an older copy, which may have removed guests among \(names.joined(separator: ", ")); "
-            + "check them with `leasectl device` and `leasectl client`"
     }
 
     var subnetForGuests: (network: IPv4Block, subnet: IPv4Block) {

@@ -60,6 +60,7 @@ struct ControlHandlers: Sendable {
         registry.on(ControlMethods.deviceRemove) { try await guests.removeDevice($0) }
         registry.on(ControlMethods.clientAdd) { try await guests.add($0) }
         registry.on(ControlMethods.clientRemove) { try await guests.removeClient($0) }
+        registry.on(ControlMethods.guestResume) { try await guests.resume($0) }
         return registry
     }
 

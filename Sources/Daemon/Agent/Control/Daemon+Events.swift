@@ -75,9 +75,7 @@ extension Daemon {
     private func notify(_ event: LeaseEvent) {
         let (info, level) = view.describe(event)
         record(info, level: level, isLeaseHistory: true)
-        guard case .adopted = event else { return }
-        context.store.mayHaveFormerGuests = true
-        if let warning = view.warningOfFormerGuests { log.warning(warning, id: "guests-restored") }
+        if case .adopted = event { followGuests() }
     }
 
     func record(_ info: EventInfo, level: Logger.Level, isLeaseHistory: Bool) {

@@ -55,7 +55,7 @@ struct GuestOperations: Sendable {
         {
             throw ControlError(.badRequest, "\(target) \(refusal)")
         }
-        let (device, former, isFirst) = try await change(dryRun: request.dryRun) { guests in
+        let (device, former, state, isFirst) = try await change(dryRun: request.dryRun) { guests in
             guard !guests.clients.contains(where: { $0.name == name }) else {
                 throw ControlError(.conflict, "a client is called \(name); choose another name")
             }
@@ -65,9 +65,10 @@ struct GuestOperations: Sendable {
                 name: name, host: try former?.host ?? place.freeHost(among: guests), link: link, services: services,
                 calls: request.calls == true)
             guests.devices = (guests.devices.filter { $0.name != name } + [device]).sorted { $0.host < $1.host }
-            return (device, former, isFirst)
+            let wasSuspended = guests.suspended.remove(name) != nil
+            let state = former == nil ? "added" : former != device ? "changed" : wasSuspended ? "resumed" : "unchanged"
+            return (device, former, state, isFirst)
         }
-        let state = former == nil ? "added" : former == device ? "unchanged" : "changed"
         var change = await daemon.view.change(of: name, state, dryRun: request.dryRun)
         if isFirst { change.reserved = place.subnet.guestBlock?.description }
         return DeviceChange(
@@ -144,11 +145,28 @@ struct GuestOperations: Sendable {
 
     // MARK: Both
 
+    func resume(_ choice: GuestChoice) async throws -> GuestChange {
+        let (name, wasSuspended) = try await change(dryRun: choice.dryRun) { guests in
+            guard let name = Guests.name(choice.name), guests.names.contains(name) else {
+                throw ControlError(
+                    .notFound,
+                    "this machine has no guest \(quoted(choice.name)); see `leasectl device` and `leasectl client`")
+            }
+            return (name, guests.suspended.remove(name) != nil)
+        }
+        let change = await daemon.view.change(of: name, wasSuspended ? "resumed" : "unchanged", dryRun: choice.dryRun)
+        return logged(change, "guest \(name)")
+    }
+
     private func change<Result: Sendable>(
         dryRun: Bool?, _ body: @escaping @Sendable (inout Guests) throws -> Result
     ) async throws -> Result {
+        let known = await daemon.knownGuestRemovals
         do {
-            let result = try await context.store.changeGuests(dryRun: dryRun == true, body)
+            let result = try await context.store.changeGuests(dryRun: dryRun == true) { guests in
+                guests = guests.checked(againstRemovals: known)
+                return try guests.change(body)
+            }
             await daemon.followGuests()
             return result
         } catch {
@@ -221,11 +239,23 @@ extension Guests {
 }
 
 extension Daemon {
-    fileprivate func followGuests() {
-        let guests = context.store.guests.list
+    fileprivate var knownGuestRemovals: UInt32 { (gossip.ledger?.own ?? context.firstRecord).guestRemovals }
+
+    /// Call this when the file of guests or the own record may have changed.
+    func followGuests() {
+        let guests = context.store.guests.list.checked(againstRemovals: knownGuestRemovals)
         guard guests != routing.guests else { return }
+        if !guests.suspended.isSubset(of: routing.guests.suspended) { warn(ofSuspended: guests.suspended) }
         feedRouting(.guests(guests))
+        if guests.removals > knownGuestRemovals { feedGossip(.ledger(.guestRemovals(guests.removals))) }
         if context.names.isRunning { updateNames() }
+    }
+
+    func warn(ofSuspended names: Set<String>) {
+        guard !names.isEmpty else { return }
+        log.warning(
+            "the guests come from a backup that is older than a removal, so these are suspended: "
+                + "\(names.sorted().listed(8)); see `leasectl doctor`", id: "guests-suspended")
     }
 
     fileprivate func pin(_ subnet: IPv4Block) {

@@ -93,6 +93,7 @@ actor Daemon {
             startAudits()
         }
         startWatchdog()
+        warn(ofSuspended: routing.guests.suspended)
         // Covers changes between the first read of the network and the start of the watch.
         feedReconciler(.networkChanged)
         var reason = DaemonEnd.stopped

@@ -22,7 +22,6 @@ actor StoreWriter {
     private var contents = StoreContents()
     private let progress = Mutex(Progress())
     private let lastGuests = Mutex<(list: Guests, problem: String?)>((Guests(), nil))
-    private let isRestored = Atomic(false)
 
     /// What `status` reports about the disk without waiting for it.
     private struct Progress {
@@ -80,12 +79,6 @@ actor StoreWriter {
     /// The guests as they were last read or written, and why their file cannot be read.
     nonisolated var guests: (list: Guests, problem: String?) { lastGuests.withLock { $0 } }
 
-    /// Whether the disk has turned out to be an older copy, and no operator has changed the guests since.
-    nonisolated var mayHaveFormerGuests: Bool {
-        get { isRestored.load(ordering: .relaxed) }
-        set { isRestored.store(newValue, ordering: .relaxed) }
-    }
-
     /// Reads the file of guests, and writes it durably if `change` changes them.
     @discardableResult func changeGuests<Result: Sendable>(
         dryRun: Bool, _ change: @Sendable (inout Guests) throws -> Result
@@ -101,7 +94,6 @@ actor StoreWriter {
         let result = try change(&guests)
         guard !dryRun, guests != former else { return result }
         try file.write(guests)
-        mayHaveFormerGuests = false
         lastGuests.withLock { $0 = (guests, nil) }
         return result
     }

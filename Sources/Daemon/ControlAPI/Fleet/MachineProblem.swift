@@ -87,7 +87,7 @@ extension StatusInfo {
         if paths?.faults.isEmpty == false { found.append(.noPath) }
         if access?.rival != nil { found.append(.split) }
         if uplink?.obstacle != nil, peers.alive > 0 { found.append(.notSparing) }
-        if guests?.problem != nil || guests?.outdatedClients.isEmpty == false { found.append(.guests) }
+        if guests?.needsOperator == true { found.append(.guests) }
         if names?.diversionProblem != nil || names?.problems.isEmpty == false { found.append(.names) }
         return found
     }

@@ -1,7 +1,7 @@
 package import Addressing
 internal import Netlink
 
-/// The guests in this node's present subnet. The routes, the firewall and the names all follow this one value.
+/// The guests that this node serves in its present subnet. The routes, the firewall and the names all follow this value.
 package struct GuestPlan: Hashable, Sendable {
     package let subnet: IPv4Block
     package let block: IPv4Block
@@ -18,10 +18,11 @@ package struct GuestPlan: Hashable, Sendable {
         self.subnet = subnet
         self.block = block
         self.gateway = gateway
-        devices = guests.devices.filter { fits($0.host) }
+        devices = guests.devices.filter { fits($0.host) && !guests.suspended.contains($0.name) }
         clients = guests.clients.filter {
             let isCurrent = $0.subnet == subnet && $0.machineKey == gateway.publicKey
-            return fits($0.host) && isCurrent && ($0.port == nil || $0.port == gateway.port)
+            let isServed = fits($0.host) && !guests.suspended.contains($0.name)
+            return isServed && isCurrent && ($0.port == nil || $0.port == gateway.port)
         }
     }
 

@@ -54,11 +54,36 @@ package struct Guests: Hashable, Sendable {
 
     package var devices: [Device] = []
     package var clients: [Client] = []
+    /// How often a guest was removed or changed, as in `NodeRecord.guestRemovals`.
+    package var removals: UInt32 = 0
+    /// The names of those that may have been removed or changed since. They keep their addresses, but reach nothing.
+    package var suspended: Set<String> = []
 
     package init() {}
 
     package var isEmpty: Bool { devices.isEmpty && clients.isEmpty }
     package var hosts: [UInt32] { devices.map(\.host) + clients.map(\.host) }
+    package var names: [String] { devices.map(\.name) + clients.map(\.name) }
+
+    /// Suspends all guests if they are a copy from before a removal, which may have been that of any of them.
+    /// - Parameter known: the removals in this machine's record.
+    package func checked(againstRemovals known: UInt32) -> Guests {
+        guard removals < known else { return self }
+        var guests = self
+        guests.removals = known
+        guests.suspended = Set(names)
+        return guests
+    }
+
+    /// Makes an operator's change, and counts it if a copy from before must not undo it.
+    package mutating func change<Result>(_ body: (inout Guests) throws -> Result) rethrows -> Result {
+        let former = self
+        let result = try body(&self)
+        let keepsAll = former.devices.allSatisfy(devices.contains) && former.clients.allSatisfy(clients.contains)
+        if !keepsAll, removals < .max { removals += 1 }
+        suspended.formIntersection(names)
+        return result
+    }
 
     /// A guest's name in lower case. Nil unless the text is one label of a domain name, and cannot pass for an option.
     package static func name(_ text: String) -> String? {

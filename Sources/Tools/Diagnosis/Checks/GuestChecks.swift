@@ -56,6 +56,20 @@ enum GuestChecks {
         }
     }
 
+    static func suspended(_ facts: Facts) -> [Finding] {
+        guard let guests = facts.status?.guests else { return [] }
+        let devices = guests.devices.filter(\.suspended).map { ("device", $0.name, "leads to \($0.words)") }
+        let clients = guests.clients.filter(\.suspended).map { ("client", $0.name, "has the key \($0.publicKey)") }
+        return (devices + clients).prefix(mostFindings).map { kind, name, details in
+            Finding(
+                "guest-suspended", subject: name, what: "the \(kind) \(name) is suspended",
+                why:
+                    "It comes from a backup, and a guest was removed or changed after that was made. This one \(details).",
+                fix: "leasectl \(kind) resume \(name)   # only if you still want it like that; otherwise: leasectl "
+                    + "\(kind) remove \(name)")
+        }
+    }
+
     static func problem(_ facts: Facts) -> Finding? {
         guard let problem = facts.status?.guests?.problem else { return nil }
         let parts = problem.split(separator: "; ", maxSplits: 1)

@@ -12,7 +12,8 @@ struct ClientCommand: ParsableCommand {
 
             Example: leasectl client add laptop --endpoint hq.example.org >laptop.conf
             """,
-        subcommands: [ListClients.self, AddClient.self, RemoveClient.self], defaultSubcommand: ListClients.self)
+        subcommands: [ListClients.self, AddClient.self, RemoveClient.self, ResumeClient.self],
+        defaultSubcommand: ListClients.self)
 }
 
 struct ListClients: ParsableCommand {
@@ -28,7 +29,8 @@ struct ListClients: ParsableCommand {
                 columns: ["NAME", "ADDRESS", "KEY", "HANDSHAKE"],
                 rows: clients.map { client in
                     let age = client.handshakeSeconds.map { shortAge($0) } ?? "never"
-                    return [client.name, client.address, client.publicKey, client.outdated ? "outdated" : age]
+                    let state = client.suspended ? "suspended" : client.outdated ? "outdated" : age
+                    return [client.name, client.address, client.publicKey, state]
                 })
         }
     }
@@ -141,4 +143,15 @@ struct RemoveClient: ParsableCommand {
             guest.line("\(result.client.name) is removed; its configuration no longer works")
         }
     }
+}
+
+struct ResumeClient: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "resume", abstract: "Let a client back in that was suspended after a restore.",
+        discussion: "A backup may hold clients that you have removed since. Example: leasectl client resume laptop")
+    @OptionGroup var guest: GuestOptions
+    @Argument(help: "The client's name.")
+    var name: String
+
+    func run() throws { try guest.resume(name) }
 }

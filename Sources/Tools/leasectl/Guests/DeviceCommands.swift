@@ -10,7 +10,8 @@ struct DeviceCommand: ParsableCommand {
 
             Example: leasectl device add printer 192.168.1.50 tcp/9100
             """,
-        subcommands: [ListDevices.self, AddDevice.self, RemoveDevice.self], defaultSubcommand: ListDevices.self)
+        subcommands: [ListDevices.self, AddDevice.self, RemoveDevice.self, ResumeDevice.self],
+        defaultSubcommand: ListDevices.self)
 }
 
 struct ListDevices: ParsableCommand {
@@ -27,7 +28,8 @@ struct ListDevices: ParsableCommand {
                 rows: devices.map { device in
                     let services = device.services.isEmpty ? "all" : device.services.joined(separator: ",")
                     return [
-                        device.name, device.address ?? "-", device.target, device.interface, services,
+                        device.name, device.address ?? "-", device.target, device.interface,
+                        device.suspended ? "suspended" : services,
                         device.calls ? "yes" : "no",
                     ]
                 })
@@ -89,4 +91,15 @@ struct RemoveDevice: ParsableCommand {
             guest.line("\(result.device.name) is removed; it led to \(result.device.words)")
         }
     }
+}
+
+struct ResumeDevice: ParsableCommand {
+    static let configuration = CommandConfiguration(
+        commandName: "resume", abstract: "Let a device back in that was suspended after a restore.",
+        discussion: "A backup may hold devices that you have removed since. Example: leasectl device resume printer")
+    @OptionGroup var guest: GuestOptions
+    @Argument(help: "The device's name.")
+    var name: String
+
+    func run() throws { try guest.resume(name) }
 }

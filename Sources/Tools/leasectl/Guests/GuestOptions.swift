@@ -28,10 +28,25 @@ struct GuestOptions: ParsableArguments {
         guests.problem.map(note)
     }
 
+    func resume(_ name: String) throws {
+        let change = try options.connect().call(ControlMethods.guestResume, GuestChoice(name: name, dryRun: dryRun))
+        try finish(change)
+        try options.print(change, names: [name]) { _ in
+            line("\(name) " + (change.state == "resumed" ? "is resumed" : "was not suspended"))
+        }
+    }
+
     func note(_ text: String) { Console.note(options.instance.qualified(sentence: text)) }
 
     /// One line for standard output.
     func line(_ text: String) -> String { ((dryRun ? "would: " : "") + text).shown + "\n" }
+}
+
+extension GuestsInfo {
+    /// Nil if no guest is suspended.
+    var suspensionWords: String? {
+        suspended.isEmpty ? nil : "suspended after a restore: \(suspended.listed(8)); see `leasectl doctor`"
+    }
 }
 
 extension GlobalOptions {
@@ -39,6 +54,7 @@ extension GlobalOptions {
         let guests = try connect().call(ControlMethods.guests)
         if guests.isEmpty, let problem = guests.problem { throw ControlError(.unhealthy, problem) }
         guests.problem.map(Console.note)
+        guests.suspensionWords.map(Console.note)
         return guests
     }
 

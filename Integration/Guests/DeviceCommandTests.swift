@@ -89,6 +89,25 @@ extension Integration {
             try await waitUntil("n2 has no problem", hq.leasectl.run("status", "--all")) { $0.succeeded }
         }
 
+        @Test func `nor does a restored machine that works alone for a while`() async throws {
+            let lab = try await Lab.shops(2)
+            let (hq, shop) = (lab.nodes[0], lab.nodes[1])
+            let (pod, lan) = (hq.pods[0].namespace, try await ShopLAN(behind: shop))
+            try shop.addDevice("printer")
+            let till = try shop.addDevice("till", ShopLAN.till)
+            try await pod.expectAnswer(lan.answer, from: till)
+            try await shop.backUp()
+            try shop.leasectl.must("device", "remove", "till")
+            try await hq.expectNames("printer")
+            try hq.stop()
+            try await shop.restore()
+            try shop.addDevice("printer", ShopLAN.printer, "tcp/9100")
+            try await shop.restart()
+            try await hq.bringUp()
+            try await waitUntil("both are suspended", shop.devices().map(\.suspended)) { $0 == [true, true] }
+            try await pod.expectAnswer([], from: till)
+        }
+
         @Test func `bad input gets one line, and changes nothing`() async throws {
             let lab = try await Lab.shops(1)
             let shop = lab.nodes[0]

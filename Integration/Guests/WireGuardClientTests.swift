@@ -87,7 +87,7 @@ private struct Laptop {
         let lab = try await Lab.shops(2)
         let (hq, shop) = (lab.nodes[0], lab.nodes[1])
         let (server, pod) = (try shop.pods[0].answerCallers(log: "\(shop.folder)/callers"), shop.pods[0].address)
-        let (stolen, kept) = (try Laptop("stolen", of: hq, host: 201), try Laptop("kept", of: hq, host: 202))
+        let (kept, stolen) = (try Laptop("kept", of: hq, host: 201), try Laptop("stolen", of: hq, host: 202))
         try await stolen.space.expectAnswer([stolen.address], from: pod, 7_000)
         try await hq.backUp()
         try hq.leasectl.must("client", "remove", "stolen")
@@ -144,6 +144,9 @@ private struct Laptop {
     func `a phone resolves names and obeys its machine's allow rules`(firewall: Firewall) async throws {
         let lab = try await Lab.shops(2)
         let (hq, shop) = (lab.nodes[0], lab.nodes[1])
+        try await lab.enableRoster()
+        try hq.leasectl.must("allow", "n1", "n2", "tcp/7000")
+        try hq.leasectl.must("allow", "all", "all", "--remove", "--wait", "--timeout", "55")
         try hq.stop()
         let machine = try await Machine(hq)
         Firewall.prepare(machine)
@@ -154,9 +157,6 @@ private struct Laptop {
         services += try [hq.serveNames(), lab.startDNS()]
         let server = try shop.pods[0].answerCallers(log: "\(shop.folder)/callers")
         let phone = try Laptop("phone", of: hq, host: 201, "--dns", "192.168.50.254")
-        try await lab.enableRoster()
-        try hq.leasectl.must("allow", "n1", "n2", "tcp/7000")
-        try hq.leasectl.must("allow", "all", "all", "--remove", "--wait", "--timeout", "55")
         try await phone.space.expectAnswer([phone.address], from: try shop.publish("db"), 7_000)
         let expected = [
             ("db.felt.internal", "192.168.50.254", shop.pods[0].address),

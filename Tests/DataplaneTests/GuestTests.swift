@@ -48,24 +48,26 @@ extension Guests {
 
     @Test func `a copy from before a removal or a change serves no guest`() throws {
         let backup = try Guests.sample(in: try block("10.244.7.0/24"))
-        var (removed, changed, added) = (backup, backup, backup)
-        removed.change { $0.clients = [] }
-        let printer = backup.devices[0]
-        changed.change {
-            $0.devices[0] = .init(name: "printer", host: 224, link: printer.link, services: [.icmp], calls: false)
+        func changed(_ guests: Guests, after mark: UInt64 = 0, _ body: (inout Guests) -> Void) -> Guests {
+            var guests = guests
+            guests.change(after: mark, random: 5, body)
+            return guests
         }
-        added.change {
-            $0.devices.append(.init(name: "till", host: 230, link: printer.link, services: [], calls: false))
+        func device(_ name: String, host: UInt32) -> Guests.Device {
+            Guests.Device(name: name, host: host, link: backup.devices[0].link, services: [.icmp], calls: false)
         }
-        #expect([removed, changed, added].map(\.removals) == [1, 1, 0])
-        #expect(removed.checked(againstRemovals: 1) == removed)
+        let removed = changed(backup) { $0.clients = [] }
+        let mark = removed.edition.mark
+        #expect(mark > 0 && removed.checked(against: mark) == removed)
+        #expect(changed(backup) { $0.devices[0] = device("printer", host: 224) }.edition.mark > 0)
+        #expect(changed(backup) { $0.devices.append(device("till", host: 230)) }.edition.mark == 0)
 
-        var restored = backup.checked(againstRemovals: 1)
-        #expect(try plan(restored).devices.isEmpty && plan(restored).clients.isEmpty)
-        restored.change { _ = $0.suspended.remove("plc") }
-        #expect(try plan(restored.checked(againstRemovals: 1)).devices.map(\.name) == ["plc"])
-        restored.change { $0.clients = [] }
-        #expect(restored.suspended == ["printer"] && restored.removals == 2)
+        let restored = try plan(backup.checked(against: mark))
+        #expect(restored.devices.isEmpty && restored.clients.isEmpty)
+        let resumed = changed(backup, after: mark) { $0.suspended.remove("plc") }
+        #expect(try plan(resumed.checked(against: mark)).devices.map(\.name) == ["plc"])
+        let tidied = changed(resumed, after: mark) { $0.clients = [] }
+        #expect(tidied.suspended == ["printer"] && tidied.edition.mark > mark)
     }
 
     @Test func `a guest gets no route before the firewall has its rules`() throws {

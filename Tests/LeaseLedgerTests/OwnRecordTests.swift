@@ -88,22 +88,42 @@ import Testing
         #expect(restored.claim?.subnet == changed.claim?.subnet)
     }
 
-    @Test func `a restored disk learns of the guests that were removed since, however often it restarts`() throws {
+    @Test func `a restored disk learns of a guest's removal, whatever it does before it hears a peer`() throws {
         var node = try LedgerHarness()
         node.start()
         let backup = try #require(node.commits.last)
-        node.give(.guestRemovals(1))
+        let removal = GuestEdition().next(after: 0, random: 1)
+        node.give(.guests(removal))
         let changed = try #require(node.announced.last)
-        #expect(node.commits.last?.record == changed)
-        var restored = try node.restarted(from: backup)
-        for nonce in 3...12 as ClosedRange<UInt64> {
-            restored.start(peersExpected: true)
-            restored = try restored.restarted(runNonce: nonce)
+        #expect(node.commits.last?.record == changed && changed.record.guestMark == removal.mark)
+
+        var disk = backup
+        let another = GuestEdition().next(after: 0, random: 2)
+        for nonce in 3...40 as ClosedRange<UInt64> {
+            var alone = try node.restarted(runNonce: nonce, from: disk)
+            alone.start(peersExpected: true)
+            alone.give(.guests(another))
+            alone.give(.command(.pin(try IPv4Block(parsing: "10.244.\(nonce).0/24"))))
+            disk = try #require(alone.commits.last)
         }
-        restored.start()
+        var restored = try node.restarted(runNonce: 41, from: disk)
+        restored.start(peersExpected: true)
+        restored.give(.guests(another))
         restored.give(.record(changed))
-        #expect(restored.commits.last?.record.record.guestRemovals == 1)
-        #expect(restored.claim?.subnet == node.claim?.subnet)
+        restored.give(.synchronised)
+        #expect(restored.commits.last?.record.record.guestMark == removal.mark)
+        #expect(another.isOutdated(by: removal.mark))
+    }
+
+    @Test func `a guest's removal is published once the node has read a peer's table`() throws {
+        var node = try LedgerHarness()
+        node.start(peersExpected: true)
+        let edition = GuestEdition().next(after: 0, random: 7).next(after: 0, random: 1)
+        node.give(.guests(edition))
+        #expect(node.announced.allSatisfy { $0.record.guestMark == 0 })
+        node.give(.synchronised)
+        #expect(node.announced.last?.record.guestMark == edition.mark)
+        #expect(!edition.isOutdated(by: 0) && !edition.isOutdated(by: edition.mark))
     }
 
     /// Found by the search: a restart without peers began again at epoch 1, and an old revocation matched the new

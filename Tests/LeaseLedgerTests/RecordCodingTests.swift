@@ -62,8 +62,8 @@ import Testing
     @Test func `only a machine that has removed a guest says so in its record`() throws {
         var record = try record(next: nil)
         let length = record.encoded().count
-        record.guestRemovals = 3
-        #expect(record.encoded().count == length + 7)
+        record.guestMark = 3
+        #expect(record.encoded().count == length + 11)
         #expect(try NodeRecord(encoded: record.encoded()) == record)
     }
 

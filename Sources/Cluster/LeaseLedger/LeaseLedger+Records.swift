@@ -154,7 +154,7 @@ extension LeaseLedger {
         own.version.sequence = version.sequence + Self.reservation
         durable = Standing(record.record)
         own.pin = configuredPin ?? record.record.pin
-        own.guestRemovals = max(own.guestRemovals, record.record.guestRemovals)
+        own.guestMark = max(own.guestMark, record.record.guestMark)
         abandonMove()
         inherit(record.record, now)
         changeOwn(&effects) { _ in }
@@ -263,13 +263,13 @@ struct Standing: Hashable, Sendable {
     var next: Claim?
     var pin: IPv4Block?
     var role: NodeRole
-    var guestRemovals: UInt32
+    var guestMark: UInt64
 
     init(_ record: NodeRecord) {
         claim = record.claim
         next = record.next
         pin = record.pin
-        guestRemovals = record.guestRemovals
+        guestMark = record.guestMark
         // Not on disk: whether a subnet is free is no decision of this node, and its configuration makes it an
         // observer.
         role = [.exhausted, .observer].contains(record.role) ? .member : record.role

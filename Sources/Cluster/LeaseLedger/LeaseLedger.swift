@@ -94,6 +94,9 @@ package struct LeaseLedger: Sendable {
     package internal(set) var overtakes: [UInt64: Int] = [:]
     /// The hash of the table in which no subnet was free.
     var exhaustedTable: UInt64?
+    /// Whether this instance has read a peer's table, or expects no peer.
+    var hasReadPeers = false
+    var guests = GuestEdition()
 
     /// How many sequence numbers are reserved at once: one write at each start, and one for every 65,536 records.
     static let reservation: UInt64 = 1 << 16
@@ -143,8 +146,10 @@ package struct LeaseLedger: Sendable {
         var effects: [LedgerEffect] = []
         switch input {
         case .start(let peersExpected, let joinTimeout):
+            if !peersExpected { hasReadPeers = true }
             start(peersExpected: peersExpected, joinTimeout: joinTimeout, now, &effects)
         case .synchronised:
+            hasReadPeers = true
             if case .listening = phase { endListening(now, &effects) }
         case .restored(let records, let lastHeard, let time):
             clock = ClusterClock(reading: time, at: now)
@@ -183,8 +188,7 @@ package struct LeaseLedger: Sendable {
             guard !own.isBehindNAT else { break }
             changeOwn(&effects) { $0.isBehindNAT = true }
         case .contact(let contact): if own.contact != contact { changeOwn(&effects) { $0.contact = contact } }
-        case .guestRemovals(let count):
-            if own.guestRemovals < count { changeOwn(&effects) { $0.guestRemovals = count } }
+        case .guests(let edition): guests = edition
         case .secured(let security):
             guard own.security != security else { break }
             if phase == .stopped {
@@ -220,6 +224,7 @@ package struct LeaseLedger: Sendable {
         case .tick:
             break
         }
+        if phase != .stopped { publishGuestMark(&effects) }
         advance(now, &effects)
         return effects
     }

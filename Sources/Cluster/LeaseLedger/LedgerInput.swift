@@ -32,8 +32,8 @@ package enum LedgerInput: Sendable {
     case behindNAT
     /// This metered node has another contact, or none.
     case contact(NodeID?)
-    /// The operator has removed or changed guests this often.
-    case guestRemovals(UInt32)
+    /// The list of guests on the disk has this edition.
+    case guests(GuestEdition)
     /// The node's cluster keys have changed.
     case secured(NodeSecurity)
     /// The cluster is managed, and this roster applies from now on.

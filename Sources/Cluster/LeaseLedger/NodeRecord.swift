@@ -103,9 +103,8 @@ package struct NodeRecord: Hashable, Sendable {
     package var isMetered = false
     /// The member through which a metered node is reached. Nil while it has none, and works like any other node.
     package var contact: NodeID?
-    /// How often the node's operator has removed or changed a guest. Peers keep the number for the node, which learns
-    /// from it that its disk is a copy from before such a change.
-    package var guestRemovals: UInt32 = 0
+    /// See `GuestEdition`.
+    package var guestMark: UInt64 = 0
     /// Whether a router translates the node's address, so that only nodes which it has written to reach it.
     package var isBehindNAT = false
     /// Whether the node's containers have IPv6 (--ipv6). `IPv6Pool` gives their subnet.

@@ -12,7 +12,7 @@ internal import Addressing
 ///     2: it reports its status, 4: it knows contacts) ·
 ///     15 its containers have IPv6: empty · 16 link-local address: family 1, address 16 ·
 ///     17 link: flags 1 (1: it has an IPv6 network, 2: no plain routes), hardware address 6 (zero: none) ·
-///     18 public name 1+n · 19 the node is metered: [its contact 16] · 20 removals of guests 4 ·
+///     18 public name 1+n · 19 the node is metered: [its contact 16] · 20 mark of the guests 8 ·
 ///     24 access: present 1 [stamp of the roster 44], present 1 [invitation 4, signature 64],
 ///     [flags 1 (1: it helps a recovery)]
 ///
@@ -32,7 +32,7 @@ extension NodeRecord {
     private enum Tag: UInt8 {
         case name = 1
         case software, role, fingerprint, endpoint, publicIP, tunnel, claim, next, pin, security, relay, behindNAT
-        case paths, ipv6, linkLocal, link, publicName, metered, guestRemovals
+        case paths, ipv6, linkLocal, link, publicName, metered, guestMark
         case access = 24
     }
 
@@ -64,7 +64,7 @@ extension NodeRecord {
         if let link { write(.link) { $0.link(link) } }
         if let publicName { write(.publicName) { $0.text(publicName) } }
         if isMetered { write(.metered) { if let contact { $0.nodeID(contact) } } }
-        if guestRemovals > 0 { write(.guestRemovals) { $0.integer(guestRemovals) } }
+        if guestMark > 0 { write(.guestMark) { $0.integer(guestMark) } }
         return writer.bytes
     }
 
@@ -121,7 +121,7 @@ extension NodeRecord {
             case .metered:
                 isMetered = true
                 contact = (try? value.nodeID()).flatMap { $0 == nodeID ? nil : $0 }
-            case .guestRemovals: guestRemovals = (try? value.integer()) ?? 0
+            case .guestMark: guestMark = (try? value.integer()) ?? 0
             case nil: break
             }
         }

@@ -15,7 +15,8 @@ package struct GuestsFile {
         var format: Int
         var devices: [Device]
         var clients: [Client]
-        var removals: UInt32?
+        var mark: UInt64?
+        var baseMark: UInt64?
         var suspended: [String]?
     }
 
@@ -59,7 +60,7 @@ package struct GuestsFile {
             var guests = Guests()
             guests.devices = try contents.devices.map(Self.device)
             guests.clients = try contents.clients.map(Self.client)
-            guests.removals = contents.removals ?? 0
+            guests.edition = GuestEdition(mark: contents.mark ?? 0, base: contents.baseMark ?? 0)
             guests.suspended = Set(try (contents.suspended ?? []).map { try Self.parsed($0, Guests.name) })
             guard Set(guests.hosts).count == guests.hosts.count else {
                 throw Damage(description: "a host is there twice")
@@ -87,7 +88,8 @@ package struct GuestsFile {
                 machineKey: ClientKey.text(ofPublic: $0.machineKey), port: $0.port)
         }
         let contents = Contents(
-            format: Self.format, devices: devices, clients: clients, removals: guests.removals,
+            format: Self.format, devices: devices, clients: clients, mark: guests.edition.mark,
+            baseMark: guests.edition.base,
             suspended: guests.suspended.sorted())
         let text = try JSONValue(encoding: contents).pretty
         do { try Files.write(Array((text + "\n").utf8), to: path) } catch {

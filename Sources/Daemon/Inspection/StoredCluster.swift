@@ -143,7 +143,7 @@ package struct StoredCluster {
                 instance: instance, port: guests.clients.compactMap(\.port).last ?? 0,
                 publicKey: guests.clients.last?.machineKey ?? [])
             input.guests = GuestPlan(
-                guests.checked(againstRemovals: record?.guestRemovals ?? 0), in: configuration.ownSubnet,
+                guests.checked(against: record?.guestMark ?? 0), in: configuration.ownSubnet,
                 gateway: gateway)
         }
         let known = configuration.wireGuard == nil ? [] : try driver.wireGuardPeers(of: instance)

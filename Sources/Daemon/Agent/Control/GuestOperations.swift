@@ -161,11 +161,10 @@ struct GuestOperations: Sendable {
     private func change<Result: Sendable>(
         dryRun: Bool?, _ body: @escaping @Sendable (inout Guests) throws -> Result
     ) async throws -> Result {
-        let known = await daemon.knownGuestRemovals
+        let published = await daemon.guestMark
         do {
-            let result = try await context.store.changeGuests(dryRun: dryRun == true) { guests in
-                guests = guests.checked(againstRemovals: known)
-                return try guests.change(body)
+            let result = try await context.store.changeGuests(dryRun: dryRun == true) {
+                try $0.change(after: published, random: .random(in: .min ... .max), body)
             }
             await daemon.followGuests()
             return result
@@ -239,15 +238,15 @@ extension Guests {
 }
 
 extension Daemon {
-    fileprivate var knownGuestRemovals: UInt32 { (gossip.ledger?.own ?? context.firstRecord).guestRemovals }
+    fileprivate var guestMark: UInt64 { (gossip.ledger?.own ?? context.firstRecord).guestMark }
 
     /// Call this when the file of guests or the own record may have changed.
     func followGuests() {
-        let guests = context.store.guests.list.checked(againstRemovals: knownGuestRemovals)
+        let guests = context.store.guests.list.checked(against: guestMark)
+        if guests.edition.mark > 0 { feedGossip(.ledger(.guests(guests.edition))) }
         guard guests != routing.guests else { return }
         if !guests.suspended.isSubset(of: routing.guests.suspended) { warn(ofSuspended: guests.suspended) }
         feedRouting(.guests(guests))
-        if guests.removals > knownGuestRemovals { feedGossip(.ledger(.guestRemovals(guests.removals))) }
         if context.names.isRunning { updateNames() }
     }
 

@@ -247,6 +247,7 @@ extension Daemon {
             settled(settings)
             showKeys()
             publishAddresses()
+            followGuests()
         case .contradicted(let differences):
             finish(.failed(StartFailure.contradiction(differences)))
         case .takeNewIdentity:

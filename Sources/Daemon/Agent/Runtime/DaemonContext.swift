@@ -89,7 +89,7 @@ struct DaemonContext: Sendable {
         left.routeMTUs = PathEnd.routeMTUs()
         left.plainRoutes = PathEnd.plainRoutes()
         left.namePort = names.servedPort
-        left.guests = store.guests.list.checked(againstRemovals: firstRecord.guestRemovals)
+        left.guests = store.guests.list.checked(against: firstRecord.guestMark)
         return left
     }
 

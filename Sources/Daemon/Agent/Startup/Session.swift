@@ -60,11 +60,6 @@ extension Launcher {
             }
         }
         session.state.own = own
-        do {
-            try await session.store.changeGuests(dryRun: true) { _ in }
-        } catch {
-            log.error("\(error)", id: "guests-unreadable")
-        }
         let hooks = configuration.hooks.map { HookRunner(directory: HookDirectory(path: $0), log: log) }
         let sharesPort = configuration.sharesPort && FirewallCommand.isAvailable
         let hiddenPort = sharesPort ? await session.worker.hiddenWireGuardPort(configuration, settings.settings) : nil
@@ -107,6 +102,11 @@ extension Launcher {
         var options = configuration.dataplaneOptions
         if configuration.choosesInterface { options.interface = session.attachment.underlay.name }
         await session.store.save(options)
+        do {
+            try await session.store.changeGuests(dryRun: true) { _ in }
+        } catch {
+            log.error("\(error)", id: "guests-unreadable")
+        }
         let gossip = makeGossip(context, session, identity, settings, reserved: reserved, earlier: earlier)
         let daemon = Daemon(
             context: context, gossip: gossip, own: own, attachment: session.attachment,
@@ -187,7 +187,7 @@ extension Launcher {
         record.isMetered = configuration.isMetered
         record.contact = configuration.isMetered ? former?.contact : nil
         record.publicName = configuration.publicName
-        record.guestRemovals = max(former?.guestRemovals ?? 0, session.store.guests.list.removals)
+        record.guestMark = former?.guestMark ?? 0
         record.isBehindNAT = former?.isBehindNAT == true && former?.publicIP == publicIP
         return record
     }

@@ -54,9 +54,8 @@ package struct Guests: Hashable, Sendable {
 
     package var devices: [Device] = []
     package var clients: [Client] = []
-    /// How often a guest was removed or changed, as in `NodeRecord.guestRemovals`.
-    package var removals: UInt32 = 0
-    /// The names of those that may have been removed or changed since. They keep their addresses, but reach nothing.
+    package var edition = GuestEdition()
+    /// The names of those that come from an outdated backup. They keep their addresses, but reach nothing.
     package var suspended: Set<String> = []
 
     package init() {}
@@ -66,21 +65,24 @@ package struct Guests: Hashable, Sendable {
     package var names: [String] { devices.map(\.name) + clients.map(\.name) }
 
     /// Suspends all guests if they are a copy from before a removal, which may have been that of any of them.
-    /// - Parameter known: the removals in this machine's record.
-    package func checked(againstRemovals known: UInt32) -> Guests {
-        guard removals < known else { return self }
+    /// - Parameter published: the mark in this machine's record.
+    package func checked(against published: UInt64) -> Guests {
+        guard edition.isOutdated(by: published) else { return self }
         var guests = self
-        guests.removals = known
+        guests.edition = GuestEdition(mark: published, base: published)
         guests.suspended = Set(names)
         return guests
     }
 
-    /// Makes an operator's change, and counts it if a copy from before must not undo it.
-    package mutating func change<Result>(_ body: (inout Guests) throws -> Result) rethrows -> Result {
+    /// Makes an operator's change, with a new edition if a copy from before must not undo it.
+    package mutating func change<Result>(
+        after published: UInt64, random: UInt64, _ body: (inout Guests) throws -> Result
+    ) rethrows -> Result {
+        self = checked(against: published)
         let former = self
         let result = try body(&self)
         let keepsAll = former.devices.allSatisfy(devices.contains) && former.clients.allSatisfy(clients.contains)
-        if !keepsAll, removals < .max { removals += 1 }
+        if !keepsAll { edition = edition.next(after: published, random: random) }
         suspended.formIntersection(names)
         return result
     }

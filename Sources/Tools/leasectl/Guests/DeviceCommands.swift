@@ -29,7 +29,7 @@ struct ListDevices: ParsableCommand {
                     let services = device.services.isEmpty ? "all" : device.services.joined(separator: ",")
                     return [
                         device.name, device.address ?? "-", device.target, device.interface,
-                        device.suspended ? "suspended" : services,
+                        services,
                         device.calls ? "yes" : "no",
                     ]
                 })
@@ -68,6 +68,7 @@ struct AddDevice: ParsableCommand {
                 "\(result.change.fullName ?? device.name) is \(device.address ?? "-"), and leads to \(device.words)")
         }
         if let former = result.former { guest.note("until now it led to \(former.words)") }
+        if result.change.state == "resumed" { guest.note("until now it was suspended after a restore") }
         if calls, OtherFirewalls.hasFirewalld {
             guest.note("firewalld passes its calls only if a policy accepts \(device.target) towards the zone trusted")
         }

@@ -32,7 +32,7 @@ struct GuestOptions: ParsableArguments {
         let change = try options.connect().call(ControlMethods.guestResume, GuestChoice(name: name, dryRun: dryRun))
         try finish(change)
         try options.print(change, names: [name]) { _ in
-            line("\(name) " + (change.state == "resumed" ? "is resumed" : "was not suspended"))
+            line("\(name.lowercased()) " + (change.state == "resumed" ? "is resumed" : "was not suspended"))
         }
     }
 

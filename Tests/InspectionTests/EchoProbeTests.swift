@@ -40,7 +40,7 @@ import Testing
         let unreachable = header + [3, 1, 0, 0, 0, 0, 0, 0] + header + ICMPPacket.request(identifier: 0x1234)
         #expect(
             EchoProbe.meaning(of: unreachable, target: target, identifier: 0x1234)
-                == .refusal("127.0.0.1 says: host unreachable: is a container running there?"))
+                == .refusal("127.0.0.1 says: host unreachable: is anything running there?"))
         for length in 28..<unreachable.count - 10 {
             let cut = Array(unreachable.prefix(length))
             _ = EchoProbe.meaning(of: cut, target: target, identifier: 0x1234)

@@ -177,7 +177,7 @@ package enum EchoProbe {
             switch (packet.type, packet.code) {
             case (ICMPPacket.timeExceeded, _): "routing loop (time to live exceeded)"
             case (_, 0): "network unreachable"
-            case (_, 1): "host unreachable: is a container running there?"
+            case (_, 1): "host unreachable: is anything running there?"
             case (_, 4): "the packet is too large for a link on the way"
             case (_, 9), (_, 10), (_, 13): "a firewall forbids it"
             default: "unreachable (code \(packet.code))"

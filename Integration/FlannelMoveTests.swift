@@ -83,7 +83,7 @@ extension Integration {
             try await waitUntil("the database has all leases", lab.nodes[0].leasectl.run(export)) {
                 $0.lines.count == 8
             }
-            try machines[0].mustRun(["sh", "-c", "leasectl export --format flannel-etcd >/run/flannel.txt"])
+            try machines[0].mustRun(["sh", "-c", "leasectl export --format flannel-etcd >/run/felt-leases.txt"])
             try run(.etcd, on: machines[0], etcd)
             for (moved, node) in lab.nodes.enumerated() {
                 #expect(try node.stop() == .exited(0))

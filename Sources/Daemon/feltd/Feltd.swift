@@ -17,7 +17,7 @@ internal import POSIX
             environment, which overrides --config, which overrides --net-conf. Write durations as 90s, 15m, 2h or 3d, \
             and turn a switch off with --ip-masq=false.
 
-            As a service:      feltd up
+            As a service:      feltd up --backend auto
             In the foreground: feltd
             Further machines:  ssh first leasectl token | feltd --join -
             """,

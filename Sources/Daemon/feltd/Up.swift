@@ -13,7 +13,7 @@ struct Up: AsyncParsableCommand {
             Stores the given flags in /etc/felt/feltd.json, starts the service now and at each boot, and prints the command \
             that adds the next machine. Without systemd, feltd runs in the foreground.
 
-            First machine:  feltd up
+            First machine:  feltd up --backend auto
             Next machines:  echo TOKEN | feltd up --join -
             """)
 

@@ -24,8 +24,9 @@ import Testing
         (["invite", "create"], []), (["invite", "cancel"], ["b53ae5d6"]), (["node", "remove"], ["alpha"]),
         (["node", "approve"], ["alpha"]), (["node", "groups"], ["alpha", "shops"]), (["allow"], ["shops", "hq"]),
         (["device", "list"], []), (["device", "add"], ["printer", "192.168.1.50"]),
-        (["device", "remove"], ["printer"]),
+        (["device", "remove"], ["printer"]), (["device", "resume"], ["printer"]),
         (["client", "list"], []), (["client", "add"], ["laptop"]), (["client", "remove"], ["laptop"]),
+        (["client", "resume"], ["laptop"]),
     ]
 
     private static func run(_ arguments: [String]) throws -> LeasectlRun {

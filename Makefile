@@ -96,8 +96,8 @@ fresh-seeds: test-deps build build-tests
 
 # Runs the integration suites with WireGuard in their names. Emulates a machine with Debian's kernel if this one has no
 # WireGuard. That is slow, so .ci/run takes a sample.
-WIREGUARD_SAMPLE = the.wire.shows.nothing becomes.encrypted.node.by.node requires.encryption.neither \
-    behind.NAT.and.on.public.nodes leaves.the.link.encrypts
+WIREGUARD_SAMPLE = the.wire.shows.nothing requires.encryption.neither behind.NAT.and.on.public.nodes \
+    leaves.the.link.encrypts a.client.reaches.containers
 .PHONY: wireguard-sample
 wireguard-test wireguard-sample: JOBS ?= 2
 wireguard-test: test-deps build build-tests
@@ -154,9 +154,11 @@ nat-sample: test-deps build
 # Runs the tests of container runtimes with what Debian lacks, or has in an old version: Nomad, Compose, and a podman of
 # this year. conda-forge has them (micromamba).
 newest-runtimes-test: test-deps build build-tests runtimes
-	FELT_RUNTIMES=$(CURDIR)/.build/runtimes/bin $(call TESTS,NomadTests ComposeTests /RuntimeTests /NameWatcherTests)
+	FELT_RUNTIMES=$(CURDIR)/.build/runtimes/bin $(call TESTS,NomadTests ComposeTests /NameWatcherTests \
+	    on.a.network.of.leasectl keep.their.addresses.with.another.MTU)
 
 # Real applications through a power cut, with Debian's Docker and with Docker 28, and Kubernetes with its pods on Felt.
+# Also all tests of runtimes with the newest podman.
 APPLICATION_PACKAGES = mariadb-server-core mariadb-client-core redis-server nginx-light openssl
 DOCKER_SUITE = forky
 .PHONY: applications-test application-deps
@@ -169,7 +171,7 @@ application-deps: test-deps runtimes
 	ln -sf $(CURDIR)/.build/runtimes/bin/docker-compose .build/new-docker/bin/
 
 applications-test: application-deps build build-tests
-	FELT_APPLICATIONS=1 FELT_RUNTIMES=$(CURDIR)/.build/runtimes/bin $(call TESTS,ApplicationTests)
+	FELT_APPLICATIONS=1 FELT_RUNTIMES=$(CURDIR)/.build/runtimes/bin $(call TESTS,ApplicationTests /RuntimeTests /DeviceRuntimeTests)
 	FELT_APPLICATIONS=1 FELT_RUNTIMES=$(CURDIR)/.build/new-docker/bin $(call TESTS,ApplicationTests ComposeTests)
 	FELT_APPLICATIONS=1 FELT_RUNTIMES=$(CURDIR)/.build/kubernetes/bin $(call TESTS,KubernetesTests)
 

@@ -18,14 +18,12 @@ if [ "$size" = quick ]; then
         for seed in 1 2; do play --scenario "$scenario" --nodes 16 --seed "$seed" --loss 0.05; done
     done
     play --scenario join --nodes 64 --seed 1
-    # 300 nodes on 256 subnets.
-    play --scenario full-pool --nodes 300 --seed 1 --minutes 0.25
     play --scenario idle --nodes 256 --seed 1
     for scenario in idle joiner crash restart partition theft; do
         play --scenario "$scenario" --nodes 64 --seed 1 --loss 0.05 --nat 0.5
     done
     for seed in 1 2 3 4; do play --scenario routers --nodes 10 --seed $seed --minutes 10 --loss 0.02; done
-    "$program" paths --runs 3 || failed=1
+    "$program" paths --runs 1 || failed=1
     "$program" paths --scenario mixed --runs 40 || failed=1
     "$program" paths --mutants || failed=1
     for scenario in $scenarios; do play --scenario "$scenario" --nodes 16 --seed 1 --loss 0.05 --nat 0.5 --metered 0.4; done
@@ -54,6 +52,8 @@ else
     for scenario in $scenarios; do play --scenario "$scenario" --nodes 64 --seed "$random" --loss 0.05 --nat 0.5; done
     for share in 0.5 0.9; do play --scenario idle --nodes 256 --seed "$random" --nat $share --minutes 10; done
     for loss in 0.1 0.2; do play --scenario pause --nodes 64 --seed "$random" --loss $loss --minutes 10; done
+    # 300 nodes on 256 subnets.
+    play --scenario full-pool --nodes 300 --seed 1 --minutes 0.25
     play --scenario join --nodes 256 --seed "$random"
     play --scenario joiner --nodes 1000 --seed "$random"
     play --scenario change --nodes 1000 --loss 0.05

@@ -81,6 +81,25 @@ extension Binaries {
         withExtendedLifetime((dns, server)) {}
     }
 
+    @Test func `the former release reaches a device, and tells a restored machine of its removal`() async throws {
+        let lab = try await Lab.shops(2) { lab in
+            let old = lab.nodes[0]
+            old.program = try Binaries.former("feltd")
+            old.options.extra = []
+            try old.namespace.set("net/ipv4/ip_forward", to: "1")
+        }
+        let (pod, shop) = (lab.nodes[0].pods[0].namespace, lab.nodes[1])
+        let lan = try await ShopLAN(behind: shop)
+        let (printer, till) = (try shop.addDevice("printer"), try shop.addDevice("till", ShopLAN.till))
+        try await shop.backUp()
+        try shop.leasectl.must("device", "remove", "till")
+        try await pod.expectAnswer(lan.answer, from: printer)
+        try await pod.expectAnswer([], from: till)
+        try await shop.restore()
+        try await waitUntil("both are suspended", shop.devices().map(\.suspended)) { $0 == [true, true] }
+        try await pod.expectAnswer([], from: till)
+    }
+
     @Test func `access waits for the upgrade, and the former release does not start on a managed machine`() async throws
     {
         let lab = try await mixedCluster(Backend.vxlan.rawValue)

@@ -178,22 +178,11 @@ extension Integration {
             try await lab.nodes.bringUp()
             // Lets the work of the start finish.
             try await Task.sleep(for: .seconds(10))
-            let before = try lab.nodes.map(sleeps)
+            let before = try lab.nodes.map { try $0.sleeps() }
             try await Task.sleep(for: .seconds(30))
             for (node, before) in zip(lab.nodes, before) {
-                let count = try sleeps(of: node).reduce(0) { $0 + $1.value - before[$1.key, default: 0] }
+                let count = try node.wakeups(since: before)
                 #expect(count <= (node === lab.nodes[0] ? 29 : 45), "\(node.name) woke \(count) times in half a minute")
-            }
-        }
-
-        /// How often each of feltd's threads has gone to sleep (proc(5), voluntary_ctxt_switches).
-        private func sleeps(of node: Node) throws -> [String: Int] {
-            let threads = "/proc/\(try #require(node.daemon).pid)/task"
-            return folderNames(threads).reduce(into: [:]) { counts, thread in
-                // A thread that has just ended has no file.
-                let lines = (try? readText("\(threads)/\(thread)/status"))?.split(separator: "\n") ?? []
-                let count = lines.first { $0.hasPrefix("voluntary_ctxt_switches:") }?.split(separator: "\t").last
-                counts[thread] = count.flatMap { Int($0) }
             }
         }
 

@@ -66,6 +66,7 @@ extension Integration {
                 #expect(try hq.namespace.call(ShopLAN.till, 9_100) == [])
             }
             try await check()
+            try await shop.waitForRest()
 
             try await runtime.reboot()
             try shop.namespace.set("net/ipv4/ip_forward", to: "0")

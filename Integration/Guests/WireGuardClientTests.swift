@@ -67,6 +67,7 @@ private struct Laptop {
             + lab.nodes.map { $0.pods[0].namespace.letter($0.name, to: laptop.address) }
         let open = Set(targets.prefix(2))
         #expect(try await Mailbox.deliver(letters, to: boxes, awaiting: open) == open, "\(servers.map(\.log))")
+        try await hq.waitForRest()
 
         // Without feltd, nothing brings the rules back.
         try hq.stop()

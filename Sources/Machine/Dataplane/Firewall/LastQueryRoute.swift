@@ -25,7 +25,8 @@ package enum LastQueryRoute {
     package static func keep(onlyIfNeeded: Bool) {
         guard var netlink = try? NetlinkSocket() else { return }
         for family in IPFamily.inKernel where !onlyIfNeeded || !hasDefaultRoute(family, &netlink) {
-            _ = try? netlink.commit([.putRoute(route(family))])
+            // Replacing an IPv6 route counts as a change even if it is the same, and would bring the caller back.
+            _ = try? netlink.commit([.addRoute(route(family))])
             try? netlink.put(rule(family))
         }
     }

@@ -14,7 +14,8 @@ enum ContainerRuntime: String, CaseIterable, ExpressibleByArgument {
     var program: String { self == .lxd ? "lxc" : rawValue }
     var isLikeDocker: Bool { self == .docker || self == .podman }
 
-    private static let limit = Duration.seconds(15)
+    /// On a slow and busy machine, even `docker info` can take more than 15 s.
+    private static let limit = Duration.seconds(60)
 
     /// Asks the runtime something.
     func run(_ arguments: [String]) throws -> String {

@@ -60,6 +60,33 @@ extension Integration {
             #expect(try pod.call(address, 80) == [])
         }
 
+        @Test(arguments: [
+            (Backend.vxlan, "nft 'table inet own { chain on { type filter hook forward priority 0; policy drop; }; }'"),
+            (
+                .hostGateway,
+                "nft 'table ip own { chain on { type filter hook forward priority 9; oifname lan0 reject; }; }'"
+            ),
+            (.vxlan, "iptables -t mangle -A FORWARD -o lan0 -j DROP"),
+        ])
+        func `doctor finds a firewall that blocks a device`(backend: Backend, firewall: String) async throws {
+            let lab = try await Lab.shops(2, backend: backend)
+            let (pod, shop) = (lab.nodes[0].pods[0].namespace, lab.nodes[1])
+            let lan = try await ShopLAN(behind: shop)
+            let (printer, till) = (
+                try shop.addDevice("printer", ShopLAN.printer, "tcp/9100"), try shop.addDevice("till", ShopLAN.till)
+            )
+            try await pod.expectAnswer(lan.answer, from: till)
+            try shop.namespace.shell(firewall)
+            #expect(try pod.call(printer, 9_100) == [])
+            let findings = try shop.doctor().findings.filter { $0.id == "device-blocked" }
+            #expect(findings.map(\.subject) == ["printer", "till"])
+            try await lab.administrator.carryOut(try #require(findings.first).fix, on: shop)
+            for device in [printer, till] { try await pod.expectAnswer(lan.answer, from: device) }
+            #expect(try !shop.doctor().ids.contains("device-blocked"))
+            #expect(try pod.call(printer, 80) == [])
+            #expect(try shop.pods[0].namespace.call(ShopLAN.printer, 80) == [])
+        }
+
         @Test(arguments: ["*", "guests"])
         func `a restored backup brings no removed device back`(files: String) async throws {
             let lab = try await Lab.shops(2)

@@ -67,6 +67,7 @@ extension Integration {
             }
             try await check()
             try await shop.waitForRest()
+            #expect(try !shop.doctor().ids.contains("device-blocked"))
 
             try await runtime.reboot()
             try shop.namespace.set("net/ipv4/ip_forward", to: "0")

@@ -107,6 +107,7 @@ package struct Collector {
         askDevices(&facts, progress)
         if isConnected {
             traceFirewall(&facts, progress)
+            traceDevices(&facts, progress)
             compareKernel(&facts)
         }
         if let before = facts.status, let after = try? connect().call(ControlMethods.status) {
@@ -566,6 +567,20 @@ package struct Collector {
             }
         } catch {
             facts.unknown.append(.init(what: Facts.Unknown.droppingRules, reason: "\(error)"))
+        }
+    }
+
+    private func traceDevices(_ facts: inout Facts, _ progress: (String) -> Void) {
+        let devices = facts.status?.guests?.devices.filter { !$0.suspended } ?? []
+        guard facts.isRunning, !devices.isEmpty, let peer = testPeers(facts).first else { return }
+        progress("sending packets to the devices")
+        do {
+            facts.deviceDrops = try FirewallTrace.drops(to: devices) { addresses in
+                let request = TestPacketRequest(node: peer.lease.nodeID, addresses: addresses)
+                _ = try? connect().call(ControlMethods.testPackets, request)
+            }
+        } catch {
+            facts.unknown.append(.init(what: "the devices' way through the firewall", reason: "\(error)"))
         }
     }
 

@@ -38,7 +38,7 @@ package enum Diagnosis {
         one(MachineChecks.checksums), one(ClusterChecks.fullPool), one(ClusterChecks.versions),
         one(DaemonChecks.recovery), one(MeteredChecks.contact), MeteredChecks.peers,
         one(GuestChecks.problem), GuestChecks.devices, GuestChecks.addresses, GuestChecks.clients,
-        GuestChecks.suspended,
+        GuestChecks.suspended, GuestChecks.blocked,
     ]
 
     package static var checkCount: Int { checks.count }
@@ -212,6 +212,8 @@ package struct Facts: Sendable {
     var containers: [ContainerFacts] = []
     /// This machine's devices, by name.
     var devices: [String: DeviceState] = [:]
+    /// The rule of another firewall that drops test packets to a device, by the name of the device.
+    var deviceDrops: [String: FirewallDrop] = [:]
     /// All running containers, as Docker describes them.
     var dockerContainers: [RuntimeContainer] = []
     /// The parts of this machine's subnets that are no part of the cluster: Docker's internal networks.
@@ -302,7 +304,7 @@ struct AddressPool {
 
 /// The overlay's packets, as a firewall can tell them apart.
 enum Traffic {
-    case toContainers, fromContainers, gossip, vxlan
+    case toContainers, fromContainers, toDevice, gossip, vxlan
 }
 
 /// The results of probing one peer.

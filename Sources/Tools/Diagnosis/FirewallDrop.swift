@@ -12,7 +12,8 @@ struct FirewallDrop: Equatable {
     var rule: String?
     /// Whether iptables-legacy made it.
     var isLegacy = false
-    /// The machine whose packets to Felt's ports are dropped, or to which they go. Nil if it may be any.
+    /// The machine whose packets to Felt's ports are dropped, or the machine or device to which they go. Nil if it
+    /// may be any.
     var machine: AnyIPAddress?
     /// The packets' destination port.
     var port: UInt16 = 0
@@ -28,8 +29,10 @@ struct FirewallDrop: Equatable {
         var seen: Set<String> = []
         let commands = drops.flatMap { $0.commands(facts) }.filter { seen.insert($0).inserted }
         if let advice = commands.first(where: { $0.hasPrefix("leasectl ") }) { return advice }
-        return commands.joined(separator: "; ") + "   # make it permanent in your firewall's settings"
+        return commands.joined(separator: "; ") + reminder
     }
+
+    private static let reminder = "   # make it permanent in your firewall's settings"
 
     // MARK: The packets to accept
 
@@ -84,22 +87,43 @@ struct FirewallDrop: Equatable {
     private var name: String { parts.dropFirst(2).first ?? "" }
     private var isIPv6: Bool { family == "ip6" || machine?.family == .v6 }
 
+    /// Nil if the table is not Felt's.
+    var ownTable: OwnTable? { FirewallTable(familyName: family, name: table).flatMap { OwnTable($0) } }
+
+    private var isFirewalld: Bool { table == "firewalld" }
+    private var isUFW: Bool { table == "filter" && name.hasPrefix("ufw") }
+    /// iptables writes the names of its own chains, and mostly those of users, in capitals.
+    private var isIPTables: Bool {
+        isLegacy
+            || ["ip", "ip6"].contains(family) && !name.contains { $0.isLowercase }
+                && ["filter", "raw", "mangle", "nat", "security"].contains(table)
+    }
+
     private func commands(_ facts: Facts) -> [String] {
-        let own = FirewallTable(familyName: family, name: table).flatMap { OwnTable($0) }
-        if own == .access || own != nil && facts.hasAllowRules {
+        if ownTable == .access || ownTable != nil && facts.hasAllowRules {
             return ["leasectl access   # shows the members and the allow rules"]
         }
-        if own == .traffic {
+        if ownTable == .traffic {
             return ["leasectl list -o wide   # a sender with another address needs feltd --allow-from ADDRESS"]
         }
         // These programs rewrite their own chains.
-        if table == "firewalld" { return matches(facts).flatMap(firewalld) }
-        if table == "filter", name.hasPrefix("ufw") { return matches(facts).flatMap(ufw) }
-        // iptables writes the names of its own chains, and mostly those of users, in capitals.
-        let isTables =
-            ["ip", "ip6"].contains(family) && !name.contains { $0.isLowercase }
-            && ["filter", "raw", "mangle", "nat", "security"].contains(table)
-        return matches(facts).map(isLegacy || isTables ? iptables : nft)
+        if isFirewalld { return matches(facts).flatMap(firewalld) }
+        if isUFW { return matches(facts).flatMap(ufw) }
+        return matches(facts).map(isIPTables ? iptables : nft)
+    }
+
+    /// One line that accepts the connections which Felt leads to devices. A rule for a device's own address would also
+    /// open its other ports.
+    func remedy(forDevicesIn block: String) -> String {
+        // By themselves, both let these connections pass.
+        guard !isFirewalld, !isUFW else {
+            return "# delete your \(isUFW ? "ufw" : "firewalld") rule that covers the device; feltd limits its services"
+        }
+        let command =
+            isIPTables
+            ? "\(iptablesInsert) -m conntrack --ctstate DNAT --ctorigdst \(block) -j ACCEPT"
+            : "nft insert rule \(chain) 'ct status dnat ct original ip daddr \(block) accept'"
+        return command + Self.reminder
     }
 
     private func nft(_ match: Match) -> String {
@@ -115,14 +139,19 @@ struct FirewallDrop: Equatable {
         return "nft insert rule \(chain) \(words.compactMap(\.self).joined(separator: " ").asShellWord)"
     }
 
+    /// The start of a command that puts a rule in front of the one that drops.
+    private var iptablesInsert: String {
+        let program = (isIPv6 ? "ip6tables" : "iptables") + (isLegacy ? "-legacy" : "")
+        guard table == "filter" else { return "\(program) -t \(table) -I \(name)" }
+        return "\(program) -I \(name.hasPrefix("DOCKER") ? "DOCKER-USER" : name)"
+    }
+
     private func iptables(_ match: Match) -> String {
         func addresses(_ option: String, _ list: [String]) -> String? {
             list.isEmpty ? nil : "\(option) \(list.joined(separator: ","))"
         }
         let words = [
-            (isIPv6 ? "ip6tables" : "iptables") + (isLegacy ? "-legacy" : ""), table == "filter" ? nil : "-t \(table)",
-            "-I \(table == "filter" && name.hasPrefix("DOCKER") ? "DOCKER-USER" : name)",
-            addresses("-s", match.sources), addresses("-d", match.destinations),
+            iptablesInsert, addresses("-s", match.sources), addresses("-d", match.destinations),
             match.input.map { "\(match.excludesInput ? "! " : "")-i \($0.asShellWord)" },
             match.output.map { "-o \($0.asShellWord)" }, match.port.map { "-p udp --dport \($0)" }, "-j ACCEPT",
         ]

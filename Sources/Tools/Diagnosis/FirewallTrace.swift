@@ -14,8 +14,10 @@ struct FirewallTrace {
         var source: AnyIPBlock?
         var destination: AnyIPBlock?
         var port: UInt16
+        /// The address that replaces the destination. Only drops after that translation count.
+        var target: AnyIPAddress?
 
-        /// The other machine, for packets to Felt's ports.
+        /// The other machine, for packets to Felt's ports, or the address of a device.
         fileprivate var machine: AnyIPAddress? { traffic.isForwarded ? nil : (source ?? destination)?.base }
 
         /// The condition in nft's syntax.
@@ -30,7 +32,7 @@ struct FirewallTrace {
 
         fileprivate func matches(_ drop: TracedDrop) -> Bool {
             port == drop.port && source.map { $0.contains(drop.source) } ?? true
-                && destination.map { $0.contains(drop.destination) } ?? true
+                && (target.map { AnyIPBlock(only: $0) } ?? destination).map { $0.contains(drop.destination) } ?? true
         }
     }
 
@@ -238,6 +240,8 @@ enum LegacyCounters {
                 switch subject.traffic {
                 case .toContainers: !name.hasSuffix("input") && !name.hasSuffix("output")
                 case .fromContainers: !name.hasSuffix("input")
+                // Nothing else shows that a packet to a device was lost, so the counter may be that of any other.
+                case .toDevice: false
                 case .gossip, .vxlan: !name.hasSuffix("forward") && subject.machine?.family != .v6
                 }
             }

@@ -28,6 +28,17 @@ enum GuestChecks {
         return Array(findings.prefix(mostFindings))
     }
 
+    static func blocked(_ facts: Facts) -> [Finding] {
+        guard let block = facts.status?.guests?.block else { return [] }
+        return facts.deviceDrops.sorted { $0.key < $1.key }.prefix(mostFindings).map { name, drop in
+            Finding(
+                "device-blocked", subject: name,
+                what: "\(drop.chain) drops test packets to the device \(name): \(drop.words)",
+                why: "Other machines reach the device only at the ports that this firewall accepts, if at all.",
+                fix: drop.remedy(forDevicesIn: block))
+        }
+    }
+
     static func addresses(_ facts: Facts) -> [Finding] {
         guard let guests = facts.status?.guests else { return [] }
         let all = guests.devices.map { ($0.name, $0.address) } + guests.clients.map { ($0.name, $0.address) }

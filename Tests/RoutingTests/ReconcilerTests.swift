@@ -158,6 +158,23 @@ import Testing
         #expect(bench.count { if case .notify(.repaired) = $0 { true } else { false } } <= 122)
     }
 
+    @Test func `slow checks that find nothing blame no other program`() throws {
+        var bench = try Bench()
+        bench.give(.planChanged)
+        bench.finish()
+        _ = bench.reconciliations()
+        var checks = 0
+        for _ in 0..<600 {
+            bench.run(for: .milliseconds(100))
+            bench.give(.kernelChanged(mayBeInFront: false))
+            guard bench.reconciliations() > 0 else { continue }
+            checks += 1
+            bench.finish(after: .milliseconds(500), changes: 0)
+        }
+        #expect((2...300).contains(checks), "the budget must slow them")
+        #expect(bench.count { if case .notify(.repairsSlowed) = $0 { true } else { false } } == 0)
+    }
+
     @Test func `a restart removes no route before the node knows its subnet`() throws {
         var bench = try Bench()
         bench.situation.holding = .undecided

@@ -157,6 +157,8 @@ package struct Reconciler: Sendable {
     /// When a repair that the budget delayed is due.
     private var repairAt: Instant?
     private var warnedOfSlowingAt: Instant?
+    /// When a repair last found something to restore.
+    private var restoredAt: Instant?
     private var unreportedRepairs = 0
     private var notifiesRepairsAt: Instant?
     private var publishedSubnet: IPv4Block?
@@ -323,6 +325,8 @@ package struct Reconciler: Sendable {
             return reconcile(situation, now)
         }
         repairAt = now + wait
+        // On a slow machine, checks that find nothing use up the budget too.
+        guard let restoredAt, now - restoredAt < .seconds(60) else { return }
         if let warnedOfSlowingAt, now - warnedOfSlowingAt < .seconds(60) { return }
         warnedOfSlowingAt = now
         effects.append(.notify(.repairsSlowed))
@@ -394,6 +398,7 @@ package struct Reconciler: Sendable {
 
     /// Reports the first repair at once, and those of the following second together at its end.
     private mutating func notifyRepairs(_ changes: Int, _ now: Instant) {
+        restoredAt = now
         unreportedRepairs += changes
         guard notifiesRepairsAt == nil else { return }
         notifiesRepairsAt = now + .seconds(1)

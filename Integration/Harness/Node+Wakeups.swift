@@ -19,7 +19,10 @@ extension Node {
 
     /// Waits for three seconds in which the kernel reports no change, and feltd wakes little more than gossip needs.
     func waitForRest() async throws {
-        let monitor = "timeout 3 nft monitor & timeout 3 ip monitor link address route rule netconf; wait"
+        // A monitor that ends early counts as a change.
+        let monitors = ["nft monitor", "ip monitor link address route rule netconf"]
+        let monitor =
+            monitors.map { "{ timeout 3 \($0) || [ $? = 124 ] || echo 'the failure of \($0)'; } & " }.joined() + "wait"
         try await waitUntil("\(name) comes to rest") {
             let before = try sleeps()
             if let change = try namespace.shell(monitor).lines.first { return "an end of changes like \(change)" }

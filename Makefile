@@ -96,8 +96,8 @@ fresh-seeds: test-deps build build-tests
 
 # Runs the integration suites with WireGuard in their names. Emulates a machine with Debian's kernel if this one has no
 # WireGuard. That is slow, so .ci/run takes a sample.
-WIREGUARD_SAMPLE = the.wire.shows.nothing requires.encryption.neither behind.NAT.and.on.public.nodes \
-    leaves.the.link.encrypts a.client.reaches.containers
+WIREGUARD_SAMPLE = the.wire.shows.nothing requires.encryption.neither leaves.the.link.encrypts \
+    a.client.reaches.containers
 .PHONY: wireguard-sample
 wireguard-test wireguard-sample: JOBS ?= 2
 wireguard-test: test-deps build build-tests

@@ -201,7 +201,9 @@ package struct Routing: Sendable {
 
     /// Whether the kernel has the present guests' rules and routes, and no former guest's.
     package func servesGuests(_ gossip: Gossip) -> Bool {
-        guestPlan(gossip) == guardedGuests && guardedGuests == reconciler.report?.guests
+        // Until then, the kernel keeps the rules of an earlier instance.
+        guard gossip.holding != .undecided else { return false }
+        return guestPlan(gossip) == guardedGuests && guardedGuests == reconciler.report?.guests
     }
 
     /// Whether containers' packets reach a peer. Nil if none travel between the two nodes.

@@ -33,7 +33,7 @@ extension ClusterView {
         var kernelProblem = reconciler.problem
         if case .unfiltered = reconciler.rulesProblem { kernelProblem = reconciler.rulesProblem?.description }
         let clientProblem = reconciler.report?.clientProblem.map { "clients cannot connect: \($0)" }
-        let isWaiting = !info.inEffect && !(info.isEmpty && reconciler.report == nil)
+        let isWaiting = !info.inEffect && !(info.isEmpty && (reconciler.report == nil || subnet == nil))
         info.problem = context.store.guests.problem ?? (isWaiting ? kernelProblem : info.isEmpty ? nil : clientProblem)
         return info
     }

@@ -135,6 +135,48 @@ extension Integration {
             try await pod.expectAnswer([], from: till)
         }
 
+        @Test func `nor does one that meets only a peer which missed the removal`() async throws {
+            let lab = try await Lab.shops(3)
+            let (hq, shop, late) = (lab.nodes[0], lab.nodes[1], lab.nodes[2])
+            let (pod, lan) = (hq.pods[0].namespace, try await ShopLAN(behind: shop))
+            try shop.addDevice("printer")
+            let till = try shop.addDevice("till", ShopLAN.till)
+            try await shop.backUp()
+            try await waitUntil("n2 hears both", shop.leasectl.status().peers.alive) { $0 == 2 }
+            try await pod.expectAnswer(lan.answer, from: till)
+            try late.stop()
+            try shop.leasectl.must("device", "remove", "till")
+            try await hq.expectNames("printer")
+            try hq.stop()
+            try await shop.restore()
+            try await late.bringUp()
+            try shop.leasectl.must("device", "remove", "printer")
+            try await late.expectNames("till")
+            try await hq.bringUp()
+            try await waitUntil("the till is suspended", shop.devices().map(\.suspended)) { $0 == [true] }
+            try await pod.expectAnswer([], from: till)
+        }
+
+        @Test func `a removal without the database takes effect, and suspends no other device`() async throws {
+            let lab = try await Lab.shops(2)
+            let (hq, shop) = (lab.nodes[0], lab.nodes[1])
+            let (local, lan) = (shop.pods[0].namespace, try await ShopLAN(behind: shop))
+            let (printer, till) = (try shop.addDevice("printer"), try shop.addDevice("till", ShopLAN.till))
+            try shop.addDevice("printer", ShopLAN.printer, "tcp/9100")
+            try await hq.expectNames("printer", "till")
+            try hq.stop()
+            try shop.stop()
+            try shop.namespace.shell("rm \(shop.stateFolder)/felt.db*")
+            try shop.start()
+            try await local.expectAnswer(lan.answer, from: till)
+            try await waitUntil("feltd answers", shop.leasectl.run("device", "remove", "till")) { $0.succeeded }
+            #expect(try local.call(till, 9_100) == [])
+            try await hq.bringUp()
+            try await hq.expectNames("printer")
+            try await hq.pods[0].namespace.expectAnswer(lan.answer, from: printer)
+            #expect(try shop.devices().map(\.suspended) == [false])
+        }
+
         @Test func `bad input gets one line, and changes nothing`() async throws {
             let lab = try await Lab.shops(1)
             let shop = lab.nodes[0]

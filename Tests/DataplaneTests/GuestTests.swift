@@ -66,6 +66,7 @@ extension Guests {
         #expect(restored.devices.isEmpty && restored.clients.isEmpty)
         let resumed = changed(backup, after: mark) { $0.suspended.remove("plc") }
         #expect(try plan(resumed.checked(against: mark)).devices.map(\.name) == ["plc"])
+        #expect(resumed.edition.mark > mark)
         let tidied = changed(resumed, after: mark) { $0.clients = [] }
         #expect(tidied.suspended == ["printer"] && tidied.edition.mark > mark)
     }

@@ -115,6 +115,49 @@ import Testing
         #expect(another.isOutdated(by: removal.mark))
     }
 
+    @Test(arguments: [1, 10])
+    func `a restored disk does not overtake a removal that only an absent member knows`(changes: UInt64) throws {
+        let peers = try [LedgerHarness.peer(8, "10.244.8.0/24"), LedgerHarness.peer(9, "10.244.9.0/24")]
+        func join(_ node: inout LedgerHarness, live: [SignedRecord]) {
+            node.give(.restored(peers))
+            node.start(peersExpected: true)
+            for peer in live { node.give(.liveness(peer.nodeID, isLive: true)) }
+            node.give(.synchronised)
+        }
+        var node = try LedgerHarness()
+        join(&node, live: peers)
+        node.wait(.seconds(10))
+        let backup = try #require(node.commits.last)
+        node.give(.liveness(peers[1].nodeID, isLive: false))
+        let removal = GuestEdition().next(after: 0, random: 1)
+        node.give(.guests(removal))
+        let changed = try #require(node.announced.last)
+
+        var restored = try node.restarted(runNonce: 7, from: backup)
+        join(&restored, live: [peers[1]])
+        var edition = GuestEdition()
+        for random in 1...changes {
+            edition = edition.next(after: edition.mark, random: 100 + random)
+            restored.give(.guests(edition))
+        }
+        #expect(restored.announced.last?.record.guestMark == edition.mark)
+        restored.give(.record(changed))
+        #expect(restored.announced.last?.record.guestMark == removal.mark)
+        #expect(edition.isOutdated(by: removal.mark))
+    }
+
+    @Test func `a list knows its own earlier marks, also if the record had lost them`() {
+        var editions = [GuestEdition()]
+        for random in 1...200 as ClosedRange<UInt64> {
+            editions.append(editions[editions.count - 1].next(after: 0, random: random))
+        }
+        for (earlier, later) in zip(editions, editions.dropFirst()) { #expect(earlier.isOutdated(by: later.mark)) }
+        for last in [editions[3], editions[200]] {
+            #expect(!editions.contains { $0.mark <= last.mark && last.isOutdated(by: $0.mark) })
+        }
+        #expect(editions[200].marks.count == 64)
+    }
+
     @Test func `a guest's removal is published once the node has read a peer's table`() throws {
         var node = try LedgerHarness()
         node.start(peersExpected: true)

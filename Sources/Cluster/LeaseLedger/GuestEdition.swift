@@ -3,40 +3,54 @@
 /// Each removal or change of a guest makes a new *mark*. The list has it first, and then the machine's record, which the
 /// peers keep. A mark is a count with random low bits, so two copies of a disk do not make the same one.
 package struct GuestEdition: Hashable, Sendable {
-    /// Zero before the first removal.
-    package private(set) var mark: UInt64
-    /// The mark in the record at the time of the last removal.
-    package private(set) var base: UInt64
+    /// The latest marks that the list has taken into account, in ascending order. Zero comes before the first removal.
+    package let marks: [UInt64]
 
+    private static let mostMarks = 64
     private static let randomBits: UInt64 = 20
     /// Every reader of JSON keeps such a number exact.
     private static let largestMark: UInt64 = 1 << 52
 
-    package init(mark: UInt64 = 0, base: UInt64 = 0) {
-        self.mark = min(mark, Self.largestMark)
-        self.base = min(base, Self.largestMark)
+    package init(marks: [UInt64] = [0]) {
+        let sorted = Set(marks.map { min($0, Self.largestMark) }).sorted()
+        self.marks = sorted.isEmpty ? [0] : sorted.suffix(Self.mostMarks)
     }
 
-    /// Whether the mark in the record comes from a removal that this list does not know.
-    package func isOutdated(by published: UInt64) -> Bool { published > base && published != mark }
+    package var mark: UInt64 { marks[marks.count - 1] }
 
-    /// The edition after a removal.
+    /// Whether the mark in the record comes from a removal that this list does not know.
+    package func isOutdated(by published: UInt64) -> Bool {
+        published > marks[0] && !marks.contains(min(published, Self.largestMark))
+    }
+
+    /// The edition after a removal, or after the operator's first change of an outdated list.
     package func next(after published: UInt64, random: UInt64) -> GuestEdition {
         let count = max(mark, min(published, Self.largestMark)) >> Self.randomBits + 1
-        return GuestEdition(
-            mark: count << Self.randomBits | random % (1 << Self.randomBits), base: max(base, published))
+        return GuestEdition(marks: marks + [published, count << Self.randomBits | random % (1 << Self.randomBits)])
     }
 }
 
 extension LeaseLedger {
     /// So many changes of its claim do not take a restored copy past the record with a new mark, whose place it would
     /// take in the peers' tables.
-    private static let leapsOfMark: UInt64 = 256
+    private static let leapsOfMark: UInt64 = 1_024
+    /// A member that this instance has not met may hold a mark that this disk does not know. A shorter leap leaves that
+    /// member's record ahead.
+    private static let leapsOfDoubtfulMark: UInt64 = 64
 
     /// Waits until the node has read a peer's table, which may have a mark that this disk does not know.
     mutating func publishGuestMark(_ effects: inout [LedgerEffect]) {
-        guard hasReadPeers, own.guestMark < guests.mark, !guests.isOutdated(by: own.guestMark) else { return }
-        own.version.sequence += Self.leapsOfMark * Self.leap
+        guard hasReadPeers else { return }
+        if !hasMetAll {
+            hasMetAll = presence.absent.allSatisfy { table[$0.key]?.record.role == .departed || table.isBanned($0.key) }
+        }
+        guard own.guestMark < guests.mark, !guests.isOutdated(by: own.guestMark) else { return }
+        own.version.sequence += (hasMetAll ? Self.leapsOfMark : Self.leapsOfDoubtfulMark) * Self.leap
         changeOwn(&effects) { [guests] in $0.guestMark = guests.mark }
+    }
+
+    /// Takes the mark of another instance of this node. One that the list does not know may well be the smaller one.
+    mutating func adoptGuestMark(_ mark: UInt64) {
+        own.guestMark = guests.isOutdated(by: mark) ? mark : max(own.guestMark, mark)
     }
 }

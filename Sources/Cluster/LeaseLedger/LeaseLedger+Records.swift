@@ -154,7 +154,7 @@ extension LeaseLedger {
         own.version.sequence = version.sequence + Self.reservation
         durable = Standing(record.record)
         own.pin = configuredPin ?? record.record.pin
-        own.guestMark = max(own.guestMark, record.record.guestMark)
+        adoptGuestMark(record.record.guestMark)
         abandonMove()
         inherit(record.record, now)
         changeOwn(&effects) { _ in }

@@ -96,6 +96,8 @@ package struct LeaseLedger: Sendable {
     var exhaustedTable: UInt64?
     /// Whether this instance has read a peer's table, or expects no peer.
     var hasReadPeers = false
+    /// Whether all members have been live at once since then.
+    var hasMetAll = false
     var guests = GuestEdition()
 
     /// How many sequence numbers are reserved at once: one write at each start, and one for every 65,536 records.

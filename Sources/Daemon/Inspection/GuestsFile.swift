@@ -16,7 +16,7 @@ package struct GuestsFile {
         var devices: [Device]
         var clients: [Client]
         var mark: UInt64?
-        var baseMark: UInt64?
+        var formerMarks: [UInt64]?
         var suspended: [String]?
     }
 
@@ -60,7 +60,7 @@ package struct GuestsFile {
             var guests = Guests()
             guests.devices = try contents.devices.map(Self.device)
             guests.clients = try contents.clients.map(Self.client)
-            guests.edition = GuestEdition(mark: contents.mark ?? 0, base: contents.baseMark ?? 0)
+            guests.edition = GuestEdition(marks: (contents.formerMarks ?? [0]) + [contents.mark ?? 0])
             guests.suspended = Set(try (contents.suspended ?? []).map { try Self.parsed($0, Guests.name) })
             guard Set(guests.hosts).count == guests.hosts.count else {
                 throw Damage(description: "a host is there twice")
@@ -89,8 +89,7 @@ package struct GuestsFile {
         }
         let contents = Contents(
             format: Self.format, devices: devices, clients: clients, mark: guests.edition.mark,
-            baseMark: guests.edition.base,
-            suspended: guests.suspended.sorted())
+            formerMarks: guests.edition.marks.dropLast(), suspended: guests.suspended.sorted())
         let text = try JSONValue(encoding: contents).pretty
         do { try Files.write(Array((text + "\n").utf8), to: path) } catch {
             throw ControlError(.failed, "\(path.shown) cannot be written: \(error.reason); nothing has changed")

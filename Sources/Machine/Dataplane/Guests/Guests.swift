@@ -69,7 +69,6 @@ package struct Guests: Hashable, Sendable {
     package func checked(against published: UInt64) -> Guests {
         guard edition.isOutdated(by: published) else { return self }
         var guests = self
-        guests.edition = GuestEdition(mark: published, base: published)
         guests.suspended = Set(names)
         return guests
     }
@@ -82,7 +81,7 @@ package struct Guests: Hashable, Sendable {
         let former = self
         let result = try body(&self)
         let keepsAll = former.devices.allSatisfy(devices.contains) && former.clients.allSatisfy(clients.contains)
-        if !keepsAll { edition = edition.next(after: published, random: random) }
+        if !keepsAll || edition.isOutdated(by: published) { edition = edition.next(after: published, random: random) }
         suspended.formIntersection(names)
         return result
     }

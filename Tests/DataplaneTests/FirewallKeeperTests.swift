@@ -2,6 +2,7 @@ import Addressing
 import LeaseLedger
 import Netlink
 import NetworkTestSupport
+import POSIX
 import Testing
 
 @testable import Dataplane
@@ -140,6 +141,21 @@ import Testing
             #expect(try count() == 2_499)
             second.admit(try ingress(1), keepsUnknown: false)
             #expect(try count() == 1)
+        }
+    }
+
+    @Test func `a table that nft is replacing never looks lost`() throws {
+        try inPrivateNamespace {
+            let table = "table ip felt { chain c { " + (1...400).map { "tcp dport \($0) accept; " }.joined() + "}; }"
+            try FirewallCommand.apply(table + "\n")
+            let loop = "for _ in $(seq 80); do echo \"delete table ip felt; $0\" | nft -f - || exit; done"
+            var writer = try ChildProcess(["sh", "-c", loop, table])
+            var counts: Set<Int> = []
+            while !writer.wait(until: .now) {
+                // The kernel may interrupt each attempt of a reading.
+                if let rules = try? FirewallTable(family: 2, name: "felt").rules() { counts.insert(rules.count) }
+            }
+            #expect(writer.errorText == "" && counts.contains(400) && !counts.contains(0))
         }
     }
 

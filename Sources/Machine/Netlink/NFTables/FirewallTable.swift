@@ -58,7 +58,17 @@ package struct FirewallTable: Hashable, Sendable {
 
     /// In their order within each chain.
     package func rules() throws(NetlinkError) -> [Rule] {
-        try Self.dump("rules", NFT_MSG_GETRULE, NFT_MSG_NEWRULE, in: self) { _, attributes in
+        let rules = try rules(askingByName: true)
+        guard rules.isEmpty, try Self.all().contains(where: { $0.family == family && $0.name == name }) else {
+            return rules
+        }
+        // While a table is being replaced, the kernel finds only the former one by that name, without its rules.
+        return try self.rules(askingByName: false)
+    }
+
+    private func rules(askingByName: Bool) throws(NetlinkError) -> [Rule] {
+        try Self.dump("rules", NFT_MSG_GETRULE, NFT_MSG_NEWRULE, in: self, askingByName: askingByName) {
+            _, attributes in
             // Type, length and text. A comment has the type 0, and nft puts it first.
             let data = attributes.nested(NFTA_RULE_USERDATA.rawValue)
             return Rule(
@@ -91,13 +101,13 @@ package struct FirewallTable: Hashable, Sendable {
     /// - Parameter only: nil for all tables. The kernel does not filter every kind of object by its table.
     private static func dump<Element>(
         _ what: String, _ request: nf_tables_msg_types, _ answer: nf_tables_msg_types, in only: FirewallTable? = nil,
-        _ read: (FirewallTable, UnsafeRawBufferPointer) -> Element?
+        askingByName: Bool = true, _ read: (FirewallTable, UnsafeRawBufferPointer) -> Element?
     ) throws(NetlinkError) -> [Element] {
         var socket = try NetlinkSocket(family: NETLINK_NETFILTER)
         let header = nfgenmsg(nfgen_family: only?.family ?? 0, version: 0, res_id: 0)
-        return try socket.dump(
-            "firewall's \(what)", request.type, header, nil, answer: answer.type, names: only.map { [$0.name] } ?? []
-        ) { message in
+        let names = askingByName ? only.map { [$0.name] } ?? [] : []
+        return try socket.dump("firewall's \(what)", request.type, header, nil, answer: answer.type, names: names) {
+            message in
             let attributes = message.payload.aligned(from: MemoryLayout<nfgenmsg>.size)
             guard let family = message.payload.first, let name = attributes.nested(NFTA_TABLE_NAME.rawValue)?.text,
                 only == nil || only?.name == name

@@ -100,7 +100,8 @@ def main() -> int:
     parser.add_argument("--programs", default=".build/release")
     parser.add_argument("--former", default="", help="the folder with the programs of the former release")
     parser.add_argument("--seed", type=int, default=1)
-    parser.add_argument("--jobs", type=int, default=4)
+    # With more rows at once, the daemons of an emulated machine starve, and their paths stay unproven.
+    parser.add_argument("--jobs", type=int, default=len(os.sched_getaffinity(0)))
     options = parser.parse_args()
     known = {
         "uplink": outages.uplink,

@@ -11,7 +11,8 @@ struct NetworkCommand: ParsableCommand {
         discussion: """
             Makes a network `felt` (incus and lxd: `felt0`) from this machine's lease; containers on it are reached from all \
             nodes. Does nothing if it fits. After a change of the subnet it makes the network anew and moves the containers \
-            over, with the same host parts; those of incus and lxd must be restarted, and are named.
+            over, with the same host parts. Those of incus and lxd must be restarted, and are named; without an \
+            ipv4.address of their own they may get another host part.
 
             With --compose Docker gives each Compose project a network of the machine's subnet instead, without a change of \
             the project's file. It writes Docker's daemon.json; restart Docker then. Later runs need no --compose.

@@ -13,6 +13,9 @@ extension Integration {
             case scribbledOn = """
                 rm -f felt.db-wal && yes scribble | dd of=felt.db bs=1024 seek=5 count=18 conv=notrunc status=none
                 """
+            case headerOverwritten = """
+                rm -f felt.db-wal && yes scribble | head -c 512 | dd of=felt.db conv=notrunc status=none
+                """
             case deleted = "rm -f felt.db felt.db-wal felt.db-shm"
             case logAlone = "rm -f felt.db"
         }

@@ -36,6 +36,39 @@ import Testing
         #expect(throws: StoreError.self) { try LeaseStoreReader(stateDirectory: directory.path).read() }
     }
 
+    @Test func `a note beside an identity is refused too`() throws {
+        try overwrite(directory.path + "/identity", [])
+        try overwrite(directory.path + "/felt.db", Array("# my notes, not a database\n".utf8))
+        let error = #expect(throws: StoreError.self) { try LeaseStore(stateDirectory: directory.path) }
+        #expect(error?.kind == .notADatabase)
+    }
+
+    @Test func `whole pages of other data are refused in a folder that feltd has never used`() throws {
+        try overwrite(directory.path + "/felt.db", [UInt8](repeating: 0xFF, count: 8_192))
+        let error = #expect(throws: StoreError.self) { try LeaseStore(stateDirectory: directory.path) }
+        #expect(error?.kind == .notADatabase)
+    }
+
+    @Test func `a database opens or is set aside, whichever byte of its header is damaged`() throws {
+        let whole = try contents(try filled())
+        for position in 0..<100 {
+            for value in Set([0xFF, whole[position] ^ 1, whole[position] &- 1]) {
+                let other = try TemporaryDirectory()
+                var bytes = whole
+                bytes[position] = value
+                try overwrite(other.path + "/identity", [])
+                try overwrite(other.path + "/felt.db", bytes)
+                #expect(throws: Never.self, "byte \(position) is \(value)") {
+                    let store = try LeaseStore(stateDirectory: other.path)
+                    try store.commitOwn(try Sample.own(sequence: 20))
+                    #expect(try store.load().own?.sequenceReserved == 20)
+                    guard case .openedFresh(let aside) = store.opening else { return }
+                    #expect(try contents(aside.keptAs) == bytes, "byte \(position) is \(value)")
+                }
+            }
+        }
+    }
+
     @Test func `a directory in its place is refused`() throws {
         mkdir(directory.path + "/felt.db", 0o700)
         let error = #expect(throws: StoreError.self) { try LeaseStore(stateDirectory: directory.path) }

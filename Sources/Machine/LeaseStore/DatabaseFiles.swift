@@ -58,8 +58,14 @@ enum DatabaseFiles {
         if head.allSatisfy({ $0 == 0 }) { return .damaged(head.isEmpty ? .truncated : .zeroed) }
         if head.count < 100, head.starts(with: magic) || magic.starts(with: head) { return .damaged(.truncated) }
         guard head.starts(with: magic) else {
+            // Whole pages in a folder that feltd has used: the disk has overwritten the header.
+            let isUsedFolder = Files.exists(IdentityFile(stateDirectory: Files.parent(of: path)).path)
+            if isUsedFolder, size % 512 == 0 { return .damaged(.malformed) }
             throw StoreError(.notADatabase, path: path, detail: "it does not begin with SQLite's header")
         }
+        // SQLite takes an unknown write version or schema format for a later release's, and reports no damage.
+        let (writeVersion, schemaFormat) = (head[18], head[47])
+        guard writeVersion <= 2, schemaFormat <= 4 else { return .damaged(.malformed) }
         // SQLite pads an incomplete last page with zeros. The log may hold the rest of it.
         let pageSize = max(Int(head[16]) << 8 | Int(head[17]), 512)
         return size % pageSize == 0 || hasLog ? .usable : .damaged(.truncated)

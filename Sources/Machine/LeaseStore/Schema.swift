@@ -62,12 +62,17 @@ enum Schema {
             oldestReader = try connection.integer("SELECT oldest_reader FROM compatibility") ?? .max
         }
         guard application == applicationID || (application == 0 && found == 0 && isEmpty) else {
+            let ownTables = "SELECT count(*) FROM sqlite_schema WHERE name IN ('own', 'peers', 'revocations')"
+            if try connection.integer(ownTables) == 3 {
+                throw StoreError(.damaged, path: connection.path, detail: "wrong application_id \(application)")
+            }
             throw StoreError(.otherApplication(id: application), path: connection.path)
         }
         guard found <= version || oldestReader <= version else {
             throw StoreError(.newerSchema(found: found, supported: version), path: connection.path)
         }
-        guard found > 0 || isEmpty, found >= 0 else {
+        // No release writes a version below its own oldest reader.
+        guard found > 0 || isEmpty, found >= (oldestReader == .max ? 0 : oldestReader) else {
             throw StoreError(.damaged, path: connection.path, detail: "schema version \(found) with tables")
         }
         return found

@@ -105,7 +105,7 @@ import Testing
         try #require(file >= 0)
         defer { close(file) }
         let size = Int(lseek(file, 0, SEEK_END))
-        // The header stays intact. feltd would not set aside a file that is no database.
+        // The header stays intact: without an identity beside it, feltd would take the file for somebody else's.
         let noise = random.bytes(size - 100)
         #expect(pwrite(file, noise, noise.count, 100) == noise.count)
     }

@@ -87,6 +87,38 @@ extension Integration {
             #expect(try shop.pods[0].namespace.call(ShopLAN.printer, 80) == [])
         }
 
+        @Test func `doctor says when it cannot test a device's way through the firewall`() async throws {
+            let lab = try await Lab.shops(3)
+            let (pod, shop) = (lab.nodes[0].pods[0].namespace, lab.nodes[1])
+            let lan = try await ShopLAN(behind: shop)
+            let printer = try shop.addDevice("printer", ShopLAN.printer, "tcp/9100")
+            func unchecked() throws -> [String] {
+                try shop.doctor().unknown.filter { $0.what.contains("devices' way") }.map(\.reason)
+            }
+            func dropEarly(_ condition: String) throws {
+                let chain = "chain on { type filter hook prerouting priority raw; \(condition) drop; }"
+                try shop.namespace.shell("nft 'table ip early { \(chain); }'")
+            }
+            try await pod.expectAnswer(lan.answer, from: printer)
+            // One peer is enough, whichever it is.
+            for peer in [lab.nodes[0], lab.nodes[2]] {
+                try dropEarly("ip saddr \(try peer.subnetEnv().subnet) ip daddr \(printer)")
+                #expect(try unchecked() == [])
+                try shop.namespace.shell("nft delete table ip early")
+            }
+
+            try dropEarly("ip daddr \(printer)")
+            #expect(try pod.call(printer, 9_100) == [])
+            #expect(try unchecked() == ["no peer's test packet was forwarded to printer"])
+            try shop.namespace.shell("nft delete table ip early; iptables-legacy -A FORWARD -o lan0 -j DROP")
+            #expect(try pod.call(printer, 9_100) == [])
+            #expect(try unchecked() == ["the kernel does not trace the rules of iptables-legacy"])
+
+            for peer in [lab.nodes[0], lab.nodes[2]] { try peer.stop() }
+            try await waitUntil("n2 is alone", shop.leasectl.status().peers.alive) { $0 == 0 }
+            #expect(try unchecked() == ["no peer is reachable that could send a test packet"])
+        }
+
         @Test(arguments: ["*", "guests"])
         func `a restored backup brings no removed device back`(files: String) async throws {
             let lab = try await Lab.shops(2)
@@ -135,7 +167,7 @@ extension Integration {
             try await pod.expectAnswer([], from: till)
         }
 
-        @Test func `nor does one that meets only a peer which missed the removal`() async throws {
+        @Test func `a removal survives a restore and a change beside a peer that missed it`() async throws {
             let lab = try await Lab.shops(3)
             let (hq, shop, late) = (lab.nodes[0], lab.nodes[1], lab.nodes[2])
             let (pod, lan) = (hq.pods[0].namespace, try await ShopLAN(behind: shop))

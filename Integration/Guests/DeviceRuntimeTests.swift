@@ -67,7 +67,9 @@ extension Integration {
             }
             try await check()
             try await shop.waitForRest()
-            #expect(try !shop.doctor().ids.contains("device-blocked"))
+            let report = try shop.doctor()
+            #expect(!report.ids.contains("device-blocked"))
+            #expect(!report.unknown.contains { $0.reason.contains("forwarded to") }, "\(report.unknown)")
 
             try await runtime.reboot()
             try shop.namespace.set("net/ipv4/ip_forward", to: "0")

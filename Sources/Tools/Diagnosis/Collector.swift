@@ -550,7 +550,7 @@ package struct Collector {
             // A node sends gossip to one that does not answer at least every ten seconds.
             let waits = subjects.contains { $0.traffic == .gossip }
             let trace = FirewallTrace(subjects: subjects, underlay: facts.underlay?.name ?? "eth0")
-            facts.drops = try trace.drops(limit: .seconds(waits ? 10 : 3)) {
+            let outcome = try trace.run(limit: .seconds(waits ? 10 : 3)) {
                 probe?.send()
                 // A firewall here may drop what goes into the tunnel, or what comes out of it.
                 for address in blocked.compactMap(\.tunnelAddress) { TestPacket.send(to: address) }
@@ -561,6 +561,7 @@ package struct Collector {
                         ControlMethods.testPackets, TestPacketRequest(node: peer, addresses: ["\(target)"]))
                 }
             }
+            facts.drops = outcome.drops
             // The counters of iptables-legacy also rise for other packets than doctor's.
             facts.drops.removeAll { [closed = facts.closedNetworks] drop in
                 closed.contains { drop.rule?.contains(" \($0) ") == true }
@@ -572,12 +573,23 @@ package struct Collector {
 
     private func traceDevices(_ facts: inout Facts, _ progress: (String) -> Void) {
         let devices = facts.status?.guests?.devices.filter { !$0.suspended } ?? []
-        guard facts.isRunning, !devices.isEmpty, let peer = testPeers(facts).first else { return }
+        guard facts.isRunning, !devices.isEmpty, facts.leases.contains(where: { !$0.isSelf }) else { return }
         progress("sending packets to the devices")
         do {
-            facts.deviceDrops = try FirewallTrace.drops(to: devices) { addresses in
-                let request = TestPacketRequest(node: peer.lease.nodeID, addresses: addresses)
-                _ = try? connect().call(ControlMethods.testPackets, request)
+            var peers = testPeers(facts).map(\.lease.nodeID)
+            guard !peers.isEmpty else { throw DoctorFailure("no peer is reachable that could send a test packet") }
+            let outcome = try FirewallTrace.follow(devices) { addresses in
+                // The peers take turns: the allow rules may admit only some of them.
+                let peer = peers.removeFirst()
+                peers.append(peer)
+                _ = try? connect().call(ControlMethods.testPackets, TestPacketRequest(node: peer, addresses: addresses))
+            }
+            facts.deviceDrops = outcome.drops
+            guard outcome.unreached.isEmpty else {
+                throw DoctorFailure("no peer's test packet was forwarded to \(outcome.unreached.listed(4))")
+            }
+            guard LegacyCounters.read().isEmpty else {
+                throw DoctorFailure("the kernel does not trace the rules of iptables-legacy")
             }
         } catch {
             facts.unknown.append(.init(what: "the devices' way through the firewall", reason: "\(error)"))

@@ -139,7 +139,7 @@ struct FirewallDrop: Equatable {
         return "nft insert rule \(chain) \(words.compactMap(\.self).joined(separator: " ").asShellWord)"
     }
 
-    /// The start of a command that puts a rule in front of the one that drops.
+    /// `iptables -I CHAIN`, for the table and chain of the rule that drops. Docker's chains yield to DOCKER-USER.
     private var iptablesInsert: String {
         let program = (isIPv6 ? "ip6tables" : "iptables") + (isLegacy ? "-legacy" : "")
         guard table == "filter" else { return "\(program) -t \(table) -I \(name)" }

@@ -40,10 +40,16 @@ struct FirewallTrace {
     /// The interface of the packets whose drop only a counter shows.
     let underlay: String
 
+    struct Outcome {
+        var drops: [FirewallDrop]
+        /// The destinations of all traced packets, both before and after a translation.
+        var destinations: Set<AnyIPAddress>
+    }
+
     /// - Parameters:
     ///   - limit: how long to wait for such packets.
     ///   - send: causes some.
-    func drops(limit: Duration, send: () -> Void) throws -> [FirewallDrop] {
+    func run(limit: Duration, send: () -> Void) throws -> Outcome {
         let rules = subjects.map { "\($0.condition) meta nftrace set 1;" }.joined(separator: " ")
         // Before all other chains, even those of iptables' table raw.
         let chains = ["prerouting", "output"].map { hook in
@@ -69,7 +75,7 @@ struct FirewallTrace {
             send()
             if !before.isEmpty { legacy = LegacyCounters.risen(since: before, of: subjects, on: underlay) }
         }
-        return drops + legacy
+        return Outcome(drops: drops + legacy, destinations: TracedDrop.destinations(in: monitor.text))
     }
 
     private func isExplained(by drops: [FirewallDrop]) -> Bool {
@@ -163,6 +169,11 @@ struct TracedDrop: Equatable {
             }
         }
         return drops
+    }
+
+    /// The destinations of all packets in a trace, whether or not they were dropped.
+    static func destinations(in text: String) -> Set<AnyIPAddress> {
+        Set(text.split(separator: "\n").filter { $0.contains(" packet: ") }.compactMap { packet($0)?.destination })
     }
 
     private static func packet(_ text: Substring) -> TracedDrop? {

@@ -33,7 +33,7 @@ extension Integration {
             try await hq.expectNames()
         }
 
-        @Test func `doctor finds a device that is off, and one whose LAN has gone`() async throws {
+        @Test func `doctor finds a device that is off, and one whose LAN does not forward or has gone`() async throws {
             let lab = try await Lab.shops(2)
             let (pod, shop) = (lab.nodes[0].pods[0].namespace, lab.nodes[1])
             let lan = try await ShopLAN(behind: shop)
@@ -58,6 +58,13 @@ extension Integration {
             try await lab.administrator.cure("device-moved", of: "printer", on: shop)
             try await pod.expectAnswer(lan.answer, from: address)
             #expect(try pod.call(address, 80) == [])
+
+            // With ip_forward on, feltd leaves the interfaces' settings alone.
+            try shop.namespace.set("net/ipv4/ip_forward", to: "1")
+            try shop.namespace.set("net/ipv4/conf/lan1/forwarding", to: "0")
+            #expect(try pod.call(address, 9_100) == [])
+            try await lab.administrator.cure("device-unforwarded", of: "lan1", on: shop)
+            try await pod.expectAnswer(lan.answer, from: address)
         }
 
         private static func forwardChain(_ rules: String) -> String {
@@ -112,7 +119,10 @@ extension Integration {
             #expect(try unchecked() == ["no peer's test packet was forwarded to printer"])
             try shop.namespace.shell("nft delete table ip early; iptables-legacy -A FORWARD -o lan0 -j DROP")
             #expect(try pod.call(printer, 9_100) == [])
-            #expect(try unchecked() == ["the kernel does not trace the rules of iptables-legacy"])
+            let match = try #require(try unchecked().first?.split(separator: "`").dropFirst().first)
+            try shop.namespace.shell("iptables-legacy -I FORWARD \(match) -j ACCEPT")
+            try await pod.expectAnswer(lan.answer, from: printer)
+            #expect(try pod.call(printer, 80) == [])
 
             for peer in [lab.nodes[0], lab.nodes[2]] { try peer.stop() }
             try await waitUntil("n2 is alone", shop.leasectl.status().peers.alive) { $0 == 0 }

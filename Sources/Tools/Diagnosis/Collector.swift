@@ -517,6 +517,10 @@ package struct Collector {
         guard let devices = facts.status?.guests?.devices, !devices.isEmpty, let network = facts.network else { return }
         progress("looking for \(devices.count) devices on their LAN")
         facts.devices = DeviceState.survey(devices, outside: network)
+        // Without ip_forward, --forward-containers is responsible for all interfaces.
+        if Forwarding(of: "all") != .off {
+            facts.unforwardedLANs = Set(devices.map(\.interface)).sorted().filter { Forwarding(of: $0) == .off }
+        }
         for device in devices {
             guard case .unknown(let reason) = facts.devices[device.name] else { continue }
             facts.unknown.append(.init(what: "the device \(device.name)", reason: reason))
@@ -585,11 +589,12 @@ package struct Collector {
                 _ = try? connect().call(ControlMethods.testPackets, TestPacketRequest(node: peer, addresses: addresses))
             }
             facts.deviceDrops = outcome.drops
+            guard LegacyCounters.read().isEmpty else {
+                let match = FirewallDrop.iptablesMatch(forDevicesIn: facts.status?.guests?.block ?? "BLOCK")
+                throw DoctorFailure("the kernel does not trace iptables-legacy, whose FORWARD must accept `\(match)`")
+            }
             guard outcome.unreached.isEmpty else {
                 throw DoctorFailure("no peer's test packet was forwarded to \(outcome.unreached.listed(4))")
-            }
-            guard LegacyCounters.read().isEmpty else {
-                throw DoctorFailure("the kernel does not trace the rules of iptables-legacy")
             }
         } catch {
             facts.unknown.append(.init(what: "the devices' way through the firewall", reason: "\(error)"))

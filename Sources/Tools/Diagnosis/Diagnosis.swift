@@ -38,7 +38,7 @@ package enum Diagnosis {
         one(MachineChecks.checksums), one(ClusterChecks.fullPool), one(ClusterChecks.versions),
         one(DaemonChecks.recovery), one(MeteredChecks.contact), MeteredChecks.peers,
         one(GuestChecks.problem), GuestChecks.devices, GuestChecks.addresses, GuestChecks.clients,
-        GuestChecks.suspended, GuestChecks.blocked,
+        GuestChecks.suspended, GuestChecks.blocked, GuestChecks.forwarding,
     ]
 
     package static var checkCount: Int { checks.count }
@@ -214,6 +214,8 @@ package struct Facts: Sendable {
     var devices: [String: DeviceState] = [:]
     /// The rule of another firewall that drops test packets to a device, by the name of the device.
     var deviceDrops: [String: FirewallDrop] = [:]
+    /// The interfaces of devices that do not forward, although ip_forward is on.
+    var unforwardedLANs: [String] = []
     /// All running containers, as Docker describes them.
     var dockerContainers: [RuntimeContainer] = []
     /// The parts of this machine's subnets that are no part of the cluster: Docker's internal networks.

@@ -121,9 +121,14 @@ struct FirewallDrop: Equatable {
         }
         let command =
             isIPTables
-            ? "\(iptablesInsert) -m conntrack --ctstate DNAT --ctorigdst \(block) -j ACCEPT"
+            ? "\(iptablesInsert) \(Self.iptablesMatch(forDevicesIn: block)) -j ACCEPT"
             : "nft insert rule \(chain) 'ct status dnat ct original ip daddr \(block) accept'"
         return command + Self.reminder
+    }
+
+    /// Matches the connections that Felt leads to devices, in both directions.
+    static func iptablesMatch(forDevicesIn block: String) -> String {
+        "-m conntrack --ctstate DNAT --ctorigdst \(block)"
     }
 
     private func nft(_ match: Match) -> String {

@@ -39,6 +39,17 @@ enum GuestChecks {
         }
     }
 
+    static func forwarding(_ facts: Facts) -> [Finding] {
+        facts.unforwardedLANs.prefix(mostFindings).map { interface in
+            let setting = "net/ipv4/conf/\(interface)/forwarding=1".asShellWord
+            return Finding(
+                "device-unforwarded", subject: interface, what: "forwarding is off on \(interface.shown)",
+                why: "The kernel drops the answers of the devices there. With forwarding on, this machine also routes "
+                    + "for the other hosts of that LAN, unless your firewall prevents it.",
+                fix: "sysctl -w \(setting)   # and in the network manager or sysctl.d file that turns it off")
+        }
+    }
+
     static func addresses(_ facts: Facts) -> [Finding] {
         guard let guests = facts.status?.guests else { return [] }
         let all = guests.devices.map { ($0.name, $0.address) } + guests.clients.map { ($0.name, $0.address) }

@@ -154,13 +154,39 @@ extension Integration {
             #expect(try heir.leasectl.run("access", "recover", "-", input: code).errors.contains("does not hear n3"))
         }
 
+        @Test func `a member whose keys file is damaged starts, and keeps a removed machine out`() async throws {
+            let lab = try await Lab.cluster(nodes: 3)
+            let (admin, member, removed) = (lab.nodes[0], lab.nodes[1], lab.nodes[2])
+            let pods = try lab.nodes.map { try $0.addPod() }
+            try await lab.enableRoster()
+            try await waitUntil("every pod reaches every other", lab.pingMatrix()) { $0.isEmpty }
+            try admin.leasectl.must("node", "remove", "n3", "--force")
+            try await lab.waitRoster([admin, member])
+            try lab.partition([admin], [member, removed])
+            member.options.join = [removed.address]
+            for damage in [": >keys", "rm keys && : >felt.db"] {
+                try member.stop(SIGKILL)
+                try member.namespace.shell("cd \(member.stateFolder) && \(damage)")
+                try member.start()
+                try await waitUntil("it answers", member.leasectl.roster().admin) { $0 == "n1" }
+                // The removed machine calls every few seconds.
+                try await Task.sleep(for: .seconds(10))
+                #expect(try !pods[2].ping(pods[1].address, limit: 1).succeeded, "after \(damage)")
+                #expect(try !member.leasectl.members().contains { $0.node == "n3" && $0.liveness == "alive" })
+                try member.namespace.shell("cd \(member.stateFolder) && cmp keys keys.copy")
+            }
+            #expect(member.log.contains("keys-from-copy"))
+            try lab.heal()
+            try await waitUntil("n1 reaches n2", pods[0].ping(pods[1].address, limit: 1)) { $0.succeeded }
+        }
+
         @Test func `a member that loses its keys file does not fall back to the old key`() async throws {
             let lab = try await Lab.cluster(nodes: 3)
             let (admin, member, stolen) = (lab.nodes[0], lab.nodes[1], lab.nodes[2])
             try await lab.enableRoster()
             for node in [member, stolen] { try node.stop() }
             try stolen.wipe()
-            unlink("\(member.stateFolder)/keys")
+            for name in ["keys", "keys.copy"] { unlink("\(member.stateFolder)/\(name)") }
             try lab.partition([admin], [member, stolen])
             try await [member, stolen].bringUp()
             #expect(try stolen.leasectl.members().count == 1 && member.leasectl.members().count == 3)

@@ -52,7 +52,8 @@ extension Integration {
             let node = try Lab(nodes: 1).nodes[0]
             node.options.keyFile = nil
             try await node.bringUp()
-            for name in ["keys", "identity", "cluster", "felt.db"] where fileExists("\(node.stateFolder)/\(name)") {
+            for name in ["keys", "keys.copy", "identity", "cluster", "felt.db"]
+            where fileExists("\(node.stateFolder)/\(name)") {
                 #expect(try fileMode("\(node.stateFolder)/\(name)") == 0o600, "\(name)")
             }
             #expect(fileExists("\(node.stateFolder)/keys") && fileExists("\(node.stateFolder)/identity"))

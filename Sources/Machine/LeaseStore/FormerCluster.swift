@@ -12,7 +12,10 @@ package enum FormerCluster {
         // The database goes last: after a crash in between, it shows the next start that the rest may go.
         let paths =
             [PathsFile(besideDatabase: database).path, ClusterFile(stateDirectory: stateDirectory).path]
-            + [stateDirectory + "/guests", KeysFile.file(in: stateDirectory).path]
+            + [
+                stateDirectory + "/guests", KeysFile.copy(in: stateDirectory).path,
+                KeysFile.file(in: stateDirectory).path,
+            ]
             + (DatabaseFiles.companions + [""]).map { database + $0 }
         do {
             try Files.makeDirectories(folder, mode: 0o700)

@@ -1,3 +1,4 @@
+internal import Glibc
 package import LeaseLedger
 package import POSIX
 
@@ -12,6 +13,18 @@ package enum KeysFile {
 
     package static func file(in stateDirectory: String) -> SecretFile {
         SecretFile(path: stateDirectory + "/keys", longest: 3 * Roster.longest)
+    }
+
+    /// Has the same bytes. No peer can replace the roster safely: a removed machine would offer one that lists it.
+    package static func copy(in stateDirectory: String) -> SecretFile {
+        SecretFile(path: stateDirectory + "/keys.copy", longest: 3 * Roster.longest)
+    }
+
+    /// Replaces the file and then its copy. A copy that cannot be written is removed, since it would be outdated.
+    package static func write(_ bytes: [UInt8], in stateDirectory: String) throws(SecretFileError) {
+        try file(in: stateDirectory).replace(with: bytes)
+        let copy = copy(in: stateDirectory)
+        do { try copy.replace(with: bytes) } catch { unlink(copy.path) }
     }
 
     package static func writeHeader(_ access: AccessState?, to writer: inout ByteWriter) {

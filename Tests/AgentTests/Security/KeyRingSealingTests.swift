@@ -60,4 +60,27 @@ import Testing
             #expect(error?.description.contains("\(scratch.path)/keys") == true)
         }
     }
+
+    @Test func `the copy replaces a damaged file, and a missing one of the same cluster`() throws {
+        let scratch = try Scratch()
+        let file = KeyRingFile(clusterID: 9, state: KeyRingState(KeyRing(sealing: ClusterKey())))
+        _ = try scratch.file("keys.copy", file.encoded)
+        #expect(try KeyRingFile.find(in: scratch.path, of: 9)?.ring == file)
+        #expect(try KeyRingFile.find(in: scratch.path, of: 8) == nil)
+        #expect(try KeyRingFile.find(in: scratch.path, of: nil) == nil)
+        for length in 0..<file.encoded.count {
+            _ = try scratch.file("keys", Array(file.encoded.prefix(length)))
+            #expect(try KeyRingFile.read(in: scratch.path) == file)
+        }
+    }
+
+    @Test func `the copy replaces neither an intact file nor a later release's`() throws {
+        let scratch = try Scratch()
+        let files = (1...2).map { _ in KeyRingFile(clusterID: 9, state: KeyRingState(KeyRing(sealing: ClusterKey()))) }
+        _ = try scratch.file("keys.copy", files[0].encoded)
+        _ = try scratch.file("keys", files[1].encoded)
+        #expect(try KeyRingFile.read(in: scratch.path) == files[1])
+        _ = try scratch.file("keys", Array("FLKR".utf8) + [3])
+        #expect(throws: StartFailure.self) { try KeyRingFile.read(in: scratch.path) }
+    }
 }

@@ -19,10 +19,10 @@ extension Daemon {
         guard var file = keyKeeper.file else { return }
         file.access = state
         let (store, bytes) = (context.store, file.encoded)
-        let path = KeyRingFile.path(in: context.configuration.stateDirectory)
+        let directory = context.configuration.stateDirectory
         Task { [weak self] in
             do {
-                try await store.saveKeyRing(bytes, at: path)
+                try await store.saveKeyRing(bytes, in: directory)
                 await self?.savedAccess(problem: nil)
             } catch {
                 await self?.savedAccess(problem: "\(error)")

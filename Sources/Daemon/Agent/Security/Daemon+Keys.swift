@@ -38,8 +38,7 @@ extension Daemon {
             throw ControlError(.conflict, "access has just been enabled; see `leasectl access`")
         }
         do {
-            try await context.store.saveKeyRing(
-                ring.encoded, at: KeyRingFile.path(in: context.configuration.stateDirectory))
+            try await context.store.saveKeyRing(ring.encoded, in: context.configuration.stateDirectory)
             feedKeyKeeper(.saved(ring))
         } catch {
             feedKeyKeeper(.saveFailed)

@@ -1,5 +1,6 @@
 internal import Crypto
 internal import FoundationEssentials
+internal import Glibc
 internal import LeaseLedger
 package import LeaseStore
 internal import POSIX
@@ -50,16 +51,41 @@ struct KeyRingFile: Hashable, Sendable {
         state = try KeyRingState(encoded: Array(try reader.slice(reader.remaining)))
     }
 
+    struct Found {
+        var ring: KeyRingFile
+        var bytes: [UInt8]
+        var isFromCopy = false
+    }
+
     /// Nil if there is no file.
     static func read(in stateDirectory: String) throws(StartFailure) -> KeyRingFile? {
+        try find(in: stateDirectory, of: nil)?.ring
+    }
+
+    /// Reads the file, or its copy if the file is damaged.
+    /// - Parameter clusterID: the cluster that the other files name. A copy of that cluster also replaces a missing file.
+    static func find(in stateDirectory: String, of clusterID: UInt64?) throws(StartFailure) -> Found? {
         let file = KeysFile.file(in: stateDirectory)
+        var copy: Found? {
+            guard let bytes = try? KeysFile.copy(in: stateDirectory).read(), let ring = try? KeyRingFile(encoded: bytes)
+            else { return nil }
+            return Found(ring: ring, bytes: bytes, isFromCopy: true)
+        }
+        let bytes: [UInt8]
         do {
-            return try KeyRingFile(encoded: file.read())
-        } catch let error as SecretFileError {
-            if error.isMissing { return nil }
-            if case .exposed = error.problem { throw StartFailure("\(error)", status: StartFailure.usage) }
-            throw StartFailure("\(error)")
+            bytes = try file.read()
         } catch {
+            if error.isMissing { return copy.flatMap { $0.ring.clusterID == clusterID ? $0 : nil } }
+            if case .exposed = error.problem { throw StartFailure("\(error)", status: StartFailure.usage) }
+            if case .system(let failure) = error.problem, failure.code == EIO, let copy { return copy }
+            throw StartFailure("\(error)")
+        }
+        do {
+            return Found(ring: try KeyRingFile(encoded: bytes), bytes: bytes)
+        } catch {
+            // A later release's file may be newer than the copy.
+            let isOfLaterRelease = if case .unknownFormat = error { true } else { false }
+            if !isOfLaterRelease, let copy { return copy }
             throw StartFailure(
                 "\(file.path) is damaged (\(error)); move it away and join again with a token or --key-file",
                 status: StartFailure.usage)

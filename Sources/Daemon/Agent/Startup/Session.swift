@@ -5,6 +5,7 @@ internal import Gossip
 internal import LeaseLedger
 internal import LeaseStore
 internal import Logging
+internal import POSIX
 internal import Routing
 
 /// State that survives a change of identity within one process.
@@ -317,7 +318,7 @@ extension Launcher {
             }
             return nil
         }
-        let stored = try KeyRingFile.read(in: configuration.stateDirectory)
+        let stored = try await storedKeys(session)
         let known = stored?.clusterID ?? session.state.clusterID
         if let token, let known, known != token.clusterID {
             throw StartFailure(
@@ -343,14 +344,27 @@ extension Launcher {
         let settled = KeyRingFile(clusterID: clusterID, fileDigest: digest, state: ring)
         do {
             if settled != stored {
-                try await session.store.saveKeyRing(
-                    settled.encoded, at: KeyRingFile.path(in: configuration.stateDirectory))
+                try await session.store.saveKeyRing(settled.encoded, in: configuration.stateDirectory)
             }
             if !session.state.keys.isEmpty { try await session.store.saveKeys([]) }
         } catch {
             try session.continueReadOnly(error)
         }
         return settled
+    }
+
+    /// Reads the keys, and makes the file and its copy equal again if they differ.
+    private func storedKeys(_ session: Session) async throws(StartFailure) -> KeyRingFile? {
+        let directory = configuration.stateDirectory
+        guard let found = try KeyRingFile.find(in: directory, of: session.state.clusterID) else { return nil }
+        if found.isFromCopy {
+            log.error("\(KeyRingFile.path(in: directory)) is damaged or lost; using its copy", id: "keys-from-copy")
+        }
+        if found.isFromCopy || (try? KeysFile.copy(in: directory).read()) != found.bytes {
+            // If the disk refuses, the next start tries again.
+            try? await session.store.saveKeyRing(found.bytes, in: directory)
+        }
+        return found.ring
     }
 
     /// Nil if the cluster is open, as far as this machine knows. Writes nothing: a refused invitation leaves no trace.

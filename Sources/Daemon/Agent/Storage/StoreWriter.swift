@@ -71,7 +71,9 @@ actor StoreWriter {
     }
 
     /// Saves the key ring beside the database, readable only by its owner.
-    func saveKeyRing(_ bytes: [UInt8], at path: String) throws { try SecretFile(path: path).replace(with: bytes) }
+    func saveKeyRing(_ bytes: [UInt8], in stateDirectory: String) throws {
+        try KeysFile.write(bytes, in: stateDirectory)
+    }
 
     /// Only commands read the options. If the disk refuses them, commands infer them from the kernel.
     func save(_ options: DataplaneOptions) { try? OptionsFile(besideDatabase: path).write(options) }

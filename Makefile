@@ -154,8 +154,8 @@ nat-sample: test-deps build
 # Runs the tests of container runtimes with what Debian lacks, or has in an old version: Nomad, Compose, and a podman of
 # this year. conda-forge has them (micromamba).
 newest-runtimes-test: test-deps build build-tests runtimes
-	FELT_RUNTIMES=$(CURDIR)/.build/runtimes/bin $(call TESTS,NomadTests ComposeTests /NameWatcherTests \
-	    on.a.network.of.leasectl keep.their.addresses.with.another.MTU)
+	FELT_RUNTIME_KIND=podman FELT_RUNTIMES=$(CURDIR)/.build/runtimes/bin $(call TESTS,NomadTests ComposeTests \
+	    /NameWatcherTests on.a.network.of.leasectl keep.their.addresses.with.another.MTU)
 
 # Real applications through a power cut, with Debian's Docker and with Docker 28, and Kubernetes with its pods on Felt.
 # Also all tests of runtimes with the newest podman.

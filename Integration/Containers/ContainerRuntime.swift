@@ -5,7 +5,14 @@ import Testing
 
 /// Debian's Docker, podman or LXD on one machine of a lab. The image is one static program, made here.
 final class ContainerRuntime {
-    enum Kind: String, CaseIterable { case docker, podman, lxd }
+    enum Kind: String, CaseIterable {
+        case docker, podman, lxd
+
+        /// All of them, unless FELT_RUNTIME_KIND names one.
+        static var chosen: [Kind] {
+            getenv("FELT_RUNTIME_KIND").flatMap { Kind(rawValue: String(cString: $0)) }.map { [$0] } ?? allCases
+        }
+    }
 
     let kind: Kind
     private(set) var machine: Machine

@@ -26,7 +26,7 @@ extension Integration {
             return String(try #require(address, "no address of \(subnet): \(command.report)"))
         }
 
-        @Test(arguments: ContainerRuntime.Kind.allCases)
+        @Test(arguments: ContainerRuntime.Kind.chosen)
         func
             `containers on a network of leasectl's are reached under their own addresses, whatever happens to their machine`(
                 kind: ContainerRuntime.Kind
@@ -83,7 +83,7 @@ extension Integration {
             }
         }
 
-        @Test(arguments: ContainerRuntime.Kind.allCases)
+        @Test(arguments: ContainerRuntime.Kind.chosen)
         func `containers keep their addresses with another MTU, and their host parts in another subnet`(
             kind: ContainerRuntime.Kind
         ) async throws {

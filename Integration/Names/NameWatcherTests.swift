@@ -6,7 +6,7 @@ import Testing
 extension Integration {
     /// Real runtimes on one machine. Their containers' names are checked on a second one.
     @Suite(.serialized) struct NameWatcherTests {
-        @Test(arguments: ContainerRuntime.Kind.allCases)
+        @Test(arguments: ContainerRuntime.Kind.chosen)
         func `a container has its names while it runs, and resolves those of other machines`(
             kind: ContainerRuntime.Kind
         ) async throws {

@@ -11,9 +11,10 @@ import Testing
         return lab
     }
 
-    private func waitIdle(_ node: Node, peers: Int) async throws {
-        try await waitUntil("the paths of \(node.name) are idle", node.leasectl.must("status").output) {
-            $0.contains("its contact is") && $0.contains("\(peers) idle")
+    private func waitIdle(_ node: Node, peers: Int, within limit: Duration = .seconds(60)) async throws {
+        try await waitUntil("the paths of \(node.name) are idle", within: limit) {
+            let status = try node.leasectl.must("status").output
+            return status.contains("its contact is") && status.contains("\(peers) idle") ? nil : status
         }
     }
 
@@ -22,9 +23,8 @@ import Testing
         let (office, shop) = (lab.nodes[1], lab.nodes[2])
         office.options.extra = ["--no-relay"]
         try await lab.nodes.bringUp()
-        // Probes from before the shop had its contact may have woken a path.
-        for node in lab.nodes { try await node.restart() }
-        try await waitIdle(shop, peers: 2)
+        // Any start may wake a path, which then stays in use for three minutes.
+        try await waitIdle(shop, peers: 2, within: .seconds(270))
         #expect(try office.leasectl.must("status", shop.name).output.contains("idle"))
         let (former, added) = (try office.leasectl.keys().sealing, try office.leasectl.addKey().id)
         for words in [["use", added], ["remove", former]] {

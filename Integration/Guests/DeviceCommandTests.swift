@@ -33,6 +33,19 @@ extension Integration {
             try await hq.expectNames()
         }
 
+        @Test func `a caller of a removed device does not reach the next one`() async throws {
+            let lab = try await Lab.shops(1)
+            let shop = lab.nodes[0]
+            let (pod, lan) = (shop.pods[0].namespace, try await ShopLAN(behind: shop))
+            let printer = try shop.addDevice("printer")
+            try shop.leasectl.must("device", "remove", "printer")
+            try await shop.restart()
+            try await pod.expectAnswer(lan.answer, from: try shop.addDevice("till", ShopLAN.till))
+            #expect(try pod.call(printer, 9_100) == [])
+            try shop.addDevice("printer")
+            try await pod.expectAnswer(lan.answer, from: printer)
+        }
+
         @Test func `doctor finds a device that is off, and one whose LAN does not forward or has gone`() async throws {
             let lab = try await Lab.shops(2)
             let (pod, shop) = (lab.nodes[0].pods[0].namespace, lab.nodes[1])

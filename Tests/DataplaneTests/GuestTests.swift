@@ -43,7 +43,29 @@ extension Guests {
     }
 
     @Test func `a small subnet has no room for guests`() throws {
-        #expect(Guests().freeHost(in: try IPv4Block(parsing: "10.244.7.0/27"), besides: []) == nil)
+        #expect(Guests().freeHost(for: "till", in: try IPv4Block(parsing: "10.244.7.0/27"), besides: []) == nil)
+    }
+
+    @Test func `a removed guest's address goes to another name last`() throws {
+        let subnet = try block("10.244.7.0/26")
+        let link = DeviceLink(target: try address("192.168.1.50"), interface: "eth0", gateway: nil)
+        var guests = Guests()
+        func add(_ name: String, besides taken: Set<IPv4Address> = []) throws -> UInt32 {
+            let host = try #require(guests.freeHost(for: name, in: subnet, besides: taken))
+            let device = Guests.Device(name: name, host: host, link: link, services: [], calls: false)
+            guests.change(after: 0, random: 0) { $0.devices.append(device) }
+            return host
+        }
+        func remove(_ names: String...) {
+            for name in names { guests.change(after: 0, random: 0) { $0.devices.removeAll { $0.name == name } } }
+        }
+        #expect(try ["a", "b", "c", "d"].map { try add($0) } == [56, 57, 58, 59])
+        remove("c", "a", "d", "b")
+        #expect(try add("d") == 59)
+        #expect(try add("b", besides: [try address("10.244.7.57")]) == 60)
+        #expect(try ["e", "f", "g", "h"].map { try add($0) } == [62, 58, 56, 57])
+        #expect(guests.vacancies == [])
+        #expect(guests.freeHost(for: "a", in: subnet, besides: []) == nil)
     }
 
     @Test func `a copy from before a removal or a change serves no guest`() throws {

@@ -18,6 +18,12 @@ package struct GuestsFile {
         var mark: UInt64?
         var formerMarks: [UInt64]?
         var suspended: [String]?
+        var vacancies: [Vacancy]?
+    }
+
+    private struct Vacancy: Codable {
+        var name: String
+        var host: UInt32
     }
 
     private struct Device: Codable {
@@ -62,6 +68,7 @@ package struct GuestsFile {
             guests.clients = try contents.clients.map(Self.client)
             guests.edition = GuestEdition(marks: (contents.formerMarks ?? [0]) + [contents.mark ?? 0])
             guests.suspended = Set(try (contents.suspended ?? []).map { try Self.parsed($0, Guests.name) })
+            guests.vacancies = (contents.vacancies ?? []).map { Guests.Vacancy(name: $0.name, host: $0.host) }
             guard Set(guests.hosts).count == guests.hosts.count else {
                 throw Damage(description: "a host is there twice")
             }
@@ -89,7 +96,8 @@ package struct GuestsFile {
         }
         let contents = Contents(
             format: Self.format, devices: devices, clients: clients, mark: guests.edition.mark,
-            formerMarks: guests.edition.marks.dropLast(), suspended: guests.suspended.sorted())
+            formerMarks: guests.edition.marks.dropLast(), suspended: guests.suspended.sorted(),
+            vacancies: guests.vacancies.map { Vacancy(name: $0.name, host: $0.host) })
         let text = try JSONValue(encoding: contents).pretty
         do { try Files.write(Array((text + "\n").utf8), to: path) } catch {
             throw ControlError(.failed, "\(path.shown) cannot be written: \(error.reason); nothing has changed")

@@ -26,8 +26,8 @@ struct GuestOperations: Sendable {
             throw ControlError(.conflict, "a machine is called \(name); choose another name")
         }
 
-        func freeHost(among guests: Guests) throws(ControlError) -> UInt32 {
-            if let host = guests.freeHost(in: subnet, besides: taken) { return host }
+        func freeHost(for name: String, among guests: Guests) throws(ControlError) -> UInt32 {
+            if let host = guests.freeHost(for: name, in: subnet, besides: taken) { return host }
             let problem =
                 subnet.guestBlock.map { "no address of \($0) is free; remove a guest, or use another machine" }
                 ?? "\(subnet) has no room for guests; they need a cluster with a --subnet-len up to 26"
@@ -61,9 +61,9 @@ struct GuestOperations: Sendable {
             }
             let (former, isFirst) = (guests.devices.first { $0.name == name }, guests.isEmpty)
             if former == nil { try place.checkNoMachine(isCalled: name) }
+            let host = try former?.host ?? place.freeHost(for: name, among: guests)
             let device = Guests.Device(
-                name: name, host: try former?.host ?? place.freeHost(among: guests), link: link, services: services,
-                calls: request.calls == true)
+                name: name, host: host, link: link, services: services, calls: request.calls == true)
             guests.devices = (guests.devices.filter { $0.name != name } + [device]).sorted { $0.host < $1.host }
             let wasSuspended = guests.suspended.remove(name) != nil
             let state = former == nil ? "added" : former != device ? "changed" : wasSuspended ? "resumed" : "unchanged"
@@ -114,7 +114,7 @@ struct GuestOperations: Sendable {
             try guests.checkNew(name: name, key: key)
             try place.checkNoMachine(isCalled: name)
             let client = Guests.Client(
-                name: name, host: try place.freeHost(among: guests), publicKey: key, resolver: resolver,
+                name: name, host: try place.freeHost(for: name, among: guests), publicKey: key, resolver: resolver,
                 subnet: place.subnet, machineKey: gateway.publicKey,
                 port: endpoint.port == gateway.port ? gateway.port : nil)
             defer { guests.clients.append(client) }

@@ -52,11 +52,24 @@ package struct Guests: Hashable, Sendable {
         }
     }
 
+    /// The host part of a removed guest. Callers may still send to it, and a client's app still has it.
+    package struct Vacancy: Hashable, Sendable {
+        package let name: String
+        package let host: UInt32
+
+        package init(name: String, host: UInt32) {
+            self.name = name
+            self.host = host
+        }
+    }
+
     package var devices: [Device] = []
     package var clients: [Client] = []
     package var edition = GuestEdition()
     /// The names of those that come from an outdated backup. They keep their addresses, but reach nothing.
     package var suspended: Set<String> = []
+    /// The oldest first.
+    package var vacancies: [Vacancy] = []
 
     package init() {}
 
@@ -83,6 +96,10 @@ package struct Guests: Hashable, Sendable {
         let keepsAll = former.devices.allSatisfy(devices.contains) && former.clients.allSatisfy(clients.contains)
         if !keepsAll || edition.isOutdated(by: published) { edition = edition.next(after: published, random: random) }
         suspended.formIntersection(names)
+        let occupied = Set(hosts)
+        vacancies = (vacancies + zip(former.names, former.hosts).map(Vacancy.init)).filter {
+            !occupied.contains($0.host)
+        }
         return result
     }
 
@@ -93,11 +110,16 @@ package struct Guests: Hashable, Sendable {
         return isLabel && text.contains(where: isPlain) && !text.hasPrefix("-") ? text.lowercased() : nil
     }
 
-    /// The host part for a new guest. Nil if none is free.
+    /// The host part for a new guest: the one that its name had before, or an unused one, or else the one that has been
+    /// vacant the longest. Nil if none is free.
     /// - Parameter taken: the addresses that containers have.
-    package func freeHost(in subnet: IPv4Block, besides taken: Set<IPv4Address>) -> UInt32? {
+    package func freeHost(for name: String, in subnet: IPv4Block, besides taken: Set<IPv4Address>) -> UInt32? {
         let used = taken.union(hosts.map(subnet.base.advanced))
-        return subnet.guestAddresses.first { !used.contains($0) }.map { $0.bits - subnet.base.bits }
+        let free = subnet.guestAddresses.filter { !used.contains($0) }.map { $0.bits - subnet.base.bits }
+        let vacant = vacancies.filter { free.contains($0.host) }
+        if let own = vacant.last(where: { $0.name == name }) { return own.host }
+        let vacantHosts = Set(vacant.map(\.host))
+        return free.first { !vacantHosts.contains($0) } ?? vacant.first?.host
     }
 }
 

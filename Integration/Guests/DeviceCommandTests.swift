@@ -107,6 +107,18 @@ extension Integration {
             #expect(try shop.pods[0].namespace.call(ShopLAN.printer, 80) == [])
         }
 
+        @Test func `doctor names every device of a full block`() async throws {
+            let lab = try await Lab.shops(2)
+            let shop = lab.nodes[1]
+            _ = try await ShopLAN(behind: shop)
+            let names = (100..<130).map { "d\($0)" }
+            for name in names { try shop.addDevice(name, "192.168.1.\(name.dropFirst())") }
+            try shop.namespace.shell(Self.forwardChain("oifname lan0 drop"))
+            let findings = try shop.doctor().findings
+            #expect(findings.filter { $0.id == "device-silent" }.map(\.subject) == names)
+            #expect(findings.filter { $0.id == "device-blocked" }.map(\.subject) == names)
+        }
+
         @Test func `doctor says when it cannot test a device's way through the firewall`() async throws {
             let lab = try await Lab.shops(3)
             let (pod, shop) = (lab.nodes[0].pods[0].namespace, lab.nodes[1])

@@ -3,10 +3,8 @@ internal import ControlAPI
 
 /// Why this machine's devices and clients are not reached.
 enum GuestChecks {
-    private static let mostFindings = 8
-
     static func devices(_ facts: Facts) -> [Finding] {
-        let findings = (facts.status?.guests?.devices ?? []).compactMap { device -> Finding? in
+        (facts.status?.guests?.devices ?? []).compactMap { device -> Finding? in
             let (title, interface) = ("the device \(device.name) (\(device.target))", device.interface.shown)
             switch facts.devices[device.name] {
             case .silent:
@@ -25,12 +23,11 @@ enum GuestChecks {
             default: return nil
             }
         }
-        return Array(findings.prefix(mostFindings))
     }
 
     static func blocked(_ facts: Facts) -> [Finding] {
         guard let block = facts.status?.guests?.block else { return [] }
-        return facts.deviceDrops.sorted { $0.key < $1.key }.prefix(mostFindings).map { name, drop in
+        return facts.deviceDrops.sorted { $0.key < $1.key }.map { name, drop in
             Finding(
                 "device-blocked", subject: name,
                 what: "\(drop.chain) drops test packets to the device \(name): \(drop.words)",
@@ -40,7 +37,7 @@ enum GuestChecks {
     }
 
     static func forwarding(_ facts: Facts) -> [Finding] {
-        facts.unforwardedLANs.prefix(mostFindings).map { interface in
+        facts.unforwardedLANs.map { interface in
             let setting = "net/ipv4/conf/\(interface)/forwarding=1".asShellWord
             return Finding(
                 "device-unforwarded", subject: interface, what: "forwarding is off on \(interface.shown)",
@@ -53,7 +50,7 @@ enum GuestChecks {
     static func addresses(_ facts: Facts) -> [Finding] {
         guard let guests = facts.status?.guests else { return [] }
         let all = guests.devices.map { ($0.name, $0.address) } + guests.clients.map { ($0.name, $0.address) }
-        let findings = facts.containers.compactMap { container in
+        return facts.containers.compactMap { container in
             all.first { $0.1 == "\(container.address)" }.map { name, _ in
                 let isUnnamed = [name, "\(container.address)"].contains(container.name)
                 let title = isUnnamed ? "a container" : "the container \(container.name.shown)"
@@ -65,11 +62,10 @@ enum GuestChecks {
                         + "\(guests.block ?? "the guests' block")")
             }
         }
-        return Array(findings.prefix(mostFindings))
     }
 
     static func clients(_ facts: Facts) -> [Finding] {
-        (facts.status?.guests?.outdatedClients ?? []).prefix(mostFindings).map { name in
+        (facts.status?.guests?.outdatedClients ?? []).map { name in
             Finding(
                 "client-outdated", subject: name, what: "the client \(name) needs a new configuration",
                 why: "This machine has another subnet, identity or --client-port than when the client was added.",
@@ -82,7 +78,7 @@ enum GuestChecks {
         guard let guests = facts.status?.guests else { return [] }
         let devices = guests.devices.filter(\.suspended).map { ("device", $0.name, "leads to \($0.words)") }
         let clients = guests.clients.filter(\.suspended).map { ("client", $0.name, "has the key \($0.publicKey)") }
-        return (devices + clients).prefix(mostFindings).map { kind, name, details in
+        return (devices + clients).map { kind, name, details in
             Finding(
                 "guest-suspended", subject: name, what: "the \(kind) \(name) is suspended",
                 why:

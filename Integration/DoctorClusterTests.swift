@@ -100,6 +100,19 @@ extension Integration {
             }
         }
 
+        @Test func `no firewall is blamed for a machine's former installation`() async throws {
+            let lab = try await Lab.cluster(nodes: 2)
+            let renewed = lab.nodes[1]
+            try renewed.stop(SIGKILL)
+            try renewed.wipe()
+            try await renewed.bringUp()
+            for node in lab.nodes {
+                try await waitUntil("the former n2 is missed", node.leasectl.status().peers.unreachable) { $0 == 1 }
+                #expect(try node.doctor().ids == ["clone-name"])
+            }
+            try await lab.administrator.cure("clone-name", of: "n2", on: renewed)
+        }
+
         @Test func `a copied machine, and two machines with the same name`() async throws {
             let lab = try Lab(nodes: 3)
             lab.configure()

@@ -414,7 +414,12 @@ package struct Collector {
         let present = facts.members.filter {
             $0.nodeID != own && $0.liveness != .left && $0.liveness != .banned && $0.path?.cause != .nat
         }
-        let machines = Dictionary(grouping: present) { [facts.remote($0).host ?? $0.nodeID, $0.address] }
+        func machine(of node: MemberInfo) -> [String] { [facts.remote(node).host ?? node.nodeID, node.address] }
+        var machines = Dictionary(grouping: present, by: machine)
+        // This machine would answer the probes for its own former installations.
+        if let here = facts.members.first(where: { $0.nodeID == own }) {
+            machines[machine(of: here)]?.removeAll { $0.liveness != .alive }
+        }
         let peers = machines.values.compactMap { nodes in
             nodes.min { silence(of: $0, leases) < silence(of: $1, leases) }
         }.sorted { $0.nodeID < $1.nodeID }

@@ -30,6 +30,8 @@ import Testing
         guests.devices = [DeviceInfo(name: Self.hostile, address: Self.hostile, target: "", interface: Self.hostile)]
         guests.problem = Self.hostile
         snapshot.status?.guests = guests
+        snapshot.status?.uplink = UplinkInfo(usage: nil)
+        snapshot.status?.uplink?.contact = Self.hostile
         snapshot.problem = Self.hostile
         snapshot.version = VersionInfo(version: Self.hostile, methods: [])
         for index in snapshot.leases.indices {
@@ -59,6 +61,19 @@ import Testing
         }
         #expect(!text.contains(" on") || !text.contains("onload"))
         #expect(!text.contains(" style="))
+    }
+
+    @Test func `the page shows what the uplink costs, and a metered machine's contact`() {
+        var snapshot = Sample.snapshot(of: FakeCluster(size: 2))
+        snapshot.status?.uplink = UplinkInfo(usage: .init(bytesPerDay: 410_000, measuredSeconds: 86_400))
+        #expect(page(snapshot).contains("<dt>Uplink</dt><dd><b>0.4 MB a day</b>"))
+        snapshot.status?.uplink?.contact = "hq"
+        snapshot.status?.uplink?.contactAnswers = true
+        #expect(page(snapshot).contains("metered; its contact is hq"))
+        snapshot.status?.uplink?.contactAnswers = false
+        #expect(page(snapshot).contains("its contact hq does not answer"))
+        snapshot.status?.uplink?.obstacle = .noWireGuard
+        #expect(page(snapshot).contains("--metered has no effect: this machine does not use WireGuard"))
     }
 
     @Test func `the page shows this machine's guests`() {

@@ -108,7 +108,7 @@ enum OwnMachineView {
         let own = snapshot.leases.first { $0.isSelf }
         let dataplane = status.dataplane
         let repair = dataplane.lastRepairSeconds.map { "repaired \(shortAge($0)) ago" } ?? "never repaired"
-        let figures = [
+        var figures = [
             figure(
                 "Subnet", status.lease ?? "none",
                 own.map { "\($0.leaseClass.words), held for \(shortAge($0.tenureSeconds))" } ?? status.state),
@@ -118,7 +118,17 @@ enum OwnMachineView {
                 "Routes", dataplane.inSync ? "as planned" : "not as planned", "\(dataplane.desired) entries, \(repair)"),
             figure("Store", status.store.problem == nil ? "healthy" : "failing", "\(status.store.writes) writes"),
         ]
+        if let uplink = status.uplink {
+            figures.append(figure("Uplink", uplink.usage?.words ?? "being measured", metering(uplink)))
+        }
         return "<dl class=\"figures\">\(figures.joined())</dl>\(notes(status))\(status.guests.map(guests) ?? "")"
+    }
+
+    private static func metering(_ uplink: UplinkInfo) -> String {
+        if let obstacle = uplink.obstacle { return "--metered has no effect: \(obstacle.words)" }
+        guard let contact = uplink.contact else { return "feltd's own bytes" }
+        guard uplink.contactAnswers == true else { return "metered; its contact \(contact) does not answer" }
+        return "metered; its contact is \(contact)"
     }
 
     private static func guests(_ guests: GuestsInfo) -> String {

@@ -69,9 +69,9 @@ extension Integration {
             #expect(try shop.kernel() + [readText(shop.subnetFile)] == before)
 
             // A sender that has begun before the device was added.
-            let letter = pod.letter("early", to: "10.244.2.224", from: ":40000")
+            let letter = pod.letter("early", to: "10.244.2.228", from: ":40000")
             try letter.send()
-            try shop.addDevice("printer")
+            #expect(try shop.addDevice("printer") == "10.244.2.228")
             #expect(try await Mailbox.deliver([letter], to: [lan.box], awaiting: ["early"]) == ["early"])
         }
 

@@ -21,6 +21,14 @@ import Testing
         return second
     }
 
+    /// A command that a concurrent test is starting holds a copy of every socket until it executes, so a claim that was
+    /// refused or given up can stay announced for a moment.
+    private func waitUntilOneClaimIsLeft() throws {
+        let deadline = ContinuousClock.now + .seconds(10)
+        while NetworkClaim.all().count > 1, .now < deadline { usleep(1_000) }
+        try #require(NetworkClaim.all().count == 1)
+    }
+
     @Test(arguments: [(BackendKind.vxlan, nil), (.vxlan, "shop"), (.hostGateway, nil), (.hostGateway, "shop")])
     func `two networks work side by side, through restarts and the removal of either`(
         backend: BackendKind, instance: String?
@@ -188,17 +196,18 @@ import Testing
             for network in ["10.244.0.0/16", "10.0.0.0/8", "10.244.7.0/24"] {
                 let claim = NetworkClaim.Contents(network: try block(network), subnetFile: "/run/other")
                 #expect(throws: DataplaneError.networkTaken(claim.network, by: own.network)) { try second.claim(claim) }
+                try waitUntilOneClaimIsLeft()
             }
             let beside = try block("10.245.0.0/16")
             #expect(throws: DataplaneError.subnetFileTaken(file)) {
                 try second.claim(.init(network: beside, subnetFile: file))
             }
+            try waitUntilOneClaimIsLeft()
             let long = String(repeating: "/long", count: 100)
             try second.claim(.init(network: beside, subnetFile: long))
             #expect(Set(NetworkClaim.all().map(\.network)) == [own.network, beside])
             first = nil
-            // A command that a concurrent test is starting holds the socket until it executes.
-            while NetworkClaim.all().count > 1 { usleep(1_000) }
+            try waitUntilOneClaimIsLeft()
             #expect(NetworkClaim.all().map(\.network) == [beside])
             try second.claim(own)
         }
@@ -212,6 +221,7 @@ import Testing
             #expect(throws: DataplaneError.bridgeTaken("cni0", by: "another feltd on this machine")) {
                 try second.claim(.init(network: networks[1], bridge: "cni0", subnetFile: "/run/2"))
             }
+            try waitUntilOneClaimIsLeft()
             try second.claim(.init(network: networks[1], bridge: "cni-shop", subnetFile: "/run/2"))
             try second.checkBridge("cni0", for: networks)
             try shell("ip link add cni0 type bridge")
@@ -249,6 +259,7 @@ import Testing
             #expect(throws: DataplaneError.vniTaken(tunnel.vni, port: tunnel.port, by: tunnel.device)) {
                 try second.claim(.init(network: try block("10.246.0.0/16"), tunnel: tunnel, subnetFile: long + "2"))
             }
+            try waitUntilOneClaimIsLeft()
             let other = NetworkClaim.Tunnel(vni: 1, port: 8472, device: "fifteen-letters")
             #expect(throws: DataplaneError.deviceTaken("fifteen-letters")) {
                 try second.claim(.init(network: try block("10.246.0.0/16"), tunnel: other, subnetFile: long + "2"))

@@ -24,6 +24,11 @@ MANAGED_COMMANDS = [
     "status", "access", "invite --dry-run", "allow n3 n4 udp/53 --dry-run", "node groups n4 spares --dry-run",
     "node remove n4 --dry-run --force", "trace n4",
 ]
+# Those of `client` that have more to say need a kernel with WireGuard.
+GUEST_COMMANDS = [
+    "device", "device add scanner 172.30.0.51 tcp/80 --calls --dry-run", "device add printer 172.30.0.52 --dry-run",
+    "device remove printer --dry-run", "device resume printer --dry-run", "client", "status --all", "status n2",
+]
 METHODS = ["hello", "list", "members", "status", "token", "keyList"]
 ROUTES = [
     "/", "/felt.css", "/felt.js", "/felt.svg", "/favicon.ico", "/healthz", "/readyz", "/metrics", "/stream",
@@ -122,6 +127,13 @@ def managed_answers(lab):
             yield from keys(f"json managed leasectl {command} $", lab.json(3, *command.split()))
 
 
+def guest_answers(lab):
+    for command in GUEST_COMMANDS:
+        yield from keys(f"json leasectl {command} $", lab.json(1, *command.split()))
+    yield from keys("json socket guests $", ask(str(lab.socket(1)), "guests", timeout=30))
+    yield from keys("json managed leasectl access recovery-line $", lab.json(3, "access", "recovery-line"))
+
+
 def get(lab, route, node=1):
     connection = http.client.HTTPConnection("localhost")
     connection.sock = lab.connect(node, 8474)
@@ -176,7 +188,7 @@ def with_wireguard(path):
     return server.server_address
 
 
-def observe(lab, has_web, has_access):
+def observe(lab, has_web, has_access, has_guests):
     lines = set()
     for program in ["feltd", "leasectl"] + ["felt-web"] * has_web:
         lines.update(commands(json.loads(run(str(lab.programs / program), "--experimental-dump-help"))["command"]))
@@ -188,6 +200,9 @@ def observe(lab, has_web, has_access):
         lab.wire(node, f"10.244.{node}.0/24")
     wait_until("n1 has probed n2", lambda: any(member.get("rttMilliseconds") for member in lab.json(1, "members")))
     wait_until("n1 has stored n2", lambda: lab.json(1, "db", "check")["records"] == 2)
+    if has_guests:
+        lab.leasectl(1, "device", "add", "printer", "172.30.0.50", "tcp/9100")
+        wait_until("subnet.env names the guests", lambda: "FELT_GUESTS" in (lab.folder / "subnet1.env").read_text())
     if has_web:
         lab.spawn(1, "felt-web", "--socket", with_wireguard(lab.socket(1)))
         wait_until("felt-web is ready", lambda: get(lab, "/readyz").status == 200)
@@ -200,6 +215,8 @@ def observe(lab, has_web, has_access):
         (lab.socket(1).parent / "names.d/script").write_text("10.244.1.2 db\n")
         wait_until("n1 has the name", lambda: "db" in lab.leasectl(1, "names"))
         start_managed_cluster(lab)
+    if has_guests:
+        lines.update(guest_answers(lab))
     # So that doctor has a finding.
     run(*lab.on(1, "sysctl", "-qw", "net.ipv4.ip_forward=0"))
     return lines.union(answers(lab), managed_answers(lab))
@@ -212,8 +229,10 @@ def recorded(folder):
 def record(lab, folder):
     """Leaves out the lines that other records have already."""
     others = [recorded(file.parent) for file in folder.parent.glob("*/interface") if file.parent != folder]
-    has_access = "access" in run(str(lab.programs / "leasectl"), "--help").split()
-    lines = observe(lab, (lab.programs / "felt-web").exists(), has_access).difference(*others)
+    words = run(str(lab.programs / "leasectl"), "--help").split()
+    lines = observe(lab, (lab.programs / "felt-web").exists(), "access" in words, "device" in words).difference(*others)
+    # What doctor cannot find out depends on the host.
+    lines = {line for line in lines if not line.startswith("json leasectl doctor $.unknown[]")}
     folder.mkdir(exist_ok=True)
     (folder / "interface").write_text("".join(f"{line}\n" for line in sorted(lines)))
 
@@ -225,10 +244,11 @@ def missing(wanted, lines):
 
 
 def check(lab, folder):
-    lines = observe(lab, has_web=True, has_access=(folder / "managed").exists())
+    has_guests = (folder / "guests").exists()
+    lines = observe(lab, has_web=True, has_access=(folder / "managed").exists(), has_guests=has_guests)
     deadline = time.monotonic() + 60
     # Some keys appear only once feltd has noticed something.
     while (gone := missing(recorded(folder), lines)) and time.monotonic() < deadline:
         time.sleep(2)
-        lines.update(answers(lab), managed_answers(lab), routes(lab))
+        lines.update(answers(lab), managed_answers(lab), routes(lab), guest_answers(lab) if has_guests else ())
     assert not gone, f"{folder.name} had these, and programs may rely on them:\n" + "\n".join(sorted(gone))

@@ -1,6 +1,8 @@
 import Addressing
+import ControlAPI
 import Gossip
 import LeaseLedger
+import Logging
 import Testing
 
 @testable import Agent
@@ -82,6 +84,17 @@ import Testing
         let probes = ProbeSocket(binding: overlay, beside: main)
         if !framesFirst { frames = main.branch(at: 3, mask: 2) }
         #expect(frames != nil && probes != nil)
+    }
+
+    @Test(arguments: [true, false]) func `only gossip has a version, and a frame has none`(isFrame: Bool) throws {
+        let socket = try #require(UDPSocket.onLoopback())
+        let loop = try #require(EventLoop(socket: socket))
+        let sealer = DatagramSealer(ring: nil)
+        let transport = Transport(socket: socket, loop: loop, sealer: sealer, log: Logger(label: "test"))
+        let sealed = sealer.seal([UInt8](repeating: 74, count: 64), isFrame: isFrame)
+        #expect(transport.open(ReceivedDatagram(bytes: sealed, source: endpoints[0])) != nil)
+        let versions = transport.incompatiblePeers.recent(at: .zero)?.map(\.gossipVersion)
+        #expect(versions == (isFrame ? nil : [74]))
     }
 
     @Test func `a router that keeps changing its ports causes few writes`() {

@@ -183,7 +183,10 @@ final class Transport: Sendable {
             guard rejections.withLock({ $0.budget.mayTry(source, at: now) }) else { throw .limited }
             let plaintext = try sealer.open(datagram.bytes)
             rejections.withLock { $0.budget.opened(source, at: now) }
-            incompatible.withLock { $0.observe(plaintext, from: datagram.source, at: now) }
+            // A frame begins with its sender's ID, not with a version.
+            if !DatagramSealer.isFrame(datagram.bytes) {
+                incompatible.withLock { $0.observe(plaintext, from: datagram.source, at: now) }
+            }
             return OpenedDatagram(
                 bytes: plaintext, source: datagram.source, key: DatagramSealer.keyID(of: datagram.bytes),
                 destination: datagram.destination)

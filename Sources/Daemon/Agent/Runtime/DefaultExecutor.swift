@@ -4,7 +4,7 @@ internal import POSIX
 internal import Synchronization
 
 // A program can provide its own executor since Swift 6.3, through an interface that a later release may change.
-#if compiler(<6.4)
+#if compiler(>=6.3) && compiler(<6.4)
     @_spi(ExperimentalCustomExecutors) @_spi(ExperimentalScheduling) internal import _Concurrency
 #endif
 
@@ -35,7 +35,7 @@ package final class DefaultExecutor: TaskExecutor {
     package static func install() {
         // glibc would give each thread an arena, and each arena would keep the largest answer that it ever held.
         clinux_share_heap()
-        #if compiler(<6.4)
+        #if compiler(>=6.3) && compiler(<6.4)
             _createExecutors(factory: Factory.self)
         #endif
     }
@@ -83,7 +83,7 @@ package final class DefaultExecutor: TaskExecutor {
     }
 }
 
-#if compiler(<6.4)
+#if compiler(>=6.3) && compiler(<6.4)
     extension DefaultExecutor: SchedulingExecutor {
         package func enqueue<C: Clock>(
             _ job: consuming ExecutorJob, at instant: C.Instant, tolerance: C.Duration?, clock: C

@@ -520,7 +520,7 @@ struct PathTable: Sendable {
         guard path.endpoint != nil else { return loseRelay(node, now) }
         // The peer may be the relay that other searches have lacked.
         guard reached.insert(node).inserted, former.isLost || reached.count <= Self.relaysPerRound else { return }
-        for (other, waiting) in searches where waiting.round == 0 && peers[other]?.works == false {
+        for (other, waiting) in searches where waiting.round == 0 && peers[other]?.needsRelay == true {
             search(for: other, now)
         }
     }

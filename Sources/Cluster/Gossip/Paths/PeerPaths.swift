@@ -91,6 +91,8 @@ struct PeerPaths: Sendable {
     var patience: Duration { crossesMeteredUplink ? .seconds(3) : PathCheck.patience }
     var worksDirectly: Bool { works && path.endpoint != nil }
     var lacksDetour: Bool { detour == nil && avoids(path) }
+    /// Whether the containers' packets have no path until a relay is found.
+    var needsRelay: Bool { !works || lacksDetour }
     var isLost: Bool { evidence == .lost || evidence == .failed }
     /// An IPv6 router may admit only answers, and no translated address reveals that.
     var mayPassFirewall: Bool { lastDirect?.address.v6?.isPrivate == false }

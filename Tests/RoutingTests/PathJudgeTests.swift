@@ -11,22 +11,29 @@ import Testing
     private final class Bench {
         static let direct = Path.direct(Endpoint(address: .v4(IPv4Address(bits: 0xC612_0001)), port: 8_473))
         let node = NodeID(bits: 1)
-        let paths = [direct] + (2...6).map { Path.relayed(by: NodeID(bits: $0)) }
+        let paths: [Path]
         var judge = PathJudge(seed: 1)
         var now = Instant.zero
         var path = direct
         var changes = 0
         /// Of every ten probes.
         var lost = (direct: 0, relayed: 0)
+        /// How many of the next probes are lost in a row.
+        var outage = 0
         private var sent = 0
 
-        init() { feed(.targets([node: PathJudge.Target(path: path, direct: Self.direct, follows: true)])) }
+        init(relays: UInt128 = 5) {
+            paths = [Self.direct] + (0..<relays).map { Path.relayed(by: NodeID(bits: 2 + $0)) }
+            feed(.targets([node: PathJudge.Target(path: path, direct: Self.direct, follows: true)]))
+        }
 
         func feed(_ input: PathJudge.Input) {
             for effect in judge.handle(input, at: now) {
                 switch effect {
                 case .probe(_, let number):
                     sent += 1
+                    outage -= 1
+                    guard outage < 0 else { continue }
                     guard sent % 10 >= (path == Self.direct ? lost.direct : lost.relayed) else { continue }
                     feed(.answered(Probe(sender: node, number: number).answer(by: node)))
                 case .avoid(let avoided, _):
@@ -82,6 +89,61 @@ import Testing
         bench.run(seconds: 300)
         #expect(bench.path == Bench.direct)
         #expect(bench.changes == 4)
+    }
+
+    @Test func `the only relay gets another chance long before the direct path does`() {
+        let bench = Bench(relays: 1)
+        bench.lost = (10, 10)
+        bench.run(seconds: 40)
+        #expect(bench.path == Bench.direct)
+        bench.lost.relayed = 0
+        bench.run(seconds: 20)
+        #expect(bench.path.relay != nil)
+    }
+
+    @Test func `a relay that stays dead is tried ever less often`() {
+        let bench = Bench(relays: 1)
+        bench.lost = (10, 10)
+        bench.run(seconds: 3_600)
+        #expect(bench.changes <= 50)
+    }
+
+    @Test func `a relay is not blamed for answers that the peer sent on the direct path`() {
+        let bench = Bench(relays: 1)
+        bench.lost.direct = 10
+        bench.run(seconds: 40)
+        bench.feed(.asked(by: bench.node, .seconds(300)))
+        bench.feed(.blocked(bench.node))
+        #expect(bench.path.relay != nil, "the request came before the test ended")
+        bench.run(seconds: 20)
+        bench.feed(.blocked(bench.node))
+        #expect(bench.path == Bench.direct)
+        bench.feed(.asked(by: bench.node, .seconds(300)))
+        #expect(bench.path.relay != nil, "the request came after it")
+    }
+
+    @Test(arguments: [20, 61]) func `a short outage does not make a path lossy`(probes: Int) {
+        let bench = Bench()
+        bench.outage = probes
+        bench.feed(.missed(bench.node))
+        bench.run(seconds: 60)
+        #expect(bench.changes == 0)
+    }
+
+    @Test func `a peer's new address is measured anew, and its request moves along`() {
+        let node = NodeID(bits: 1)
+        let moved = Path.direct(Endpoint(address: .v4(IPv4Address(bits: 0xC612_0002)), port: 8_473))
+        let after = PathJudge.Input.targets([node: PathJudge.Target(path: moved, direct: moved, follows: true)])
+        let later = Instant.zero + .seconds(10)
+
+        var judge = Bench().judge
+        _ = judge.handle(.blocked(node), at: later)
+        #expect(judge.handle(after, at: later + .seconds(1)).contains(.avoid([], to: node)))
+        #expect(judge.nextDeadline == later + .seconds(1))
+
+        judge = Bench().judge
+        _ = judge.handle(.asked(by: node, .seconds(300)), at: later)
+        #expect(judge.handle(after, at: later + .seconds(1)) == [.avoid([moved], to: node)])
     }
 
     @Test func `a peer's request holds for its time, or until the peer takes it back`() {

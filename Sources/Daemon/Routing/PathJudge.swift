@@ -8,7 +8,7 @@ internal import LeaseLedger
 /// A path that carries nothing is avoided, so gossip looks for a relay. A direct path that misses a probe is measured
 /// with a series. If it loses much, a relay is measured the same way, and kept only if it is clearly better. The peer is
 /// told, because WireGuard answers where a packet came from. An avoided path gets another chance after a hold, which
-/// grows each time.
+/// grows each time. An avoided relay gets one sooner, because it also fails while the peer answers on the direct path.
 struct PathJudge: Sendable {
     /// A live peer whose packets can take a relay.
     struct Target: Hashable, Sendable {
@@ -59,6 +59,9 @@ struct PathJudge: Sendable {
         var restsUntil = Instant.zero
         /// Until then no path is given up, because all have failed alike.
         var isHopelessUntil = Instant.zero
+        /// The avoided relays are not tried again earlier.
+        var nextRelayRetry = Instant.zero
+        var relayBackoff = firstRelayBackoff
     }
 
     private struct Series {
@@ -68,6 +71,17 @@ struct PathJudge: Sendable {
         /// One bit for each probe.
         var answers: UInt64 = 0
         var due: Instant
+
+        /// The most probes that were lost in a row.
+        var longestGap: Int {
+            var gap = 0
+            var longest = 0
+            for index in 0..<sent {
+                gap = answers & (1 << index) == 0 ? gap + 1 : 0
+                longest = max(longest, gap)
+            }
+            return longest
+        }
     }
 
     private var random: SplitMix64
@@ -79,6 +93,8 @@ struct PathJudge: Sendable {
 
     private static let firstHold = Duration.seconds(300)
     private static let longestHold = Duration.seconds(4 * 3_600)
+    /// Longer than two tests, so that the two nodes cannot keep starting each other's retries.
+    private static let firstRelayBackoff = Duration.seconds(30)
     /// The time to find a relay and measure it.
     private static let trialTime = Duration.seconds(20)
     private static let mostAvoided = 3
@@ -121,12 +137,28 @@ struct PathJudge: Sendable {
             if peer.until != nil || peer.asked != nil { effects.append(.avoid([], to: node)) }
             peers[node] = nil
         }
-        for (node, target) in targets where peers[node]?.target != target {
+        for (node, target) in targets.filter({ peers[$0.key]?.target != $0.value }).sorted(by: { $0.key < $1.key }) {
+            let previous = peers[node]?.target.direct
             peers[node, default: Peer(target: target, changedAt: now)].target = target
             peers[node]?.changedAt = now
+            if let direct = target.direct, direct.endpoint?.address != previous?.endpoint?.address {
+                updateAddress(of: node, to: direct, now)
+            }
         }
         // The series would mix two paths.
         if let node = series?.node, peers[node]?.changedAt ?? now == now { series = nil }
+    }
+
+    /// The peer has a new address. Its request still holds, but what this node has measured does not.
+    private mutating func updateAddress(of node: NodeID, to direct: Path, _ now: Instant) {
+        guard let peer = peers[node] else { return }
+        peers[node]?.asked?.path = direct
+        if peer.until != nil {
+            release(node, restingFor: .zero, now)
+            peers[node]?.isOnProbation = true
+        } else if peer.asked != nil {
+            announce(node)
+        }
     }
 
     private mutating func advance(_ now: Instant) {
@@ -174,6 +206,9 @@ struct PathJudge: Sendable {
     }
 
     private mutating func judge(_ node: NodeID, lost: Int, _ now: Instant) {
+        // One long gap is an outage, as while the peer learns a new address. It does not make a path lossy.
+        let gap = series?.longestGap ?? 0
+        let scattered = gap > Self.tolerableLoss ? lost - gap : lost
         series = nil
         nextSeries = now + .seconds(1)
         guard let peer = peers[node] else { return }
@@ -186,7 +221,7 @@ struct PathJudge: Sendable {
         } else if lost == Self.length {
             // Otherwise WireGuard may only wait for a handshake, which the prober allows for.
             if peer.isOnProbation { giveUp(node, loss: lost, now) }
-        } else if lost > Self.tolerableLoss {
+        } else if scattered > Self.tolerableLoss {
             peers[node]?.directLoss = lost
             peers[node]?.avoided = [peer.target.path]
             keepAvoiding(node, for: Self.trialTime, now)
@@ -198,7 +233,10 @@ struct PathJudge: Sendable {
     // MARK: Avoiding
 
     private mutating func giveUp(_ node: NodeID, loss: Int, _ now: Instant) {
-        guard let peer = peers[node], now >= peer.isHopelessUntil, !peer.avoided.contains(peer.target.path) else {
+        guard let peer = peers[node], now >= peer.isHopelessUntil else { return }
+        guard !peer.avoided.contains(peer.target.path) else {
+            // No other path was found. The peer is told, so that both nodes try the relays at the same time.
+            if let until = peer.until, retryRelays(to: node, now) { keepAvoiding(node, for: until - now, now) }
             return
         }
         // If no path carries anything, the fault lies at one of the ends.
@@ -212,6 +250,18 @@ struct PathJudge: Sendable {
         effects.append(.gaveUp(node, loss: 100 * loss / Self.length))
         let remaining = peer.directLoss == nil ? peer.until.map { $0 - now } : nil
         keepAvoiding(node, for: remaining ?? lengthenHold(of: node), now)
+    }
+
+    /// Stops avoiding the relays, with a backoff.
+    /// - Returns: whether any relay is back in use.
+    private mutating func retryRelays(to node: NodeID, _ now: Instant) -> Bool {
+        guard var peer = peers[node], now >= peer.nextRelayRetry else { return false }
+        guard peer.avoided.contains(where: { $0.relay != nil }) else { return false }
+        peer.avoided.removeAll { $0.relay != nil }
+        peer.nextRelayRetry = now + peer.relayBackoff
+        peer.relayBackoff = min(peer.relayBackoff * 2, Self.firstHold)
+        peers[node] = peer
+        return true
     }
 
     /// - Returns: the hold that begins now.
@@ -236,6 +286,7 @@ struct PathJudge: Sendable {
         peers[node]?.until = nil
         peers[node]?.directLoss = nil
         peers[node]?.restsUntil = now + rest
+        peers[node]?.relayBackoff = Self.firstRelayBackoff
         announce(node)
         if peers[node]?.target.follows == true { effects.append(.tell(node, .zero)) }
     }
@@ -244,6 +295,11 @@ struct PathJudge: Sendable {
         guard let peer = peers[node] else { return }
         peers[node]?.asked = span > .zero ? peer.target.direct.map { ($0, now + span) } : nil
         if series?.node == node, peer.directLoss == nil { series = nil }
+        if span > .zero {
+            // The peer's answers may have taken the direct path until now, also those to the test that is under way.
+            if peer.target.path.relay != nil { peers[node]?.changedAt = now }
+            _ = retryRelays(to: node, now)
+        }
         announce(node)
     }
 

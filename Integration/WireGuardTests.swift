@@ -1,8 +1,7 @@
 internal import Glibc
 import Testing
 
-/// Encrypted tunnels, on a kernel that has WireGuard. `make wireguard-test` runs them, if necessary in an emulated
-/// machine.
+/// Encrypted tunnels, on a kernel that has WireGuard. `make wireguard-test` runs them on the test kernel.
 @Suite(.serialized, .timeLimit(.minutes(15)), LabScope()) struct WireGuardTests {
     private static let device = "flannel-wg"
 
@@ -48,11 +47,14 @@ import Testing
         ])
         #expect(largest.succeeded, "\(largest.report)")
         #expect(try pods[1].ping(pods[0]).succeeded)
-        let wire = tap.take().filter { $0.source == lab.nodes[0].address }
+        let packets = tap.take()
+        let wire = packets.filter { $0.source == lab.nodes[0].address }
         let pattern: [UInt8] = [0xFE, 0xED, 0xC0, 0xDE]
-        let tunnel = wire.filter { $0.bytes.count > 1_400 }
-        #expect(tunnel.count == 3)
-        #expect(tunnel.allSatisfy { !Array($0.bytes).contains(pattern) })
+        // feltd measures the new path with probes of the same size. The tap also sees them leave the tunnel.
+        let sender = pods[0].address.split(separator: ".").dropLast().joined(separator: ".") + ".0"
+        let probes = packets.count { $0.source == sender && $0.bytes.count == 1_440 }
+        #expect(wire.count { $0.bytes.count == 1_500 } == 3 + probes)
+        #expect(wire.allSatisfy { !Array($0.bytes).contains(pattern) })
         let mtu = try lab.nodes.map { try $0.subnetEnv().mtu }
         #expect(mtu == [1_440, 1_440])
         let wide = try lab.nodes[0].leasectl.must("list", "-o", "wide").output

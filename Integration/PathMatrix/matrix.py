@@ -57,7 +57,8 @@ def judge(world: World, topology: Topology) -> str:
     for one, other in pairs:
         wait_for(partial(transfer, one, other, PAYLOAD), topology.limit)
     if topology.path:
-        wait_for(partial(shows, topology.path), topology.limit)
+        # A metered path is searched only while it is in use, and the transfers may have ended before feltd was back.
+        wait_for(lambda: transfer(last, peer, b"x") or shows(topology.path), topology.limit)
     return f"{seconds:.1f}"
 
 
@@ -100,7 +101,7 @@ def main() -> int:
     parser.add_argument("--programs", default=".build/release")
     parser.add_argument("--former", default="", help="the folder with the programs of the former release")
     parser.add_argument("--seed", type=int, default=1)
-    # With more rows at once, the daemons of an emulated machine starve, and their paths stay unproven.
+    # With more rows at once, the daemons starve, and their paths stay unproven.
     parser.add_argument("--jobs", type=int, default=len(os.sched_getaffinity(0)))
     options = parser.parse_args()
     known = {

@@ -7,7 +7,7 @@ CONTAINER_PACKAGES = containernetworking-plugins iptables podman netavark runc d
     aardvark-dns lxd lxd-client dnsmasq-base ufw firewalld dbus
 # A browser for felt-web's page, and promtool for its metrics. man and mandoc for the manual pages.
 TEST_PACKAGES = $(PACKAGES) curl ethtool procps socat chromium fonts-dejavu-core prometheus man-db mandoc strace systemd \
-    wireguard-tools qemu-system-x86 kmod conntrack musl-tools \
+    wireguard-tools kmod conntrack musl-tools \
     $(CONTAINER_PACKAGES)
 # Nothing links against the programs. Without exported symbols they are 1.6 MB smaller, and the linker removes another
 # 1.4 MB of functions that nothing calls or that equal others.
@@ -45,7 +45,7 @@ deps:
 # RUNLEVEL=1 prevents the packages from starting their services.
 test-deps:
 	@{ $(call INSTALLED,$(TEST_PACKAGES)); } || { \
-	    echo "Installing Debian packages: container runtimes, firewalls, a browser and an emulator for the tests" && \
+	    echo "Installing Debian packages: container runtimes, firewalls and a browser for the tests" && \
 	    apt-get update -qq && \
 	    RUNLEVEL=1 DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends $(TEST_PACKAGES); }
 	@[ -d .build/resolved/usr ] || .ci/unpack-resolved .build/resolved
@@ -53,6 +53,7 @@ test-deps:
 # Everything that .ci/run installs, so that its steps can run side by side.
 .PHONY: ci-deps lint-deps runtimes
 ci-deps: deps test-deps chaos-deps lint-deps
+	[ "$$(uname -m)" != x86_64 ] || .ci/kernel/build
 
 build: deps
 	$(SWIFT_RELEASE)
@@ -77,38 +78,44 @@ TESTS = Integration/side-by-side --logs .build/logs/$@ $(if $(JOBS),--jobs $(JOB
 test: test-deps build build-tests
 	$(call TESTS,)
 
-unit-test: deps
-	swift test --skip IntegrationTests
+# The fast loop: debug programs, and no container runtimes, firewalls or browser.
+.PHONY: debug-feltd debug-leasectl
+debug-feltd debug-leasectl: debug-%: deps
+	swift build --product $* $(DEBUG_FLAGS)
 
+# Runs the tests in ONLY, or all, among those whose names begin with a regular expression.
+DEBUG_TESTS = FELT_BIN_DIR=$(CURDIR)/.build/debug Integration/side-by-side --logs .build/logs/$@ \
+    $(if $(JOBS),--jobs $(JOBS)) $(foreach pattern,$(or $(ONLY),.),'^$(1).*(?:$(pattern))')
+
+unit-test: build-tests debug-leasectl
+	$(call DEBUG_TESTS,(?!IntegrationTests))
+
+ifdef ONLY
+integration-test: build-tests debug-feltd debug-leasectl
+	$(call DEBUG_TESTS,(?=IntegrationTests))
+else
 integration-test: test-deps build build-tests
 	$(call TESTS,^IntegrationTests)
+endif
 
-# The long proofs, which take hours. All of them run, even if one fails.
+# The long proofs, which take hours. All of them run, even if one fails, and a second run goes on where the first ended.
 DEEP = fresh-seeds wireguard-test former-release-test path-matrix former-paths crash-test sim fuzz chaos cold-demo test-deb \
     newer-firewalls-test applications-test oldest-programs-test arm64-test
 .PHONY: deep fresh-seeds
 deep:
-	@for target in $(DEEP); do $(MAKE) $$target MINUTES=20 || failed="$$failed $$target"; done; \
-	    [ -z "$$failed" ] || { echo "Failed:$$failed" >&2; exit 1; }
+	@MAKEFLAGS="$$MAKEFLAGS MINUTES=20" .ci/deep $(DEEP)
 
 fresh-seeds: test-deps build build-tests
 	FELT_SEED=$(SEED) $(call TESTS,)
 
-# Runs the integration suites with WireGuard in their names. Emulates a machine with Debian's kernel if this one has no
-# WireGuard. That is slow, so .ci/run takes a sample.
-WIREGUARD_SAMPLE = the.wire.shows.nothing requires.encryption.neither leaves.the.link.encrypts \
-    a.client.reaches.containers
-.PHONY: wireguard-sample
-wireguard-test wireguard-sample: JOBS ?= 2
+# Runs the integration suites with WireGuard in their names, on the test kernel.
+wireguard-test: JOBS ?= 2
 wireguard-test: test-deps build build-tests
 	Integration/with-wireguard $(call TESTS,^IntegrationTests[\w./]*WireGuard)
 
-wireguard-sample: test-deps build build-tests
-	Integration/with-wireguard $(call TESTS,$(WIREGUARD_SAMPLE))
-
 # Runs the integration suites with Former in their names, which mix the new programs with those of each release in
 # FORMER. These are built from the git history, unless FELT_FORMER_BIN_DIR names one folder with a feltd and a leasectl.
-FORMER = d6ac7d0 abc102d
+FORMER = d6ac7d0 abc102d fe849b05
 FORMER_FOLDERS = $(or $(FELT_FORMER_BIN_DIR),$(FORMER:%=.build/former/%/.build/release))
 # Runs a command for each folder, which is in $former. All of them run, even if one fails.
 EACH_FORMER = for former in $(abspath $(FORMER_FOLDERS)); do echo "With $$former" && $(1) || failed="$$failed $$former"; \
@@ -130,7 +137,7 @@ MATRIX = Integration/PathMatrix/matrix.py --programs $(RELEASE)
 ROWS = '^(?!former)'
 .PHONY: path-matrix former-paths path-sample nat-sample
 path-matrix: test-deps build
-	Integration/with-wireguard $(MATRIX) $(ROWS) --seed $(SEED)
+	Integration/with-wireguard $(MATRIX) $(ROWS) --seed $(SEED) --jobs 4
 
 former-paths: OUTAGES = restart,upgrade,uplink
 former-paths: test-deps build $(FORMER_FOLDERS:%=%/feltd)
@@ -140,7 +147,7 @@ path-sample: test-deps build
 	$(MATRIX) '^(vxlan|host-gw|auto-lan)' --outages uplink,renumbering,blackout --seconds 8 --jobs 8
 
 nat-sample: test-deps build
-	Integration/with-wireguard $(MATRIX) 'wg-(sites|cloud-relay)' --outages first-off,new-address --seconds 15
+	Integration/with-wireguard $(MATRIX) '^(wg-sites|wg-cloud-relay|auto-dropped|metered-sites)' --jobs 4
 
 # The script of d6ac7d0 writes a header. Later ones print an object for the linker.
 .build/former/%/.build/release/feltd: | deps

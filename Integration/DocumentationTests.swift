@@ -76,7 +76,7 @@ extension Integration {
 
         @Test func `the README and the guide name no release by its commit`() throws {
             let commits = folderNames("\(DocumentationPage.packageFolder)/Tests/Recorded")
-                .filter { $0.count == 7 && $0.allSatisfy(\.isHexDigit) }
+                .filter { $0.count >= 7 && $0.allSatisfy(\.isHexDigit) }.map { $0.prefix(7) }
             #expect(!commits.isEmpty)
             for page in try DocumentationPage.all() where page.name == "README.md" || page.name.contains("/guide/") {
                 for commit in commits {

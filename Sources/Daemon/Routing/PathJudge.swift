@@ -17,6 +17,8 @@ struct PathJudge: Sendable {
         var direct: Path?
         /// Whether its release understands `PeerRequest.avoidPath`.
         var follows: Bool
+        /// Whether a metered uplink lies on the path.
+        var isMetered = false
     }
 
     enum Input {
@@ -252,10 +254,11 @@ struct PathJudge: Sendable {
         keepAvoiding(node, for: remaining ?? lengthenHold(of: node), now)
     }
 
-    /// Stops avoiding the relays, with a backoff.
+    /// Stops avoiding the relays, with a backoff. A metered pair does not, because each retry would keep a broken path
+    /// from becoming idle.
     /// - Returns: whether any relay is back in use.
     private mutating func retryRelays(to node: NodeID, _ now: Instant) -> Bool {
-        guard var peer = peers[node], now >= peer.nextRelayRetry else { return false }
+        guard var peer = peers[node], !peer.target.isMetered, now >= peer.nextRelayRetry else { return false }
         guard peer.avoided.contains(where: { $0.relay != nil }) else { return false }
         peer.avoided.removeAll { $0.relay != nil }
         peer.nextRelayRetry = now + peer.relayBackoff

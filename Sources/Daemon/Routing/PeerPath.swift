@@ -184,7 +184,7 @@ struct PeerPath {
         }
         return PathJudge.Target(
             path: relay.map(Path.relayed) ?? status.path, direct: status.lastDirect.map(Path.direct),
-            follows: peer.link != nil)
+            follows: peer.link != nil, isMetered: isOnDemand)
     }
 
     /// Nil unless the pair has a choice of lanes.

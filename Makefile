@@ -132,22 +132,16 @@ former-release-test: test-deps build build-tests $(FORMER_FOLDERS:%=%/feltd)
 	    echo '$(BEFORE_ACCESS)'); \
 	    FELT_FORMER_BIN_DIR=$$former Integration/with-wireguard $(call TESTS,$(FORMER_TESTS)))
 
-# Real daemons in many topologies, through many outages. ROWS selects topologies. .ci/run takes samples.
+# Real daemons in many topologies, through many outages. ROWS selects topologies.
 MATRIX = Integration/PathMatrix/matrix.py --programs $(RELEASE)
 ROWS = '^(?!former)'
-.PHONY: path-matrix former-paths path-sample nat-sample
+.PHONY: path-matrix former-paths
 path-matrix: test-deps build
 	Integration/with-wireguard $(MATRIX) $(ROWS) --seed $(SEED) --jobs 4
 
 former-paths: OUTAGES = restart,upgrade,uplink
 former-paths: test-deps build $(FORMER_FOLDERS:%=%/feltd)
 	$(call EACH_FORMER,Integration/with-wireguard $(MATRIX) ^former --former $$former --outages $(OUTAGES))
-
-path-sample: test-deps build
-	$(MATRIX) '^(vxlan|host-gw|auto-lan)' --outages uplink,renumbering,blackout --seconds 8 --jobs 8
-
-nat-sample: test-deps build
-	Integration/with-wireguard $(MATRIX) '^(wg-sites|wg-cloud-relay|auto-dropped|metered-sites)' --jobs 4
 
 # The script of d6ac7d0 writes a header. Later ones print an object for the linker.
 .build/former/%/.build/release/feltd: | deps

@@ -31,31 +31,6 @@ import Testing
         #expect(tables.admitsChosenHosts(to: 8_472, of: [8_473, 8_472]) == decides)
     }
 
-    @Test func `Felt's rules stand after those of the administrator and before those of the firewall`() throws {
-        let mark = #"-m comment --comment "felt-10.244.0.0/16""#
-        func rule(_ chain: String) -> IPTables.Rule {
-            .init(table: "filter", text: "\(chain) -i flannel.1 \(mark) -j ACCEPT")
-        }
-        func script(_ rules: [String]) -> String? {
-            let tables = IPTables(saved: (["*filter"] + rules.map { "-A \($0)" } + ["COMMIT"]).joined(separator: "\n"))
-            return tables.script(wanted: [rule("FORWARD"), rule("DOCKER-USER")], mark: mark)
-        }
-        let (forward, user) = (rule("FORWARD").text, rule("DOCKER-USER").text)
-        let docker = ["FORWARD -j DOCKER-USER", "FORWARD -j DOCKER-FORWARD"]
-        let denial = "DOCKER-USER -p tcp --dport 7000 -j DROP"
-        let made = try #require(script(docker + [denial, "DOCKER-USER -j RETURN"]))
-        #expect(made.contains("-I FORWARD 2 -i flannel.1") && made.contains("-I DOCKER-USER 2 -i flannel.1"), "\(made)")
-        #expect(script([docker[0], forward, docker[1], denial, user, "DOCKER-USER -j RETURN"]) == nil)
-        // Docker started later, and the administrator's rule was added at the end.
-        let moved = try #require(script([forward] + docker + [user, denial]))
-        #expect(moved.contains("-D \(forward)\n") && moved.contains("-I FORWARD 2 "), "\(moved)")
-        #expect(moved.contains("-D \(user)\n") && moved.contains("-I DOCKER-USER 2 "), "\(moved)")
-        let ufw = [
-            "FORWARD -j ufw-before-logging-forward", "FORWARD -j ufw-before-forward", "FORWARD -j ufw-reject-forward",
-        ]
-        #expect(try #require(script(ufw)).contains("-I FORWARD 3 "))
-    }
-
     @Test(arguments: ["", "success\n", "trusted\n  devices: flannel.1\n"])
     func `an answer of firewalld that is not understood is an error`(answer: String) {
         #expect(throws: FirewallError.self) { try FirewalldZones(listing: answer) }

@@ -75,7 +75,21 @@ struct FirewallTrace {
             send()
             if !before.isEmpty { legacy = LegacyCounters.risen(since: before, of: subjects, on: underlay) }
         }
-        return Outcome(drops: drops + legacy, destinations: TracedDrop.destinations(in: monitor.text))
+        return Outcome(drops: inOriginalChains(drops + legacy), destinations: TracedDrop.destinations(in: monitor.text))
+    }
+
+    /// A packet may be dropped in feltd's copy of a chain. The owner knows only the original.
+    private func inOriginalChains(_ drops: [FirewallDrop]) -> [FirewallDrop] {
+        guard drops.contains(where: { $0.chain.contains(" felt-") }), let copies = try? CopiedChains.read() else {
+            return drops
+        }
+        return drops.map { drop in
+            let words = drop.chain.split(separator: " ").map(String.init)
+            guard let original = words.last.flatMap(copies.original) else { return drop }
+            var drop = drop
+            drop.chain = (words.dropLast() + [original]).joined(separator: " ")
+            return drop
+        }
     }
 
     private func isExplained(by drops: [FirewallDrop]) -> Bool {

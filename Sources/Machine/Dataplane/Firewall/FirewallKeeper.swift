@@ -115,6 +115,7 @@ package struct FirewallPlan: Hashable, Sendable {
 /// Create and use it on one thread; calls block until the tools have ended.
 package struct FirewallKeeper {
     private let instance: Instance
+    private let members: MemberSets
     private var tables: TrafficTableKeeper
     private var bootRules: BootRules?
     private var access: AccessTableKeeper
@@ -133,14 +134,15 @@ package struct FirewallKeeper {
     package private(set) var guardedGuests: GuestPlan?
 
     package init(instance: Instance, members: MemberSets = MemberSets(), bootRules: BootRules? = nil) {
-        (self.instance, self.bootRules) = (instance, bootRules)
+        (self.instance, self.members, self.bootRules) = (instance, members, bootRules)
         tables = TrafficTableKeeper(instance: instance, members: members)
         access = AccessTableKeeper(instance: instance)
     }
 
-    /// Whether the machine's interfaces need other rules than at the last check. Starts no program.
+    /// Whether the machine's interfaces or the members need other rules than at the last check. Starts no program.
     package var isOutdated: Bool {
-        checked.values.contains { plan, interfaces in
+        if members.hasOutdatedList { return true }
+        return checked.values.contains { plan, interfaces in
             (try? Interfaces(for: plan, beside: Array(interfaces.networks.dropFirst()))) != interfaces
         }
     }
@@ -168,6 +170,7 @@ package struct FirewallKeeper {
         // Other firewalls can take a second, so the allow rules come first if their filter is in place already.
         var early = isVouched(plan) ? keepAccess(of: plan) : nil
         let wasUnpaired = unpaired
+        for family in IPFamily.allCases { members[family].forgetList() }
         (vouching, unpaired) = ([], [])
         var results = [Result { () throws(FirewallError) in try keepFamily(of: plan) }]
         if let ipv6 = plan.forIPv6 {
@@ -280,7 +283,9 @@ package struct FirewallKeeper {
         }
         if plan.keepsRuntimes {
             if others.usesTables {
-                attempt { try plan.runtimes.keepTables(behind: isGuarded ? rules : nil, on: interfaces) }
+                attempt { [members = members[family]] in
+                    try plan.runtimes.keepTables(behind: isGuarded ? rules : nil, on: interfaces, members: members)
+                }
             }
             if others.hasFirewalld {
                 attempt { try firewalld[family, default: FirewalldKeeper()].keep(plan.runtimes, on: interfaces) }

@@ -42,6 +42,8 @@ package final class MemberSets: Sendable {
         /// What was wanted at the last change.
         var known: [Name: Elements] = [:]
         var socket: FirewallSocket?
+        /// The addresses that rules of iptables list, which cannot read the sets. Nil if none do.
+        var listed: [AnyIPAddress]?
     }
 
     private let state: Mutex<State>
@@ -74,6 +76,30 @@ package final class MemberSets: Sendable {
     package func begin(with ingress: Ingress) {
         ipv6?.begin(with: ingress)
         state.withLock { if $0.ingress == nil { $0.ingress = ingress } }
+    }
+
+    /// The members' own addresses, for rules that have to be replaced when these change.
+    func listAddresses() -> [AnyIPAddress] {
+        state.withLock { state in
+            let addresses = Self.addresses(in: state.family, state.ingress)
+            state.listed = addresses
+            return addresses
+        }
+    }
+
+    func forgetList() { state.withLock { $0.listed = nil } }
+
+    /// Whether the last result of `listAddresses` no longer holds, in either family.
+    package var hasOutdatedList: Bool {
+        let isOutdated = state.withLock { state in
+            guard let listed = state.listed else { return false }
+            return listed != Self.addresses(in: state.family, state.ingress)
+        }
+        return isOutdated || ipv6?.hasOutdatedList == true
+    }
+
+    private static func addresses(in family: IPFamily, _ ingress: Ingress?) -> [AnyIPAddress] {
+        elements(of: .machines, in: family, ingress).joined().sorted()
     }
 
     /// Reads the sets of this table, repairs them, and keeps them from now on.

@@ -5,9 +5,8 @@ internal import DataPath
 ///
 /// Docker drops packets from other machines to a container (raw table, since 28.2) and everything that it does not know
 /// (policy of FORWARD). ufw and firewalld also drop the tunnel and gossip. A drop is final in every table, so our rules
-/// stand before theirs in iptables' chains, and firewalld gets settings. They cover the cluster's network on the
-/// overlay, and exist only if there is another firewall. What the administrator has decided counts: rules for our UDP
-/// ports, and those in DOCKER-USER and of `ufw route`.
+/// stand before theirs in iptables' chains, and firewalld gets settings. They exist only if there is another firewall.
+/// What the owner has decided counts: rules for our UDP ports, and those that `OwnerRules` lets win.
 package struct RuntimeRules: Hashable, Sendable {
     /// The cluster's IPv4 network, which marks the rules of both families.
     package let identity: IPv4Block
@@ -53,7 +52,9 @@ package struct RuntimeRules: Hashable, Sendable {
     /// Adds the rules that are missing in iptables.
     /// - Parameter own: what our own table has. Nil if it is not in place.
     /// - Returns: whether anything was changed.
-    func keepTables(behind own: TrafficRules?, on interfaces: Interfaces) throws(FirewallError) -> Bool {
+    func keepTables(behind own: TrafficRules?, on interfaces: Interfaces, members: MemberSets) throws(FirewallError)
+        -> Bool
+    {
         let tables = try IPTables.read(network.family)
         var open = ports.filter { !tables.admitsChosenHosts(to: $0, of: ports) }
         // A port that the administrator has restricted for IPv4 must not be open to everyone over IPv6.
@@ -61,8 +62,9 @@ package struct RuntimeRules: Hashable, Sendable {
             let ipv4 = try IPTables.read(.v4)
             open.removeAll { ipv4.restricts($0, of: ports) }
         }
-        let wanted = forwarding(tables, own, interfaces) + local(tables, interfaces, open: open)
-        let isChanged = try tables.replace(mark, by: wanted)
+        var wanted = forwarding(tables, own, interfaces, members: members.listAddresses)
+        addLocalRules(to: &wanted, tables, interfaces, open: open)
+        let isChanged = try tables.replace(by: wanted)
         guard tables.lacksFilter, OtherFirewalls.guardsForwarding(network.family) else { return isChanged }
         throw .failed(
             "iptables cannot read the table \(network.family.keyword) filter, which may drop peers' packets; move the rules "
@@ -75,10 +77,15 @@ package struct RuntimeRules: Hashable, Sendable {
         var found: [String] = []
         if firewalls.usesTables {
             let tables = try IPTables.read(network.family)
-            found = tables.rules.filter { $0.text.contains(mark) }.map {
-                "\(network.family.keyword)tables -t \($0.table) -A \($0.text)"
+            let nothing = IPTables.Wanted(identity: identity)
+            let program = "\(network.family.keyword)tables"
+            found = tables.rules.filter { $0.text.contains(nothing.mark) && !IPTables.isFelts(chain: $0.chain) }.map {
+                "\(program) -t \($0.table) -A \($0.text)"
             }
-            if !dryRun { _ = try tables.replace(mark, by: []) }
+            for table in ["filter", "raw"] {
+                found += tables.ownChains(of: table, nothing).map { "\(program) -t \(table) -N \($0)" }
+            }
+            if !dryRun { _ = try tables.replace(by: nothing) }
         }
         if firewalls.hasFirewalld {
             for (zone, setting) in try FirewalldZones.read().settings(of: self) {
@@ -93,82 +100,73 @@ package struct RuntimeRules: Hashable, Sendable {
 
     // MARK: iptables
 
-    /// Distinguishes our rules from others', and those of two networks from each other.
-    private var mark: String { "-m comment \(IPTables.mark)\(identity)\"" }
-
-    /// In the format of iptables-save.
-    private func rule(_ chain: String, _ condition: String, to target: String = "ACCEPT", isLast: Bool = false)
-        -> IPTables.Rule
-    {
-        IPTables.Rule(
-            table: chain == "PREROUTING" ? "raw" : "filter", text: "\(chain) \(condition) \(mark) -j \(target)",
-            isLast: isLast)
-    }
-
     private func plain(_ names: [String]) -> [String] { names.filter { $0.plainInterfacePrefix == $0 } }
 
-    private func forwarding(_ tables: IPTables, _ own: TrafficRules?, _ interfaces: Interfaces) -> [IPTables.Rule] {
-        var incoming = plain(devices).map { "-d \(network) -i \($0)" }
-        var outgoing = plain(devices).map { "-s \(network) -o \($0)" }
+    /// The rules for containers' packets.
+    /// - Parameter members: the members' own addresses. It is called only if the owner's rules make them matter.
+    func forwarding(_ tables: IPTables, _ own: TrafficRules?, _ interfaces: Interfaces, members: () -> [AnyIPAddress])
+        -> IPTables.Wanted
+    {
         let (exits, answers) = (plain(interfaces.exits), "-m conntrack --ctstate RELATED,ESTABLISHED")
+        // The raw table comes before connection tracking and routing, so it sees only where packets arrive.
+        var early = OwnerRules.Packets()
+        var forwarded = OwnerRules.Packets()
+        early.ofAnyone = plain(devices).map { "-d \(network) -i \($0)" }
+        forwarded.ofAnyone = plain(devices).map { "-s \(network) -o \($0)" }
         var routed: [String] = []
         if usesPlainRoutes {
-            incoming += exits.map { "-s \(network) -d \(network) -i \($0)" }
-            outgoing += exits.map { "-s \(network) -d \(network) -o \($0)" }
+            early.ofAnyone += exits.map { "-s \(network) -d \(network) -i \($0)" }
+            forwarded.ofAnyone += exits.map { "-s \(network) -d \(network) -o \($0)" }
             // The machines themselves send from their own addresses, which our filter has checked.
             if own?.filter?.admitsOnlyMembers == true { routed = plain([underlay]).map { "-d \(network) -i \($0)" } }
         }
         routed += (own?.filter?.allowed ?? []).map { ($0.prefixLength == 0 ? "" : "-s \($0) ") + "-d \(network)" }
+
         // Felt's own table sets the guests' limits.
-        let guests = own?.guests.map(conditions)
-        incoming += guests?.incoming ?? []
-        outgoing += guests?.others ?? []
-        if !routed.isEmpty { outgoing.append("-s \(network) \(answers)") }
-        let cluster = incoming + routed.map { "\($0) -m conntrack ! --ctstate DNAT" } + outgoing
-
-        /// Docker's internal networks and the rules of `ufw route` come later in FORWARD, and must still count.
-        func accept(_ conditions: [String], in chain: String) -> [IPTables.Rule] {
-            let ufw = "ufw-before-forward"
-            let targets = tables.chains["filter"]?[ufw] == nil ? ["ACCEPT"] : [ufw, "ACCEPT"]
-            return IsolatedNetworks(in: network, tables).conditions.map { rule(chain, $0, to: "DROP") }
-                + conditions.flatMap { condition in targets.map { rule(chain, condition, to: $0) } }
-        }
-        var rules: [IPTables.Rule] = []
-        if tables.filters("raw", "PREROUTING", besides: mark) {
-            rules += (incoming + routed).map { rule("PREROUTING", $0) }
-        }
-        if tables.chains["filter"]?["DOCKER-USER"] != nil { rules += accept(cluster, in: "DOCKER-USER") }
-        guard tables.filters("filter", "FORWARD", besides: mark) else { return rules }
-        let bridges = plain([bridge].compactMap(\.self) + unknownBridges(to: tables, interfaces)).flatMap { bridge in
-            // To each other and to the outside, with the answers, and to and from published ports.
-            ([bridge] + exits).map { "-i \(bridge) -o \($0)" } + ["-i", "-o"].map { "\($0) \(bridge) \(answers),DNAT" }
-        }
-        rules += accept(cluster + bridges, in: "FORWARD")
-        guard own?.masquerades == true || own?.isPublic == true, let ownSubnet else { return rules }
-        // A way out for all containers, however they are attached, as flannel gives them.
-        return rules
-            + (exits.map { "-s \(ownSubnet) -o \($0)" } + ["-d \(ownSubnet) \(answers)"]).map {
-                rule("FORWARD", $0, isLast: true)
+        var tunnels = devices
+        if let guests = own?.guests {
+            if !guests.devices.isEmpty {
+                forwarded.ofOutsiders.append("-m conntrack --ctstate DNAT --ctorigdst \(guests.block)")
             }
-    }
+            for link in guests.devices.filter(\.calls).map(\.link) {
+                early.ofOutsiders += plain([link.interface]).map { "-s \(link.target)/32 -d \(network) -i \($0)" }
+                forwarded.ofOutsiders.append("-s \(network) -d \(link.target)/32 \(answers)")
+            }
+            if !guests.clients.isEmpty {
+                tunnels.append(guests.gateway.device)
+                early.ofAnyone.append("-i \(guests.gateway.device)")
+                forwarded.ofAnyone.append("-o \(guests.gateway.device)")
+            }
+        }
+        forwarded.ofAnyone = early.ofAnyone + routed.map { "\($0) -m conntrack ! --ctstate DNAT" } + forwarded.ofAnyone
+        forwarded.ofOutsiders += early.ofOutsiders
+        early.ofAnyone += routed
+        if !routed.isEmpty { forwarded.answers = ["-s \(network) \(answers)"] }
 
-    /// - Returns: the conditions for guests' packets to containers, and for all their other packets.
-    private func conditions(for guests: GuestPlan) -> (incoming: [String], others: [String]) {
-        var incoming: [String] = []
-        var others = guests.devices.isEmpty ? [] : ["-m conntrack --ctstate DNAT --ctorigdst \(guests.block)"]
-        for link in guests.devices.filter(\.calls).map(\.link) {
-            incoming += plain([link.interface]).map { "-s \(link.target)/32 -d \(network) -i \($0)" }
-            others.append("-s \(network) -d \(link.target)/32 -m conntrack --ctstate RELATED,ESTABLISHED")
+        for bridge in plain([bridge].compactMap(\.self) + unknownBridges(to: tables, interfaces)) {
+            // To each other and to the outside, with the answers, and to and from published ports.
+            forwarded.ofAnyone += ([bridge] + exits.filter { $0 == underlay }).map { "-i \(bridge) -o \($0)" }
+            forwarded.ofOutsiders += exits.filter { $0 != underlay }.map { "-i \(bridge) -o \($0)" }
+            forwarded.ofAnyone += ["-i", "-o"].map { "\($0) \(bridge) \(answers),DNAT" }
         }
-        if !guests.clients.isEmpty {
-            incoming.append("-i \(guests.gateway.device)")
-            others.append("-o \(guests.gateway.device)")
+        if own?.masquerades == true || own?.isPublic == true, let ownSubnet {
+            // A way out for all containers, however they are attached, as flannel gives them.
+            forwarded.wayOut = exits.map { "-s \(ownSubnet) -o \($0)" } + ["-d \(ownSubnet) \(answers)"]
         }
-        return (incoming, others)
+        forwarded.isolated = IsolatedNetworks(in: network, tables).conditions
+
+        var wanted = IPTables.Wanted(identity: identity)
+        for (table, chain, packets) in [("raw", "PREROUTING", early), ("filter", "FORWARD", forwarded)] {
+            var owner = OwnerRules(of: chain, in: table, tables, network: network, tunnels: tunnels)
+            owner.admit(packets, members: members, into: &wanted)
+        }
+        return wanted
     }
 
     /// For feltd's own packets and the tunnels'.
-    private func local(_ tables: IPTables, _ interfaces: Interfaces, open: [UInt16]) -> [IPTables.Rule] {
+    private func addLocalRules(
+        to wanted: inout IPTables.Wanted, _ tables: IPTables, _ interfaces: Interfaces, open: [UInt16]
+    ) {
         let udp = "-p udp -m udp"
         let queries = namePort.map { ["\(udp) --dport \($0) -m conntrack --ctstate DNAT"] } ?? []
         // Between the ends of a path, for feltd's probes, `leasectl ping` and doctor.
@@ -182,7 +180,6 @@ package struct RuntimeRules: Hashable, Sendable {
                 plain(devices).map { "\(direction) \($0)" } + (usesPlainRoutes ? ["-s \(network) -d \(network)"] : [])
             return paths.flatMap { path in probes.map { "\(path) \($0)" } }
         }
-        var rules: [IPTables.Rule] = []
         if tables.chains["filter"]?["OUTPUT"] == "DROP" {
             // A peer behind NAT has another port.
             let own = ports.map { "--dport \($0)" } + ports.prefix(1).map { "--sport \($0)" }
@@ -190,22 +187,26 @@ package struct RuntimeRules: Hashable, Sendable {
             // doctor's test packets, which it would take for containers' packets that are dropped.
             var tests = ["-d \(network) \(udp) --dport 33434"]
             if usesPlainRoutes { tests.append("-d \(network) -p tcp -m tcp --dport \(KernelProbe.port)") }
-            rules += (outer + paths("-o") + tests + queries).map { rule("OUTPUT", $0) }
-            rules += plain(interfaces.alternatives).flatMap { name in
-                pathPorts.map { rule("OUTPUT", "-o \(name) \(udp) --sport \($0)", isLast: true) }
+            let others = plain(interfaces.alternatives).flatMap { name in
+                pathPorts.map { "-o \(name) \(udp) --sport \($0)" }
             }
+            let end = tables.others(in: "OUTPUT").count
+            wanted.add(outer + paths("-o") + tests + queries, in: "OUTPUT", at: 0...end)
+            wanted.add(others, in: "OUTPUT", at: end...end)
         }
-        if tables.filters("filter", "INPUT", besides: mark) {
-
+        if tables.filters("filter", "INPUT", besides: wanted.mark) {
             let outer = plain(opensUnderlay ? [underlay] : []).flatMap { name in
                 open.map { "-i \(name) \(udp) --dport \($0)" }
             }
-            rules += (outer + paths("-i") + queries).map { rule("INPUT", $0) }
-            rules += plain(interfaces.alternatives).flatMap { name in
-                open.filter(pathPorts.contains).map { rule("INPUT", "-i \(name) \(udp) --dport \($0)", isLast: true) }
+            let others = plain(interfaces.alternatives).flatMap { name in
+                open.filter(pathPorts.contains).map { "-i \(name) \(udp) --dport \($0)" }
             }
+            let first = outer + paths("-i") + queries
+            let ports = (first + others).flatMap { IPTables.Rule(table: "filter", text: $0).ports.map(\.lowerBound) }
+            let end = tables.others(in: "INPUT").count
+            wanted.add(first, in: "INPUT", at: tables.lastRefusal(of: ports)...end)
+            wanted.add(others, in: "INPUT", at: end...end)
         }
-        return rules
     }
 
     /// The bridges of this node's subnet that no other program's iptables rule names: those made by hand, and those of

@@ -1,0 +1,232 @@
+internal import Addressing
+
+/// Places Felt's accept rules in a built-in chain of iptables, so that they skip none of the owner's rules that win.
+///
+/// A packet with an end outside the cluster is the owner's decision: Felt overrides only the policy, or a last rule that
+/// acts as one. Between members, only those rules win that name a tunnel or a part of the cluster's network, and those
+/// in `DOCKER-USER` and of `ufw route`. The drops that runtimes generate never win.
+///
+/// iptables cannot skip a single rule. So Felt's rules stand as late as they can, and if winning rules still follow, the
+/// packets pass a copy of those first.
+struct OwnerRules {
+    /// The packets that Felt lets through, as conditions in the format of iptables-save.
+    struct Packets {
+        /// They may be between members, or not.
+        var ofAnyone: [String] = []
+        /// They always have an end outside.
+        var ofOutsiders: [String] = []
+        /// Like `ofAnyone`, but no runtime drops them.
+        var answers: [String] = []
+        /// They override nothing but the policy.
+        var wayOut: [String] = []
+        /// Docker drops these, and Felt must not accept them earlier.
+        var isolated: [String] = []
+    }
+
+    /// Which of the owner's refusals a copy has.
+    private enum Selection {
+        case all
+        case betweenMembers
+        case allButPolicy
+    }
+
+    /// A copied rule, without the name of its chain.
+    private struct Copy: Equatable {
+        var text: String
+        var mayRefuse: Bool
+    }
+
+    private let base: String
+    private let table: String
+    private let dropsByDefault: Bool
+    private let network: AnyIPBlock
+    private let tunnels: [String]
+    private var authors: RuleAuthors
+    private var copiedChains: [Selection: [Substring: Copy?]] = [:]
+
+    /// All of their rules win, so a copy calls the chain itself.
+    private static let winningChains: Set<Substring> = ["DOCKER-USER", "ufw-before-forward", "ufw6-before-forward"]
+    /// The comment of a copy's first rule. The name of the original follows.
+    fileprivate static let origin = "copy of "
+
+    init(of base: String, in table: String, _ tables: IPTables, network: AnyIPBlock, tunnels: [String]) {
+        self.base = base
+        self.table = table
+        self.network = network
+        self.tunnels = tunnels
+        dropsByDefault = tables.chains[table]?[base] == "DROP"
+        authors = RuleAuthors(of: table, tables)
+    }
+
+    private var rules: [IPTables.Rule] { authors[Substring(base)] }
+
+    /// - Parameter members: the members' own addresses. It is called only if they matter.
+    mutating func admit(_ packets: Packets, members: () -> [AnyIPAddress], into wanted: inout IPTables.Wanted) {
+        let last = positionBeforePolicy()
+        guard let obstacle = [firstObstacleForMembers(&wanted), last].compactMap(\.self).min() else { return }
+        let dockerUser = rules.prefix(obstacle).firstIndex { $0.target == "DOCKER-USER" && $0.conditions.isEmpty }
+        let first = dockerUser.map { $0 + 1 } ?? obstacle
+
+        let forMembers = acceptance(from: first, .betweenMembers, &wanted)
+        let treatsAllAlike = forMembers == acceptance(from: first, .allButPolicy, &wanted)
+        let conditions = packets.ofAnyone + packets.answers + (treatsAllAlike ? packets.ofOutsiders : [])
+        let target = treatsAllAlike ? forMembers : filter(members(), to: forMembers, &wanted)
+        var places = [(base, tolerated(from: first))]
+        // Docker moves its own rules to the top, and only this chain stays before them.
+        let callsDockerUser = wanted.chains(of: table, from: [target]).values.joined().contains {
+            $0.hasSuffix(" DOCKER-USER")
+        }
+        if dockerUser != nil, !callsDockerUser {
+            let end = authors["DOCKER-USER"].lastIndex { $0.text != "DOCKER-USER -j RETURN" }.map { $0 + 1 } ?? 0
+            places.append(("DOCKER-USER", end...end))
+        }
+        for (chain, positions) in places {
+            wanted.add(packets.isolated, to: "DROP", in: chain, of: table, at: positions)
+            wanted.add(conditions, to: target, in: chain, of: table, at: positions)
+        }
+
+        let generatedRefusal = rules.firstIndex { authors.summary(of: $0).hasGeneratedRefusal }
+        if !treatsAllAlike, let position = [generatedRefusal, last].compactMap(\.self).min() {
+            let target = acceptance(from: position, .allButPolicy, &wanted)
+            let positions = tolerated(from: position)
+            wanted.add(packets.ofAnyone + packets.ofOutsiders, to: target, in: base, of: table, at: positions)
+        }
+        if let last {
+            let target = acceptance(from: last, .allButPolicy, &wanted)
+            let conditions = (treatsAllAlike ? [] : packets.answers) + packets.wayOut
+            wanted.add(conditions, to: target, in: base, of: table, at: last...last)
+        }
+    }
+
+    // MARK: Positions
+
+    /// Nil if the chain accepts the packets that no rule refuses.
+    private mutating func positionBeforePolicy() -> Int? {
+        guard let policy = policyRule(in: Substring(base)) ?? (dropsByDefault ? rules.count : nil) else { return nil }
+        // These lead straight to the policy.
+        let exit = rules.firstIndex { $0.target == "RETURN" || $0.isGoto } ?? policy
+        var position = min(policy, exit)
+        // The log rules before a policy are meant for what it drops.
+        for (index, rule) in rules.prefix(position).enumerated().reversed() {
+            let summary = authors.summary(of: rule)
+            let isWinning = Self.winningChains.contains(rule.target ?? "")
+            if summary.hasOwnersDecision || summary.isGenerated || isWinning { break }
+            if summary.hasOwnersRule { position = index }
+        }
+        return position
+    }
+
+    /// The index of the owner's last rule in a chain, if it refuses every packet, or leads to such a rule.
+    private mutating func policyRule(in chain: Substring, depth: Int = 0) -> Int? {
+        let rules = authors[chain]
+        guard depth < 32, !Self.winningChains.contains(chain),
+            let index = rules.lastIndex(where: { authors.summary(of: $0).hasOwnersRule }),
+            rules[index].conditions.isEmpty
+        else { return nil }
+        guard let callee = authors.callee(of: rules[index]) else {
+            return rules[index].target == "DROP" || rules[index].target == "REJECT" ? index : nil
+        }
+        return policyRule(in: callee, depth: depth + 1) == nil ? nil : index
+    }
+
+    /// The first rule that a runtime has generated, or that must not refuse members' packets.
+    private mutating func firstObstacleForMembers(_ wanted: inout IPTables.Wanted) -> Int? {
+        rules.firstIndex { rule in
+            authors.summary(of: rule).isGenerated || copy(rule, .betweenMembers, &wanted) != copy(rule, .all, &wanted)
+        }
+    }
+
+    /// Calico and kube-router put their rules first again and again, so Felt's may stay behind those.
+    private mutating func tolerated(from position: Int) -> ClosedRange<Int> {
+        let ahead = Array(rules.dropFirst(position)).prefix { rule in
+            let summary = authors.summary(of: rule)
+            return summary.isGenerated && !summary.hasOwnersRule && !authors.isDockers(rule)
+        }
+        return position...position + ahead.count
+    }
+
+    // MARK: Felt's chains
+
+    /// A target that passes on only the packets between members.
+    private func filter(_ members: [AnyIPAddress], to target: String, _ wanted: inout IPTables.Wanted) -> String {
+        var rules = ["-s \(network) -d \(network) \(wanted.mark) -j \(target)"]
+        for (container, machine) in [("-d", "-s"), ("-s", "-d")] where !members.isEmpty {
+            let list = wanted.chain(members.map { "\(machine) \($0) -j \(target)" }, of: table)
+            rules.append("\(container) \(network) \(wanted.mark) -j \(list)")
+        }
+        return wanted.chain(rules, of: table)
+    }
+
+    /// A target that accepts a packet, unless a selected rule at this position or later refuses it.
+    private mutating func acceptance(from position: Int, _ selection: Selection, _ wanted: inout IPTables.Wanted)
+        -> String
+    {
+        let copies = copies(of: Substring(base), from: position, selection, &wanted)
+        guard let last = copies.lastIndex(where: \.mayRefuse) else { return "ACCEPT" }
+        let chain = wanted.chain([Self.heading(base)] + copies[...last].map(\.text), of: table)
+        return wanted.chain(["\(wanted.mark) -j \(chain)", "\(wanted.mark) -j ACCEPT"], of: table)
+    }
+
+    private mutating func copies(
+        of chain: Substring, from position: Int = 0, _ selection: Selection, _ wanted: inout IPTables.Wanted
+    ) -> [Copy] {
+        let policy = selection == .allButPolicy ? policyRule(in: chain) : nil
+        return authors[chain].enumerated().dropFirst(position).compactMap { index, rule in
+            copy(rule, selection == .allButPolicy && index != policy ? .all : selection, &wanted)
+        }
+    }
+
+    /// Nil if the rule is left out.
+    private mutating func copy(_ rule: IPTables.Rule, _ selection: Selection, _ wanted: inout IPTables.Wanted) -> Copy?
+    {
+        let isNamed = selection == .betweenMembers && rule.names(tunnels, orPartOf: network)
+        let selection = isNamed ? .all : selection
+        let words = rule.words.dropFirst()
+        guard let callee = authors.callee(of: rule) else {
+            if authors.isGenerated(rule) || rule.refuses && selection != .all || words.isEmpty { return nil }
+            return Copy(text: words.joined(separator: " "), mayRefuse: rule.refuses)
+        }
+        if Self.winningChains.contains(callee) { return Copy(text: words.joined(separator: " "), mayRefuse: true) }
+        guard let chain = copy(chain: callee, selection, &wanted) else {
+            // Even an empty chain ends the one that goes to it.
+            guard rule.isGoto, !authors.isGenerated(rule) else { return nil }
+            return Copy(text: (words.dropLast(2) + ["-j", "RETURN"]).joined(separator: " "), mayRefuse: false)
+        }
+        return Copy(text: words.dropLast().joined(separator: " ") + " " + chain.text, mayRefuse: chain.mayRefuse)
+    }
+
+    /// - Returns: the name of the copy as its text. Nil if it would be empty.
+    private mutating func copy(chain: Substring, _ selection: Selection, _ wanted: inout IPTables.Wanted) -> Copy? {
+        if let known = copiedChains[selection]?[chain] { return known }
+        // This would also end a loop.
+        copiedChains[selection, default: [:]].updateValue(nil, forKey: chain)
+        let copies = copies(of: chain, selection, &wanted)
+        guard !copies.isEmpty else { return nil }
+        let name = wanted.chain([Self.heading(String(chain))] + copies.map(\.text), of: table)
+        let copy = Copy(text: name, mayRefuse: copies.contains(where: \.mayRefuse))
+        copiedChains[selection]?[chain] = copy
+        return copy
+    }
+
+    private static func heading(_ chain: String) -> String {
+        "-m comment --comment \"\(origin)\(chain.filter { $0 != "\"" && $0 != "\\" })\""
+    }
+}
+
+/// Felt's copies of the owner's chains for IPv4.
+package struct CopiedChains: Sendable {
+    private var originals: [String: String] = [:]
+
+    init(_ tables: IPTables) {
+        for rule in tables.rules where IPTables.isFelts(chain: rule.chain) && rule.target == nil {
+            guard let comment = rule.comment, comment.hasPrefix(OwnerRules.origin) else { continue }
+            originals[String(rule.chain)] = String(comment.dropFirst(OwnerRules.origin.count).dropLast())
+        }
+    }
+
+    /// Runs iptables-save.
+    package static func read() throws(FirewallError) -> CopiedChains { CopiedChains(try IPTables.read()) }
+
+    /// The owner's chain, if this one is a copy.
+    package func original(of chain: String) -> String? { originals[chain] }
+}

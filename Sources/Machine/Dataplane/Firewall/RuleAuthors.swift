@@ -1,0 +1,100 @@
+internal import Addressing
+
+/// Tells the owner's rules in one table of iptables from those that container runtimes generate.
+struct RuleAuthors {
+    /// What a rule does, with all chains to which it leads.
+    struct Summary {
+        var isGenerated = false
+        var hasGeneratedRefusal = false
+        var hasOwnersRule = false
+        /// Whether an owner's rule does more than log.
+        var hasOwnersDecision = false
+    }
+
+    private let rules: [Substring: [IPTables.Rule]]
+    private let chains: [String: String]
+    /// Docker before 28 writes the rules for these into FORWARD itself.
+    private let dockerBridges: Set<Substring>
+    private var summaries: [Substring: Summary] = [:]
+
+    /// Of Docker, podman, CNI plugins and kube-proxy.
+    private static let generatedChains = [
+        "DOCKER", "NETAVARK", "CNI-", "KUBE-", "FLANNEL-", "cali-", "CILIUM", "WEAVE",
+    ]
+    private static let generatedComments = ["cali:", "kube-router", "flanneld"]
+    /// Those programs call these chains, and leave them to the owner.
+    private static let ownersChains: Set<Substring> = ["DOCKER-USER", "CNI-ADMIN"]
+
+    init(of table: String, _ tables: IPTables) {
+        rules = Dictionary(grouping: tables.rules.filter { $0.table == table && !$0.isFelts }, by: \.chain)
+        chains = tables.chains[table] ?? [:]
+        dockerBridges = Set((rules["FORWARD"] ?? []).filter { $0.target == "DOCKER" }.compactMap { $0.value(of: "-o") })
+    }
+
+    /// The rules of a chain, without Felt's.
+    subscript(chain: Substring) -> [IPTables.Rule] { rules[chain] ?? [] }
+
+    /// Nil if the rule's target is no chain.
+    func callee(of rule: IPTables.Rule) -> Substring? { rule.target.flatMap { chains[String($0)] == nil ? nil : $0 } }
+
+    mutating func summary(of rule: IPTables.Rule) -> Summary {
+        if let callee = callee(of: rule) { return summary(ofChain: callee) }
+        if isGenerated(rule) { return Summary(isGenerated: true, hasGeneratedRefusal: rule.refuses) }
+        guard rule.target != "RETURN" || !rule.conditions.isEmpty else { return Summary() }
+        return Summary(hasOwnersRule: true, hasOwnersDecision: rule.target != "LOG" && rule.target != "NFLOG")
+    }
+
+    private mutating func summary(ofChain chain: Substring) -> Summary {
+        if let known = summaries[chain] { return known }
+        var all = Summary(isGenerated: Self.isGenerated(chain: chain))
+        // This would also end a loop.
+        summaries[chain] = all
+        for rule in self[chain] {
+            let one = summary(of: rule)
+            if one.isGenerated { all.isGenerated = true }
+            if one.hasGeneratedRefusal { all.hasGeneratedRefusal = true }
+            if one.hasOwnersRule { all.hasOwnersRule = true }
+            if one.hasOwnersDecision { all.hasOwnersDecision = true }
+        }
+        summaries[chain] = all
+        return all
+    }
+
+    func isGenerated(_ rule: IPTables.Rule) -> Bool {
+        if Self.isGenerated(chain: rule.chain) || isDockers(rule) { return true }
+        return rule.comment.map { comment in Self.generatedComments.contains { comment.hasPrefix($0) } } ?? false
+    }
+
+    /// Whether the rule is one of Docker's in a built-in chain. These have no comment, so only their form tells.
+    func isDockers(_ rule: IPTables.Rule) -> Bool {
+        let words = rule.words.dropFirst().map(String.init)
+        switch rule.chain {
+        case "FORWARD":
+            if rule.target?.hasPrefix("DOCKER") == true { return true }
+            guard let bridge = rule.value(of: "-i") ?? rule.value(of: "-o"), dockerBridges.contains(bridge) else {
+                return false
+            }
+            return [
+                "-o \(bridge) -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT",
+                "-i \(bridge) ! -o \(bridge) -j ACCEPT", "-i \(bridge) -o \(bridge) -j ACCEPT",
+                "-i \(bridge) -o \(bridge) -j DROP",
+            ].contains(words.joined(separator: " "))
+        case "PREROUTING":
+            // -d CONTAINER ! -i BRIDGE -j DROP. Docker 28.0 also names a port.
+            guard words.count >= 7, words[0] == "-d", words[2...3] == ["!", "-i"], rule.target == "DROP",
+                rule.comment == nil, let block = try? AnyIPBlock(parsing: words[1])
+            else { return false }
+            return block.prefixLength == block.family.bitWidth
+        default: return false
+        }
+    }
+
+    private static func isGenerated(chain: Substring) -> Bool {
+        !ownersChains.contains(chain) && generatedChains.contains { chain.hasPrefix($0) }
+    }
+}
+
+extension IPTables.Rule {
+    /// Whether its target may end a packet's way. A queue's program decides that.
+    var refuses: Bool { ["DROP", "REJECT", "TARPIT", "QUEUE", "NFQUEUE"].contains(target) }
+}

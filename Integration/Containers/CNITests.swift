@@ -127,6 +127,48 @@ extension Integration {
             }
         }
 
+        /// Ends the containers without a word to the plugins, and boots again. Only the disk keeps its contents.
+        private func cutPower(of node: Node, with pods: [Pod]) async throws {
+            try node.stop(SIGKILL)
+            for pod in pods { try pod.namespace.ip("link del eth0") }
+            try node.namespace.ip("link del cni0")
+            try Command.mustRun(["rm", "-r", node.runFolder])
+            try await node.bringUp()
+        }
+
+        @Test(arguments: [false, true])
+        func `containers keep their addresses through an upgrade, and return under their IDs after a power cut`(
+            isUpgraded: Bool
+        ) async throws {
+            let lab = try Lab(nodes: 1)
+            let (node, disk) = (lab.nodes[0], "\(lab.nodes[0].folder)/var-lib")
+            // feltd sees the same /var/lib as the plugins.
+            try makeFolder(disk)
+            node.wrapper = ["unshare", "--mount", "sh", "-c", #"mount --bind "$0" /var/lib && exec "$@""#, disk]
+            let dualStack = ["--ip-masq", "--ipv6-network", "fd12:3456:789a::/48"]
+            let plugins = try await start(lab, backend: .vxlan, dualStack)[0]
+            try node.stop()
+            if isUpgraded {
+                // Earlier releases left the folder to host-local.
+                let lines = try readText(plugins.path).split(separator: "\n").filter { !$0.contains("dataDir") }
+                try writeText(lines.joined(separator: "\n"), to: plugins.path, mode: 0o644)
+                try Command.mustRun(["rm", "-rf", "\(node.runFolder)/cni"])
+            }
+            var pods = try ["a", "b"].map { try plugins.add(try lab.addNamespace($0)) }
+            try await node.bringUp()
+            pods.append(try plugins.add(try lab.addNamespace("c")))
+            #expect(Set(pods.map(\.address)).count == 3)
+            #expect(Set(pods.compactMap(\.ipv6)).count == 3)
+            // host-local refuses an ID whose address it has not released.
+            try plugins.delete(pods[0])
+            pods[0] = try plugins.add(pods[0].namespace)
+
+            try await cutPower(of: node, with: pods)
+            pods = try pods.map { try plugins.add($0.namespace) }
+            #expect(Set(pods.map(\.address)).count == 3)
+            #expect(try pods[0].ping(pods[2]).succeeded)
+        }
+
         @Test func `doctor finds what keeps the plugins from connecting a container`() async throws {
             let lab = try Lab(nodes: 2)
             let (node, administrator) = (lab.nodes[0], lab.administrator)

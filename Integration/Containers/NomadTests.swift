@@ -1,4 +1,5 @@
 internal import Addressing
+internal import Glibc
 import Testing
 
 /// Jobs of a real Nomad on two nodes, set up as in Documentation/guide/containers.md. Debian has no Nomad:
@@ -109,5 +110,48 @@ import Testing
         #expect(try nomad("job", "stop", "-detach", "web").succeeded)
         try await lab.nodes[0].expectNames()
         #expect(watchers.allSatisfy { $0.status == nil })
+    }
+
+    @Test func `a system job comes back after a power cut`() async throws {
+        let lab = try Lab(nodes: 1)
+        let node = lab.nodes[0]
+        lab.configure()
+        node.options.extra = ["--cni-conf", "\(node.folder)/etc/cni/config/felt.conflist"]
+        let client = try #require(try configurationBlocks().first).replacing("/opt/cni", with: "/etc/cni")
+        let job = """
+            job "web" {
+              type = "system"
+              group "web" {
+                network { mode = "cni/felt" }
+                task "web" {
+                  driver = "raw_exec"
+                  config {
+                    command = "/usr/bin/socat"
+                    args = ["TCP-LISTEN:8080,fork,reuseaddr", "SYSTEM:echo here"]
+                  }
+                }
+              }
+            }
+
+            """
+        for boot in 1...2 {
+            let machine = try await Machine(node)
+            try await node.bringUp()
+            let agent = try startAgent(on: machine, client: client)
+            if boot == 1 {
+                try writeText(job, to: "\(node.folder)/etc/web.hcl", mode: 0o644)
+                let run = ["nomad", "job", "run", "-address=http://192.168.50.1:4646", "-detach", "/etc/web.hcl"]
+                try await waitUntil("Nomad takes the job", machine.run(run)) { $0.succeeded }
+            }
+            let first = try node.subnetEnv().subnet.base.advanced(by: 2)
+            try await waitUntil("the task answers after boot \(boot)") {
+                let call = try node.namespace.attempt(["socat", "-u", "TCP:\(first):8080,connect-timeout=1", "-"])
+                return call.lines == ["here"] ? nil : call.report + agent.log.suffix(2_000)
+            }
+            try machine.end()
+            try node.stop(SIGKILL)
+            try node.namespace.ip("link del cni0")
+            try Command.mustRun(["rm", "-r", node.runFolder])
+        }
     }
 }

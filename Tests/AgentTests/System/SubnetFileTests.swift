@@ -48,7 +48,7 @@ import Testing
     @Test func `CNI leaves the guests' block alone`() throws {
         var lease = try contents()
         lease.guests = try IPv4Block(parsing: "10.5.72.224/27")
-        try CNIFile(path: "\(scratch.path)/felt.conflist").write(lease)
+        try CNIFile(path: "\(scratch.path)/felt.conflist", runDirectory: scratch.path).write(lease)
         let list = try JSONValue(parsing: (scratch.text("felt.conflist") ?? "").utf8)
         let range = list["plugins"]?.elements.first?["ipam"]?["ranges"]?.elements.first?.elements.first
         #expect(range?["rangeEnd"]?.string == "10.5.72.223")
@@ -93,7 +93,7 @@ import Testing
 
     @Test(arguments: ["0.4.0", "1.0.0"])
     func `the CNI configuration is withdrawn, also that of an earlier release`(version: String) throws {
-        let file = CNIFile(path: "\(scratch.path)/felt.conflist")
+        let file = CNIFile(path: "\(scratch.path)/felt.conflist", runDirectory: scratch.path)
         try file.write(contents())
         let text = try #require(scratch.text("felt.conflist")).replacing("0.4.0", with: version)
         try Files.write(Array(text.utf8), to: "\(scratch.path)/felt.conflist")
@@ -105,7 +105,7 @@ import Testing
         let contents = LeaseForRuntimes(
             network: try IPv4Block(parsing: "10.5.0.0/16"), subnet: try IPv4Block(parsing: "10.5.72.0/24"), mtu: 1450,
             masquerades: true)
-        try CNIFile(path: "\(scratch.path)/net.d/10-felt.conflist").write(contents)
+        try CNIFile(path: "\(scratch.path)/net.d/10-felt.conflist", runDirectory: scratch.path).write(contents)
         let members = try JSONValue(parsing: Files.read("\(scratch.path)/net.d/10-felt.conflist"))
         guard case .array(let plugins) = members["plugins"], let bridge = plugins.first, let ipam = bridge["ipam"]
         else {
@@ -121,7 +121,8 @@ import Testing
         #expect(ipam["routes"] == .array([.object(["dst": .string("0.0.0.0/0")])]))
         #expect(try scratch.mode("net.d/10-felt.conflist") == 0o644)
         // Two networks on one machine cannot share a bridge.
-        try CNIFile(path: "\(scratch.path)/shop", instance: Instance(parsing: "shop")).write(contents)
+        try CNIFile(path: "\(scratch.path)/shop", instance: Instance(parsing: "shop"), runDirectory: scratch.path)
+            .write(contents)
         let text = try #require(scratch.text("shop"))
         #expect(text.contains(#""name": "felt-shop""#) && text.contains(#""bridge": "cni-shop""#))
     }

@@ -117,9 +117,7 @@ extension Daemon {
             // `write` compares with the file itself, so a deleted file is written again.
             try context.subnetFile.write(lease)
             published = subnet
-            if let path = context.configuration.cniConfiguration {
-                try CNIFile(path: path, instance: context.configuration.instance).write(lease)
-            }
+            try context.cniFile?.write(lease)
             feedReconciler(.leasePublished(published, problem: nil))
         } catch {
             feedReconciler(.leasePublished(published, problem: "\(error)"))
@@ -128,11 +126,7 @@ extension Daemon {
 
     private func withdrawLease() {
         var removed = context.subnetFile.withdraw() ? [context.configuration.subnetFile] : []
-        if let path = context.configuration.cniConfiguration,
-            CNIFile(path: path, instance: context.configuration.instance).withdraw()
-        {
-            removed.append(path)
-        }
+        if let file = context.cniFile, file.withdraw() { removed.append(file.path) }
         for path in removed {
             log.notice("removed \(path): this node holds no subnet", id: "subnet-file-removed", ["path": path])
         }

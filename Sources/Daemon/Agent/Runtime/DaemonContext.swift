@@ -56,6 +56,13 @@ struct DaemonContext: Sendable {
         SubnetFile(path: configuration.subnetFile, copy: configuration.runDirectory + "/subnet.env")
     }
 
+    /// Nil without --cni-conf.
+    var cniFile: CNIFile? {
+        configuration.cniConfiguration.map {
+            CNIFile(path: $0, instance: configuration.instance, runDirectory: configuration.runDirectory)
+        }
+    }
+
     var clientGateway: ClientGateway {
         ClientGateway(
             instance: configuration.instance, port: configuration.clientPort, privateKey: clientKey?.privateKey ?? [],

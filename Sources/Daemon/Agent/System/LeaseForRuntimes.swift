@@ -76,13 +76,32 @@ package struct CNIFile: Sendable {
     private let file: RuntimeFile
     /// Each instance has its own bridge.
     private let instance: Instance
+    private let reservations: AddressReservations
 
-    package init(path: String, instance: Instance = .unnamed) {
+    package init(path: String, instance: Instance = .unnamed, runDirectory: String) {
         file = RuntimeFile(kind: .cniConfiguration, path: path)
         self.instance = instance
+        reservations = AddressReservations(runDirectory: runDirectory)
     }
 
-    func write(_ lease: LeaseForRuntimes) throws(RuntimeFileError) { try file.write(text(of: lease)) }
+    var path: String { file.path }
+
+    func write(_ lease: LeaseForRuntimes) throws(RuntimeFileError) {
+        // The bridge plugin creates the bridge for the first container.
+        let hasBridge = if_nametoindex(instance.bridge) != 0
+        do {
+            try reservations.prepare(replacing: currentDataFolder, mayHaveContainers: hasBridge)
+        } catch {
+            throw RuntimeFileError(file: RuntimeFile(kind: .reservations, path: reservations.folder), reason: error)
+        }
+        try file.write(text(of: lease))
+    }
+
+    /// The folder in which the file, as it is now, has host-local keep its reservations.
+    private var currentDataFolder: String {
+        let list = file.text.flatMap { try? JSONValue(parsing: $0.utf8) }
+        return list?["plugins"]?.elements.first?["ipam"]?["dataDir"]?.string ?? AddressReservations.defaultFolder
+    }
 
     /// Removes the file if Felt wrote it.
     /// - Returns: whether it was removed.
@@ -124,6 +143,7 @@ package struct CNIFile: Sendable {
                   "mtu": \(lease.mtu),
                   "ipam": {
                     "type": "host-local",
+                    "dataDir": \(JSONValue.string(reservations.folder).line),
                     "ranges": [\(ranges)],
                     "routes": [\(routes)]
                   }
@@ -143,6 +163,7 @@ package struct RuntimeFile: Hashable, Sendable {
     package enum Kind: String, Hashable, Sendable {
         case subnetFile = "subnet file"
         case cniConfiguration = "CNI configuration"
+        case reservations = "folder for containers' addresses"
     }
 
     package let kind: Kind
@@ -171,7 +192,12 @@ package struct RuntimeFileError: Error, Hashable, Sendable, CustomStringConverti
     package let reason: SystemFailure
 
     package var description: String {
-        let setting = file.kind == .subnetFile ? Setting.subnetFile : Setting.cniConf
+        let setting: Setting =
+            switch file.kind {
+            case .subnetFile: .subnetFile
+            case .cniConfiguration: .cniConf
+            case .reservations: "run-dir"
+            }
         return "\(file.kind.rawValue) \(shownPath(file.path)) cannot be written: \(reason.reason); "
             + "make its directory writable or name another with \(setting.flag)"
     }

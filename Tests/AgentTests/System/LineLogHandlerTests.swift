@@ -31,6 +31,14 @@ import Testing
             ])
     }
 
+    @Test func `the line about dropped lines has the log's format`() {
+        let handler = LineLogHandler(level: .error, format: .json, isForJournal: true)
+        let line = handler.lossLine(count: 7, at: Instant(nanoseconds: 0))
+        #expect(line.hasPrefix("<4>{"))
+        #expect(line.contains(#""id":"log-dropped""#))
+        #expect(line.contains(#""lines":"7""#))
+    }
+
     @Test func `for the journal a line has its priority and no time`() {
         bench.logger(.text, isForJournal: true).info("started", id: "start")
         bench.logger(.json, isForJournal: true).info("started", id: "start")

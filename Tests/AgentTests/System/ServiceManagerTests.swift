@@ -49,6 +49,22 @@ import Testing
         #expect(manager.received() == "STOPPING=1")
     }
 
+    @Test func `a service manager that stalls holds up nobody, and gets all messages later`() async throws {
+        let scratch = try Scratch()
+        let manager = try Manager(Array("\(scratch.path)/notify".utf8))
+        let services = ServiceManager(path: "\(scratch.path)/notify", watchdog: nil)
+        // More than the socket holds, which is 10 or 512 by default (net.unix.max_dgram_qlen).
+        let messages = (1...600).map { "STATUS=\($0)" }
+        for message in messages { try #require(services.notify(message)) }
+        var received: [String] = []
+        let deadline = ContinuousClock.now + .seconds(30)
+        while received.count < messages.count, ContinuousClock.now < deadline {
+            while let message = manager.received() { received.append(message) }
+            try await Task.sleep(for: .milliseconds(1))
+        }
+        #expect(received == messages)
+    }
+
     @Test func `a long start is reported as done, and its signs of life end when the daemon runs`() async throws {
         let scratch = try Scratch()
         let manager = try Manager(Array("\(scratch.path)/notify".utf8))

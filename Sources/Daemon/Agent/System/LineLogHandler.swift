@@ -6,7 +6,7 @@ package import Logging
 internal import Synchronization
 
 /// Writes one line per event to standard error. Every event has a stable identifier under "id", and `LogRateLimit`
-/// limits how much is logged under each identifier.
+/// limits how much is logged under each identifier. A reader that stalls does not hold up the caller (`WriteQueue`).
 ///
 ///     [12.345] notice lease-confirmed: holds 10.244.3.0/24 subnet=10.244.3.0/24
 ///
@@ -19,7 +19,8 @@ package struct LineLogHandler: LogHandler {
     private let format: LogFormat
     private let isForJournal: Bool
     private let now: @Sendable () -> Instant
-    private let write: @Sendable (String) -> Void
+    /// Nil for standard error.
+    private let write: (@Sendable (String) -> Void)?
     private let limit = LogRateLimit()
 
     /// - Parameter isForJournal: whether standard error goes to systemd's journal. Nil finds out (JOURNAL_STREAM,
@@ -27,10 +28,7 @@ package struct LineLogHandler: LogHandler {
     package init(
         level: Logger.Level, format: LogFormat, isForJournal: Bool? = nil,
         now: @escaping @Sendable () -> Instant = { BootClock().now },
-        write: @escaping @Sendable (String) -> Void = { line in
-            let bytes = Array(line.utf8)
-            _ = Glibc.write(STDERR_FILENO, bytes, bytes.count)
-        }
+        write: (@Sendable (String) -> Void)? = nil
     ) {
         logLevel = level
         self.format = format
@@ -52,13 +50,28 @@ package struct LineLogHandler: LogHandler {
         if suppressed > 0 { details["suppressed"] = "\(suppressed)" }
         if let error = event.error { details["error"] = "\(error)" }
         let sorted = details.sorted { $0.key < $1.key }
-        let message = "\(event.message)"
+        let text = line(event.level, "\(event.message)", id: identifier, sorted, at: time)
+        if let write {
+            write(text)
+        } else {
+            WriteQueue.standardError.append(text) { lossLine(count: $0, at: time) }
+        }
+    }
+
+    func lossLine(count: Int, at time: Instant) -> String {
+        let message = "lines were dropped because the log's reader stalled"
+        return line(.warning, message, id: "log-dropped", [(key: "lines", value: "\(count)")], at: time)
+    }
+
+    private func line(
+        _ level: Logger.Level, _ message: String, id: String, _ details: Details, at time: Instant
+    ) -> String {
         let line =
             switch format {
-            case .text: text(event.level, identifier, message, sorted, time)
-            case .json: json(event.level, identifier, message, sorted, time)
+            case .text: text(level, id, message, details, time)
+            case .json: json(level, id, message, details, time)
             }
-        write(isForJournal ? "<\(Self.priority(event.level))>\(line)" : line)
+        return isForJournal ? "<\(Self.priority(level))>\(line)" : line
     }
 
     /// syslog(3).

@@ -82,3 +82,28 @@ extension Node {
         }
     }
 }
+
+extension Machine {
+    /// `make test-deps` unpacks it there. Installed, it would take over the computer's own DNS.
+    private var resolvedRoot: String { "\(DocumentationPage.packageFolder)/.build/resolved" }
+
+    /// Starts systemd-resolved as the machine's resolver, with the lab's DNS server behind it.
+    /// - Parameter settings: a further line for resolved.conf.
+    func startResolved(settings: String = "") throws -> BackgroundProcess {
+        let script = #"""
+            id systemd-resolve || useradd --system --no-log-init systemd-resolve
+            printf '%s\n' [Resolve] DNS=192.168.50.254 FallbackDNS= LLMNR=no MulticastDNS=no \#(settings) \
+                >/etc/systemd/resolved.conf
+            echo nameserver 127.0.0.53 >/etc/resolv.conf
+            mkdir -p /run/systemd
+            LD_LIBRARY_PATH=$(echo \#(resolvedRoot)/usr/lib/*/systemd) exec \#(resolvedRoot)/lib/systemd/systemd-resolved
+            """#
+        return try start(["sh", "-ec", script], log: node.logFile)
+    }
+
+    /// Prints a name's addresses as resolved's NSS module gives them.
+    func askResolved(_ name: String) throws -> Command {
+        let getent = "LD_LIBRARY_PATH=$(echo \(resolvedRoot)/usr/lib/*-gnu) getent -s resolve ahostsv4 \(name)"
+        return try run(["sh", "-c", "\(getent) | cut -d' ' -f1 | uniq"])
+    }
+}

@@ -29,22 +29,11 @@ extension Integration {
             let (node, resolvers) = (lab.nodes[0], try Resolvers(in: lab))
             let machine = try await Machine(node)
             try await node.bringUp()
-            // `make test-deps` unpacks it there. Installed, it would take over the computer's own DNS.
-            let root = "\(DocumentationPage.packageFolder)/.build/resolved"
-            let script = #"""
-                id systemd-resolve || useradd --system --no-log-init systemd-resolve
-                printf '[Resolve]\nDNS=192.168.50.254\nFallbackDNS=\nLLMNR=no\nMulticastDNS=no\n' >/etc/systemd/resolved.conf
-                echo nameserver 127.0.0.53 >/etc/resolv.conf
-                mkdir -p /run/systemd
-                LD_LIBRARY_PATH=$(echo \#(root)/usr/lib/*/systemd) exec \#(root)/lib/systemd/systemd-resolved
-                """#
             let server = try node.serveNames()
-            let services = [try lab.startDNS(), try machine.start(["sh", "-ec", script], log: node.logFile)]
+            let services = [try lab.startDNS(), try machine.startResolved()]
             func expect(_ name: String, _ addresses: String...) async throws {
                 try await resolvers.expect(name, addresses) { try machine.run($0) }
-                let nss =
-                    "LD_LIBRARY_PATH=$(echo \(root)/usr/lib/*-gnu) getent -s resolve ahostsv4 \(name) | cut -d' ' -f1 | uniq"
-                try await waitUntil("resolved's NSS module agrees", machine.run(["sh", "-c", nss])) {
+                try await waitUntil("resolved's NSS module agrees", machine.askResolved(name)) {
                     $0.lines == addresses
                 }
             }

@@ -74,18 +74,4 @@ import Testing
         let text = NameWatcher.text(of: [container], in: [try AnyIPBlock(parsing: "10.244.0.0/16")])
         #expect(text == "10.244.1.2 a-b--c\n10.244.1.2 bä?r\n10.244.1.2 db.felt.internal\n")
     }
-
-    @Test func `a damaged query is ignored, or answered within 512 bytes`() {
-        let query: [UInt8] = [0, 1, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0, 2, 68, 66, 1, 120, 0, 0, 1, 0, 1]
-        let addresses = (0..<300).map { AnyIPAddress.v4(IPv4Address(bits: $0)) }
-        #expect(DNSQuestion(query)?.name == "db.x")
-        for length in query.indices { #expect(DNSQuestion(Array(query.prefix(length))) == nil) }
-        for place in query.indices {
-            for byte in UInt8.min...UInt8.max {
-                var damaged = query
-                damaged[place] = byte
-                #expect(DNSQuestion(damaged)?.answer(addresses).count ?? 0 <= 512)
-            }
-        }
-    }
 }

@@ -55,7 +55,7 @@ extension NameFacts {
 
     private func resolve(oneOf names: [NameInfo], _ host: HostFiles) -> (name: String, failure: Failure)? {
         guard status.diversionProblem == nil, let (name, addresses) = Self.sample(of: names) else { return nil }
-        // dnsmasq passes the second query on to `leasectl names await-names`.
+        // A dnsmasq that an earlier release has started passes the second query on to a helper.
         guard let port = status.divertedPort,
             NameQuery(of: name, to: "127.0.0.1", port: port)?.isAnswered(withOneOf: addresses) == true,
             NameQuery(.text, of: name, to: "127.0.0.1", port: port)?.answer() != nil

@@ -11,7 +11,7 @@ struct NamesCommand: ParsableCommand {
 
             Example: leasectl names
             """,
-        subcommands: [ListNames.self, ServeNames.self, WatchNames.self, HostsReloader.self, LateNames.self],
+        subcommands: [ListNames.self, ServeNames.self, WatchNames.self, HostsReloader.self, NameRelay.self],
         defaultSubcommand: ListNames.self)
 }
 

@@ -12,7 +12,9 @@ struct NameServer {
         let hosts = options.nameFiles.hosts
         var arguments = [
             "dnsmasq", "--keep-in-foreground", "--conf-file=/dev/null", "--pid-file=", "--no-resolv", "--no-hosts",
-            "--port=\(port)", "--local-ttl=1", "--no-negcache",
+            "--listen-address=127.0.0.1", "--bind-interfaces", "--local=/\(suffix)/", "--local-ttl=1", "--no-negcache",
+            // Otherwise dnsmasq answers nothing while the reader of its log stalls.
+            "--log-async",
             // Only the cluster's part of these zones is diverted.
             "--local=/in-addr.arpa/", "--local=/ip6.arpa/",
             // This also sizes the hash table of the hosts files' names.
@@ -24,19 +26,19 @@ struct NameServer {
             user = "root"
         }
         if let user { arguments.append("--user=\(user)") }
-        arguments.append("--server=/\(suffix)/127.0.0.1#\(try LateNames.start(for: hosts, user: user))")
         if Dnsmasq.followsHostsFolder {
             arguments.append("--hostsdir=\(hosts)")
         } else {
             arguments.append("--addn-hosts=\(hosts)")
             try HostsReloader.start(for: hosts, user: user)
         }
+        arguments.append("--port=\(try NameRelay.start(at: port, user: user))")
         Console.note("answering for \(suffix) at port \(port)")
         execvp(Requirement.path(of: "dnsmasq") ?? "dnsmasq", arguments.map { strdup($0) } + [nil])
         throw ControlError(.failed, "dnsmasq cannot be started: \(errorText(errno))")
     }
 
-    /// dnsmasq listens on all addresses, so it must not start before feltd's table keeps other machines away from it.
+    /// The relay listens on all addresses, so it must not start before feltd's table keeps other machines away from it.
     private func awaitDiversion() throws -> (suffix: String, port: UInt16) {
         var (hasAsked, isWaiting) = (false, false)
         var microseconds: UInt32 = 50_000

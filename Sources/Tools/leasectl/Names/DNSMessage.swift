@@ -1,0 +1,94 @@
+/// A DNS query or answer (RFC 1035 §4.1). Only its header is known to be complete.
+struct DNSMessage {
+    private(set) var bytes: [UInt8]
+
+    private static let headerLength = 12
+    /// RFC 6891 §6.1.1.
+    private static let optType = 41
+    /// RFC 7873 §4.
+    private static let cookieOption = 10
+    /// The client's 8 bytes, and 8 to 32 of a server.
+    private static let fullCookieLengths = 16...40
+
+    /// Nil if it is shorter than a header.
+    init?(_ bytes: [UInt8]) {
+        guard bytes.count >= Self.headerLength else { return nil }
+        self.bytes = bytes
+    }
+
+    var id: UInt16 {
+        get { UInt16(number(at: 0)) }
+        set { setNumber(Int(newValue), at: 0) }
+    }
+
+    /// Whether the answer is "no such name".
+    var isNameError: Bool { bytes[3] & 0x0F == 3 }
+
+    /// Whether the question's name ends with `.arpa`.
+    var isReverseLookup: Bool {
+        guard let end = endOfName(at: Self.headerLength) else { return false }
+        return String(decoding: bytes[..<end].suffix(6), as: UTF8.self).lowercased() == "\u{4}arpa\0"
+    }
+
+    /// Puts the query's cookie into this answer, if it has a server's part.
+    ///
+    /// The client takes the answer for one of its own server. Once that server has given it a cookie, the client drops
+    /// answers without one (RFC 7873 §5.3). A client without a server's cookie gets none: after an invented one it would
+    /// drop the answers of a server that has no cookies.
+    mutating func echoCookie(of query: DNSMessage) {
+        guard let cookie = query.cookie, Self.fullCookieLengths.contains(cookie.count) else { return }
+        guard let options, options.upperBound == bytes.count, self.cookie == nil else { return }
+        bytes += [0, UInt8(Self.cookieOption), 0, UInt8(cookie.count)] + cookie
+        setNumber(bytes.count - options.lowerBound, at: options.lowerBound - 2)
+    }
+
+    private var cookie: ArraySlice<UInt8>? {
+        guard let options else { return nil }
+        var place = options.lowerBound
+        while place + 4 <= options.upperBound {
+            let end = place + 4 + number(at: place + 2)
+            guard end <= options.upperBound else { return nil }
+            if number(at: place) == Self.cookieOption { return bytes[(place + 4)..<end] }
+            place = end
+        }
+        return nil
+    }
+
+    /// The place of the OPT record's data. Nil without such a record.
+    private var options: Range<Int>? {
+        var place = Self.headerLength
+        for _ in 0..<number(at: 4) {
+            guard let end = endOfName(at: place) else { return nil }
+            // The question's type and class.
+            place = end + 4
+        }
+        for _ in 0..<(number(at: 6) + number(at: 8) + number(at: 10)) {
+            // A record's name is followed by its type, class, time to live, and the length of its data.
+            guard let type = endOfName(at: place), type + 10 <= bytes.count else { return nil }
+            let data = (type + 10)..<(type + 10 + number(at: type + 8))
+            guard data.upperBound <= bytes.count else { return nil }
+            if number(at: type) == Self.optType { return data }
+            place = data.upperBound
+        }
+        return nil
+    }
+
+    /// A name ends with an empty label, or with a pointer of two bytes. Nil if the message ends first.
+    private func endOfName(at start: Int) -> Int? {
+        var place = start
+        while place < bytes.count {
+            let length = Int(bytes[place])
+            if length == 0 { return place + 1 }
+            if length >= 0xC0 { return place + 2 <= bytes.count ? place + 2 : nil }
+            place += 1 + length
+        }
+        return nil
+    }
+
+    private func number(at place: Int) -> Int { Int(bytes[place]) << 8 | Int(bytes[place + 1]) }
+
+    private mutating func setNumber(_ value: Int, at place: Int) {
+        bytes[place] = UInt8(truncatingIfNeeded: value >> 8)
+        bytes[place + 1] = UInt8(truncatingIfNeeded: value)
+    }
+}

@@ -1,0 +1,140 @@
+internal import Addressing
+internal import Glibc
+internal import POSIX
+
+/// A socket of the names' relay. No call blocks.
+final class RelaySocket {
+    /// The sender of a datagram.
+    struct Client {
+        let socket: RelaySocket
+        var address = SocketAddress()
+        /// The control message with the address that the client has asked. The answer must come from there.
+        var packetInfo = [UInt8](repeating: 0, count: 64)
+    }
+
+    private let descriptor: Descriptor
+
+    var number: Int32 { descriptor.number }
+
+    private static let sendFlags = Int32(MSG_DONTWAIT) | Int32(MSG_NOSIGNAL)
+    /// More than a query or an answer over UDP needs.
+    private static let bufferSize = 2_048
+
+    private init(owning number: Int32) { descriptor = Descriptor(owning: number) }
+
+    private static func open(_ type: __socket_type, _ family: IPFamily) throws(SystemFailure) -> RelaySocket {
+        let flags = Int32(type.rawValue | SOCK_CLOEXEC.rawValue | SOCK_NONBLOCK.rawValue)
+        let number = try systemCall("socket") { Int(socket(family == .v4 ? AF_INET : AF_INET6, flags, 0)) }
+        return RelaySocket(owning: Int32(number))
+    }
+
+    /// Listens on all addresses of a family. The kernel chooses the port if it is 0.
+    static func listening(_ type: __socket_type, _ family: IPFamily, port: UInt16) throws(SystemFailure) -> RelaySocket
+    {
+        let socket = try open(type, family)
+        if family == .v6 { socket.enable(IPV6_V6ONLY, at: Int32(IPPROTO_IPV6)) }
+        if type == SOCK_STREAM {
+            socket.enable(SO_REUSEADDR, at: SOL_SOCKET)
+        } else if family == .v4 {
+            socket.enable(IP_PKTINFO, at: Int32(IPPROTO_IP))
+        } else {
+            socket.enable(IPV6_RECVPKTINFO, at: Int32(IPPROTO_IPV6))
+        }
+        let address = SocketAddress(Endpoint(address: family.unspecified, port: port))
+        try socket.descriptor.bind(to: address.storage, length: Int(address.length))
+        if type == SOCK_STREAM { try systemCall("listen") { Int(listen(socket.number, 32)) } }
+        return socket
+    }
+
+    /// Connects to a port of 127.0.0.1. A TCP connection may still be under way.
+    static func connected(_ type: __socket_type, toLocal port: UInt16) throws(SystemFailure) -> RelaySocket {
+        let socket = try open(type, .v4)
+        let address = SocketAddress(Endpoint(address: .v4(IPv4Address(bits: INADDR_LOOPBACK)), port: port))
+        try systemCall("connect") {
+            address.withPointer { connect(socket.number, $0, $1) == 0 || errno == EINPROGRESS ? 0 : -1 }
+        }
+        return socket
+    }
+
+    var port: UInt16? {
+        var own = SocketAddress()
+        var length = own.length
+        _ = withUnsafeMutableBytes(of: &own.storage) {
+            getsockname(number, $0.baseAddress?.assumingMemoryBound(to: sockaddr.self), &length)
+        }
+        return own.endpoint?.port
+    }
+
+    private func enable(_ option: Int32, at level: Int32) {
+        var on: Int32 = 1
+        setsockopt(number, level, option, &on, socklen_t(MemoryLayout<Int32>.size))
+    }
+
+    // MARK: Connected sockets
+
+    /// Nil if no connection waits.
+    func acceptConnection() -> RelaySocket? {
+        let connection = accept(number, nil, nil)
+        return connection < 0 ? nil : RelaySocket(owning: connection)
+    }
+
+    /// Nil if nothing has arrived, and after an error. Empty at the end of a stream.
+    func receive() -> [UInt8]? {
+        var bytes = [UInt8](repeating: 0, count: Self.bufferSize)
+        let count = recv(number, &bytes, bytes.count, Int32(MSG_DONTWAIT))
+        return count < 0 ? nil : Array(bytes.prefix(count))
+    }
+
+    /// - Returns: whether all bytes were sent.
+    @discardableResult func send(_ bytes: [UInt8]) -> Bool {
+        Glibc.send(number, bytes, bytes.count, Self.sendFlags) == bytes.count
+    }
+
+    // MARK: Datagrams of any client
+
+    /// Nil if nothing has arrived.
+    func receiveFromClient() -> (bytes: [UInt8], client: Client)? {
+        var bytes = [UInt8](repeating: 0, count: Self.bufferSize)
+        var client = Client(socket: self)
+        let count = Self.transfer(&bytes, &client) { recvmsg(number, $0, Int32(MSG_DONTWAIT)) }
+        return count < 0 ? nil : (Array(bytes.prefix(count)), client)
+    }
+
+    func send(_ bytes: [UInt8], to client: Client) {
+        var (bytes, client) = (bytes, client)
+        // An in_pktinfo begins with the interface. Without one, the routes decide (ip(7)).
+        let interface = MemoryLayout<cmsghdr>.size..<(MemoryLayout<cmsghdr>.size + 4)
+        if Int32(client.address.storage.ss_family) == AF_INET, client.packetInfo.count >= interface.upperBound {
+            client.packetInfo.replaceSubrange(interface, with: [0, 0, 0, 0])
+        }
+        _ = Self.transfer(&bytes, &client) { sendmsg(number, $0, Self.sendFlags) }
+    }
+
+    /// Calls recvmsg(2) or sendmsg(2), and keeps the lengths that the kernel returns.
+    private static func transfer(
+        _ bytes: inout [UInt8], _ client: inout Client, with call: (UnsafeMutablePointer<msghdr>) -> Int
+    ) -> Int {
+        var header = msghdr()
+        var (address, control) = (client.address.storage, client.packetInfo)
+        header.msg_namelen = client.address.length
+        header.msg_controllen = control.count
+        header.msg_iovlen = 1
+        let count: Int = withUnsafeMutableBytes(of: &address) { address in
+            control.withUnsafeMutableBytes { control in
+                bytes.withUnsafeMutableBytes { bytes in
+                    var part = iovec(iov_base: bytes.baseAddress, iov_len: bytes.count)
+                    return withUnsafeMutablePointer(to: &part) { part in
+                        header.msg_name = address.baseAddress
+                        header.msg_control = control.baseAddress
+                        header.msg_iov = part
+                        return call(&header)
+                    }
+                }
+            }
+        }
+        client.address.storage = address
+        client.address.length = header.msg_namelen
+        client.packetInfo = Array(control.prefix(header.msg_controllen))
+        return count
+    }
+}

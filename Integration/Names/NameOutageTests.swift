@@ -73,10 +73,59 @@ extension Integration {
             #expect(server.status == nil)
         }
 
-        @Test func `names resolve without a route to the DNS server, and other queries still fail at once`()
-            async throws
-        {
-            let node = try await Lab.cluster(nodes: 1).nodes[0]
+        /// Starts feltd with an nft that refuses a table of both families with these words, as a kernel without their
+        /// module would.
+        private func start(_ lab: Lab, refusing words: String) async throws -> Node {
+            let (node, folder) = (lab.nodes[0], "\(lab.folder)/bin")
+            let script = #"""
+                #!/bin/sh
+                PATH=${PATH#*:}
+                case "$*" in *"-f -") ;; *) exec nft "$@" ;; esac
+                rules=$(cat)
+                case $rules in *"table inet"*"\#(words)"*)
+                    echo "/dev/stdin:1:1-9: Error: Could not process rule: No such file or directory" >&2
+                    exit 1
+                esac
+                printf '%s\n' "$rules" | nft "$@"
+                """#
+            try makeFolder(folder)
+            try writeText(script, to: "\(folder)/nft", mode: 0o755)
+            lab.configure()
+            node.wrapper = ["sh", "-c", #"PATH=$0:$PATH exec "$@""#, folder]
+            try await node.bringUp()
+            return node
+        }
+
+        @Test func `names resolve on a kernel without nft_nat`() async throws {
+            let lab = try Lab(nodes: 1)
+            let node = try await start(lab, refusing: "dnat ip6")
+            let (server, db) = (try node.serveNames(), try node.publish("db"))
+            try await Resolvers(in: lab).expect("db.felt.internal", [db], in: node.namespace)
+            let table = try node.namespace.shell("nft --handle list table inet felt-names").output
+            #expect(!table.contains("dnat ip6"))
+            try await node.restart()
+            try await waitUntil("the table is checked", node.leasectl.run("status", "-o", "json")) {
+                $0.output.contains("divertedPort")
+            }
+            #expect(try node.namespace.shell("nft --handle list table inet felt-names").output == table)
+            #expect(server.status == nil)
+        }
+
+        @Test func `doctor names the module without which no query can be diverted`() async throws {
+            let lab = try Lab(nodes: 1)
+            let node = try await start(lab, refusing: "redirect")
+            let server = try node.serveNames()
+            try await waitUntil("the server gives up", server.status) { $0 != nil }
+            #expect(server.log.contains("the kernel lacks nft_redir"))
+            let finding = try node.doctor().findings.first { $0.id == "names-not-diverted" }
+            #expect(finding?.fix.hasPrefix("modprobe nft_redir ") == true)
+        }
+
+        @Test(arguments: [true, false])
+        func `names resolve without a route to the DNS server, and other queries still fail at once`(
+            hasFibModule: Bool
+        ) async throws {
+            let node = try await start(Lab(nodes: 1), refusing: hasFibModule ? "no rule has this" : "fib ")
             let rules = try node.namespace.shell("ip rule; ip -6 rule").output
             let (server, db) = (try node.serveNames(), try node.publish("db"))
             // A routing rule would slow down every packet.
@@ -111,6 +160,7 @@ extension Integration {
                 node.namespace.attempt(["python3", "-c", script, "fe80::1%eth0"])
             ) { $0.lines.first == db }
             #expect(try !node.namespace.attempt(["ip", "route", "get", "192.0.2.53"]).succeeded)
+            #expect(try node.namespace.shell("nft list table inet felt-names").output.contains("fib ") == hasFibModule)
             try server.stop()
             try node.stop()
             try node.leasectl.must("cleanup")

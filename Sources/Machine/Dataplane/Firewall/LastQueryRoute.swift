@@ -15,8 +15,14 @@ package enum LastQueryRoute {
     private static let table: UInt32 = 38_453
 
     /// The rules that refuse the queries which took this route and were not diverted. They fail at once, as without it.
-    static let refusals = IPFamily.allCases.map {
-        "udp dport 53 \($0.keyword) saddr \(loopback($0)) fib daddr type != local drop"
+    /// - Parameter usesFib: whether the rules can look up routes. Otherwise they also refuse a program that binds to the
+    ///   loopback address and asks another address of this machine.
+    static func refusals(usesFib: Bool) -> [String] {
+        IPFamily.allCases.map { family in
+            let loopbacks = family == .v4 ? "127.0.0.0/8" : "::1"
+            let isRemote = usesFib ? "fib daddr type != local" : "\(family.keyword) daddr != \(loopbacks)"
+            return "udp dport 53 \(family.keyword) saddr \(loopback(family)) \(isRemote) drop"
+        }
     }
 
     /// A kernel without routing rules or without IPv6 refuses a part of this. doctor reports queries that have no

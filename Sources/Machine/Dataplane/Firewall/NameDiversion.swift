@@ -26,11 +26,28 @@ package struct NameDiversion: Hashable, Sendable {
 
     /// Loads the table unless it is in place. Blocks until nft has ended.
     package func keep() throws(FirewallError) {
-        let (contents, listing) = (contents, try TableListing.read(table, nil))
+        let listing = try TableListing.read(table, nil)
         if let other = listing?.network, other != network, NetworkClaim.all().contains(where: { $0.network == other }) {
             throw .failed("the network \(other) answers for \(suffix) on this machine; give this one an --instance")
         }
-        if listing.map(contents.matches) != true { try contents.load(as: table) }
+        if let listing, Feature.dispensableSets.contains(where: { contents(without: $0).matches(listing) }) { return }
+        do {
+            try contents(without: []).load(as: table)
+        } catch {
+            guard case .refused = error else { throw error }
+            try loadWithoutMissingFeatures(after: error)
+        }
+    }
+
+    /// nft does not say what the kernel lacks, and one refused rule fails the whole table.
+    private func loadWithoutMissingFeatures(after refusal: FirewallError) throws(FirewallError) {
+        guard Feature.accepts(chain: "") else { throw refusal }
+        let missing = Feature.allCases.filter { !Feature.accepts(chain: $0.trial) }
+        if let needed = missing.first(where: { !$0.isDispensable }) {
+            throw .failed("the kernel lacks \(needed.rawValue)")
+        }
+        guard !missing.isEmpty else { throw refusal }
+        try contents(without: missing).load(as: table)
     }
 
     /// Removes a network's table.
@@ -55,12 +72,14 @@ package struct NameDiversion: Hashable, Sendable {
 
     /// NAT decides once for each flow. Felt's queries get a conntrack zone of their own, so that a resolver can send
     /// them and others from one socket.
-    private var contents: TableContents {
+    private func contents(without missing: [Feature]) -> TableContents {
         let containers =
             ownSubnets.map { "\($0.family.keyword) saddr \($0)" } + Self.bridges.map { "iifname \"\($0)\"" }
         let redirect = ["udp dport 53 ct original zone \(port) redirect to :\(port)"]
         // A socket for a link-local server is bound to its interface, from where it cannot reach ::1.
         let linkLocal = "ip6 daddr fe80::/10 udp dport 53 ct original zone \(port) dnat ip6 to ip6 saddr : \(port)"
+        let localRedirect = missing.contains(.dnat) ? redirect : [linkLocal] + redirect
+        let refusals = LastQueryRoute.refusals(usesFib: !missing.contains(.fib))
         let reverse = [AnyIPBlock(network), ipv6Network].compactMap(\.self).flatMap(QueryPattern.all(ofReverse:))
         let chains: [TableContents.Chain] = [
             .init(
@@ -73,11 +92,11 @@ package struct NameDiversion: Hashable, Sendable {
                 name: "divert", rules: ["ct original zone set \(port) accept"], notes: ["natpre and natout redirect it"]
             ),
             .init(name: "natpre", hook: "nat hook prerouting priority -110", rules: redirect),
-            .init(name: "natout", hook: "nat hook output priority -110", rules: [linkLocal] + redirect),
+            .init(name: "natout", hook: "nat hook output priority -110", rules: localRedirect),
             // A NAT chain sees only the first packet of a flow, and a query that is dropped begins none.
             .init(
-                name: "unrouted", hook: "nat hook output priority filter", rules: LastQueryRoute.refusals,
-                notes: LastQueryRoute.refusals.map { _ in "no route to its server" }),
+                name: "unrouted", hook: "nat hook output priority filter", rules: refusals,
+                notes: refusals.map { _ in "no route to its server" }),
             .init(
                 name: "server",
                 rules: ["iifname \"lo\" accept", "ct status dnat accept", "ct direction reply accept", "drop"]),
@@ -92,5 +111,39 @@ package struct NameDiversion: Hashable, Sendable {
 
     private static func chain(_ name: String, diverting patterns: [QueryPattern]) -> TableContents.Chain {
         .init(name: name, rules: patterns.map { "\($0.condition) goto divert" }, notes: patterns.map(\.note))
+    }
+}
+
+/// A part of the kernel that the table uses, and that a vendor may have left out. Each follows those that it needs.
+private enum Feature: String, CaseIterable {
+    case natChain = "nft_chain_nat"
+    case conntrack = "nft_ct"
+    case zones = "CONFIG_NF_CONNTRACK_ZONES"
+    case redirect = "nft_redir"
+    /// Only for the machine's own queries to a link-local server.
+    case dnat = "nft_nat"
+    case fib = "nft_fib_inet"
+
+    /// Each choice of features without which names still resolve.
+    static let dispensableSets: [[Feature]] = [[], [.fib], [.dnat], [.dnat, .fib]]
+
+    var isDispensable: Bool { Self.dispensableSets.contains([self]) }
+
+    /// The body of a chain that needs the feature.
+    var trial: String {
+        let natHook = "type nat hook output priority -110;"
+        return switch self {
+        case .natChain: natHook
+        case .conntrack: "ct status dnat accept;"
+        case .zones: "ct original zone 1 accept;"
+        case .redirect: "\(natHook) udp dport 53 redirect to :54;"
+        case .dnat: "\(natHook) udp dport 53 dnat ip6 to ::1;"
+        case .fib: "type filter hook output priority 0; fib daddr type local accept;"
+        }
+    }
+
+    /// Changes nothing in the kernel.
+    static func accepts(chain body: String) -> Bool {
+        FirewallCommand.accepts("table inet felt-trial {\nchain trial {\n\(body)\n}\n}\n")
     }
 }

@@ -14,10 +14,13 @@ enum NameChecks {
                     + "   # \(Requirement.dnsmasq.oldest) or later; or give feltd --no-names")
         }
         if let problem = names.status.diversionProblem {
+            let module = problem.split(separator: " ").first { $0.hasPrefix("nft_") }
+            let fix =
+                module.map { "modprobe \($0)   # or install a kernel that has it" }
+                ?? "journalctl -u feltd   # the kernel needs NAT and conntrack zones"
             return Finding(
                 "names-not-diverted", what: "queries for \(names.status.suffix) cannot be diverted: \(problem)",
-                why: why,
-                fix: "journalctl -u feltd   # the kernel needs NAT and conntrack zones; or give feltd --no-names")
+                why: why, fix: fix + "; or give feltd --no-names")
         }
         guard let (name, failure) = names.unresolved else { return nil }
         return switch failure {

@@ -140,7 +140,9 @@ import Testing
             let agent = try startAgent(on: machine, client: client)
             if boot == 1 {
                 try writeText(job, to: "\(node.folder)/etc/web.hcl", mode: 0o644)
-                let run = ["nomad", "job", "run", "-address=http://192.168.50.1:4646", "-detach", "/etc/web.hcl"]
+                let run = [
+                    "sh", "-c", "cd / && exec nomad job run -address=http://192.168.50.1:4646 -detach /etc/web.hcl",
+                ]
                 try await waitUntil("Nomad takes the job", machine.run(run)) { $0.succeeded }
             }
             let first = try node.subnetEnv().subnet.base.advanced(by: 2)

@@ -81,6 +81,37 @@ extension Integration {
             }
         }
 
+        @Test(arguments: [["--ip-masq"], []])
+        func `masqueraded connections outlast a change of path, and no other network gains access`(flags: [String])
+            async throws
+        {
+            let lab = try Lab(nodes: 2)
+            let (one, other) = (lab.nodes[0], lab.nodes[1])
+            func addContainer(on bridge: String, in network: String) throws -> Pod {
+                let pod = Pod(namespace: try lab.addNamespace(bridge), address: "\(network).2")
+                try one.namespace.ip(
+                    "link add \(bridge) up type bridge", "addr add \(network).1/16 dev \(bridge)",
+                    "link add v-\(bridge) up master \(bridge) type veth peer name eth0 netns \(pod.namespace)")
+                try pod.namespace.ip(
+                    "addr add \(pod.address)/16 dev eth0", "link set eth0 up", "route add default via \(network).1")
+                return pod
+            }
+            let masqueraded = try addContainer(on: "docker0", in: "172.17.0")
+            let routed = try addContainer(on: "br-routed", in: "172.18.0")
+            try one.namespace.shell("iptables -t nat -A POSTROUTING -s 172.17.0.0/16 ! -o docker0 -j MASQUERADE")
+            lab.configure { ($0.backend, $0.extra) = (.auto, flags) }
+            try await lab.nodes.bringUp()
+            let pod = try other.addPod()
+            try await waitRouted(one, other, over: "eth0")
+            #expect(try routed.ping(pod, limit: 1).succeeded == flags.contains("--ip-masq"))
+            let talk = try await Conversation(from: masqueraded.namespace, to: pod, port: 7_000, folder: one.folder)
+            for (isCloud, device) in [(false, "eth0"), (true, "flannel.1"), (false, "eth0")] {
+                try lab.checkSources(isCloud, of: "p-n2")
+                try await waitRouted(one, other, over: device)
+                try await talk.flow()
+            }
+        }
+
         @Test(arguments: [false, true])
         func `a pair keeps its route through a restart, and no packet takes an untried route`(isCloud: Bool)
             async throws

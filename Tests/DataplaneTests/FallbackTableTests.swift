@@ -19,6 +19,7 @@ import Testing
         for variant in 0..<8 {
             var configuration = try configuration(network: "10.244.0.0/17", directRouting: variant & 1 != 0)
             configuration.requiresEncryption = variant == 6
+            configuration.isAutomatic = variant == 3
             if !isIPv4 {
                 configuration.ipv6Pool = IPv6Pool(configuration.settings, clusterID: 7)
                 configuration.hasIPv6 = true
@@ -32,9 +33,12 @@ import Testing
                 identity: try block("10.244.0.0/17"), network: network, ownSubnet: variant == 5 ? nil : own,
                 keepsSources: true, guardedInterface: "eth0", sharedPort: .init(8473, wireGuard: 61000), filter: filter)
             rules.untracked = machine
+            rules.masqueradedNetworks = [try AnyIPBlock(parsing: isIPv4 ? "172.17.0.0/16" : "fd17::/64")]
             rules.published = isIPv4 ? [] : [machine, try AnyIPAddress(parsing: "2001:db8::2")]
             rules.interfaces = Interfaces(
-                networks: [network], uplinks: ["eth0", "a\"b"], exits: ["eth0", "eth1"],
+                networks: [network], uplinks: ["eth0", "a\"b"], uplinkBridges: ["eth0"], pointToPointUplinks: ["a\"b"],
+                recognisesBridged: true, exits: ["eth0", "eth1"],
+                flannelSubnets: isIPv4 ? [try AnyIPBlock(parsing: "10.42.0.0/24")] : [],
                 overlaps: [.init(name: "eth1", address: machine, lan: own)], guarded: ["eth0", "br0"],
                 guardedBridges: ["br0"], guardsAll: variant == 4, separatesExits: variant == 7)
             if let subnet = own.v4, variant & 1 != 0 {

@@ -60,17 +60,19 @@ package struct AccessRules: Hashable, Sendable {
             }
         }
         arriving.rules.insert(contentsOf: fromPeers, at: 0)
+        arriving.rules += ingress.acceptingFlannelsPackets(interfaces)
         arriving.rules += ingress.devices.map { "iifname \($0.asInterface) goto from_peer" }
         arriving.rules += matching("daddr", ingress.networks, "goto untunnelled")
         let (inbound, outbound) = atBoot ? (Grants(), Grants()) : (plan.inbound, plan.outbound)
         let judging = [Direction.from, .to].flatMap { chains($0, inbound) + [exceptions($0)] } + answers(outbound)
         return TableContents(
             network: identity, counters: ["denied"],
-            chains: [arriving, untunnelled(interfaces), answering] + judging + (atBoot ? [] : senders), family: "inet")
+            chains: [arriving, untunnelled(interfaces), answering] + routed(interfaces) + judging
+                + (atBoot ? [] : senders(interfaces)), family: "inet")
     }
 
     /// Leads from the address of a VXLAN packet's sender to a chain with the sources that the sender may use.
-    private var senders: [Chain] {
+    private func senders(_ interfaces: Interfaces) -> [Chain] {
         guard checksSenders, !ingress.vxlanConditions.isEmpty else { return [] }
         var sources: [NodeID: [AnyIPBlock]] = [:]
         var entries: [IPFamily: [String]] = [:]
@@ -88,7 +90,7 @@ package struct AccessRules: Hashable, Sendable {
         }
         let outer = Chain(
             name: "outer", hook: "filter hook input priority filter - 5",
-            rules: ingress.vxlanConditions.map { "\($0) goto senders" })
+            rules: ingress.acceptingFlannelsFrames(interfaces) + ingress.vxlanConditions.map { "\($0) goto senders" })
         let each = groups.sorted { $0.value < $1.value }.map { nodes, number in
             let rules = nodes.flatMap { sources[$0] ?? [] }.map {
                 "\(IPFamily.innerEtherType) \($0.family.etherType) \($0.isInnerSource) accept"
@@ -109,14 +111,47 @@ package struct AccessRules: Hashable, Sendable {
                 + matching("daddr", [overlap.lan], "fib daddr oifname \(overlap.name.asInterface) accept")
         }
         rules += (guests?.callers ?? []).map { "\($0) accept" }
+        for name in interfaces.lateUplinks {
+            rules += ingress.networks.map {
+                "iifname \(name.asInterface) \(isForeign("daddr", in: $0)) fib daddr type unicast accept"
+            }
+        }
         rules += interfaces.uplinks.map { "iifname \($0.asInterface) goto from_peer" }
         rules += matching("saddr", ingress.ownPrefixes, "meta iifkind \"bridge\" accept")
         rules += matching("saddr", ingress.ownPrefixes, "fib saddr . iif oif exists accept")
-        rules += [
-            "iifname \"lo\" accept", "meta iifkind \"bridge\" fib saddr . iif oif exists accept",
-            "meta iifkind \"bridge\" \(Self.denial)", "goto from_peer",
-        ]
+        rules += ["iifname \"lo\" accept", "meta iifkind \"bridge\" fib saddr . iif oif exists accept"]
+        if interfaces.recognisesBridged {
+            rules += betweenForeignSubnets.map { "meta iifkind \"bridge\" \($0) fib daddr type unicast accept" }
+        }
+        rules += ["meta iifkind \"bridge\" \(Self.denial)", "goto from_peer"]
         return Chain(name: "untunnelled", rules: rules)
+    }
+
+    /// Judges the packets that `untunnelled` could not tell from `BridgedPackets`.
+    private func routed(_ interfaces: Interfaces) -> [Chain] {
+        guard interfaces.recognisesBridged else { return [] }
+        var rules = ["ct direction reply accept", "ct status dnat accept"]
+        rules += (guests?.callers ?? []).map { "\($0) accept" }
+        rules += interfaces.overlaps.flatMap { matching("daddr", [$0.lan], "oifname \($0.name.asInterface) accept") }
+        for name in interfaces.lateUplinks {
+            rules += ingress.networks.map { "iifname \(name.asInterface) \(isForeign("daddr", in: $0)) goto from_peer" }
+        }
+        rules += betweenForeignSubnets.map { "\($0) \(Self.denial)" }
+        let hook = "filter hook postrouting priority filter - 3"
+        return [
+            Chain(name: "routed", hook: hook, rules: ["meta iifkind \"bridge\" goto from_bridge"]),
+            Chain(name: "from_bridge", rules: rules),
+        ]
+    }
+
+    /// The condition that an address lies in the network, but not in this node's subnet.
+    private func isForeign(_ field: String, in network: AnyIPBlock) -> String {
+        let address = "\(network.family.keyword) \(field)"
+        return "\(address) \(network)" + (ingress.ownPrefixes[network.family].map { " \(address) != \($0)" } ?? "")
+    }
+
+    private var betweenForeignSubnets: [String] {
+        ingress.networks.map { "\(isForeign("saddr", in: $0)) \(isForeign("daddr", in: $0))" }
     }
 
     /// After sources are translated back, so that ports which are published on the LAN are not affected.

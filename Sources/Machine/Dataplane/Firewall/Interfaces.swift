@@ -15,12 +15,22 @@ struct Interfaces: Hashable, Sendable {
     /// They lead to other machines, even if they are bridges: the underlay, those with a default route, and bridges
     /// with a port that belongs to no container or virtual machine.
     var uplinks: [String] = []
+    /// The uplinks that are bridges.
+    var uplinkBridges: [String] = []
+    /// The uplinks that are no Ethernet, such as a modem or a VPN. Their routes need no gateway.
+    var pointToPointUplinks: [String] = []
+    /// See `BridgedPackets`.
+    var recognisesBridged = false
     /// All that lead out of the machine, besides the tunnels.
     var exits: [String] = []
     /// They have an address that the node publishes, and are not the underlay.
     var alternatives: [String] = []
     /// The bridges with an address of this node's subnet.
     var ownBridges: [String] = []
+    /// The networks of the machine's other containers and virtual machines. Read only with auto.
+    var otherBridgeNetworks: [AnyIPBlock] = []
+    /// The subnets of a flannel that serves another network through this network's VXLAN device.
+    var flannelSubnets: [AnyIPBlock] = []
     var overlaps: [Overlap] = []
     /// They forward only for Felt, or are about to.
     var guarded: [String] = []
@@ -41,13 +51,15 @@ extension Interfaces {
         let family = plan.network.family
         let others = family == .v4 ? networks : try IPv6Forwarding.networks(&netlink).filter { $0 != plan.network }
         let networks = [plan.network] + others
-        self.init(networks: networks)
+        self.init(networks: networks, recognisesBridged: BridgedPackets.areRecognisable)
         let links = try netlink.links().filter { !$0.isLoopback }.sorted { $0.name < $1.name }
         let addresses = Dictionary(
             grouping: try netlink.allAddresses().filter { $0.address.v6?.isLinkLocal != true }, by: \.interfaceIndex)
         let defaults = try netlink.allRoutes { $0.destination.prefixLength <= 1 }.map(\.interfaceIndex)
         let outward = LAN.bridges(among: links).union(defaults)
         let isRouter = family == .v6 || Forwarding.isOnForAll
+        let tunnels = links.filter { $0.kind == "vxlan" && plan.runtimes.devices.contains($0.name) }
+        let tunnelAddresses = tunnels.flatMap { addresses[$0.index] ?? [] }.map(\.address)
         for link in links {
             let (own, isTunnel) = (addresses[link.index] ?? [], plan.runtimes.devices.contains(link.name))
             guard !own.isEmpty || isTunnel else { continue }
@@ -56,7 +68,7 @@ extension Interfaces {
             let inFamily = own.filter { $0.address.family == family }
             let isUplink = link.name == plan.runtimes.underlay || outward.contains(link.index) && !hasContainers
             let isInside =
-                isBridge
+                isBridge || isTunnel
                 || (inFamily.isEmpty ? own : inFamily).allSatisfy { entry in
                     plan.runtimes.identity.contains(entry.address) || networks.contains { $0.contains(entry.address) }
                 }
@@ -65,6 +77,13 @@ extension Interfaces {
                 alternatives.append(link.name)
             }
             if isUplink { uplinks.append(link.name) }
+            if isUplink, isBridge { uplinkBridges.append(link.name) }
+            if isUplink, link.mac == nil { pointToPointUplinks.append(link.name) }
+            if isBridge, !isUplink {
+                let foreign = inFamily.map(\.block).filter { block in !networks.contains { $0.overlaps(block) } }
+                if plan.filter?.ingress.isFenced == true { otherBridgeNetworks += foreign }
+                flannelSubnets += foreign.filter { $0.family == .v4 && tunnelAddresses.contains($0.base) }
+            }
             if isUplink || !isInside { exits.append(link.name) }
             if isBridge, hasContainers { ownBridges.append(link.name) }
             for entry in own where !entry.isSingle && (isUplink || !isBridge && !hasContainers && !isTunnel) {

@@ -70,8 +70,8 @@ package struct PacketFilter: Hashable, Sendable {
 
     func chains(on interfaces: Interfaces) -> [TableContents.Chain] {
         var chains = clampsSegments ? [segments] : []
-        if admitsOnlyMembers || ingress.refusesCleartext { chains += arriving(interfaces) }
-        if admitsOnlyMembers { chains += encapsulated + decapsulated + sizeErrors + [tunnelled] }
+        if admitsOnlyMembers || ingress.refusesCleartext { chains += arriving(interfaces) + routed(interfaces) }
+        if admitsOnlyMembers { chains += encapsulated(interfaces) + decapsulated + sizeErrors + [tunnelled] }
         if guardsExits { chains.append(leaving(interfaces)) }
         return chains
     }
@@ -103,10 +103,11 @@ package struct PacketFilter: Hashable, Sendable {
     var vxlan: [String] { hasVXLAN ? ingress.vxlanConditions : [] }
 
     /// Only here are both sources known: the machine's, and the one inside.
-    private var encapsulated: [Chain] {
+    private func encapsulated(_ interfaces: Interfaces) -> [Chain] {
         guard !vxlan.isEmpty else { return [] }
         let outer = Chain(
-            name: "outer", hook: "filter hook input priority filter - 10", rules: vxlan.map { "\($0) goto frames" })
+            name: "outer", hook: "filter hook input priority filter - 10",
+            rules: ingress.acceptingFlannelsFrames(interfaces) + vxlan.map { "\($0) goto frames" })
         let etherType = IPFamily.innerEtherType
         guard pairsSenders else {
             let isNoIP = ingress.networks.map { "\(etherType) != \($0.family.etherType)" }.joined(separator: " ")
@@ -166,7 +167,7 @@ package struct PacketFilter: Hashable, Sendable {
 
     /// Before destinations are translated, so that published ports and masqueraded connections are not affected.
     private func arriving(_ interfaces: Interfaces) -> [Chain] {
-        var all = shortcuts(interfaces)
+        var all = shortcuts(interfaces) + ingress.acceptingFlannelsPackets(interfaces)
         all += ingress.devices.map { device in
             let chain = unpairedDevices.contains(device) ? "decapsulated" : "tunnelled"
             return "iifname \(device.asInterface) \(admitsOnlyMembers ? "goto \(chain)" : "accept")"
@@ -187,6 +188,8 @@ package struct PacketFilter: Hashable, Sendable {
             direct.append(
                 "iifname \(overlap.name.asInterface) \(ip) saddr \(overlap.lan) \(ip) daddr != \(network) accept")
         }
+        let isForeign = own.map { "\(ip) saddr != \($0) \(ip) daddr != \($0) " }.joined()
+        direct += interfaces.lateUplinks.map { "iifname \($0.asInterface) \(isForeign)fib daddr type unicast accept" }
         direct += interfaces.uplinks.map { "iifname \($0.asInterface) goto outside" }
         // This machine's containers, of any network.
         direct.append("meta iifkind \"bridge\" accept")
@@ -195,6 +198,22 @@ package struct PacketFilter: Hashable, Sendable {
             Chain(name: "arriving", hook: "filter hook prerouting priority dstnat - 10", rules: all),
             Chain(name: "untunnelled", rules: direct), outside,
         ]
+    }
+
+    /// Judges the packets that `untunnelled` could not tell from `BridgedPackets`.
+    private func routed(_ interfaces: Interfaces) -> [Chain] {
+        guard !interfaces.lateUplinks.isEmpty else { return [] }
+        var rules = own.map { "\(ip) daddr \($0.quickMatch()) accept" } + ["ct status dnat accept"]
+        for overlap in interfaces.overlaps {
+            let name = overlap.name.asInterface
+            rules.append("oifname \(name) \(ip) daddr \(overlap.lan) accept")
+            rules.append("iifname \(name) \(ip) saddr \(overlap.lan) \(ip) daddr != \(network) accept")
+        }
+        let sides = ingress.refusesCleartext || ingress.isFenced ? ["daddr", "saddr"] : ["daddr"]
+        for name in interfaces.lateUplinks {
+            rules += sides.map { "iifname \(name.asInterface) \(ip) \($0) \(network) goto outside" }
+        }
+        return [Chain(name: "routed", hook: "filter hook postrouting priority filter - 3", rules: rules)]
     }
 
     /// Accepts the containers' usual packets with fewer steps. `untunnelled` would accept each of them too.
@@ -248,6 +267,7 @@ package struct PacketFilter: Hashable, Sendable {
         if guardsExits, !ingress.refusesCleartext { rules += plainExits }
         rules += (devices + ["\"lo\""]).map { "oifname \($0) accept" }
         rules += interfaces.overlaps.map { "oifname \($0.name.asInterface) \(ip) daddr \($0.lan) accept" }
+        if !interfaces.uplinkBridges.isEmpty { rules += interfaces.skippingBridged }
         rules += interfaces.uplinks.map { "oifname \($0.asInterface) \(Drop.cleartext.verdict)" }
         rules += ["meta oifkind \"bridge\" accept"] + own.map { "\(ip) daddr \($0) accept" }
         return Chain(
@@ -263,5 +283,25 @@ extension Ingress {
         }
         // The kernel loads four bytes faster than three.
         return ["udp dport \(port) @th,96,32 & 0xffffff00 == \(UInt64(vni) << 8)"]
+    }
+
+    /// The rules that leave VXLAN packets for `Interfaces.flannelSubnets` alone. The inner destination follows the
+    /// inner source.
+    func acceptingFlannelsFrames(_ interfaces: Interfaces) -> [String] {
+        interfaces.flannelSubnets.flatMap { subnet in
+            let mask = subnet.family.mask(subnet.prefixLength)
+            let isForSubnet = "@th,368,32 & \(mask.asNumber) == \(subnet.base.asNumber)"
+            return vxlanConditions.map { "\($0) \(IPFamily.innerEtherType) 0x0800 \(isForSubnet) accept" }
+        }
+    }
+
+    /// The same once they are unpacked. Nobody has checked their senders, so they must not pass for members'.
+    func acceptingFlannelsPackets(_ interfaces: Interfaces) -> [String] {
+        guard let network = networks[.v4], let device = tunnels.first(where: { $0.vni != nil })?.device else {
+            return []
+        }
+        return interfaces.flannelSubnets.map {
+            "iifname \(device.asInterface) ip daddr \($0) ip saddr != \(network) accept"
+        }
     }
 }

@@ -17,6 +17,8 @@ package struct TrafficRules: Hashable, Sendable {
     /// bridge. The first chain that sets a connection's source address decides, and this one sets the address that it
     /// already has.
     package var keepsSources = false
+    /// The machine's other networks that a runtime masquerades. Read only if `steadySource` needs them.
+    var masqueradedNetworks: [AnyIPBlock] = []
     /// An interface from which packets in the name of this machine's containers are dropped. firewalld trusts the
     /// containers by their addresses, which others could forge.
     package var guardedInterface: String?
@@ -52,7 +54,8 @@ package struct TrafficRules: Hashable, Sendable {
             network: identity, counters: PacketFilter.Drop.allCases.map(\.rawValue), sets: filter?.sets ?? [],
             chains: [
                 translation, sharing, untracking, besideFirewalld, transit, filter?.chains(on: interfaces) ?? [],
-                guests.map { GuestRules(guests: $0, network: network).chains } ?? [],
+                guests.map { GuestRules(guests: $0, network: network, interfaces: interfaces).chains } ?? [],
+                steadySource, strays,
             ].flatMap(\.self), family: ip)
     }
 
@@ -75,8 +78,8 @@ package struct TrafficRules: Hashable, Sendable {
             rules: ["\(ip) saddr \(ownSubnet)\(peers) \(ip) daddr != \(ownSubnet) snat to \(ip) saddr"])
         let masquerade = Chain(
             name: "postrtg", hook: "nat hook postrouting priority srcnat",
-            rules: [
-                "meta mark & 0x00004000 == 0x00004000 return",
+            rules: interfaces.skippingBridged + [
+                Self.leavingToKubernetes,
                 "\(ip) saddr \(ownSubnet) \(ip) daddr \(network) return",
                 "\(ip) saddr \(network) \(ip) daddr \(ownSubnet) return",
                 "\(ip) saddr != \(network) \(ip) daddr \(ownSubnet) return",
@@ -84,6 +87,32 @@ package struct TrafficRules: Hashable, Sendable {
                 "\(ip) saddr != \(network) \(ip) daddr \(network)\(senders) masquerade fully-random",
             ])
         return (keepsSources ? [sources] : []) + (masquerades ? [masquerade] : [])
+    }
+
+    /// kube-proxy masquerades the packets that it has marked, and removes the mark.
+    private static let leavingToKubernetes = "meta mark & 0x00004000 == 0x00004000 return"
+
+    /// Whether `translation` masquerades every other network on its way to the cluster.
+    var masqueradesAllNetworks: Bool { masquerades && network.family == .v4 }
+
+    /// Masquerading takes the address of the outgoing interface, and ends a connection whose interface changes. With
+    /// auto, the connections that would be masqueraded get the tunnels' address instead, which holds on every path.
+    private var steadySource: [Chain] {
+        guard let filter, filter.ingress.isFenced, let ownSubnet else { return [] }
+        let sources = masqueradesAllNetworks ? ["!= \(network)"] : masqueradedNetworks.map(\.description)
+        guard !sources.isEmpty else { return [] }
+        let noPeers = [ownSubnet] + filter.allowed.filter { network.contains($0) }
+        var rules = ["\(ip) daddr != \(network) return"] + noPeers.map { "\(ip) daddr \($0) return" }
+        rules += interfaces.overlaps.map { "oifname \($0.name.asInterface) \(ip) daddr \($0.lan) return" }
+        rules += interfaces.skippingBridged + [Self.leavingToKubernetes]
+        rules += sources.map { "\(ip) saddr \($0) snat to \(ownSubnet.tunnelAddress)" }
+        return [Chain(name: "steady_source", hook: "nat hook postrouting priority srcnat - 1", rules: rules)]
+    }
+
+    private var strays: [Chain] {
+        guard let filter else { return [] }
+        return StrayRules(ingress: filter.ingress, network: network, ownSubnet: ownSubnet, interfaces: interfaces)
+            .chains
     }
 
     /// On the loopback interface, feltd and the device exchange relayed packets by their own ports.

@@ -40,6 +40,7 @@ struct TrafficTableKeeper {
     /// - Throws: if the kernel has neither the table nor its fallback.
     mutating func keep(_ rules: TrafficRules) throws(FirewallError) -> Outcome {
         let family = rules.network.family
+        let rules = rules.withMasqueradedNetworks()
         var table = try RulesTable.own(of: instance, in: rules.identity, family)
         let hadDevices = table.listing?.hasDevices == true
         if let former = placed.removeValue(forKey: family), former != table.listing?.rules { table.listing = nil }
@@ -185,6 +186,15 @@ final class TableRescue: Sendable {
 }
 
 extension TrafficRules {
+    /// Runs iptables-save, but only with auto, and on a machine with other container networks.
+    fileprivate func withMasqueradedNetworks() -> TrafficRules {
+        guard keepsSources, !masqueradesAllNetworks, !interfaces.otherBridgeNetworks.isEmpty else { return self }
+        var rules = self
+        rules.masqueradedNetworks = OtherFirewalls(network.family).masqueraded(
+            among: interfaces.otherBridgeNetworks, toward: network, patience: TrafficTableKeeper.patience)
+        return rules
+    }
+
     fileprivate var unpaired: TrafficRules {
         var rules = self
         rules.filter?.pairsSenders = false
@@ -198,7 +208,9 @@ extension TrafficRules {
         }
         filter.clampsSegments = false
         filter.callers = []
-        let interfaces = Interfaces(uplinks: interfaces.uplinks, overlaps: interfaces.overlaps)
+        let interfaces = Interfaces(
+            uplinks: interfaces.uplinks, uplinkBridges: interfaces.uplinkBridges,
+            recognisesBridged: interfaces.recognisesBridged, overlaps: interfaces.overlaps)
         var contents = TrafficRules(identity: identity, network: network, filter: filter, interfaces: interfaces)
             .contents
         if !filter.guardsExits { contents.chains.append(filter.leaving(interfaces)) }

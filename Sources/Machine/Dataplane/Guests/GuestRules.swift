@@ -6,6 +6,7 @@ internal import Netlink
 struct GuestRules {
     let guests: GuestPlan
     let network: AnyIPBlock
+    var interfaces = Interfaces()
 
     private typealias Chain = TableContents.Chain
 
@@ -34,8 +35,9 @@ struct GuestRules {
             guard let resolver = client.resolver, !network.contains(.v4(resolver)) else { continue }
             rules.append("ip saddr \(guests.address(of: client)) ip daddr \(resolver) masquerade fully-random")
         }
-        let chain = Chain(name: "guest_sources", hook: "nat hook postrouting priority srcnat - 2", rules: rules)
-        return rules.isEmpty ? [] : [chain]
+        guard !rules.isEmpty else { return [] }
+        let hook = "nat hook postrouting priority srcnat - 2"
+        return [Chain(name: "guest_sources", hook: hook, rules: interfaces.skippingBridged + rules)]
     }
 
     // MARK: Devices

@@ -38,7 +38,7 @@ package struct DesiredState: Hashable, Sendable {
         deviceCount = plan.ingress.devices.count
         guard configuration.changesKernel else { return }
         if deviceCount > 0 {
-            addresses = configuration.ownPrefixes.map { $0.base.advanced(by: $0.family == .v6 ? 1 : 0) }
+            addresses = configuration.ownPrefixes.map(\.tunnelAddress)
         }
         for tunnel in configuration.offered.reversed() {
             tunnel.addEntries(of: plan, device: devices[tunnel.traits.kind] ?? 0, to: &self)
@@ -73,6 +73,11 @@ package struct DesiredState: Hashable, Sendable {
         (route.metric, route.type) = (blackholeMetric, type)
         return route
     }
+}
+
+extension AnyIPBlock {
+    /// The address that the tunnels' devices have in this subnet. See `DesiredState.addresses`.
+    var tunnelAddress: AnyIPAddress { base.advanced(by: family == .v6 ? 1 : 0) }
 }
 
 extension NetworkPlan {

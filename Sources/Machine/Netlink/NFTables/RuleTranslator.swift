@@ -37,8 +37,12 @@ struct RuleTranslator {
         ("ct state related", [.connection(NFT_CT_STATE)] + hasAny(of: 0x04)),
         ("ct status dnat", [.connection(NFT_CT_STATUS)] + hasAny(of: 0x20)),
         ("ct status snat,dnat", [.connection(NFT_CT_STATUS)] + hasAny(of: 0x30)),
-        ("fib saddr type local", isLocal(NFTA_FIB_F_SADDR)),
-        ("fib daddr type local", isLocal(NFTA_FIB_F_DADDR)),
+        ("ct status & dnat == 0", [.connection(NFT_CT_STATUS)] + hasNone(of: 0x20)),
+        ("meta iif 0", [.meta(NFT_META_IIF), .compare([0, 0, 0, 0])]),
+        ("fib saddr type local", address(NFTA_FIB_F_SADDR, is: RTN_LOCAL)),
+        ("fib saddr type != local", address(NFTA_FIB_F_SADDR, is: RTN_LOCAL, NFT_CMP_NEQ)),
+        ("fib daddr type local", address(NFTA_FIB_F_DADDR, is: RTN_LOCAL)),
+        ("fib daddr type unicast", address(NFTA_FIB_F_DADDR, is: RTN_UNICAST)),
         (
             "fib saddr . iif oif exists",
             [
@@ -64,8 +68,14 @@ struct RuleTranslator {
         [.mask(bits.bytesInMemory), .compare([0, 0, 0, 0], NFT_CMP_NEQ)]
     }
 
-    private static func isLocal(_ address: nft_fib_flags) -> [RuleExpression] {
-        [.routeLookup(NFT_FIB_RESULT_ADDRTYPE, by: address), .compare(UInt32(RTN_LOCAL).bytesInMemory)]
+    private static func hasNone(of bits: UInt32) -> [RuleExpression] {
+        [.mask(bits.bytesInMemory), .compare([0, 0, 0, 0])]
+    }
+
+    private static func address(
+        _ side: nft_fib_flags, is type: some BinaryInteger, _ relation: nft_cmp_ops = NFT_CMP_EQ
+    ) -> [RuleExpression] {
+        [.routeLookup(NFT_FIB_RESULT_ADDRTYPE, by: side), .compare(UInt32(type).bytesInMemory, relation)]
     }
 
     private static func isProtocol(_ number: some BinaryInteger) -> [RuleExpression] {

@@ -1,0 +1,29 @@
+internal import Glibc
+
+/// With br_netfilter, which Docker and Kubernetes load, the packets that a bridge passes between its ports also visit
+/// the hooks prerouting, forward and postrouting. They are not this machine's, even if they have the cluster's addresses.
+///
+/// Only postrouting can tell them from routed packets: there they have no incoming interface. So where prerouting would
+/// drop a packet that may be a bridged one, it leaves the decision to a chain in postrouting.
+enum BridgedPackets {
+    /// For postrouting. The machine's own packets have no incoming interface either. A packet whose destination was
+    /// translated is this machine's, even if it leaves by the bridge that it came from.
+    static let condition = "meta oifkind \"bridge\" meta iif 0 ct status & dnat == 0 fib saddr type != local"
+
+    /// Before Linux 5.5, no packet has an incoming interface in postrouting.
+    static let areRecognisable: Bool = {
+        var names = utsname()
+        guard uname(&names) == 0 else { return false }
+        let release = withUnsafeBytes(of: names.release) { String(decoding: $0.prefix { $0 != 0 }, as: UTF8.self) }
+        let version = release.split { !$0.isNumber }.prefix(2).compactMap { Int($0) }
+        return !version.lexicographicallyPrecedes([5, 5])
+    }()
+}
+
+extension Interfaces {
+    /// The rule that ends a chain in postrouting for bridged packets. Empty if the kernel cannot recognise them.
+    var skippingBridged: [String] { recognisesBridged ? ["\(BridgedPackets.condition) accept"] : [] }
+
+    /// The uplinks whose packets for other machines are judged in postrouting.
+    var lateUplinks: [String] { recognisesBridged ? uplinkBridges : [] }
+}

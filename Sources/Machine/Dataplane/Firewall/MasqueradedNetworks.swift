@@ -1,0 +1,42 @@
+internal import Addressing
+
+extension OtherFirewalls {
+    /// Those of these networks that iptables masquerades on their way to the cluster. None if in doubt.
+    /// - Parameter patience: see `FirewallCommand.run`.
+    func masqueraded(among networks: [AnyIPBlock], toward cluster: AnyIPBlock, patience: Duration?) -> [AnyIPBlock] {
+        let variants = [(hasIPTables, "nft"), (Self.legacyTables(family).contains("nat"), "legacy")]
+        var rules: [IPTables.Rule] = []
+        for case (true, let variant) in variants {
+            let command = ["\(family.keyword)tables-\(variant)-save", "-t", "nat"]
+            guard let saved = try? FirewallCommand.run(command, patience: patience) else { return [] }
+            rules += IPTables(saved: saved, family).rules.filter { ["POSTROUTING", "LIBVIRT_PRT"].contains($0.chain) }
+        }
+        return networks.filter { network in
+            rules.contains { $0.masquerades(network) } && !rules.contains { $0.treatsSpecially(network, cluster) }
+        }
+    }
+}
+
+extension IPTables.Rule {
+    /// Whether this is a runtime's rule for all that leaves the network. CNI plugins write one for each container.
+    fileprivate func masquerades(_ network: AnyIPBlock) -> Bool {
+        guard let target, let source = required(block: "-s"), source.overlaps(network) else { return false }
+        let isMasquerade = target == "MASQUERADE" || target.hasPrefix("NETAVARK-") || target.hasPrefix("CNI-")
+        return isMasquerade && required("-p") == nil && required("-d") == nil && required("-o") == nil
+    }
+
+    /// Whether the rule gives the network's packets for the cluster a source of its own choice, or leaves them alone.
+    fileprivate func treatsSpecially(_ network: AnyIPBlock, _ cluster: AnyIPBlock) -> Bool {
+        guard ["RETURN", "ACCEPT", "SNAT"].contains(target), let destination = required(block: "-d") else {
+            return false
+        }
+        return destination.overlaps(cluster) && required(block: "-s")?.overlaps(network) != false
+    }
+
+    /// Nil if the rule lacks the option, or negates it.
+    private func required(_ option: Substring) -> Substring? { text.contains("! \(option) ") ? nil : value(of: option) }
+
+    private func required(block option: Substring) -> AnyIPBlock? {
+        required(option).flatMap { try? AnyIPBlock(parsing: $0) }
+    }
+}

@@ -1,0 +1,48 @@
+internal import Addressing
+
+/// The part of `TrafficRules` that keeps packets for containers from straying to the LAN's router.
+///
+/// Until a runtime has made its bridge, the default route covers the node's own subnet. The kernel would pass the peers'
+/// packets on to the router, and send an ICMP redirect that the caller remembers for five minutes. A route for the subnet
+/// would prevent that too, but Docker and libvirt avoid a subnet that has a route.
+struct StrayRules {
+    let ingress: Ingress
+    /// Its family is that of the table.
+    let network: AnyIPBlock
+    let ownSubnet: AnyIPBlock?
+    let interfaces: Interfaces
+
+    private typealias Chain = TableContents.Chain
+
+    var chains: [TableContents.Chain] { outgoing + incoming }
+
+    /// IPv6 and auto have a route that refuses the whole network.
+    private var outgoing: [Chain] {
+        guard network.family == .v4, !ingress.isFenced, let ownSubnet else { return [] }
+        let drops = interfaces.uplinks.map { name in
+            // The LAN may overlap the subnet, and a bridged packet has no gateway.
+            let viaGateway = interfaces.pointToPointUplinks.contains(name) ? "" : " rt ip nexthop != \(ownSubnet)"
+            return "ip daddr \(ownSubnet.quickMatch()) oifname \(name.asInterface)\(viaGateway) drop"
+        }
+        let rules = ["\(Self.isRedirect(for: ownSubnet)) drop"] + drops
+        return [Chain(name: "strays", hook: "filter hook postrouting priority filter - 1", rules: rules)]
+    }
+
+    /// A peer still sends redirects before its feltd has started, and if it runs flannel or an earlier release.
+    private var incoming: [Chain] {
+        guard ingress.acceptsPlainRoutes, ingress.networks.contains(network) else { return [] }
+        let rule = "\(Self.isRedirect(for: network)) drop"
+        return [Chain(name: "redirects", hook: "filter hook input priority filter - 11", rules: [rule])]
+    }
+
+    /// In both families, the destination begins at byte 24 of the message (RFC 792, RFC 4861 §4.5).
+    /// - Parameter block: for IPv6, a /64 or wider.
+    private static func isRedirect(for block: AnyIPBlock) -> String {
+        func number(_ address: AnyIPAddress) -> String {
+            "0x" + address.networkBytes.prefix(8).map(\.hexadecimal).joined()
+        }
+        let start =
+            block.family == .v4 ? "meta l4proto 1 @th,0,8 5 @th,192,32" : "meta l4proto 58 @th,0,8 137 @th,192,64"
+        return "\(start) & \(number(block.family.mask(block.prefixLength))) == \(number(block.base))"
+    }
+}

@@ -71,7 +71,7 @@ final class Node {
     private var bridge: String { "cni0\(suffix)" }
     var stateFolder: String { "\(folder)/state" }
     var runFolder: String { "\(folder)/run" }
-    var subnetFile: String { "\(folder)/env/subnet.env" }
+    lazy var subnetFile = "\(folder)/env/subnet.env"
     var logFile: String { "\(folder)/log" }
     var log: String { (try? readText(logFile)) ?? "" }
 

@@ -57,7 +57,8 @@ package struct Inspector {
             return TraceInfo(address, kind: "unowned", steps: [step])
         }
         if owner.isSelf { return TraceInfo(address, kind: "own", owner: owner, steps: [localStep(found, subnet)]) }
-        var trace = TraceInfo(address, kind: "peer", owner: owner, steps: try peerSteps(found, subnet, owner))
+        var trace = TraceInfo(
+            address, kind: "peer", owner: owner, steps: try peerSteps(to: address, found, subnet, owner))
         trace.access = wanted.access?[owner.subnet]
         return trace
     }
@@ -76,15 +77,16 @@ package struct Inspector {
             remedy: "start a container: its runtime makes the bridge with \(subnet)'s first address")
     }
 
-    private func peerSteps(_ found: Route?, _ subnet: AnyIPBlock, _ owner: LeaseInfo) throws(NetlinkError)
-        -> [TraceStep]
-    {
+    private func peerSteps(
+        to address: AnyIPAddress, _ found: Route?, _ subnet: AnyIPBlock, _ owner: LeaseInfo
+    ) throws(NetlinkError) -> [TraceStep] {
         guard let (route, tunnel) = wanted.path(to: "\(subnet)") else {
             let remedy = "see `leasectl status` on both nodes; their backends, networks and addresses must fit"
             return [wanted.skippedStep(to: owner, actual: found.map(kernel.text), remedy: remedy)]
         }
         let device = try link(route.device)
         var steps = [try routeStep(found, route, device)]
+        if steps[0].ok, let redirect = try redirectStep(to: address, found, route) { steps = [redirect] }
         for step in tunnel.steps.compactMap(TunnelTraits.Step.init) {
             if step == .arp, peersElsewhere.contains(owner.nodeID) { continue }
             steps.append(try check(step, route, device, owner))
@@ -131,6 +133,18 @@ package struct Inspector {
                 actual: entries?.isEmpty == false ? entries?.map(\.text).joined(separator: ", ") : nil,
                 missing: "no machine is known behind that MAC address", different: "packets go to another machine")
         }
+    }
+
+    /// Nil unless the kernel has learned another gateway than the route's. It keeps that outside its tables.
+    private func redirectStep(
+        to address: AnyIPAddress, _ found: Route?, _ route: DataplaneInfo.Route
+    ) throws(NetlinkError) -> TraceStep? {
+        guard let found, found.gateway != nil,
+            let gateway = try kernel.socket.lookup(address)?.gateway, gateway != found.gateway
+        else { return nil }
+        return TraceStep(
+            "route", expected: wanted.text(route), actual: "\(address) via \(gateway)",
+            problem: "an ICMP redirect sends the packets to \(gateway)", remedy: "ip route flush cache")
     }
 
     private func routeStep(
@@ -263,7 +277,8 @@ package struct Inspector {
             for family in networks.map(\.family) {
                 let addresses = all.filter { $0.isSingle && $0.address.family == family }.map(\.block.description)
                 let own = (family == .v4 ? wanted.address : wanted.ipv6Address).map { "\($0)/\(family.bitWidth)" }
-                let found = addresses.first { $0 == own } ?? addresses.first
+                let isForeign = family == .v4 && !all.contains { networks[.v4]?.contains($0.address) == true }
+                let found = addresses.first { $0 == own } ?? (isForeign ? nil : addresses.first)
                 if own != nil || found != nil {
                     rows.append(RouteRow("address", device, node: nil, expected: own, actual: found))
                 }
@@ -283,6 +298,11 @@ package struct Inspector {
             }
             forwarding += try kernel.socket.forwardingEntries(of: link.index).filter(ObservedState.isOurs)
         }
+        // Those of another network on the same device.
+        let foreignMACs = Set(neighbours.filter { ObservedState.isForeign($0, to: networks) }.compactMap(\.mac))
+        let wantedMACs = Set(wanted.forwarding.map(\.mac))
+        neighbours.removeAll { ObservedState.isForeign($0, to: networks) }
+        forwarding.removeAll { foreignMACs.contains($0.mac) && !wantedMACs.contains($0.mac.description) }
         return rows(
             "neighbour", expected: wanted.neighbours.map { ($0.address, $0.text) },
             actual: neighbours.map { ($0.address.description, $0.text) })

@@ -68,6 +68,7 @@ package struct Collector {
             facts.unknown.append(.init(what: "kernel entries", reason: "\(error)"))
         }
         readKernel(&facts, underlay: wanted?.underlay)
+        readFlannelLease(&facts)
         facts.pools = files.containerPools()
         readManagers(&facts)
         readPrograms(&facts)
@@ -164,6 +165,14 @@ package struct Collector {
             return try StoredCluster(database: database).dataplane(of: instance)
         }
         return try connect().call(ControlMethods.dataplane, LeaseSelection())
+    }
+
+    private func readFlannelLease(_ facts: inout Facts) {
+        let (record, key) = (Files.parent(of: nameFiles.server) + "/flannel.env", "FLANNEL_NETWORK=")
+        guard let line = HostFiles().text(record)?.split(separator: "\n").first(where: { $0.hasPrefix(key) }),
+            let network = try? IPv4Block(parsing: String(line.dropFirst(key.count)))
+        else { return }
+        facts.flannelLease = (network, record)
     }
 
     private func readPrograms(_ facts: inout Facts) {
@@ -282,6 +291,10 @@ package struct Collector {
             bridge.kind == "bridge" && links.contains { $0.master == bridge.index }
                 && !(bridge.isUp && addressed.contains(bridge.index))
         }.map(\.name)
+        for device in tunnels where own.contains(device.name) {
+            let blocks = addresses.filter { $0.interfaceIndex == device.index }.compactMap(\.block.v4)
+            facts.tunnelAddresses += blocks.map { .init(block: $0, device: device.name, text: "\($0)") }
+        }
         for address in addresses where !single.contains(address.interfaceIndex) {
             guard let name = names[address.interfaceIndex], !own.contains(name),
                 let block = address.block.v4
@@ -570,7 +583,8 @@ package struct Collector {
                         ControlMethods.testPackets, TestPacketRequest(node: peer, addresses: ["\(target)"]))
                 }
             }
-            facts.drops = outcome.drops
+            // Without a bridge, a test packet for this machine's subnet has nowhere to go.
+            facts.drops = outcome.drops.filter { $0.ownTable != .traffic || !$0.chain.hasSuffix(" strays") }
             // The counters of iptables-legacy also rise for other packets than doctor's.
             facts.drops.removeAll { [closed = facts.closedNetworks] drop in
                 closed.contains { drop.rule?.contains(" \($0) ") == true }

@@ -22,6 +22,7 @@ package enum Diagnosis {
         one(StoreChecks.busy), one(DaemonChecks.unenforced), DaemonChecks.undoneRemovals,
         one(ClusterChecks.unknownKey), one(ClusterChecks.fullTable), ClusterChecks.names, ClusterChecks.fingerprints,
         ClusterChecks.gossipVersions,
+        one(FlannelChecks.subnetFile), FlannelChecks.device,
         OverlapChecks.routes, OverlapChecks.addresses, OverlapChecks.pools,
         one(KernelChecks.connections), one(KernelChecks.forwarding), KernelChecks.reversePath,
         one(KernelChecks.deviceMTU),
@@ -196,6 +197,10 @@ package struct Facts: Sendable {
     var daemonsHere = 1
     var routes: [Foreign] = []
     var addresses: [Foreign] = []
+    /// The addresses on Felt's VXLAN device.
+    var tunnelAddresses: [Foreign] = []
+    /// The network that a flannel has written into feltd's subnet file, and the file in which feltd has recorded that.
+    var flannelLease: (network: IPv4Block, record: String)?
     var pools: [AddressPool] = []
     var paths: [PathReport] = []
     /// The results of probing the public addresses among `silentSeeds`.

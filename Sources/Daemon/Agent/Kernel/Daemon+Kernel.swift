@@ -115,7 +115,10 @@ extension Daemon {
         var published: IPv4Block?
         do {
             // `write` compares with the file itself, so a deleted file is written again.
-            try context.subnetFile.write(lease)
+            if try context.sharedSubnetFile.write(lease) {
+                log.warning(
+                    "flannel has written \(context.subnetFile.path); see `leasectl doctor`", id: "dataplane-note")
+            }
             published = subnet
             if let path = context.configuration.cniConfiguration {
                 try CNIFile(path: path, instance: context.configuration.instance).write(lease)

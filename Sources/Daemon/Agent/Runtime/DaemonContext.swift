@@ -115,11 +115,12 @@ struct DaemonContext: Sendable {
         }
         let plan = dataplaneConfiguration(
             settings: settings, vtepMAC: vtepMAC, ownSubnet: firstRecord.claim?.subnet)
+        let previous = sharedSubnetFile.previousLease(beside: network, isMember: isMember)
         let machine = DataplaneWorker.Machine(
             isMember: isMember, underlay: underlay, subnetFile: subnetFile.path,
-            lease: subnetFile.address.map { FlannelSetup(address: $0, place: subnetFile.path) },
+            lease: previous.address.map { FlannelSetup(address: $0, place: previous.path) },
             bridge: configuration.cniConfiguration.map { _ in configuration.instance.bridge },
-            former: subnetFile.network, formerIPv6: subnetFile.ipv6Network)
+            former: previous.network, formerIPv6: previous.ipv6Network)
         let conflict = await dataplane.conflict(plan, on: machine)
         return conflict.map { StartFailure("\($0)", status: StartFailure.usage) }
     }

@@ -83,7 +83,12 @@ package final class DataplaneDriver {
         if let note = try ownSubnetNote(configuration, devices: devices.values.map(\.index)) {
             report.notes.append(note)
         }
-        if !keepsUnknown, report.failures.isEmpty, evidence.unavailable.isEmpty { applied = (desired, devices, report) }
+        report.notes += evidence.foreignAddresses.map { DataplaneNote(flannelAt: $0, on: configuration.deviceName) }
+        // `update` would not know which forwarding entries a flannel on the same device needs.
+        let isExclusive = evidence.foreignAddresses.isEmpty
+        if !keepsUnknown, report.failures.isEmpty, evidence.unavailable.isEmpty, isExclusive {
+            applied = (desired, devices, report)
+        }
         return report
     }
 

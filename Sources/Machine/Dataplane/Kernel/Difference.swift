@@ -16,6 +16,9 @@ package struct ObservedState: Hashable, Sendable {
     package var neighbours: [Neighbour] = []
     /// The permanent forwarding entries of the device, in the kernel's order.
     package var forwarding: [ForwardingEntry] = []
+    /// The permanent neighbours of another network, such as those of a flannel that shares the device. They stay, and
+    /// so do their forwarding entries.
+    package var foreignNeighbours: [Neighbour] = []
 
     /// Whether the entry is a permanent one of a unicast address. The kernel makes others, and some flood.
     package static func isOurs(_ entry: ForwardingEntry) -> Bool { entry.isPermanent && entry.mac.isUnicast }
@@ -26,6 +29,11 @@ package struct ObservedState: Hashable, Sendable {
         case .v4(let address): entry.isPermanent && !address.isMulticast
         case .v6(let address): entry.isPermanent && !address.isMulticast
         }
+    }
+
+    /// Whether the neighbour is the gateway to a subnet of another network. Ours for IPv6 are link-local.
+    package static func isForeign(_ entry: Neighbour, to networks: [AnyIPBlock]) -> Bool {
+        entry.address.v6?.isLinkLocal != true && !networks.contains { $0.contains(entry.address) }
     }
 }
 
@@ -62,12 +70,13 @@ extension NetlinkSocket {
             state.devices.append(device)
             state.addresses += try allAddresses(of: device.index)
             guard tunnel.hasNeighbours else { continue }
-            for network in networks {
-                state.neighbours += try neighbours(of: device.index, family: network.family) {
-                    ObservedState.isOurs($0)
-                }
-            }
+            // flannel adds the neighbour first. In this order, none of its forwarding entries is seen without one.
             state.forwarding += try forwardingEntries(of: device.index) { ObservedState.isOurs($0) }
+            for network in networks {
+                let found = try neighbours(of: device.index, family: network.family) { ObservedState.isOurs($0) }
+                state.neighbours += found.filter { !ObservedState.isForeign($0, to: networks) }
+                state.foreignNeighbours += found.filter { ObservedState.isForeign($0, to: networks) }
+            }
         }
         return state
     }
@@ -145,6 +154,10 @@ package func difference(_ desired: DesiredState, _ observed: ObservedState, netw
     var (put, removed): ([ForwardingEntry], [ForwardingEntry]) = ([], [])
     for wanted in desired.forwarding {
         replace(formerForwarding.removeValue(forKey: wanted.key) ?? [], by: wanted, &put, &removed)
+    }
+    for neighbour in observed.foreignNeighbours {
+        guard let mac = neighbour.mac else { continue }
+        formerForwarding[EntryKey(device: neighbour.interfaceIndex, address: mac)] = nil
     }
     removed += observed.forwarding.filter { formerForwarding[$0.key] != nil }
     changes += put.map { .putForwarding($0) }

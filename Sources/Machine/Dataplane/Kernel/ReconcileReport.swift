@@ -1,3 +1,4 @@
+internal import Addressing
 package import LeaseLedger
 package import Netlink
 
@@ -51,4 +52,12 @@ package struct DataplaneNote: Hashable, Sendable, CustomStringConvertible {
     package var message: String
 
     package var description: String { "\(subject): \(message)" }
+}
+
+extension DataplaneNote {
+    init(flannelAt address: AnyIPAddress, on device: String) {
+        self.init(
+            subject: device,
+            message: "also has \(address), so another network such as flannel's uses it; see `leasectl doctor`")
+    }
 }

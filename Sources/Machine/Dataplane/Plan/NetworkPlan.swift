@@ -79,6 +79,8 @@ package struct NetworkPlan: Hashable, Sendable {
     let hasGuestsOnBridge: Bool
     /// See `KernelEvidence.ownGateways`.
     let ownGateways: [AnyIPAddress]
+    /// Whether another network has an address on the VXLAN device.
+    let sharesDevice: Bool
     package private(set) var peers: [Peer] = []
     /// Whether some path carries less than the containers' MTU.
     package private(set) var hasNarrowPaths = false
@@ -115,6 +117,7 @@ package struct NetworkPlan: Hashable, Sendable {
         guests = input.guests
         hasGuestsOnBridge = evidence.hasGuestsOnBridge
         ownGateways = evidence.ownGateways
+        sharesDevice = !evidence.foreignAddresses.isEmpty
         mtu = try input.configuration.effectiveMTU(over: input.underlay)
         for tunnel in tunnels {
             tunnelMTUs[tunnel.kind] = try configuration.effectiveMTU(over: underlay, overhead: tunnel.overhead)
@@ -246,6 +249,8 @@ package struct KernelEvidence: Hashable, Sendable {
     /// The first addresses of this node's subnets, as far as the machine has them.
     var ownGateways: [AnyIPAddress] = []
     var hasGuestsOnBridge = false
+    /// The VXLAN device's IPv4 addresses outside the cluster's network. A flannel that came later adopts the device.
+    var foreignAddresses: [AnyIPAddress] = []
     /// Tunnels whose device the kernel refused to create.
     var unavailable: Set<BackendKind> = []
 }

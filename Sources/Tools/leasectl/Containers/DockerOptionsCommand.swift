@@ -47,7 +47,7 @@ struct DockerOptionsCommand: ParsableCommand {
     }
 
     func run() throws {
-        let found = DockerOptions(lease: try .read(subnetFile ?? options.instance.subnetFile))
+        let found = DockerOptions(lease: try .read(subnetFile ?? options.subnetFile))
         let text = found.environment(
             individual: individual || !combined, combined: combined || !individual ? key : nil,
             former: try former(), masquerading: !withoutMasquerading)

@@ -107,3 +107,10 @@ struct LeaseVariables: Equatable {
         }
     }
 }
+
+extension GlobalOptions {
+    /// The file with this machine's lease. Once a flannel has written the usual one, that is feltd's own copy.
+    var subnetFile: String {
+        HostFiles().text(runDirectory + "/flannel.env") == nil ? instance.subnetFile : runDirectory + "/subnet.env"
+    }
+}

@@ -1,5 +1,6 @@
 package import Addressing
 internal import Glibc
+internal import LeaseLedger
 internal import Netlink
 
 /// Keeps the VXLAN device. An existing device that fits is adopted as it is, and one that does not fit is replaced.
@@ -62,6 +63,13 @@ final class VXLANKeeper: TunnelKeeper {
             report.notes.append(DataplaneNote(subject: "VXLAN over IPv6", message: "\(error)"))
             return nil
         }
+    }
+
+    func gather(_ evidence: inout KernelEvidence, _ input: PlanInput, device: Link?) throws(DataplaneError) {
+        guard !isSecond, let device else { return }
+        let network = input.configuration.settings.pool.network
+        let addresses = try kernel.withSocket { try $0.addresses(of: device.index) }
+        evidence.foreignAddresses = addresses.map(\.address).filter { !network.contains($0) }
     }
 
     private func keepDevice(_ input: PlanInput, report: inout ReconcileReport) throws(DataplaneError) -> Link? {

@@ -95,7 +95,12 @@ struct VXLANTunnel: Tunnel {
                 state.forwarding.append(
                     ForwardingEntry(interfaceIndex: device, mac: mac, destination: path.address))
             }
-            state.routes.append(plan.route(to: prefix, on: path, via: gateway, device: device))
+            var route = plan.route(to: prefix, on: path, via: gateway, device: device)
+            // The kernel would send from the device's oldest address, which may be the other network's.
+            if plan.sharesDevice, prefix.family == .v4 {
+                route.preferredSource = state.addresses.first { $0.v4 != nil }
+            }
+            state.routes.append(route)
         }
         guard local == nil, configuration.isAutomatic, !configuration.declinesPlainRoutes,
             let own = configuration.ownSubnet

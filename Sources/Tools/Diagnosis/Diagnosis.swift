@@ -197,7 +197,7 @@ package struct Facts: Sendable {
     var daemonsHere = 1
     var routes: [Foreign] = []
     var addresses: [Foreign] = []
-    /// The addresses on Felt's VXLAN device.
+    /// The single addresses on Felt's VXLAN device.
     var tunnelAddresses: [Foreign] = []
     /// The network that a flannel has written into feltd's subnet file, and the file in which feltd has recorded that.
     var flannelLease: (network: IPv4Block, record: String)?

@@ -249,7 +249,7 @@ package struct KernelEvidence: Hashable, Sendable {
     /// The first addresses of this node's subnets, as far as the machine has them.
     var ownGateways: [AnyIPAddress] = []
     var hasGuestsOnBridge = false
-    /// The VXLAN device's IPv4 addresses outside the cluster's network. A flannel that came later adopts the device.
+    /// The VXLAN device's single IPv4 addresses outside the cluster's network, as a later flannel adds them.
     var foreignAddresses: [AnyIPAddress] = []
     /// Tunnels whose device the kernel refused to create.
     var unavailable: Set<BackendKind> = []

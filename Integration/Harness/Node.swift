@@ -79,7 +79,8 @@ final class Node {
 
     /// The arguments for feltd's folders.
     var folderArguments: [String] {
-        ["--state-dir", stateFolder, "--run-dir", runFolder, "--subnet-file", subnetFile]
+        let file = options.extra.contains("--subnet-file") ? [] : ["--subnet-file", subnetFile]
+        return ["--state-dir", stateFolder, "--run-dir", runFolder] + file
     }
 
     var feltdArguments: [String] { ["--name", calledName ?? name] + folderArguments + options.arguments }

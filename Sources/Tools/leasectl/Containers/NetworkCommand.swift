@@ -50,7 +50,7 @@ struct NetworkCommand: ParsableCommand {
     func run() throws {
         // Two concurrent runs would each mistake the other's bridge for a leftover.
         if !dryRun { RuntimeNetwork.lock(in: Files.parent(of: options.database)) }
-        let lease = try LeaseVariables.read(subnetFile ?? options.instance.subnetFile)
+        let lease = try LeaseVariables.read(subnetFile ?? options.subnetFile)
         if try compose || isForCompose(lease) { return try writeDefaults(lease) }
         let usual = options.instance.name.map { "felt-\($0)" } ?? (runtime.isLikeDocker ? "felt" : "felt0")
         let network = try RuntimeNetwork(runtime: runtime, name: name ?? usual, lease: lease)

@@ -71,7 +71,7 @@ final class Node {
     private var bridge: String { "cni0\(suffix)" }
     var stateFolder: String { "\(folder)/state" }
     var runFolder: String { "\(folder)/run" }
-    var subnetFile: String { "\(folder)/env/subnet.env" }
+    lazy var subnetFile = "\(folder)/env/subnet.env"
     var logFile: String { "\(folder)/log" }
     var log: String { (try? readText(logFile)) ?? "" }
 
@@ -79,7 +79,8 @@ final class Node {
 
     /// The arguments for feltd's folders.
     var folderArguments: [String] {
-        ["--state-dir", stateFolder, "--run-dir", runFolder, "--subnet-file", subnetFile]
+        let file = options.extra.contains("--subnet-file") ? [] : ["--subnet-file", subnetFile]
+        return ["--state-dir", stateFolder, "--run-dir", runFolder] + file
     }
 
     var feltdArguments: [String] { ["--name", calledName ?? name] + folderArguments + options.arguments }

@@ -1,0 +1,39 @@
+"""The site's addresses. They are written for IPv4, and `spell` gives their twins in IPv6."""
+
+import re
+
+NETWORK = "10.244.0.0/16"
+SUBNET, GATEWAY, WEB, DB = "10.244.1.0/24", "10.244.1.1", "10.244.1.2", "10.244.1.3"
+PEER_SUBNET, PEER_GATEWAY, PEER_CONTAINER = "10.244.2.0/24", "10.244.2.1", "10.244.2.2"
+
+LAN, MACHINE, PEER, ROUTER = "192.168.50.0/24", "192.168.50.1", "192.168.50.2", "192.168.50.254"
+VISITOR, STRANGER = "192.168.50.77", "192.168.50.78"
+INTERNET = "203.0.113.1"
+
+SECOND_LAN, MACHINE_IN_SECOND_LAN = "192.168.60.0/24", "192.168.60.1"
+PRINTER, OFFICE = "192.168.60.50", "192.168.60.51"
+
+VPN, MACHINE_IN_VPN, VPN_CLIENT = "10.8.0.0/24", "10.8.0.1", "10.8.0.2"
+BRANCH_LAN, BRANCH = "172.20.0.0/24", "172.20.0.9"
+
+# A container on Docker's default bridge.
+DOCKER_SUBNET, DOCKER_GATEWAY, DOCKER_CONTAINER = "172.17.0.0/24", "172.17.0.1", "172.17.0.2"
+
+# Another cluster's pods, which the VMs route among themselves. That cluster uses the same network as Felt.
+NESTED = ("10.244.201.1", "10.244.202.1")
+
+# Each host answers at these ports.
+SERVICES = (("tcp", 80), ("tcp", 443), ("udp", 500))
+# The machine's ports that lead to the container web.
+PUBLISHED = {("tcp", 80): 8080, ("udp", 500): 8500}
+
+
+def spell(text: str, family: int) -> str:
+    """The text with all addresses and prefixes in this family."""
+
+    def twin(found: re.Match[str]) -> str:
+        a, b, c, d = map(int, found[1].split("."))
+        address = f"fd44:0:0:{c:x}::{d:x}" if (a, b) == (10, 244) else f"fd00:{a}:{b}:{c}::{d}"
+        return address + {None: "", "/8": "/8", "/16": "/48", "/24": "/64", "/32": "/128"}[found[2]]
+
+    return text if family == 4 else re.sub(r"(\d+\.\d+\.\d+\.\d+)(/\d+)?", twin, text)

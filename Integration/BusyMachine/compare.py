@@ -1,0 +1,107 @@
+#!/usr/bin/env python3
+"""Builds a busy machine from each seed, and compares it before feltd, with it, and after `leasectl cleanup`.
+
+Only the differences in differences.py may show. A failure prints the set-up as shell commands, the flows, and their
+three results.
+"""
+
+import argparse
+import itertools
+import multiprocessing
+import os
+import resource
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from concurrent.futures import ProcessPoolExecutor
+from functools import partial
+from pathlib import Path
+
+sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), "../PythonLab"))
+
+from lookups import PYCARES, RESOLVED
+from network import sweep
+from setups import BACKENDS, Setup, draw
+from shell import PREFIX, Shell
+from trial import Failure, Trial
+
+INTERRUPTED = multiprocessing.Event()
+
+
+def describe(failures: list[Failure]) -> list[str]:
+    lines = []
+    for reason, group in itertools.groupby(sorted(failures, key=lambda f: f.reason), key=lambda f: f.reason):
+        lines += [f"--- {reason}", *map(str, group)]
+    return lines
+
+
+def play(setup: Setup, folder: Path, programs: str) -> tuple[bool, str]:
+    """Returns whether the seed has passed, and its report."""
+    if INTERRUPTED.is_set():
+        return False, f"seed {setup.seed} was not run"
+    start = time.monotonic()
+    with Shell(setup.seed, folder / str(setup.seed), setup.iptables) as shell:
+        try:
+            trial = Trial(shell, setup, programs)
+            failures = trial.run()
+            if not failures:
+                return True, f"seed {setup.seed}: {setup}: {len(trial.flows)} flows, {time.monotonic() - start:.1f} s"
+            details = ["--- the table filter with feltd", trial.rules_with_felt, *describe(failures)]
+        except (RuntimeError, OSError, ValueError, subprocess.TimeoutExpired) as error:
+            logs = sorted(shell.folder.glob("*/*.log"))
+            details = [f"--- {log.parent.name}/{log.name}\n{log.read_text()[-3000:]}" for log in logs]
+            details.append(f"--- could not go on: {error}")
+        verdict = f"seed {setup.seed} FAILED: {setup}"
+        return False, "\n".join([verdict, "--- set-up", shell.transcript, *details, f"--- end of seed {setup.seed}"])
+
+
+def has_wireguard() -> bool:
+    probe = ["unshare", "--net", "ip", "link", "add", "probe", "type", "wireguard"]
+    return subprocess.run(probe, capture_output=True, check=False).returncode == 0
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--programs", default=".build/release", help="the folder with feltd and leasectl")
+    parser.add_argument("--seed", type=int, default=1, help="the first seed")
+    parser.add_argument("--seeds", type=int, default=1, help="how many seeds to run")
+    parser.add_argument("--jobs", type=int, default=2 * len(os.sched_getaffinity(0)))
+    parser.add_argument("--backends", help=f"some of {','.join(BACKENDS)} (default: all that the kernel has)")
+    options = parser.parse_args()
+    if options.backends:
+        backends = options.backends.split(",")
+    else:
+        backends = [name for name in BACKENDS if name != "wireguard" or has_wireguard()]
+    if set(backends) - set(BACKENDS):
+        parser.error(f"no such backend; there are {', '.join(BACKENDS)}")
+    if options.seed < 0 or options.seeds < 1 or options.jobs < 1:
+        parser.error("--seed must not be negative, and --seeds and --jobs must be at least 1")
+    for needed in (RESOLVED, PYCARES):
+        if not needed.exists():
+            parser.error(f"{needed} is missing; run `make busy-machine-deps`")
+
+    for number in (signal.SIGINT, signal.SIGTERM):
+        signal.signal(number, lambda *_: INTERRUPTED.set())
+    # Each flow takes up to three sockets.
+    limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
+    sweep(PREFIX)
+    print(f"--backends {','.join(backends)}", flush=True)
+    setups = [draw(seed, backends) for seed in range(options.seed, options.seed + options.seeds)]
+    programs, failed = os.path.abspath(options.programs), 0
+    # With threads, a program that one seed starts would hold another seed's sockets open for a moment.
+    pool = ProcessPoolExecutor(options.jobs, multiprocessing.get_context("fork"))
+    with tempfile.TemporaryDirectory(prefix=PREFIX) as folder, pool:
+        # dnsmasq reads its files as another user.
+        os.chmod(folder, 0o755)
+        for has_passed, report in pool.map(partial(play, folder=Path(folder), programs=programs), setups):
+            print(report, flush=True)
+            failed += not has_passed
+    print(f"{len(setups) - failed} passed, {failed} failed")
+    return 1 if failed else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,145 @@
+"""Follows a packet through the output of iptables-save, as the kernel would.
+
+The results before feltd starts must agree with this model, so each seed also tests it.
+"""
+
+import ipaddress
+import shlex
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+
+from addresses import NETWORK, spell
+from setups import TUNNELS
+
+REFUSALS = ("DROP", "REJECT")
+# Options that decide nothing here. Only LOG rules have a limit.
+IGNORED = ("-m", "--comment", "--reject-with", "--limit")
+
+
+@dataclass(frozen=True)
+class Packet:
+    """As the filter sees it: after DNAT, and before SNAT."""
+
+    incoming: str
+    outgoing: str
+    source: str
+    destination: str
+    protocol: str
+    # 0 for the client's port.
+    port: int
+    state: str = "NEW"
+
+    def exchange(self) -> list["Packet"]:
+        """This packet, the answer, and the next packet of a TCP connection."""
+        answer = Packet(self.outgoing, self.incoming, self.destination, self.source, self.protocol, 0, "ESTABLISHED")
+        return [self, answer] + ([replace(self, state="ESTABLISHED")] if self.protocol == "tcp" else [])
+
+
+@dataclass(frozen=True)
+class Condition:
+    option: str
+    value: str
+    is_negated: bool
+
+    def holds(self, packet: Packet) -> bool:
+        match self.option:
+            case "-s" | "-d":
+                address = packet.source if self.option == "-s" else packet.destination
+                found = ipaddress.ip_address(address) in ipaddress.ip_network(self.value)
+            case "-i" | "-o":
+                found = self.value == (packet.incoming if self.option == "-i" else packet.outgoing)
+            case "-p":
+                found = self.value == packet.protocol
+            case "--dport" | "--dports":
+                found = str(packet.port) in self.value.split(",")
+            case "--ctstate":
+                found = packet.state in self.value.split(",")
+            case _:
+                raise ValueError(f"the model does not know {self.option}")
+        return found != self.is_negated
+
+    @property
+    def names_cluster(self) -> bool:
+        """Whether it names one of Felt's tunnels, or a prefix wholly inside the cluster's network."""
+        if self.is_negated:
+            return False
+        if self.option not in ("-s", "-d"):
+            return self.value in TUNNELS
+        prefix = ipaddress.ip_network(self.value)
+        network = ipaddress.ip_network(spell(NETWORK, prefix.version))
+        return prefix.network_address in network and prefix.prefixlen >= network.prefixlen
+
+
+@dataclass(frozen=True, eq=False)
+class Rule:
+    text: str
+    chain: str
+    conditions: tuple[Condition, ...]
+    target: str
+    is_owners: bool
+
+
+def parse(line: str, is_owners: bool) -> Rule:
+    words = iter(shlex.split(line))
+    values, conditions = {}, []
+    for word in words:
+        option = next(words) if word == "!" else word
+        values[option] = next(words)
+        if option not in ("-A", "-j", *IGNORED):
+            conditions.append(Condition(option, values[option], is_negated=word == "!"))
+    return Rule(line, values["-A"], tuple(conditions), values["-j"], is_owners)
+
+
+# The rules that led to a verdict: the jumps, and the rule with the verdict. Empty for a chain's policy.
+Trail = tuple[Rule, ...]
+
+
+class Filter:
+    """The table `filter` of one family. `generated`: the same table before the owner added to it."""
+
+    def __init__(self, saved: str, generated: str) -> None:
+        others = set(generated.splitlines())
+        lines = saved.splitlines()
+        self.policies = {words[0][1:]: words[1] for words in (line.split() for line in lines if line.startswith(":"))}
+        self.rules = [parse(line, is_owners=line not in others) for line in lines if line.startswith("-A ")]
+
+    def stop(
+        self, packets: list[Packet], chain: str = "FORWARD", counts: Callable[[Trail], bool] = lambda _: True
+    ) -> Trail | None:
+        """What stops the first of these packets that does not pass. A refusal that does not count is skipped."""
+        for packet in packets:
+            trail = self.walk(packet, chain, (), counts)
+            if trail and trail[-1].target in REFUSALS:
+                return trail
+            if not trail and self.policies.get(chain) == "DROP" and counts(()):
+                return ()
+        return None
+
+    def walk(self, packet: Packet, chain: str, calls: Trail, counts: Callable[[Trail], bool]) -> Trail:
+        for rule in self.rules:
+            if rule.chain != chain or not all(condition.holds(packet) for condition in rule.conditions):
+                continue
+            trail = (*calls, rule)
+            if rule.target == "RETURN":
+                break
+            if rule.target == "ACCEPT" or (rule.target in REFUSALS and counts(trail)):
+                return trail
+            if rule.target in self.policies and (found := self.walk(packet, rule.target, trail, counts)):
+                return found
+        return ()
+
+    def is_policy(self, trail: Trail) -> bool:
+        """Whether it is a policy, or acts as one: it has no condition, and no rule of the owner's follows it."""
+        if any(rule.conditions for rule in trail):
+            return False
+        return not any(self.has_owners_rule(self.after(rule)) for rule in trail)
+
+    def after(self, rule: Rule) -> list[Rule]:
+        return [later for later in self.rules[self.rules.index(rule) + 1 :] if later.chain == rule.chain]
+
+    def has_owners_rule(self, rules: list[Rule]) -> bool:
+        called = [rule for rule in self.rules if any(caller.target == rule.chain for caller in rules)]
+        return any(rule.is_owners for rule in rules) or (bool(called) and self.has_owners_rule(called))
+
+    def owner_names(self, *values: str) -> bool:
+        return any(c.value in values for rule in self.rules if rule.is_owners for c in rule.conditions)

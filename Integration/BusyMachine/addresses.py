@@ -18,6 +18,9 @@ BRANCH_LAN, BRANCH = "172.20.0.0/24", "172.20.0.9"
 
 # A container on Docker's default bridge.
 DOCKER_SUBNET, DOCKER_GATEWAY, DOCKER_CONTAINER = "172.17.0.0/24", "172.17.0.1", "172.17.0.2"
+# A network that Docker marks `internal`. With `leasectl network docker --compose` it is a part of the machine's subnet.
+INTERNAL_SUBNET, INTERNAL_GATEWAY, INTERNAL_CONTAINER = "10.244.1.192/27", "10.244.1.193", "10.244.1.194"
+INTERNAL_BRIDGE = "br-0123456789ab"
 
 # Another cluster's pods, which the VMs route among themselves. That cluster uses the same network as Felt.
 NESTED = ("10.244.201.1", "10.244.202.1")

@@ -37,14 +37,14 @@ def describe(failures: list[Failure]) -> list[str]:
     return lines
 
 
-def play(setup: Setup, folder: Path, programs: str) -> tuple[bool, str]:
+def play(setup: Setup, folder: Path, programs: str, former: str | None) -> tuple[bool, str]:
     """Returns whether the seed has passed, and its report."""
     if INTERRUPTED.is_set():
         return False, f"seed {setup.seed} was not run"
     start = time.monotonic()
     with Shell(setup.seed, folder / str(setup.seed), setup.iptables) as shell:
         try:
-            trial = Trial(shell, setup, programs)
+            trial = Trial(shell, setup, programs, former)
             failures = trial.run()
             if not failures:
                 return True, f"seed {setup.seed}: {setup}: {len(trial.flows)} flows, {time.monotonic() - start:.1f} s"
@@ -65,6 +65,7 @@ def has_wireguard() -> bool:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--programs", default=".build/release", help="the folder with feltd and leasectl")
+    parser.add_argument("--former", help="the folder of a former release, from which the machine is upgraded")
     parser.add_argument("--seed", type=int, default=1, help="the first seed")
     parser.add_argument("--seeds", type=int, default=1, help="how many seeds to run")
     parser.add_argument("--jobs", type=int, default=2 * len(os.sched_getaffinity(0)))
@@ -91,12 +92,15 @@ def main() -> int:
     print(f"--backends {','.join(backends)}", flush=True)
     setups = [draw(seed, backends) for seed in range(options.seed, options.seed + options.seeds)]
     programs, failed = os.path.abspath(options.programs), 0
+    former = os.path.abspath(options.former) if options.former else None
     # With threads, a program that one seed starts would hold another seed's sockets open for a moment.
     pool = ProcessPoolExecutor(options.jobs, multiprocessing.get_context("fork"))
     with tempfile.TemporaryDirectory(prefix=PREFIX) as folder, pool:
         # dnsmasq reads its files as another user.
         os.chmod(folder, 0o755)
-        for has_passed, report in pool.map(partial(play, folder=Path(folder), programs=programs), setups):
+        for has_passed, report in pool.map(
+            partial(play, folder=Path(folder), programs=programs, former=former), setups
+        ):
             print(report, flush=True)
             failed += not has_passed
     print(f"{len(setups) - failed} passed, {failed} failed")

@@ -1,5 +1,6 @@
 """What feltd may change, as Documentation/reference/firewalls.md lists it. All else must stay as it was."""
 
+import ipaddress
 from collections.abc import Callable
 from dataclasses import dataclass
 
@@ -10,6 +11,8 @@ from lookups import FELTS_NAME, NO_ADDRESS, Lookup
 from netfilter import Filter, Packet, Trail
 from setups import Setup
 from sitedns import PLAIN
+
+Results = set[str] | frozenset[str]
 
 
 @dataclass(frozen=True)
@@ -29,13 +32,14 @@ class Case:
     def stop(self, counts: Callable[[Trail], bool], chain: str = "FORWARD") -> Trail | None:
         return self.firewall.stop(self.packets, chain, counts)
 
-    def arrival(self) -> set[str]:
+    @property
+    def arrival(self) -> Results:
         return {answered(self.flow.spell(self.seen_as()))}
 
     def seen_as(self) -> str:
         flow, setup = self.flow, self.setup
         if flow.kind is Kind.ADMITTED and flow.server.space == "remote":
-            return a.MACHINE if setup.path == setup.uplink and setup.backend != "auto" else a.SUBNET.split("/")[0]
+            return a.MACHINE if setup.path == setup.uplink else a.SUBNET.split("/")[0]
         is_masqueraded = setup.masquerades or setup.ip_masq or flow.family == 6
         if flow.kind is Kind.DEVICE or (flow.kind in (Kind.WAY_OUT, Kind.SIDEWAYS) and is_masqueraded):
             own = {"eth1": a.MACHINE_IN_SECOND_LAN, "vpn0": a.MACHINE_IN_VPN, setup.uplink: a.MACHINE}
@@ -45,117 +49,125 @@ class Case:
     @property
     def is_opened_by_felt(self) -> bool:
         """Felt opens its own CNI network, and a bridge that no other rule mentions. A runtime opens its own."""
-        mentions = self.firewall.owner_names(self.setup.bridge, a.SUBNET, "fd44:0:0:1::/64")
+        subnet = ipaddress.ip_network(a.spell(a.SUBNET, self.flow.family))
+        mentions = self.firewall.owner_names(self.setup.bridge, str(subnet))
         return self.setup.attachment == "cni" or (self.setup.attachment == "by-hand" and not mentions)
-
-
-def precedes_felt(trail: Trail) -> bool:
-    """Whether the rule is in DOCKER-USER, or comes from `ufw route`."""
-    return any(rule.chain in ("DOCKER-USER", "ufw-user-forward", "ufw6-user-forward") for rule in trail)
 
 
 def cuts_overlay(trail: Trail) -> bool:
     if not trail or not trail[-1].is_owners:
         return False
-    return precedes_felt(trail) or any(c.names_cluster for rule in trail if rule.is_owners for c in rule.conditions)
+    if any(rule.chain in ("DOCKER-USER", "ufw-user-forward", "ufw6-user-forward") for rule in trail):
+        return True
+    return any(condition.names_cluster for rule in trail if rule.is_owners for condition in rule.conditions)
 
 
-def between_members(case: Case) -> set[str]:
+def has_hidden_refusal(case: Case) -> bool:
+    """Whether DOCKER-USER or `ufw route` would stop the flow, had no earlier rule in FORWARD accepted it. The reference
+    promises neither result."""
+    chains = ("DOCKER-USER", "ufw-before-forward", "ufw6-before-forward")
+    return any(case.stop(cuts_overlay, chain) is not None for chain in chains)
+
+
+def is_sent_to_policy(case: Case) -> bool:
+    """Whether the owner's `-g` may take the flow to a policy that drops. That is both a rule and a policy."""
+    return case.firewall.has_goto_for(case.packets) and case.firewall.policies["FORWARD"] == "DROP"
+
+
+def between_members(case: Case) -> Results:
     if case.stop(cuts_overlay) is not None:
-        return set(STOPPED)
-    # An ACCEPT that comes first in FORWARD hides DOCKER-USER or ufw's chains, but Felt may still consult them.
-    for chain in ("DOCKER-USER", "ufw-before-forward", "ufw6-before-forward"):
-        if case.stop(cuts_overlay, chain) is not None:
-            return case.arrival() | STOPPED
-    return case.arrival()
+        return STOPPED
+    return case.arrival | STOPPED if has_hidden_refusal(case) else case.arrival
 
 
-def between_local_containers(case: Case) -> set[str]:
+def between_local_containers(case: Case) -> Results:
     if case.before not in STOPPED:
         return {case.before}
-    return between_members(case) | (set() if case.is_opened_by_felt else STOPPED)
+    return between_members(case) if case.is_opened_by_felt else between_members(case) | STOPPED
 
 
-def at_the_edge(case: Case) -> set[str]:
-    """For a container's flows that also exist without Felt."""
+def at_the_edge(case: Case) -> Results:
     rule = case.stop(lambda trail: not case.firewall.is_policy(trail))
     if rule is not None:
         is_same_rule = case.setup.is_router and rule == case.stop(lambda _: True)
-        return {case.before} if is_same_rule else set(STOPPED)
-    if case.before not in STOPPED or (case.is_opened_by_felt and case.flow.kind is not Kind.SIDEWAYS):
-        return case.arrival()
-    return case.arrival() | STOPPED
+        return {case.before} if is_same_rule else STOPPED
+    if case.before not in STOPPED:
+        return case.arrival
+    must_open = case.is_opened_by_felt and case.flow.kind is not Kind.SIDEWAYS and not is_sent_to_policy(case)
+    return case.arrival if must_open else case.arrival | STOPPED
 
 
-def let_in(case: Case) -> set[str]:
-    """For flows that the owner has asked Felt for. Docker's rules do not stop them."""
-
-    def is_owners_rule(trail: Trail) -> bool:
-        return not case.firewall.is_policy(trail) and trail[-1].is_owners
-
-    if case.stop(is_owners_rule) is not None:
-        return set(STOPPED)
-    for chain in ("DOCKER-USER", "ufw-before-forward", "ufw6-before-forward"):
-        if case.stop(cuts_overlay, chain) is not None:
-            return case.arrival() | STOPPED
-    return case.arrival()
+def let_in(case: Case) -> Results:
+    if case.stop(lambda trail: not case.firewall.is_policy(trail) and trail[-1].is_owners) is not None:
+        return STOPPED
+    if case.before not in STOPPED:
+        return case.arrival
+    return case.arrival | STOPPED if has_hidden_refusal(case) or is_sent_to_policy(case) else case.arrival
 
 
 @dataclass(frozen=True)
 class Difference:
-    kinds: tuple[Kind, ...]
-    flows: str
+    kinds: list[Kind]
+    traffic: str
     with_felt: str
-    results: Callable[[Case], set[str]]
+    results: Callable[[Case], Results]
+
+    def __str__(self) -> str:
+        return f"{self.traffic}: {self.with_felt}"
 
 
 DIFFERENCES = [
     Difference(
-        (Kind.BETWEEN_MEMBERS,),
+        [Kind.BETWEEN_MEMBERS],
         "between members and their containers",
-        "They pass with their own addresses, unless the owner's rule is in DOCKER-USER, comes from `ufw route`, or "
-        "names a tunnel of Felt's or a prefix inside the cluster's network.",
+        "Passes under its own addresses. An owner's rule stops it only if it is in DOCKER-USER, comes from "
+        "`ufw route`, or names one of Felt's tunnels or a prefix inside the cluster's network.",
         between_members,
     ),
     Difference(
-        (Kind.BETWEEN_LOCAL_CONTAINERS,),
+        [Kind.BETWEEN_LOCAL_CONTAINERS],
         "between this machine's containers",
-        "What passed still passes. What was stopped may pass, as between members.",
+        "What passed still passes. On a bridge that Felt opens, the rest is treated as between members.",
         between_local_containers,
     ),
     Difference(
-        (Kind.PUBLISHED_PORT, Kind.WAY_OUT, Kind.SIDEWAYS),
-        "to a published port, and from a container to a host outside the cluster",
-        "They may pass where only a policy or `ip_forward` stopped them. --ip-masq and --ipv6 masquerade the way out.",
+        [Kind.PUBLISHED_PORT, Kind.WAY_OUT, Kind.SIDEWAYS],
+        "to a published port, or from a container out of the cluster",
+        "On a bridge that Felt opens, it passes where only a policy or `ip_forward` stopped it. `--ip-masq` and "
+        "`--ipv6` masquerade the way out.",
         at_the_edge,
     ),
     Difference(
-        (Kind.DEVICE, Kind.ADMITTED),
-        "to a device, and from the hosts of --allow-from to containers",
-        "They pass, unless an owner's rule stops them.",
+        [Kind.DEVICE, Kind.ADMITTED],
+        "to a device, or from a host of `--allow-from` to a container",
+        "Passes unless an owner's rule stops it.",
         let_in,
     ),
     Difference(
-        (Kind.OUTSIDER,),
-        "from other hosts to a container's own address",
-        "They are dropped.",
-        lambda _: set(STOPPED),
+        [Kind.OUTSIDER],
+        "from any other host to a container's own address",
+        "Is dropped.",
+        lambda _: STOPPED,
     ),
 ]
+NAMES = "look-ups of Felt's names on the machine and in its containers: Felt answers them."
 
 
-def expect(case: Case) -> tuple[set[str], str]:
+def expect(case: Case) -> tuple[Results, str]:
     """The results that the flow may have while feltd runs, and the reason."""
     for difference in DIFFERENCES:
         if case.flow.kind in difference.kinds:
-            return difference.results(case), f"flows {difference.flows}: {difference.with_felt}"
+            return difference.results(case), str(difference)
+    if case.flow.kind is Kind.INTERNAL:
+        is_opened_by_owner = case.stop(lambda _: True) is None
+        return case.arrival | STOPPED if is_opened_by_owner else STOPPED, "an internal network stays closed."
     return {case.before}, "Felt has no part in this flow."
 
 
-def expect_lookup(setup: Setup, lookup: Lookup, firewall: Filter, before: str) -> tuple[set[str], str]:
+def expect_lookup(setup: Setup, lookup: Lookup, firewall: Filter, before: str) -> tuple[Results, str]:
     flow = lookup.flow
     if lookup.name == FELTS_NAME and flow.client.space in ("machine", "web"):
-        return {a.DB}, "Felt's names resolve on the machine and in its containers."
+        return {a.DB}, NAMES
     if flow.kind is Kind.UNRELATED:
         return {before}, "Felt has no part in this look-up."
     results, reason = expect(Case(setup, flow, firewall, LOST if before == NO_ADDRESS else answered(flow.source)))

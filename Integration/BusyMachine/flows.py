@@ -25,6 +25,8 @@ class Kind(Enum):
     # From a host outside the cluster to a container's own address, with and without --allow-from.
     ADMITTED = auto()
     OUTSIDER = auto()
+    # Between the peer's container and a network that Docker marks `internal`.
+    INTERNAL = auto()
 
 
 @dataclass(frozen=True)
@@ -119,11 +121,16 @@ def list_flows(setup: Setup) -> list[Flow]:
     add(Kind.ADMITTED if setup.allow_from else Kind.OUTSIDER, [(laptop, web), (laptop, db)], containers)
     if setup.allow_from and setup.ip_masq:
         add(Kind.ADMITTED, [(laptop, remote)], (4,))
-    if setup.uplink != "br0":
+    if setup.uplink == "eth0":
         add(Kind.SIDEWAYS, [(web, vm1)], containers)
+    else:
+        add(Kind.UNRELATED, [(pod1, visitor), (visitor, pod2)], both)
     if setup.docker:
         add(Kind.UNRELATED, [(other, internet), (other, printer), (visitor, other)], containers)
         add(Kind.SIDEWAYS, [(web, other)], containers)
+    if setup.attachment == setup.docker:
+        internal = Host("the internal container", "internal", a.INTERNAL_CONTAINER, a.INTERNAL_BRIDGE)
+        add(Kind.INTERNAL, [(remote, internal), (internal, remote)], (4,))
     if setup.device:
         add(Kind.DEVICE, [(remote, printer), (db, printer)], (4,), DEVICE_ADDRESS)
     return flows

@@ -72,11 +72,14 @@ class Condition:
 
 @dataclass(frozen=True, eq=False)
 class Rule:
-    text: str
     chain: str
     conditions: tuple[Condition, ...]
     target: str
+    is_goto: bool
     is_owners: bool
+
+    def matches(self, packet: Packet) -> bool:
+        return all(condition.holds(packet) for condition in self.conditions)
 
 
 def parse(line: str, is_owners: bool) -> Rule:
@@ -85,9 +88,9 @@ def parse(line: str, is_owners: bool) -> Rule:
     for word in words:
         option = next(words) if word == "!" else word
         values[option] = next(words)
-        if option not in ("-A", "-j", *IGNORED):
+        if option not in ("-A", "-j", "-g", *IGNORED):
             conditions.append(Condition(option, values[option], is_negated=word == "!"))
-    return Rule(line, values["-A"], tuple(conditions), values["-j"], is_owners)
+    return Rule(values["-A"], tuple(conditions), values.get("-j") or values["-g"], "-g" in values, is_owners)
 
 
 # The rules that led to a verdict: the jumps, and the rule with the verdict. Empty for a chain's policy.
@@ -117,7 +120,7 @@ class Filter:
 
     def walk(self, packet: Packet, chain: str, calls: Trail, counts: Callable[[Trail], bool]) -> Trail:
         for rule in self.rules:
-            if rule.chain != chain or not all(condition.holds(packet) for condition in rule.conditions):
+            if rule.chain != chain or not rule.matches(packet):
                 continue
             trail = (*calls, rule)
             if rule.target == "RETURN":
@@ -126,6 +129,8 @@ class Filter:
                 return trail
             if rule.target in self.policies and (found := self.walk(packet, rule.target, trail, counts)):
                 return found
+            if rule.is_goto:
+                break
         return ()
 
     def is_policy(self, trail: Trail) -> bool:
@@ -140,6 +145,9 @@ class Filter:
     def has_owners_rule(self, rules: list[Rule]) -> bool:
         called = [rule for rule in self.rules if any(caller.target == rule.chain for caller in rules)]
         return any(rule.is_owners for rule in rules) or (bool(called) and self.has_owners_rule(called))
+
+    def has_goto_for(self, packets: list[Packet]) -> bool:
+        return any(rule.is_goto and rule.matches(packet) for rule in self.rules for packet in packets)
 
     def owner_names(self, *values: str) -> bool:
         return any(c.value in values for rule in self.rules if rule.is_owners for c in rule.conditions)

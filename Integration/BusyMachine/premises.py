@@ -6,7 +6,7 @@ router (the LAN's switch, DNS, the Internet)
   └─ machine ─┬─ eth1 ── second-lan (a printer and an office)
               ├─ vpn0 ── vpn (a client, a branch, the Internet)
               ├─ vm1, vm2
-              ├─ docker0 ── other
+              ├─ other, internal (containers on Docker's other networks)
               └─ web, db (its containers)
 """
 
@@ -14,7 +14,7 @@ import addresses as a
 from setups import Setup
 from shell import Shell
 
-SPACES = ["router", "lan", "peer", "remote", "machine", "second-lan", "vpn", "vm1", "vm2", "other", "web", "db"]
+SPACES = ["router", "lan", "peer", "remote", "machine", "second-lan", "vpn", "vm1", "vm2", "web", "db"]
 # Addresses work at once, and every REJECT is answered.
 SETTINGS = {
     "ipv4.ip_forward": 0,
@@ -87,7 +87,7 @@ def build_lan(shell: Shell, setup: Setup) -> None:
     ]
     router.append("rule add iif lo lookup 9 pref 9")
     configure(shell, "router", router)
-    configure(shell, "lan", host([a.VISITOR, a.STRANGER], a.MACHINE) + [neighbour(vm) for vm in setup.vms])
+    configure(shell, "lan", host([a.VISITOR, a.STRANGER], a.MACHINE))
 
     # The kernel follows an ICMP redirect only to a known neighbour.
     configure(shell, "peer", [*host([a.PEER], a.ROUTER), neighbour(a.ROUTER)])
@@ -124,5 +124,6 @@ def build_vms(shell: Shell, setup: Setup) -> None:
         commands += [neighbour(setup.vms[other]), f"addr add {a.NESTED[own]}/32 dev lo"]
         commands.append(f"route add {a.NESTED[other]}/32 via {setup.vms[other]}")
         if is_on_lan:
-            commands += [neighbour(a.VISITOR)]
+            commands.append(neighbour(a.VISITOR))
+            configure(shell, "lan", [neighbour(setup.vms[own]), f"route add {a.NESTED[own]}/32 via {setup.vms[own]}"])
         configure(shell, f"vm{own + 1}", commands)

@@ -1,14 +1,14 @@
 """Attaches the machine's containers, and loads the rules that other programs than the owner generate.
 
-The CNI plugins and podman's netavark are the real programs. Docker and ufw take seconds to start, so their rules are
-loaded as they write them.
+The CNI plugins and podman's netavark are the real programs. Docker, kube-proxy and ufw take seconds to start, so their
+rules are loaded as they write them.
 """
 
 import json
 from typing import Any
 
 import addresses as a
-from premises import bridge, cable, configure, hardware_address, host, neighbour
+from premises import SETTINGS, bridge, cable, configure, hardware_address, host, neighbour
 from setups import Setup
 from shell import Shell
 
@@ -23,6 +23,8 @@ def start(shell: Shell, setup: Setup) -> None:
         start_ufw(shell)
     if setup.docker:
         start_docker(shell, setup)
+    if setup.kube_proxy:
+        start_kube_proxy(shell, setup)
     if setup.attachment == "cni":
         attach_with_cni(shell, setup, owners_cni_list(setup))
     elif setup.attachment == "netavark":
@@ -69,7 +71,37 @@ def start_ufw(shell: Shell) -> None:
         shell.restore("machine", family, "filter", [*rules, "-P FORWARD DROP"])
 
 
+def start_kube_proxy(shell: Shell, setup: Setup) -> None:
+    new = "-m conntrack --ctstate NEW -m comment"
+    calls = {
+        "KUBE-EXTERNAL-SERVICES": f'{new} --comment "kubernetes externally-visible service portals"',
+        "KUBE-SERVICES": f'{new} --comment "kubernetes service portals"',
+        "KUBE-FORWARD": '-m comment --comment "kubernetes forwarding rules"',
+    }
+    rules = [f"-N {chain}" for chain in calls] + [f"-I FORWARD {match} -j {chain}" for chain, match in calls.items()]
+    rules.append("-A KUBE-FORWARD -m conntrack --ctstate INVALID -j DROP")
+    rules.append(f'-A KUBE-FORWARD -m comment --comment "kubernetes forwarding conntrack rule" {ANSWERS} -j ACCEPT')
+    rules.append('-A KUBE-SERVICES -d 10.96.0.9 -p tcp -m comment --comment "shop/db has no endpoints" -j REJECT')
+    for family in setup.container_families:
+        shell.restore("machine", family, "filter", [a.spell(rule, family) for rule in rules])
+
+
+def add_internal_network(shell: Shell, setup: Setup) -> None:
+    name, subnet = a.INTERNAL_BRIDGE, a.INTERNAL_SUBNET
+    shell.add_spaces(["internal"], SETTINGS)
+    links = [bridge(name), cable("to-internal", "internal", a.INTERNAL_CONTAINER, name)]
+    shell.ip("machine", [*links, f"addr add {a.INTERNAL_GATEWAY}/27 dev {name}"])
+    shell.ip("internal", host([a.INTERNAL_CONTAINER], a.INTERNAL_GATEWAY))
+    chain = "FORWARD" if setup.docker == "docker-20" else "DOCKER-FORWARD"
+    rules = [
+        f"-I DOCKER-ISOLATION-STAGE-1 ! {side} {subnet} {way} {name} -j DROP"
+        for side, way in (("-d", "-i"), ("-s", "-o"))
+    ]
+    shell.restore("machine", 4, "filter", [*rules, f"-A {chain} -i {name} -o {name} -j ACCEPT"])
+
+
 def start_docker(shell: Shell, setup: Setup) -> None:
+    shell.add_spaces(["other"], SETTINGS)
     shell.ip("machine", [bridge("docker0"), cable("to-other", "other", a.DOCKER_CONTAINER, "docker0")])
     configure(shell, "machine", [f"addr add {a.DOCKER_GATEWAY}/24 dev docker0"], setup.container_families)
     configure(shell, "other", host([a.DOCKER_CONTAINER], a.DOCKER_GATEWAY), setup.container_families)
@@ -79,6 +111,8 @@ def start_docker(shell: Shell, setup: Setup) -> None:
     for family in setup.container_families:
         for table, rules in docker_rules(setup, networks, family).items():
             shell.restore("machine", family, table, [a.spell(rule, family) for rule in rules])
+    if setup.attachment == setup.docker:
+        add_internal_network(shell, setup)
 
 
 def docker_rules(setup: Setup, networks: dict[str, str], family: int) -> dict[str, list[str]]:

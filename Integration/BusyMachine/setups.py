@@ -41,6 +41,7 @@ class Setup:
     # The Docker that serves the default bridge, if any.
     docker: str | None
     ufw: bool
+    kube_proxy: bool
     br_netfilter: bool
     # With br0, the VMs are on the LAN. Otherwise they have a bridge of their own.
     uplink: str
@@ -50,6 +51,8 @@ class Setup:
     allow_from: bool
     # Whether the site's DNS server gives cookies.
     cookies: bool
+    # Whether the owner loads the late rules by replacing the whole table, as netfilter-persistent does.
+    reloads: bool
     rules: dict[int, OwnersRules] = field(default_factory=dict)
 
     @property
@@ -111,6 +114,8 @@ def draw(seed: int, backends: list[str]) -> Setup:
         device=chance(0.5),
         allow_from=chance(0.4),
         cookies=chance(0.5),
+        kube_proxy=attachment == "cni" and chance(0.25),
+        reloads=chance(0.2),
     )
     setup.rules = {family: draw_rules(dice, setup, family) for family in (4, 6)}
     return setup
@@ -157,8 +162,12 @@ def draw_rules(dice: random.Random, setup: Setup, family: int) -> OwnersRules:
 
     def edit() -> list[str]:
         place = dice.choice(["-A FORWARD", "-I FORWARD"])
-        kinds = ["rule", "rule", "rule", "ban list", "log and drop", "exception"]
-        kinds += ["DOCKER-USER"] * 2 if setup.docker and family in setup.container_families else []
+        kinds = ["rule", "rule", "rule", "ban list", "log and drop", "exception", "goto"]
+        kinds += (
+            ["DOCKER-USER", "DOCKER-USER", "Docker restarts"]
+            if setup.docker and family in setup.container_families
+            else []
+        )
         kinds += ["ufw route"] * 3 if setup.ufw else []
         chain = next(chains)
         match dice.choice(kinds):
@@ -171,6 +180,10 @@ def draw_rules(dice: random.Random, setup: Setup, family: int) -> OwnersRules:
             case "exception":
                 rules = [f"-A {chain} {draw_condition(dice, setup)} -j RETURN", f"-A {chain} {rule()}"]
                 return [f"-N {chain}", *rules, f"{place} -j {chain}"]
+            case "goto":
+                return [f"-N {chain}", f"-A {chain} {rule()}", f"{place} {draw_condition(dice, setup)} -g {chain}"]
+            case "Docker restarts":
+                return ["-D FORWARD -j DOCKER-USER", "-I FORWARD -j DOCKER-USER"]
             case "DOCKER-USER":
                 return [f"-I DOCKER-USER {rule()}"]
             case "ufw route":

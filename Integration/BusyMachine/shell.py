@@ -4,6 +4,7 @@ import contextlib
 import ctypes
 import os
 import shlex
+import signal
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -22,15 +23,15 @@ class Shell:
         self.spaces: list[str] = []
         self.processes: list[subprocess.Popen[bytes]] = []
         # feltd and the runtimes find this variant of iptables, as after `update-alternatives`.
-        links = folder / "bin"
+        links, program = folder / "bin", f"/usr/sbin/xtables-{iptables}-multi"
         links.mkdir(parents=True)
         for name in ("iptables", "ip6tables"):
             for suffix in ("", "-save", "-restore"):
-                (links / f"{name}{suffix}").symlink_to(f"/usr/sbin/xtables-{iptables}-multi")
+                (links / f"{name}{suffix}").symlink_to(program)
         self.environment = os.environ | {"PATH": f"{links}:{os.environ['PATH']}", "XTABLES_LOCKFILE": f"{links}/lock"}
         self.lines = [
             f"mkdir -p {links} && PATH={links}:$PATH",
-            f"for name in ip{{,6}}tables{{,-save,-restore}}; do ln -s /usr/sbin/xtables-{iptables}-multi {links}/$name; done",
+            f"for name in ip{{,6}}tables{{,-save,-restore}}; do ln -s {program} {links}/$name; done",
         ]
 
     def __enter__(self) -> Self:
@@ -125,7 +126,7 @@ class Shell:
         with contextlib.suppress(subprocess.TimeoutExpired):
             process.wait(10)
         with contextlib.suppress(ProcessLookupError):
-            os.killpg(process.pid, 9)
+            os.killpg(process.pid, signal.SIGKILL)
         process.wait()
 
     @contextlib.contextmanager

@@ -11,7 +11,7 @@ import premises
 import runtimes
 from calls import STOPPED, try_flows
 from cluster import Cluster, wait_for
-from differences import Case, expect, expect_lookup, passes_without_felt
+from differences import Case, Results, expect, expect_lookup, passes_without_felt
 from flows import Flow, list_flows
 from lookups import FELTS_NAME, NO_ADDRESS, Lookup, list_lookups, serve_site, try_lookups
 from netfilter import Filter
@@ -46,14 +46,15 @@ def is_restored(probe: Probe, before: str, after: str) -> bool:
 
 
 class Trial:
-    def __init__(self, shell: Shell, setup: Setup, programs: str) -> None:
-        self.shell, self.setup = shell, setup
+    def __init__(self, shell: Shell, setup: Setup, programs: str, former: str | None) -> None:
+        self.shell, self.setup, self.programs, self.former = shell, setup, programs, former
         self.flows, self.lookups = list_flows(setup), list_lookups(setup)
         premises.build(shell, setup)
         self.cluster = Cluster(shell, setup, programs)
-        # By family: the table `filter` with all of the owner's rules, and its text without the late ones.
-        self.firewalls: dict[int, Filter] = {}
+        # By family: the table `filter` without the owner's late rules, with them, and its model.
         self.early_tables: dict[int, str] = {}
+        self.whole_tables: dict[int, str] = {}
+        self.firewalls: dict[int, Filter] = {}
         # What iptables-save printed while feltd ran.
         self.rules_with_felt = ""
 
@@ -70,6 +71,7 @@ class Trial:
             state = self.state()
 
             self.start_felt()
+            self.load_late_rules()
             shell.note("With feltd: try them again.")
             expected = {probe: self.expect(probe, result) for probe, result in before.items()}
             with_felt = self.settle(lambda probe, result: result in expected[probe][0])
@@ -102,7 +104,7 @@ class Trial:
             return result == NO_ADDRESS
         return result == (WITH_DNSSEC if "DNSSEC" in probe.resolver else PLAIN)
 
-    def expect(self, probe: Probe, before: str) -> tuple[set[str], str]:
+    def expect(self, probe: Probe, before: str) -> tuple[Results, str]:
         if isinstance(probe, Flow):
             return expect(Case(self.setup, probe, self.firewalls[probe.family], before))
         return expect_lookup(self.setup, probe, self.firewalls[4], before)
@@ -125,22 +127,28 @@ class Trial:
             self.shell.restore("machine", family, "filter", rules.early)
             self.early_tables[family] = self.saved(family, "filter")
             self.shell.restore("machine", family, "filter", rules.late)
-            self.firewalls[family] = Filter(self.saved(family, "filter"), generated)
+            self.whole_tables[family] = self.saved(family, "filter")
+            self.firewalls[family] = Filter(self.whole_tables[family], generated)
+
+    def replace_table(self, family: int, saved: str) -> None:
+        self.shell.run("machine", f"{iptables(family)}-restore", "--wait", text=saved.strip())
 
     def start_felt(self) -> None:
         shell, setup, cluster, machine = self.shell, self.setup, self.cluster, self.cluster.machine
         shell.note("Take the late rules back, and start feltd.")
         for family, rules in setup.rules.items():
             if rules.late:
-                shell.run("machine", f"{iptables(family)}-restore", "--wait", text=self.early_tables[family].strip())
+                self.replace_table(family, self.early_tables[family])
         if setup.attachment == "cni":
             runtimes.remove_cni_network(shell, setup)
         wait_for("feltd is ready on the peer", cluster.peer.is_ready)
+        machine.programs = self.former or self.programs
         machine.start()
         cluster.wait_until_connected()
-        if setup.attachment == "cni":
+        if setup.attachment == "cni" and not self.former:
             shell.note("The peer calls a container before the machine has its bridge.")
             shell.run("peer", "sh", "-c", f"ping -q -c 2 -i 0.1 -W 0.1 {a.WEB} || true")
+        if setup.attachment == "cni":
             wait_for("feltd has written the CNI file", cluster.cni_file.exists)
             runtimes.attach_with_cni(shell, setup, json.loads(cluster.cni_file.read_text()))
         machine.serve_names()
@@ -148,13 +156,24 @@ class Trial:
         if setup.device:
             machine.command("device", "add", "printer", a.PRINTER)
         machine.wait_until_idle()
-        if any(rules.late for rules in setup.rules.values()):
-            for family, rules in setup.rules.items():
-                shell.restore("machine", family, "filter", rules.late)
-            if setup.iptables == "legacy":
-                shell.note("iptables-legacy sends no notification. This one saves the wait for feltd's audit.")
-                shell.run("machine", "nft", "add table ip filter; delete table ip filter")
+        if self.former:
+            machine.stop()
+            machine.programs = self.programs
+            machine.start()
+            machine.serve_names()
+            cluster.wait_until_connected()
             machine.wait_until_idle()
+
+    def load_late_rules(self) -> None:
+        for family, rules in self.setup.rules.items():
+            if self.setup.reloads:
+                self.replace_table(family, self.whole_tables[family])
+            else:
+                self.shell.restore("machine", family, "filter", rules.late)
+        if self.setup.iptables == "legacy":
+            self.shell.note("iptables-legacy sends no notification. This one saves the wait for feltd's audit.")
+            self.shell.run("machine", "nft", "add table ip filter; delete table ip filter")
+        self.cluster.machine.wait_until_idle()
 
     def settle(self, is_right: Callable[[Probe, str], bool]) -> dict[Probe, str]:
         flows = repeat(lambda: try_flows(self.shell, self.flows), is_right)

@@ -1,0 +1,189 @@
+"""What feltd may change, as Documentation/reference/firewalls.md lists it. All else must stay as it was."""
+
+import ipaddress
+from collections.abc import Callable
+from dataclasses import dataclass
+
+import addresses as a
+from calls import LOST, STOPPED, answered
+from flows import Flow, Kind
+from lookups import FELTS_NAME, NO_ADDRESS, Lookup
+from netfilter import Filter, Packet, Trail
+from setups import Setup
+from sitedns import PLAIN
+
+Results = set[str] | frozenset[str]
+
+
+@dataclass(frozen=True)
+class Case:
+    setup: Setup
+    flow: Flow
+    firewall: Filter
+    before: str
+
+    @property
+    def packets(self) -> list[Packet]:
+        """Those that pass the machine's chain FORWARD."""
+        if self.flow.is_bridged and not self.setup.br_netfilter:
+            return []
+        return self.flow.packets()
+
+    def stop(self, counts: Callable[[Trail], bool], chain: str = "FORWARD") -> Trail | None:
+        return self.firewall.stop(self.packets, chain, counts)
+
+    @property
+    def arrival(self) -> Results:
+        return {answered(self.flow.spell(self.seen_as()))}
+
+    def seen_as(self) -> str:
+        flow, setup = self.flow, self.setup
+        if flow.kind is Kind.ADMITTED and flow.server.space == "remote":
+            return a.MACHINE if setup.path == setup.uplink else a.SUBNET.split("/")[0]
+        is_masqueraded = setup.masquerades or setup.ip_masq or flow.family == 6
+        if flow.kind is Kind.DEVICE or (flow.kind in (Kind.WAY_OUT, Kind.SIDEWAYS) and is_masqueraded):
+            own = {"eth1": a.MACHINE_IN_SECOND_LAN, "vpn0": a.MACHINE_IN_VPN, setup.uplink: a.MACHINE}
+            return (own | {"virbr0": "192.168.122.1", "docker0": a.DOCKER_GATEWAY})[flow.server.interface]
+        return flow.client.address
+
+    @property
+    def is_opened_by_felt(self) -> bool:
+        """Felt opens its own CNI network, and a bridge that no other rule mentions. A runtime opens its own."""
+        subnet = ipaddress.ip_network(a.spell(a.SUBNET, self.flow.family))
+        mentions = self.firewall.owner_names(self.setup.bridge, str(subnet))
+        return self.setup.attachment == "cni" or (self.setup.attachment == "by-hand" and not mentions)
+
+
+def cuts_overlay(trail: Trail) -> bool:
+    if not trail or not trail[-1].is_owners:
+        return False
+    if any(rule.chain in ("DOCKER-USER", "ufw-user-forward", "ufw6-user-forward") for rule in trail):
+        return True
+    return any(condition.names_cluster for rule in trail if rule.is_owners for condition in rule.conditions)
+
+
+def has_hidden_refusal(case: Case) -> bool:
+    """Whether DOCKER-USER or `ufw route` would stop the flow, had no earlier rule in FORWARD accepted it. The reference
+    promises neither result."""
+    chains = ("DOCKER-USER", "ufw-before-forward", "ufw6-before-forward")
+    return any(case.stop(cuts_overlay, chain) is not None for chain in chains)
+
+
+def is_sent_to_policy(case: Case) -> bool:
+    """Whether the owner's `-g` may take the flow to a policy that drops. That is both a rule and a policy."""
+    return case.firewall.has_goto_for(case.packets) and case.firewall.policies["FORWARD"] == "DROP"
+
+
+def between_members(case: Case) -> Results:
+    if case.stop(cuts_overlay) is not None:
+        return STOPPED
+    return case.arrival | STOPPED if has_hidden_refusal(case) else case.arrival
+
+
+def between_local_containers(case: Case) -> Results:
+    if case.before not in STOPPED:
+        return {case.before}
+    return between_members(case) if case.is_opened_by_felt else between_members(case) | STOPPED
+
+
+def at_the_edge(case: Case) -> Results:
+    rule = case.stop(lambda trail: not case.firewall.is_policy(trail))
+    if rule is not None:
+        is_same_rule = case.setup.is_router and rule == case.stop(lambda _: True)
+        return {case.before} if is_same_rule else STOPPED
+    if case.before not in STOPPED:
+        return case.arrival
+    must_open = case.is_opened_by_felt and case.flow.kind is not Kind.SIDEWAYS and not is_sent_to_policy(case)
+    return case.arrival if must_open else case.arrival | STOPPED
+
+
+def let_in(case: Case) -> Results:
+    if case.stop(lambda trail: not case.firewall.is_policy(trail) and trail[-1].is_owners) is not None:
+        return STOPPED
+    if case.before not in STOPPED:
+        return case.arrival
+    return case.arrival | STOPPED if has_hidden_refusal(case) or is_sent_to_policy(case) else case.arrival
+
+
+@dataclass(frozen=True)
+class Difference:
+    kinds: list[Kind]
+    traffic: str
+    with_felt: str
+    results: Callable[[Case], Results]
+
+    def __str__(self) -> str:
+        return f"{self.traffic}: {self.with_felt}"
+
+
+DIFFERENCES = [
+    Difference(
+        [Kind.BETWEEN_MEMBERS],
+        "between members and their containers",
+        "Passes under its own addresses. An owner's rule stops it only if it is in DOCKER-USER, comes from "
+        "`ufw route`, or names one of Felt's tunnels or a prefix inside the cluster's network.",
+        between_members,
+    ),
+    Difference(
+        [Kind.BETWEEN_LOCAL_CONTAINERS],
+        "between this machine's containers",
+        "What passed still passes. On a bridge that Felt opens, the rest is treated as between members.",
+        between_local_containers,
+    ),
+    Difference(
+        [Kind.PUBLISHED_PORT, Kind.WAY_OUT, Kind.SIDEWAYS],
+        "to a published port, or from a container out of the cluster",
+        "On a bridge that Felt opens, it passes where only a policy or `ip_forward` stopped it. `--ip-masq` and "
+        "`--ipv6` masquerade the way out.",
+        at_the_edge,
+    ),
+    Difference(
+        [Kind.DEVICE, Kind.ADMITTED],
+        "to a device, or from a host of `--allow-from` to a container",
+        "Passes unless an owner's rule stops it.",
+        let_in,
+    ),
+    Difference(
+        [Kind.OUTSIDER],
+        "from any other host to a container's own address",
+        "Is dropped.",
+        lambda _: STOPPED,
+    ),
+]
+NAMES = "look-ups of Felt's names on the machine and in its containers: Felt answers them."
+
+
+def expect(case: Case) -> tuple[Results, str]:
+    """The results that the flow may have while feltd runs, and the reason."""
+    for difference in DIFFERENCES:
+        if case.flow.kind in difference.kinds:
+            return difference.results(case), str(difference)
+    if case.flow.kind is Kind.INTERNAL:
+        is_opened_by_owner = case.stop(lambda _: True) is None
+        return case.arrival | STOPPED if is_opened_by_owner else STOPPED, "an internal network stays closed."
+    return {case.before}, "Felt has no part in this flow."
+
+
+def expect_lookup(setup: Setup, lookup: Lookup, firewall: Filter, before: str) -> tuple[Results, str]:
+    flow = lookup.flow
+    if lookup.name == FELTS_NAME and flow.client.space in ("machine", "web"):
+        return {a.DB}, NAMES
+    if flow.kind is Kind.UNRELATED:
+        return {before}, "Felt has no part in this look-up."
+    results, reason = expect(Case(setup, flow, firewall, LOST if before == NO_ADDRESS else answered(flow.source)))
+    return {NO_ADDRESS if result in STOPPED else PLAIN for result in results}, reason
+
+
+def passes_without_felt(setup: Setup, flow: Flow, firewall: Filter) -> bool:
+    """The model's prediction, as a control of the model and of the lab."""
+    if flow.needs_felt:
+        return False
+    packets = flow.packets()
+    if not flow.client.interface or not flow.server.interface:
+        return firewall.stop([packet for packet in packets if not packet.outgoing], "INPUT") is None
+    if flow.is_bridged:
+        return not setup.br_netfilter or firewall.stop(packets) is None
+    # Docker 28 drops in the table `raw` what comes for a container's own address through another interface.
+    guarded = ["docker0", setup.bridge] if setup.attachment == setup.docker else ["docker0"]
+    is_guarded = setup.docker == "docker-28" and flow.server.interface in guarded and not flow.alias
+    return setup.is_router and not is_guarded and firewall.stop(packets) is None

@@ -61,6 +61,49 @@ extension Integration {
             #expect(try browser.value("document.documentElement.scrollWidth <= \(screen.width)") == .bool(true))
         }
 
+        /// Every section has something to show, and every name has 63 characters and no place for a line break.
+        private static var crowdedCluster: FakeCluster {
+            let longest: @Sendable (String) -> String = { $0 + String(repeating: "w", count: 63 - $0.count) }
+            var cluster = FakeCluster(size: 12) { longest("shop\($0 + 1)") }
+            (cluster.isManaged, cluster.hasIPv6, cluster.blocked, cluster.relayed) = (true, true, [[1, 2]], [[0, 4]])
+            (cluster.group, cluster.release) = (longest("shops"), "0.3.0~git20261228.0359.fe849b0")
+            cluster.containers = [longest("web"), "db"]
+            var printer = DeviceInfo(
+                name: longest("printer"), address: "10.244.1.250", target: "192.168.100.150",
+                interface: "enx00e04c680001")
+            printer.services = ["tcp/9100", "tcp/631", "udp/161", "icmp"]
+            var guests = GuestsInfo()
+            guests.devices = [printer]
+            guests.clients = [ClientInfo(name: longest("laptop"), address: "10.244.1.251", publicKey: "")]
+            guests.problem = "\(longest("printer")) does not answer"
+            cluster.guests = guests
+            return cluster
+        }
+
+        @Test func `with every section filled and the longest names, nothing is wider than the screen`() async throws {
+            let web = try await WebServer(showing: Self.crowdedCluster)
+            let page = "/trace?address=10.244.98.5"
+            let browser = try Browser(web, page)
+            try await waitUntil("felt-web follows", web.feltd.hasWatchers) { $0 }
+            web.feltd.push(#""result":{"kind":"lost","message":"\#(String(repeating: "w", count: 63)) is lost"}"#)
+            let parts = ["#faults li", "td.problems", "#access li", "#own td", "#events li", "#names td", "#trace li"]
+            for part in parts { try await browser.waitUntil("document.querySelector('\(part)') !== null") }
+            // The elements that reach beyond the screen, or that the reader would have to scroll sideways.
+            let tooWide = """
+                [...document.querySelectorAll('html, body *')]
+                    .filter((part) => part.getBoundingClientRect().right > innerWidth
+                        || part.matches('html, div, section') && part.scrollWidth > part.clientWidth)
+                    .slice(0, 8).map((part) => part.outerHTML.slice(0, 60))
+                """
+            for width in [320, 375, 768, 901, 1_101, 1_280] {
+                try browser.resize(width: width, height: 800)
+                let found = try browser.value(tooWide).line
+                #expect(found == "[]", "at \(width) pixels")
+            }
+            #expect(try web.screenshot("longest-phone", width: 375, height: 6_000, page: page).bytes > 40_000)
+            #expect(try web.screenshot("longest-wide", width: 1_280, height: 3_200, page: page).bytes > 40_000)
+        }
+
         @Test func `selecting a node, the filter and the trace box work`() async throws {
             let web = try await WebServer(showing: FakeCluster(size: 30))
             let browser = try Browser(web)

@@ -12,6 +12,13 @@ package struct FakeCluster: Sendable {
     package var isManaged = false
     /// Pairs of indices between which there is no path.
     package var blocked: [Set<Int>] = []
+    /// Pairs of indices whose path leads through the last node.
+    package var relayed: [Set<Int>] = []
+    package var guests: GuestsInfo?
+    /// The group of all nodes but the admin.
+    package var group = "shops"
+    package var release = "0.1.0"
+    package var hasIPv6 = false
     /// The name of each node, by index from 0.
     private let name: @Sendable (Int) -> String
 
@@ -42,7 +49,7 @@ package struct FakeCluster: Sendable {
         }
     }
 
-    package var version: VersionInfo { VersionInfo(version: "0.1.0", methods: []) }
+    package var version: VersionInfo { VersionInfo(version: release, methods: []) }
 
     package var status: StatusInfo {
         func count(_ liveness: Liveness) -> Int { peers.count { self.liveness($0) == liveness } }
@@ -58,6 +65,7 @@ package struct FakeCluster: Sendable {
             dataplane: .init(inSync: true, desired: size * 3 - 1, lastRepairSeconds: 4_210.5),
             store: .init(path: "/var/lib/felt/felt.db", writes: 17),
             gossip: ["datagramsSent": 5_120, "bytesSent": 418_200, "probes": 2_400, "probesFailed": 3], names: names)
+        status.guests = guests
         if isManaged {
             status.access = AccessStatus(admin: name(0), version: 7, refusal: nil)
             status.access?.waiting = [waitingMachine]
@@ -83,15 +91,15 @@ package struct FakeCluster: Sendable {
             var machine = AccessInfo.Machine(
                 node: name(index), nodeID: id(index), state: index == 0 ? "admin" : "listed")
             (machine.groups, machine.liveness, machine.version) = (
-                [index == 0 ? "office" : "shops"], liveness(index), 7
+                [index == 0 ? "office" : group], liveness(index), 7
             )
             return machine
         }
         access.machines.append(waitingMachine)
         access.rules = [
-            .init(from: "office", to: "shops", services: []), .init(from: "shops", to: name(0), services: ["tcp/5432"]),
+            .init(from: "office", to: group, services: []), .init(from: group, to: name(0), services: ["tcp/5432"]),
         ]
-        access.invitations = [.init(id: "5d41402a", groups: ["shops"], uses: 5, used: 2, expiresInSeconds: 80_000)]
+        access.invitations = [.init(id: "5d41402a", groups: [group], uses: 5, used: 2, expiresInSeconds: 80_000)]
         return access
     }
 
@@ -112,6 +120,11 @@ package struct FakeCluster: Sendable {
     private func path(from index: Int, to peer: Int) -> PathInfo? {
         guard index != peer else { return nil }
         guard liveness(peer).isLive == true else { return PathInfo(.missing, cause: .down) }
+        if relayed.contains([index, peer]) {
+            var path = PathInfo(.relayed)
+            (path.via, path.tunnel, path.encrypted, path.mtu) = (name(size - 1), "wireguard", true, 1_420)
+            return path
+        }
         guard blocked.contains([index, peer]) else {
             var path = PathInfo(.direct)
             (path.tunnel, path.encrypted, path.mtu) = ("vxlan", false, 1_450)
@@ -134,6 +147,7 @@ package struct FakeCluster: Sendable {
                 liveness: liveness(index), isSelf: index == 0, seq: UInt64(7 + index), claimEpoch: 3, tenure: 0,
                 heldSeconds: heldSeconds, lastSeenSeconds: index == 0 ? 0 : 1)
             lease.path = path(from: 0, to: index)
+            if hasIPv6 { lease.ipv6Subnet = "fd12:3456:789a:\(String(0x1000 + index, radix: 16))::/64" }
             return lease
         }
     }
@@ -144,7 +158,8 @@ package struct FakeCluster: Sendable {
             let microseconds = 300 + index * 7_919 % 1_500 + (index % 5 == 4 ? 14_000 + index * 331 % 23_000 : 0)
             var member = MemberInfo(
                 node: name(index), nodeID: id(index), address: "\(address(index)):8473", liveness: liveness(index),
-                incarnation: 1, rttMilliseconds: index == 0 ? nil : Double(microseconds) / 1_000, version: "felt 0.1.0")
+                incarnation: 1, rttMilliseconds: index == 0 ? nil : Double(microseconds) / 1_000,
+                version: "felt \(release)")
             member.path = path(from: 0, to: index)
             return member
         }

@@ -26,7 +26,9 @@ extension Integration {
             #expect(try Command.run(stranger(leasectl + ["status", "--all"])).succeeded)
             let token = try Command.run(stranger(leasectl + ["token"]))
             #expect(token.status == .exited(1) && token.errors.contains("only root"), "\(token)")
-            #expect(try !Command.run(stranger(leasectl + ["list"], group: "65533")).succeeded)
+            let outsider = try Command.run(stranger(leasectl + ["status", "--all"], group: "65533"))
+            #expect(outsider.status == .exited(3))
+            #expect(outsider.errors.contains("use sudo, or join the group nogroup"), "\(outsider)")
             // What a reader may not see is unknown, and no fault.
             let doctor = try Command.run(node.namespace.inside(stranger(leasectl + ["doctor"])))
             #expect(doctor.succeeded && doctor.output.contains("run leasectl as root"), "\(doctor)")

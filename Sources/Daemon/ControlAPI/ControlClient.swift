@@ -38,7 +38,7 @@ package enum ControlClientError: Error, Hashable, Sendable, CustomStringConverti
         switch self {
         case .unreachable(let path, ENOENT), .unreachable(let path, ECONNREFUSED):
             "feltd is not running (nobody answers at \(path)); see `leasectl doctor`, or name its socket with --socket"
-        case .unreachable(let path, EACCES): "\(path) may not be opened; run as root or as a member of its group"
+        case .unreachable(let path, EACCES): "\(path) may not be opened; use sudo, or \(Self.wayIntoGroup(of: path))"
         case .unreachable(let path, let code): "feltd cannot be reached at \(path): \(errorText(code))"
         case .timedOut(let path, let seconds):
             "feltd at \(path) did not answer within \(seconds) s; see its log, or give a longer --timeout"
@@ -46,6 +46,24 @@ package enum ControlClientError: Error, Hashable, Sendable, CustomStringConverti
         case .protocolViolation(let problem): problem
         case .refused(let error): error.message
         }
+    }
+
+    /// How a user may get to read over the socket.
+    private static func wayIntoGroup(of path: String) -> String {
+        var status = stat()
+        guard stat(path, &status) == 0, status.st_gid != 0 else {
+            return "join the group that feltd's --control-group names (felt, for the packaged service)"
+        }
+        var entry = group()
+        var found: UnsafeMutablePointer<group>?
+        var strings = [CChar](repeating: 0, count: 64 << 10)
+        let name = strings.withUnsafeMutableBufferPointer { buffer -> String in
+            guard let start = buffer.baseAddress, getgrgid_r(status.st_gid, &entry, start, buffer.count, &found) == 0,
+                found != nil
+            else { return "\(status.st_gid)" }
+            return String(cString: entry.gr_name)
+        }
+        return "join the group \(name) with `sudo usermod -aG \(name) $USER` and log in again"
     }
 
     /// For doctor, which gives its own advice.

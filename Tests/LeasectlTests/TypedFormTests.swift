@@ -28,6 +28,11 @@ import Testing
         ("allow list", "leasectl access"),
         ("status --json", "-o json"), ("key ls", "leasectl key list"), ("docter", "leasectl doctor"),
         ("node froget a", "leasectl node forget"), ("join felt1-secret", "feltd up --join -"),
+        ("device rm printer", "leasectl device remove"), ("client rm laptop", "leasectl client remove"),
+        ("client delete laptop", "leasectl client remove"), ("node rm a", "leasectl node remove"),
+        ("key rm b53ae5d6", "leasectl key remove"), ("invite rm b53ae5d6", "leasectl invite cancel"),
+        ("guests", "leasectl device"), ("guests", "leasectl client"), ("devices", "leasectl device"),
+        ("rm a", "leasectl node --help"),
     ])
     func `a mistaken command is answered with the one that was meant`(line: String, meant: String) throws {
         let run = try LeasectlRun(

@@ -136,6 +136,22 @@ import Testing
         #expect(try Self.run(["list", "--timeout", "0"]).status == 64)
     }
 
+    @Test func `the help opens with the commands of the first day`() throws {
+        let lines = try Self.run(["--help"]).output.split(separator: "\n")
+        let first = ["feltd up", "leasectl network", "leasectl list", "leasectl status --all", "leasectl doctor"]
+        for (line, command) in zip(lines.dropFirst(), first) { #expect(line.hasPrefix(command)) }
+        #expect(try Self.run(["token", "--help"]).output.contains("| feltd up --join -"))
+    }
+
+    @Test(arguments: [
+        "list", "members", "status", "top", "access show", "leave", "release", "revoke", "node forget", "node ban",
+        "node remove", "node replace",
+    ])
+    func `commands that resemble each other say when to use which`(command: String) throws {
+        let help = try Self.run(command.split(separator: " ").map(String.init) + ["--help"]).output
+        #expect(help.split(separator: "\n\n").dropFirst().first?.hasPrefix("Use it ") == true, "\(help)")
+    }
+
     @Test(arguments: commands.indices) func `every command's help has an example`(index: Int) throws {
         let command = Self.commands[index]
         let run = try Self.run(command.words + ["--help"])

@@ -131,7 +131,7 @@ struct ExportCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "export", abstract: "Print the database as JSON.",
         discussion: """
-            felt: one JSON document with the records as their nodes signed them, no key and no identity. flannel-etcd: \
+            felt: one JSON document with the records as their machines signed them, no key and no identity. flannel-etcd: \
             keys and values as `etcdctl get --prefix /coreos.com/network` prints them; with -o json, one object.
 
             Example: leasectl export --format flannel-etcd leases.txt

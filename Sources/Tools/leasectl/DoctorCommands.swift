@@ -13,7 +13,7 @@ internal import POSIX
 
 struct Doctor: ParsableCommand {
     static let configuration = CommandConfiguration(
-        abstract: "Find faults of this node, and print how to fix them.",
+        abstract: "Find faults of this machine, and print how to fix them.",
         discussion: """
             Checks routes, addresses, container runtimes, network managers, the database and the kernel's entries, \
             probes every peer, and asks some to send packets to this machine's containers. If packets are lost, the \

@@ -8,8 +8,8 @@ struct Key: ParsableCommand {
     static let configuration = CommandConfiguration(
         abstract: "Show and rotate the cluster's keys.",
         discussion: """
-            A rotation: `leasectl key add --generate --wait` gives every node a new key; `leasectl key use ID --wait` makes \
-            them encrypt with it; then `leasectl key remove ID --wait` takes the old one away. A node that was off in between catches up \
+            A rotation: `leasectl key add --generate --wait` gives every machine a new key; `leasectl key use ID --wait` makes \
+            them encrypt with it; then `leasectl key remove ID --wait` takes the old one away. A machine that was off in between catches up \
             when it returns, as long as the old key is there; later it needs a new token.
             """,
         subcommands: [KeyList.self, KeyAdd.self, KeyUse.self, KeyRemove.self])
@@ -19,9 +19,9 @@ private let idHelp = ArgumentHelp("As `leasectl key list` shows it.", valueName:
 
 struct KeyList: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "list", abstract: "Show which node has which key.",
+        commandName: "list", abstract: "Show which machine has which key.",
         discussion: """
-            SEALS marks the key with which a node encrypts its messages, and OPENS lists the keys that it accepts.
+            SEALS marks the key with which a machine encrypts its messages, and OPENS lists the keys that it accepts.
 
             Example: leasectl key list -o json
             """)
@@ -32,9 +32,9 @@ struct KeyList: ParsableCommand {
 
 struct KeyAdd: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "add", abstract: "Add a key on all nodes. They keep encrypting with the current one.",
+        commandName: "add", abstract: "Add a key on all machines. They keep encrypting with the current one.",
         discussion: """
-            --wait returns when every live node has it, and with 124 when that takes longer than --timeout.
+            --wait returns when every live machine has it, and with 124 when that takes longer than --timeout.
 
             Example: leasectl key add --generate --wait --timeout 30
             """)
@@ -92,13 +92,13 @@ struct KeyUse: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "use", abstract: "Encrypt with another key.",
         discussion: """
-            Exits with 5 while a live node lacks it. --wait waits for that first, and returns when every live node encrypts \
+            Exits with 5 while a live machine lacks it. --wait waits for that first, and returns when every live machine encrypts \
             with it; with 124 when that takes longer than --timeout.
 
             Example: leasectl key use b53ae5d6 --wait
             """)
     @OptionGroup var operation: OperationOptions
-    @Flag(help: "Proceed even if a live node lacks it. That node gets it later, under the old key.")
+    @Flag(help: "Proceed even if a live machine lacks it. That machine gets it later, under the old key.")
     var force = false
     @Argument(help: idHelp, completion: Completion.keys) var id: String
 
@@ -119,10 +119,10 @@ struct KeyUse: ParsableCommand {
 
 struct KeyRemove: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "remove", abstract: "Remove a key permanently. Nodes that hold no other key lose the cluster.",
+        commandName: "remove", abstract: "Remove a key permanently. Machines that hold no other key lose the cluster.",
         discussion: """
-            Exits with 5 for the key in use, and while a live node does not encrypt with the current key yet. --wait \
-            waits for these nodes first, and returns when no live node has the key any more. It exits with 124 if that \
+            Exits with 5 for the key in use, and while a live machine does not encrypt with the current key yet. --wait \
+            waits for these machines first, and returns when no live machine has the key any more. It exits with 124 if that \
             takes longer than --timeout.
 
             Names the machines that are off and have no other key. On a terminal it asks first, unless --force is given.
@@ -130,7 +130,7 @@ struct KeyRemove: ParsableCommand {
             Example: leasectl key remove b53ae5d6 --wait
             """)
     @OptionGroup var operation: OperationOptions
-    @Flag(help: "Proceed even if a live node could lose the cluster.")
+    @Flag(help: "Proceed even if a live machine could lose the cluster.")
     var force = false
     @Argument(help: idHelp, completion: Completion.keys) var id: String
 

@@ -65,7 +65,7 @@ struct ForceOption: ParsableArguments {
     var force = false
 }
 
-private let nodeHelp = ArgumentHelp("self, a node's name or nodeID.", valueName: "node|self")
+private let nodeHelp = ArgumentHelp("self, a machine's name or nodeID.", valueName: "node|self")
 
 private func holdsNothing(_ change: LeaseChange, _ leases: [LeaseInfo]) -> Bool {
     !leases.contains { $0.nodeID == change.nodeID }
@@ -73,9 +73,9 @@ private func holdsNothing(_ change: LeaseChange, _ leases: [LeaseInfo]) -> Bool 
 
 struct Reserve: ParsableCommand {
     static let configuration = CommandConfiguration(
-        abstract: "Give a node a certain subnet.",
+        abstract: "Give a machine a certain subnet.",
         discussion: """
-            The node moves there once the subnet is free, and keeps what it has until then. `any` ends a reservation and a \
+            The machine moves there once the subnet is free, and keeps what it has until then. `any` ends a reservation and a \
             release. Example: leasectl reserve self 10.244.7.0/24 --wait
             """)
     @OptionGroup var operation: OperationOptions
@@ -98,8 +98,12 @@ struct Reserve: ParsableCommand {
 
 struct Release: ParsableCommand {
     static let configuration = CommandConfiguration(
-        abstract: "Give a node's subnet back, and claim no other.",
-        discussion: "`leasectl reserve NODE any` ends this. Example: leasectl release shop3 --dry-run")
+        abstract: "Give a machine's subnet back, and claim no other.",
+        discussion: """
+            Use it for a machine that stays a member and needs no subnet. To retire it, see `leasectl leave`.
+
+            `leasectl reserve NODE any` ends this. Example: leasectl release shop3 --dry-run
+            """)
     @OptionGroup var operation: OperationOptions
     @OptionGroup var consent: ForceOption
     @Argument(help: nodeHelp, completion: Completion.nodes) var node = "self"
@@ -112,8 +116,10 @@ struct Release: ParsableCommand {
 
 struct Leave: ParsableCommand {
     static let configuration = CommandConfiguration(
-        abstract: "Leave the cluster for good.",
+        abstract: "Take this machine out of the cluster for good.",
         discussion: """
+            Use it on a machine that you retire while it still runs. If it is gone already, see `node forget`.
+
             Stop feltd afterwards. If it starts again, it routes and holds no subnet until `leasectl reserve self any`.
 
             Example: leasectl leave --wait
@@ -129,7 +135,7 @@ struct Leave: ParsableCommand {
 
 struct Move: ParsableCommand {
     static let configuration = CommandConfiguration(
-        abstract: "Move a node to another subnet.",
+        abstract: "Move a machine to another subnet.",
         discussion: """
             The new subnet is confirmed before the old one is given back. Running containers keep their old addresses, and \
             lose their network until they are restarted: then it needs --force. Example: leasectl move shop3 --wait
@@ -157,11 +163,15 @@ struct Drain: ParsableCommand {
 struct Revoke: ParsableCommand {
     static let configuration = CommandConfiguration(
         abstract: "Take a subnet away from its owner.",
-        discussion: "An owner that is alive claims another. Example: leasectl revoke 10.244.7.0/24")
+        discussion: """
+            Use it when you need the subnet, and the machine may stay. If it is gone, see `node forget`.
+
+            An owner that is alive claims another. Example: leasectl revoke 10.244.7.0/24
+            """)
     @OptionGroup var operation: OperationOptions
     @OptionGroup var consent: ForceOption
     @Argument(
-        help: ArgumentHelp("A node's name or nodeID, or a subnet.", valueName: "node|subnet"),
+        help: ArgumentHelp("A machine's name or nodeID, or a subnet.", valueName: "node|subnet"),
         completion: Completion.leases)
     var lease: String
 
@@ -176,7 +186,7 @@ struct Revoke: ParsableCommand {
 
 struct NodeCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "node", abstract: "Replace, forget, ban, remove, approve or group a node.",
+        commandName: "node", abstract: "Replace, forget, ban, remove, approve or group a machine.",
         subcommands: [
             ReplaceNode.self, ForgetNode.self, NodeBan.self, RemoveNode.self, ApproveNode.self, NodeGroups.self,
         ])
@@ -184,15 +194,19 @@ struct NodeCommand: ParsableCommand {
 
 struct ReplaceNode: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "replace", abstract: "Give a new node the subnet of an absent node.",
-        discussion: "Both may have the same name. Example: leasectl node replace shop3 shop3")
+        commandName: "replace", abstract: "Give a new machine the subnet of an absent machine.",
+        discussion: """
+            Use it when a new machine takes the place of a broken one. Without a successor, see `node forget`.
+
+            Both may have the same name. Example: leasectl node replace shop3 shop3
+            """)
     @OptionGroup var operation: OperationOptions
     @OptionGroup var consent: ForceOption
     @Argument(
-        help: ArgumentHelp("The absent node's name or nodeID.", valueName: "old"), completion: Completion.nodes)
+        help: ArgumentHelp("The absent machine's name or nodeID.", valueName: "old"), completion: Completion.nodes)
     var old: String
     @Argument(
-        help: ArgumentHelp("self, or the new node's name or nodeID.", valueName: "new"),
+        help: ArgumentHelp("self, or the new machine's name or nodeID.", valueName: "new"),
         completion: Completion.nodes)
     var new: String
 
@@ -208,11 +222,15 @@ struct ReplaceNode: ParsableCommand {
 
 struct ForgetNode: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "forget", abstract: "Remove an absent node and free its subnet.",
-        discussion: "If it comes back it is a member again. Example: leasectl node forget 3f2a9c01")
+        commandName: "forget", abstract: "Remove an absent machine and free its subnet.",
+        discussion: """
+            Use it for a machine that is broken or gone. If it must not return, see `node ban` or `node remove`.
+
+            If it comes back it is a member again. Example: leasectl node forget 3f2a9c01
+            """)
     @OptionGroup var operation: OperationOptions
     @Argument(
-        help: ArgumentHelp("The node's name or nodeID.", valueName: "node"), completion: Completion.nodes)
+        help: ArgumentHelp("The machine's name or nodeID.", valueName: "node"), completion: Completion.nodes)
     var node: String
 
     func run() throws {
@@ -223,8 +241,10 @@ struct ForgetNode: ParsableCommand {
 struct NodeBan: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "ban",
-        abstract: "Refuse a node's identity permanently.",
+        abstract: "Refuse a machine's identity permanently.",
         discussion: """
+            Use it for a stolen machine of an open cluster. For one that is only broken, see `node forget`.
+
             It also applies to a machine that is off, and when that machine returns. A ban cannot be undone for \
             that identity. Rotate the key afterwards, because the machine has it. After `leasectl access enable`, \
             this does the same as `node remove`.

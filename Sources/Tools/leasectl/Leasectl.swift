@@ -9,15 +9,19 @@ internal import LeaseStore
 /// Shows and operates the leases of a Felt cluster.
 @main struct Leasectl: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "leasectl", abstract: "Show and change the subnet leases of a Felt cluster.",
+        commandName: "leasectl", abstract: "Show, check and change a Felt cluster.",
         usage: "leasectl [<options>] <command>",
         discussion: """
+            feltd up --backend auto   Start a cluster, and show how to add machines.
+            leasectl network docker   Connect this machine's containers.
+            leasectl list             Show the machines and their subnets.
+            leasectl status --all     Find out which machine has a fault.
+            leasectl doctor           There, find the cause and the cure.
+
             Most commands that only show something also work while feltd is down: they read its database.
 
             Exit status: 0 success, 1 failure, 3 feltd unreachable, 4 not found, 5 conflict or unhealthy, 6 no subnet free, \
             64 usage error, 124 timed out.
-
-            Example: leasectl list -o wide
             """,
         version: ControlProtocol.release,
         subcommands: [Get.self, Watch.self, Drain.self],

@@ -13,17 +13,21 @@ enum MeantCommand {
         "leases": "leasectl list", "subnets": "leasectl list", "lease list": "leasectl list",
         "nodes": "leasectl members", "peers": "leasectl members", "machines": "leasectl members",
         "node list": "leasectl members", "members list": "leasectl members", "node show": "leasectl explain NODE",
-        "node add": "leasectl token", "node rm": "leasectl node remove", "node delete": "leasectl node remove",
+        "node add": "leasectl token", "remove": "leasectl node --help", "guest": guests, "guests": guests,
         "ps": "leasectl names", "containers": "leasectl names", "dns": "leasectl names",
         "info": "leasectl status", "show": "leasectl status", "netcheck": "leasectl doctor",
         "invites": "leasectl access", "invite list": "leasectl access", "invite show": "leasectl access",
-        "invite rm": "leasectl invite cancel", "invite remove": "leasectl invite cancel",
-        "invite revoke": "leasectl invite cancel", "invite delete": "leasectl invite cancel",
+        "invite remove": "leasectl invite cancel", "invite revoke": "leasectl invite cancel",
         "rules": "leasectl access", "allow list": "leasectl access", "allow show": "leasectl access",
         "access list": "leasectl access", "deny": "leasectl allow --remove",
-        "keys": "leasectl key list", "key rm": "leasectl key remove", "key delete": "leasectl key remove",
+        "keys": "leasectl key list", "devices": "leasectl device", "clients": "leasectl client",
         "token create": "leasectl token", "network list": "leasectl list", "network create": "leasectl network docker",
     ]
+
+    private static let guests = "leasectl device` or `leasectl client"
+
+    /// Words that mean the same after any command.
+    private static let synonyms = ["ls": "list", "rm": "remove", "del": "remove", "delete": "remove"]
 
     private static let optionsWithValue = ["--instance", "--socket", "--database", "--timeout", "-o", "--output"]
 
@@ -34,7 +38,7 @@ enum MeantCommand {
         }
         let typed = zip([""] + arguments, arguments).filter { !optionsWithValue.contains($0) && !$1.hasPrefix("-") }
             .map(\.1)
-        let words = typed.prefix(2).map { $0 == "ls" ? "list" : String($0.prefix(32)) }
+        let words = typed.prefix(2).map { synonyms[$0] ?? String($0.prefix(32)) }
         for count in [2, 1] where count <= words.count {
             guard let meant = habits[words.prefix(count).joined(separator: " ")] else { continue }
             return advice(typed.prefix(count), meant)

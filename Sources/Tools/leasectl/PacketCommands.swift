@@ -45,7 +45,7 @@ private let pingLimit = 2.0
 
 struct Trace: ParsableCommand {
     static let configuration = CommandConfiguration(
-        abstract: "Show the path of a packet to a node or container.",
+        abstract: "Show the path of a packet to a machine or container.",
         discussion: """
             Compares each step with what the kernel should do, and exits 5 if one differs. It reads the kernel of the \
             network namespace in which it runs, so run it where feltd runs. With a port, as in db:5432 or \
@@ -56,10 +56,11 @@ struct Trace: ParsableCommand {
     @OptionGroup(visibility: .hidden) var options: GlobalOptions
     @Flag(help: "Send a ping, too.")
     var probe = false
-    @Flag(name: [.customShort("6"), .customLong("ipv6")], help: "Use the IPv6 address of the node or container.")
+    @Flag(name: [.customShort("6"), .customLong("ipv6")], help: "Use the IPv6 address of the machine or container.")
     var ipv6 = false
     @Argument(
-        help: ArgumentHelp("A node's name or nodeID, or a container's name or address.", valueName: "node|container"),
+        help: ArgumentHelp(
+            "A machine's name or nodeID, or a container's name or address.", valueName: "node|container"),
         completion: Completion.nodes)
     var target: String
 
@@ -151,7 +152,7 @@ struct Trace: ParsableCommand {
 
 struct Ping: ParsableCommand {
     static let configuration = CommandConfiguration(
-        abstract: "Ping a node or container through the overlay.",
+        abstract: "Ping a machine or container through the overlay.",
         discussion: """
             Says by which path the reply came, and whether the allow rules deny other traffic. Exits 5 if there is no reply.
 
@@ -162,10 +163,11 @@ struct Ping: ParsableCommand {
         name: [.customShort("c", allowingJoined: true), .long],
         help: ArgumentHelp("How many packets, one a second.", valueName: "number"))
     var count = 1
-    @Flag(name: [.customShort("6"), .customLong("ipv6")], help: "Use the IPv6 address of the node or container.")
+    @Flag(name: [.customShort("6"), .customLong("ipv6")], help: "Use the IPv6 address of the machine or container.")
     var ipv6 = false
     @Argument(
-        help: ArgumentHelp("A node's name or nodeID, or a container's name or address.", valueName: "node|container"),
+        help: ArgumentHelp(
+            "A machine's name or nodeID, or a container's name or address.", valueName: "node|container"),
         completion: Completion.nodes)
     var target: String
 

@@ -41,13 +41,15 @@ extension GlobalOptions {
 
 struct List: ParsableCommand {
     static let configuration = CommandConfiguration(
-        abstract: "Show all leases, or one.",
+        abstract: "Show which machine has which subnet.",
         discussion: """
-            A star marks the lease of this node. STATE is that of the subnet. tentative: it is being claimed. confirmed: \
-            the peers agree, and no container has used it yet. used: a container has used it. static: it is reserved for \
-            the node. isolated: no peer has confirmed it.
+            Use it for an overview, or to find the owner of an address. For machines without a subnet, see `leasectl members`.
 
-            If the node does not answer, STATE is that of the node. \(MachineColumn.stateLegend)
+            A star marks the lease of this machine. STATE is that of the subnet. tentative: it is being claimed. confirmed: \
+            the peers agree, and no container has used it yet. used: a container has used it. static: it is reserved for \
+            the machine. isolated: no peer has confirmed it.
+
+            If the machine does not answer, STATE is that of the machine. \(MachineColumn.stateLegend)
 
             \(MachineColumn.pathLegend)
 
@@ -56,7 +58,7 @@ struct List: ParsableCommand {
     @OptionGroup(visibility: .hidden) var options: GlobalOptions
     @Argument(
         help: ArgumentHelp(
-            "Only the lease of a node, or with this subnet or address.", valueName: "node|subnet|address"),
+            "Only the lease of a machine, or with this subnet or address.", valueName: "node|subnet|address"),
         completion: Completion.leases)
     var lease: String?
 
@@ -133,7 +135,8 @@ struct Get: ParsableCommand {
     )
     @OptionGroup(visibility: .hidden) var options: GlobalOptions
     @Argument(
-        help: ArgumentHelp("A node's name or nodeID, a subnet, or an address in it.", valueName: "node|subnet|address"),
+        help: ArgumentHelp(
+            "A machine's name or nodeID, a subnet, or an address in it.", valueName: "node|subnet|address"),
         completion: Completion.leases)
     var lease: String
 
@@ -148,8 +151,10 @@ struct Get: ParsableCommand {
 
 struct Members: ParsableCommand {
     static let configuration = CommandConfiguration(
-        abstract: "Show the cluster's nodes.",
+        abstract: "Show the machines with their addresses and releases.",
         discussion: """
+            Use it to check an upgrade, or to find a machine that has no subnet. For the subnets, see `leasectl list`.
+
             STATE: \(MachineColumn.stateLegend)
 
             \(MachineColumn.pathLegend) PROBLEMS has what this machine sees; `leasectl status --all` asks the others, too.
@@ -188,10 +193,12 @@ struct Members: ParsableCommand {
 
 struct ShowStatus: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "status", abstract: "Show the state of this node, of another, or of all.",
+        commandName: "status", abstract: "Show the state of this machine, of another, or of all.",
         discussion: """
-            Exits 5 if the node is not ready, has no path to a live peer, or is no longer a working member. With --all or \
-            a node, it asks the machines, and exits 5 if one of them would, or runs and does not answer. A machine that is \
+            Use it with --all to find a fault anywhere. `list` and `members` show only what this machine sees.
+
+            Exits 5 if the machine is not ready, has no path to a live peer, or is no longer a working member. With --all or \
+            a machine, it asks the machines, and exits 5 if one of them would, or runs and does not answer. A machine that is \
             off or too old to report changes nothing.
 
             STATE: \(MachineColumn.stateLegend) PATHS counts the machine's own paths by kind; see `leasectl list --help`.
@@ -404,12 +411,14 @@ struct Watch: ParsableCommand {
 
 struct Explain: ParsableCommand {
     static let configuration = CommandConfiguration(
-        abstract: "Explain why a node has its subnet.",
+        abstract: "Explain why a machine has its subnet.",
         discussion:
-            "Shows the claims that were compared, and which subnets the node prefers. Example: leasectl explain shop3")
+            "Shows the claims that were compared, and which subnets the machine prefers. Example: leasectl explain shop3"
+    )
     @OptionGroup(visibility: .hidden) var options: GlobalOptions
     @Argument(
-        help: ArgumentHelp("A node's name or nodeID, a subnet, or an address in it.", valueName: "node|subnet|address"),
+        help: ArgumentHelp(
+            "A machine's name or nodeID, a subnet, or an address in it.", valueName: "node|subnet|address"),
         completion: Completion.leases)
     var lease: String
 
@@ -442,10 +451,10 @@ struct Explain: ParsableCommand {
 
 struct Token: ParsableCommand {
     static let configuration = CommandConfiguration(
-        abstract: "Print the secret with which a new node joins.",
+        abstract: "Print the secret with which a new machine joins.",
         discussion: """
             After `leasectl access enable`, each call on the admin makes an invitation for one machine and 24 hours.
-            Example: ssh first leasectl token | feltd --join -
+            Example: ssh first leasectl token | feltd up --join -
             """)
     @OptionGroup(visibility: .hidden) var options: GlobalOptions
 

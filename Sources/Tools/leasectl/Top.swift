@@ -9,7 +9,9 @@ struct Top: ParsableCommand {
     static let configuration = CommandConfiguration(
         abstract: "Watch the cluster live, until you press q.",
         discussion: """
-            This node, the others with their subnets and paths, and what happened last. While feltd is down it \
+            Use it to follow a change while it happens. For scripts, see `leasectl list`.
+
+            This machine, the others with their subnets and paths, and what happened last. While feltd is down it \
             says so, and goes on when it is back.
 
             Example: leasectl top --interval 5

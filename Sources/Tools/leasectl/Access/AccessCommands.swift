@@ -18,7 +18,11 @@ struct AccessCommand: ParsableCommand {
 struct ShowAccess: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "show", abstract: "Show the machines, those that wait for approval, open invitations and rules.",
-        discussion: "Example: leasectl access show -o wide")
+        discussion: """
+            Use it to see who belongs to a managed cluster. For their subnets, see `leasectl list`.
+
+            Example: leasectl access show -o wide
+            """)
     @OptionGroup(visibility: .hidden) var options: GlobalOptions
 
     func run() throws {
@@ -198,6 +202,8 @@ struct RemoveNode: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "remove", abstract: "Shut a machine out of a managed cluster.",
         discussion: """
+            Use it for a stolen or retired machine of a managed cluster. In an open cluster, see `node ban`.
+
             Unlists it, closes its invitation and changes the key in one step, and names the machines that have not \
             heard of it yet. Run it again to see them later. `node approve --undo-removal` takes it back. To remove the \
             admin, run it on another machine and give the recovery code on standard input. Example: leasectl node remove shop3 --force

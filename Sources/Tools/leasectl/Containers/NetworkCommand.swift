@@ -10,7 +10,7 @@ struct NetworkCommand: ParsableCommand {
         commandName: "network", abstract: "Create a container runtime's network from this machine's subnet.",
         discussion: """
             Makes a network `felt` (incus and lxd: `felt0`) from this machine's lease; containers on it are reached from all \
-            nodes. Does nothing if it fits. After a change of the subnet it makes the network anew and moves the containers \
+            machines. Does nothing if it fits. After a change of the subnet it makes the network anew and moves the containers \
             over, with the same host parts. Those of incus and lxd must be restarted, and are named; without an \
             ipv4.address of their own they may get another host part.
 

@@ -1,3 +1,4 @@
+internal import Agent
 internal import Glibc
 import Testing
 
@@ -60,6 +61,33 @@ extension Integration {
                 #expect(section.contains("leasectl \(command)"), "\(command): its synopsis")
                 #expect(section.contains("Example: "), "\(command): its example")
             }
+        }
+
+        @Test(arguments: ["feltd", "leasectl"])
+        func `the help says machine, and names only commands that exist`(program: String) throws {
+            let help = try ProgramHelp(of: program)
+            #expect(help.prose.count > 50)
+            for text in help.prose {
+                let words = text.replacing("leasectl node", with: "").replacing("`node ", with: "")
+                    .split { !$0.isLetter }
+                #expect(Set(words).isDisjoint(with: ["node", "nodes", "Node", "Nodes"]), "\(text)")
+                for quote in text.split(separator: "`") where quote.hasPrefix("\(program) ") && !quote.contains(".") {
+                    #expect(help.problem(with: quote.split(separator: " ").dropFirst().map(String.init)) == nil)
+                }
+            }
+        }
+
+        @Test(arguments: [["--help"], ["up", "--help"]])
+        func `feltd's help begins with six common flags, and has each flag once`(words: [String]) throws {
+            let help = try Command.mustRun([try Binaries.path("feltd")] + words).output
+            let sections = help.split(separator: "\n\n").filter { $0.contains(":\n  --") }
+            let flags = sections.map { section in
+                section.split(separator: "\n").filter { $0.hasPrefix("  --") }.map { $0.split(separator: " ")[0] }
+            }
+            #expect(flags.first == ["--backend", "--join", "--name", "--public-ip", "--network", "--ip-masq"])
+            #expect(flags.allSatisfy { $0.count < 10 })
+            let expected = Setting.allCases.map(\.flag) + ["--version"]
+            #expect(flags.joined().map(String.init).sorted() == expected.sorted())
         }
 
         @Test func `each option of a program and each key of the configuration file is on its page`() throws {

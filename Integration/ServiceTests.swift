@@ -55,6 +55,13 @@ extension Integration {
             #expect(limits.values.allSatisfy { $0 <= 30 })
         }
 
+        @Test(arguments: ["feltd.service", "feltd@.conf"])
+        func `feltd is told the file from which systemd takes its variables`(name: String) throws {
+            let unit = try SystemdUnit(name)
+            let path = try #require(unit["EnvironmentFile"].last).trimmingPrefix("-")
+            #expect(unit["Environment"].contains("FELT_ENVIRONMENT_FILE=\(path)"))
+        }
+
         @Test func `no unit needs a path that some machines lack`() throws {
             let everywhere: Set<Substring> = ["/", "/usr/lib", "/usr/bin/felt-web", "/proc/sys/net/ipv4/conf"]
             for (name, unit) in try SystemdUnit.services() {

@@ -12,6 +12,78 @@ extension Integration {
             #expect(run.errors.hasPrefix("feltd: --join: \"http://192.168.50.1\" is not a host"), "\(run)")
         }
 
+        /// The machine's systemctl knows the unit, and fails at the first attempt to change anything.
+        private func up(_ flags: String = "", on machine: Machine, defaults: String) throws -> Command {
+            let tools = "\(machine.node.folder)/tools"
+            try makeFolder(tools)
+            for tool in ["systemctl", "systemd-sysusers"] {
+                let script = "#!/bin/sh\necho the service would start\n[ \"$1\" = cat ]\n"
+                try writeText(script, to: "\(tools)/\(tool)", mode: 0o755)
+            }
+            try writeText(defaults, to: "\(machine.node.folder)/etc/default/feltd")
+            return try machine.run(["sh", "-c", "mkdir -p /run/systemd/system; PATH=\(tools):$PATH feltd up \(flags)"])
+        }
+
+        @Test func `a new machine refuses a misleading line of its variables, and doctor names it`() async throws {
+            let lab = try Lab(nodes: 1)
+            let machine = try await Machine(lab.nodes[0])
+            let refused = try up(on: machine, defaults: "# Ours\nexport FELTD_JOIN=192.168.50.9\n")
+            #expect(refused.status == .exited(64), "\(refused)")
+            #expect(refused.errors.hasPrefix("feltd: line 2 of /etc/default/feltd: begins with `export`"))
+            let doctor = try machine.run(["leasectl", "doctor"])
+            #expect(doctor.output.contains("line 2 of /etc/default/feltd: begins with `export`"), "\(doctor)")
+
+            // Neither does the service found a cluster, if it is started without `feltd up`.
+            let unit = try SystemdUnit("feltd.service")["Environment"].filter { $0.hasPrefix("FELT_") }
+            let service = try machine.run(["env"] + unit + ["feltd"], limit: .seconds(20))
+            #expect(service.status == .exited(64), "\(service)")
+            #expect(folderNames(lab.nodes[0].stateFolder) == [])
+
+            let misspelt = try up(on: machine, defaults: "FELTD_IPMASQ=true\n")
+            #expect(misspelt.errors.contains("did you mean FELTD_IP_MASQ?"), "\(misspelt)")
+            let overridden = try up("--name b", on: machine, defaults: "FELTD_NAME=a\n")
+            #expect(overridden.errors.contains("overrides --name"), "\(overridden)")
+            let accepted = try up("--name b", on: machine, defaults: "FELTD_JOIN=192.168.50.9\nFELTD_NAME=\n")
+            #expect(accepted.errors.contains("the service would start"), "\(accepted)")
+            #expect(try !machine.run(["leasectl", "doctor"]).output.contains("/etc/default/feltd"))
+        }
+
+        @Test func `a machine that has run keeps its settings, and reports a misleading line once`() async throws {
+            let lab = try await Lab.cluster(nodes: 1)
+            let node = lab.nodes[0]
+            try node.stop()
+            let machine = try await Machine(node)
+            let file = "\(node.folder)/etc/default/feltd"
+            try writeText("FELTD_NAME=shop1 # the old till\n", to: file)
+            let unit = try SystemdUnit("feltd.service")["Environment"].filter { $0.hasPrefix("FELT_") }
+            let service = try machine.start(
+                ["env"] + unit + ["FELTD_NAME=shop1 # the old till", "feltd", "--key-file", lab.keyFile],
+                log: "\(lab.folder)/service")
+            try await waitUntil("feltd is ready") {
+                try machine.run(["leasectl", "status"]).succeeded ? nil : service.log
+            }
+            // The second line is newer than the running feltd.
+            let greeting = try up(on: machine, defaults: try readText(file) + "FELT_IP_MASQ=true\n")
+            #expect(greeting.output.hasPrefix("shop1 # the old till has the subnet"), "\(greeting)")
+            let doctor = try machine.run(["leasectl", "doctor"]).output
+            for (line, words) in [(1, "has a comment"), (2, "sets FELT_IP_MASQ")] {
+                let place = "line \(line) of /etc/default/feltd"
+                #expect(greeting.output.ranges(of: "Note: \(place) \(words)").count == 1, "\(greeting)")
+                #expect(doctor.ranges(of: "\(place): \(words)").count == 1, "\(doctor)")
+            }
+        }
+
+        @Test func `without systemd, a new machine refuses variables that nothing has read`() async throws {
+            let lab = try Lab(nodes: 1)
+            let machine = try await Machine(lab.nodes[0])
+            try writeText("export FELTD_NAME=till\n", to: "\(machine.node.folder)/etc/default/feltd")
+            let refused = try machine.run(["feltd", "up"], limit: .seconds(20))
+            #expect(refused.status == .exited(64))
+            #expect(refused.errors.contains("FELTD_NAME in /etc/default/feltd: has no effect"), "\(refused)")
+            let up = try machine.start(["sh", "-c", ". /etc/default/feltd; feltd up"], log: "\(lab.folder)/up")
+            try await waitUntil("feltd is up", up.log) { $0.contains("till has the subnet") }
+        }
+
         @Test func `only the first start shows the token on a terminal, unless it is asked for`() async throws {
             let lab = try Lab(nodes: 1)
             func greeting(_ command: String, isTerminal: Bool = true) async throws -> String {

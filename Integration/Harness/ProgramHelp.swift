@@ -43,6 +43,16 @@ struct ProgramHelp {
         return missing.map { "\(path) has no option \($0)" }
     }
 
+    /// The descriptions of all commands and options.
+    var prose: [String] { Self.prose(of: top) }
+
+    private static func prose(of part: JSONValue) -> [String] {
+        let own = ["abstract", "discussion"].compactMap { key -> String? in
+            if case .string(let text)? = part[key] { text } else { nil }
+        }
+        return own + (list(part["arguments"]) + list(part["subcommands"])).flatMap(prose(of:))
+    }
+
     /// The options of all commands.
     var allOptions: Set<String> { Self.options(of: top) }
 

@@ -23,6 +23,11 @@ if [ -z "$former" ]; then
     on 1 'sed -i 1d /etc/default/feltd'
     [ "$(grep -c ^feltd: "$work/refused")" = 5 ] || { cat "$work/refused" >&2; exit 1; }
     step "shop1 refuses what its service would ignore"
+    on 1 'sed -i "1i export FELTD_JOIN=192.168.60.2" /etc/default/feltd'
+    refuses 1 'feltd up'
+    refuses 1 'systemctl start feltd'
+    on 1 'test ! -e /var/lib/felt/identity; sed -i 1d /etc/default/feltd'
+    step "shop1 founds no cluster while systemd ignores its FELTD_JOIN"
     refuses 1 'feltd up --iface eth9'
     grep -q eth9 "$work/refused" || { cat "$work/refused" >&2; exit 1; }
     on 1 '! systemctl is-enabled --quiet feltd'

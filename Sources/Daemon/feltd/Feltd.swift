@@ -1,5 +1,6 @@
 internal import Agent
 import ArgumentParser
+internal import ControlAPI
 internal import FoundationEssentials
 internal import Glibc
 internal import Logging
@@ -13,13 +14,13 @@ internal import POSIX
             "An overlay network without a control plane: one subnet per machine, all containers can reach each other.",
         usage: "feltd [<options>]\nfeltd up [<options>]",
         discussion: """
+            First machine:     feltd up --backend auto
+            Next machines:     ssh first leasectl token | feltd up --join -
+            In the foreground: feltd
+
             Each flag can be given as an environment variable too: --state-dir is FELTD_STATE_DIR. Flags override the \
             environment, which overrides --config, which overrides --net-conf. Write durations as 90s, 15m, 2h or 3d, \
             and turn a switch off with --ip-masq=false.
-
-            As a service:      feltd up --backend auto
-            In the foreground: feltd
-            Further machines:  ssh first leasectl token | feltd --join -
             """,
         version: Launcher.release, subcommands: [Up.self])
 
@@ -37,7 +38,8 @@ internal import POSIX
                 try await Up.run(Setting.flags(in: words.dropFirst()))
             } else {
                 let flags = try Setting.flags(in: words)
-                let settings = try settings(flags)
+                let file = ProcessInfo.processInfo.environment[ServiceEnvironment.pathVariable]
+                let settings = try settings(flags, objections: file.map { ServiceVariables(path: $0).objections } ?? [])
                 // A service has its token in a file, and must not return at each start.
                 if flags[.join]?.contains("-") == true {
                     Threads.start { Newcomer(settings, given: flags).rejoin() }
@@ -51,10 +53,11 @@ internal import POSIX
         }
     }
 
-    static func settings(_ flags: [Setting: [String]]) throws -> FeltdConfiguration {
+    static func settings(_ flags: [Setting: [String]], objections: [ConfigurationError]) throws -> FeltdConfiguration {
         let environment = ProcessInfo.processInfo.environment
         do {
-            return try FeltdConfiguration(flags: flags, environment: environment, hostName: HostName.current)
+            return try FeltdConfiguration(
+                flags: flags, environment: environment, hostName: HostName.current, objections: objections)
         } catch {
             let wanted = flags[.logFormat]?.last ?? environment["FELTD_LOG_FORMAT"]
             throw end(StartFailure("\(error)", status: StartFailure.usage), wanted.flatMap(LogFormat.init) ?? .text)

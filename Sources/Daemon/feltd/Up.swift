@@ -24,9 +24,7 @@ struct Up: AsyncParsableCommand {
             throw Feltd.end(StartFailure("feltd up sets up a service: run it as root"), .text)
         }
         let files = ServiceFiles()
-        try check(given, besides: files)
-        let kept = files.presentSettings.map { [Setting.config: [$0]] } ?? [:]
-        let settings = try Feltd.settings(given.merging(kept) { mine, _ in mine })
+        let settings = try settings(given, besides: files)
         // Only values that an earlier release has stored are tolerated.
         if let typed = settings.warnings.first(where: { given.keys.map(\.flag).contains($0.input) }) { throw typed }
         let newcomer = Newcomer(settings, given: given)
@@ -94,12 +92,34 @@ struct Up: AsyncParsableCommand {
 }
 
 extension Up {
-    /// Refuses settings that the service would ignore.
-    private static func check(_ given: [Setting: [String]], besides files: ServiceFiles) throws {
+    /// The flags together with the settings that this machine has already.
+    private static func settings(
+        _ given: [Setting: [String]], besides files: ServiceFiles
+    ) throws -> FeltdConfiguration {
+        var flags = given
+        flags[.config] = given[.config] ?? files.presentSettings.map { [$0] }
+        let variables = ServiceVariables(path: ServiceFiles.environment)
+        guard SystemdService.isInstalled else {
+            let unread = variables.objectionsWithoutSystemd { given[$0] != nil || getenv($0.environmentName) != nil }
+            // The file belongs to the machine's first network.
+            return try Feltd.settings(flags, objections: given[.instance] == nil ? unread : [])
+        }
+        try check(given, besides: files, variables)
+        // They say whether the service has run here, and where it answers.
+        for folder in [Setting.stateDir, "run-dir"] {
+            if let path = variables[folder] { flags[folder] = [path] }
+        }
+        return try Feltd.settings(flags, objections: variables.objections)
+    }
+
+    /// Refuses settings that the service would ignore, or with which it would not start.
+    private static func check(
+        _ given: [Setting: [String]], besides files: ServiceFiles, _ variables: ServiceVariables
+    ) throws {
         func refuse(_ reason: String) -> any Error {
             Feltd.end(StartFailure(reason, status: StartFailure.usage), .text)
         }
-        guard SystemdService.isInstalled else { return }
+        if let unknown = variables.unknown { throw unknown }
         guard given[.config] == nil else {
             throw refuse(
                 "--config: feltd up keeps the settings in \(files.settings); copy your file there, then run `feltd up`")
@@ -107,7 +127,7 @@ extension Up {
         if let setting = Setting.allCases.first(where: { getenv($0.environmentName) != nil }) {
             throw refuse("the service does not see \(setting.environmentName): give \(setting.flag) instead")
         }
-        if let setting = given.keys.first(where: files.isOverridden) {
+        if let setting = given.keys.first(where: { variables[$0] != nil }) {
             throw refuse(
                 "\(setting.environmentName) in \(ServiceFiles.environment) overrides \(setting.flag): remove that line first"
             )
@@ -231,9 +251,11 @@ struct Newcomer {
     }
 
     private func greeting(_ status: StatusInfo, _ reach: Reach, _ invitation: Invitation) -> String {
-        let notes = ((status.settingWarnings ?? []) + (status.dataplane.notes ?? [])).map {
-            "\nNote: \($0.subject) \($0.message)"
-        }.joined()
+        let reported = (status.settingWarnings ?? []) + (status.dataplane.notes ?? [])
+        // A file may have changed since feltd started.
+        let unreported = settings.warnings.filter { warning in !reported.contains { $0.subject == warning.input } }
+        let sentences = reported.map { "\($0.subject) \($0.message)" } + unreported.map { "\($0.input) \($0.problem)" }
+        let notes = sentences.map { "\nNote: \($0)" }.joined()
         let warnings = status.dataplane.failures.map { "\nWarning: \($0.subject): \($0.message)" }.joined()
         let lease = (status.lease ?? "none") + (status.pool.ipv6Subnet.map { " (IPv6: \($0))" } ?? "")
         let encryption = status.dataplane.encryption.map { "\nEncryption: \($0)." } ?? ""

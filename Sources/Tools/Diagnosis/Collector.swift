@@ -41,6 +41,8 @@ package struct Collector {
         clock_gettime(CLOCK_REALTIME, &clock)
         facts.wallClock = Int64(clock.tv_sec)
         facts.instance = instance
+        facts.environmentProblems = ServiceEnvironment(path: ServiceEnvironment.path(of: instance), root: files.root)
+            .problems()
         try askDaemon(&facts)
         if DaemonChecks.outside(facts) != nil { return facts }
         if facts.members.contains(where: { $0.path != nil }) { testPaths(&facts, progress) }

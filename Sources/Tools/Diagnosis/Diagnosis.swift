@@ -150,6 +150,8 @@ package struct Facts: Sendable {
     /// Whether feltd is stopped, and its state belongs to no cluster.
     var hasNeverJoined = false
     var instance = Instance.unnamed
+    /// The misleading lines of /etc/default/feltd.
+    var environmentProblems: [ServiceEnvironment.Problem] = []
     var status: StatusInfo?
     /// The nodeID of a managed cluster's admin.
     var adminID: String?

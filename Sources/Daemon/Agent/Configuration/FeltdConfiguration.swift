@@ -98,8 +98,10 @@ package struct FeltdConfiguration: Sendable {
     ///   - environment: variables named FELTD_… are settings. An empty one counts as not set, because systemd's
     ///     EnvironmentFile= leaves such variables.
     ///   - hostName: the node's name if no setting names it.
+    ///   - objections: what the caller has found wrong. They are treated as `warnings` describes.
     package init(
-        flags: [Setting: [String]], environment: [String: String], hostName: String?
+        flags: [Setting: [String]], environment: [String: String], hostName: String?,
+        objections: [ConfigurationError] = []
     ) throws(ConfigurationError) {
         var chosen: [Setting: NamedValue] = [:]
         for (setting, values) in flags { chosen[setting] = NamedValue(input: setting.flag, values: values) }
@@ -111,7 +113,7 @@ package struct FeltdConfiguration: Sendable {
                 chosen[setting] = NamedValue(input: key, values: [value])
             }
         }
-        var objections: [ConfigurationError] = []
+        var objections = objections
         if let config = chosen[.config] {
             let reader = ConfigurationReader(named: config)
             chosen.merge(try ConfigurationFile(reader).settings()) { mine, _ in mine }

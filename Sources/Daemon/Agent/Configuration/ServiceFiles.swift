@@ -16,12 +16,7 @@ package struct ServiceFiles: Sendable {
     package var presentSettings: String? { Files.exists(settings) ? settings : nil }
 
     /// The file with the service's environment variables, which override the settings.
-    package static let environment = "/etc/default/feltd"
-
-    package func isOverridden(_ setting: Setting) -> Bool {
-        let variables = EnvironmentFile.variables(in: (try? InputFile.text(Self.environment)) ?? "")
-        return variables[setting.environmentName] != nil
-    }
+    package static let environment = ServiceEnvironment.path(of: .unnamed)
 
     /// Puts flags into the file of settings. Settings that no flag names stay.
     /// - Parameter joins: the targets of --join, which cannot be read from standard input again.

@@ -15,7 +15,7 @@ extension Setting {
         Row(.network, .text("cidr"), "The cluster's network (default: the cluster's, else 10.244.0.0/16).") {
             $0.request.network = try $1.network()
         },
-        Row(.subnetLen, .number("n"), "Prefix length of a node's subnet (default: 24).") {
+        Row(.subnetLen, .number("n"), "Prefix length of a machine's subnet (default: 24).") {
             $0.request.subnetLength = Int(try $1.number(in: 1...30))
         },
         Row(.subnetMin, .text("address"), "First subnet to lease (default: the second of the network).") {
@@ -32,16 +32,16 @@ extension Setting {
         },
         Row("ipv6", .flag, "Give this machine's containers IPv6 beside IPv4.") { $0.wantsIPv6 = try $1.flag() },
         Row(.subnet, .text("cidr"), "Hold this subnet and no other.") { $0.pinnedSubnet = try $1.block() },
-        Row(.observer, .flag, "Only route to the other nodes; hold no subnet.") { $0.isObserver = try $1.flag() },
+        Row(.observer, .flag, "Only route to the other machines; hold no subnet.") { $0.isObserver = try $1.flag() },
         Row(
             "reclaim-after", .duration,
-            "How long an owner must be absent before its subnet may go to a node without one (default: 60s)."
+            "How long an owner must be absent before its subnet may go to a machine without one (default: 60s)."
         ) { $0.reclaimAfter = try $1.duration(seconds: 1...31_536_000) },
         Row(.netConf, .path("file"), "Read flannel's net-conf.json."),
         Row(
             .backend, .text("type"),
             "auto, vxlan, host-gw, wireguard or alloc (default: the cluster's, else vxlan). auto uses plain routes or "
-                + "VXLAN within a private LAN, and WireGuard beyond it. Nodes with wireguard encrypt what they send each "
+                + "VXLAN within a private LAN, and WireGuard beyond it. Machines with wireguard encrypt what they send each "
                 + "other, whatever the cluster's backend."
         ) {
             $0.request.isAutomatic = try $1.text() == "auto"
@@ -73,7 +73,7 @@ extension Setting {
         },
         Row(
             .relayPorts, .text("first-last"),
-            "Pass encrypted packets on between nodes behind NAT that cannot reach each other, through these UDP"
+            "Pass encrypted packets on between machines behind NAT that cannot reach each other, through these UDP"
                 + " ports."
         ) { $0.relayPorts = try $1.ports() },
         Row("client-port", .number("port"), "UDP port for the WireGuard apps of `leasectl client` (default: 8471).") {
@@ -82,10 +82,10 @@ extension Setting {
         Row("device", .text("name"), "Name of the VXLAN device (default: flannel.<vni>).") {
             $0.device = try $1.deviceName()
         },
-        Row("mtu", .number("n"), "MTU of the pods (default: the largest that fits the interface).") {
+        Row("mtu", .number("n"), "MTU of the containers (default: the largest that fits the interface).") {
             $0.mtu = UInt32(try $1.mtu())
         },
-        Row("gbp", .flag, "VXLAN's group policy extension; give it on all nodes.") { $0.gbp = try $1.flag() },
+        Row("gbp", .flag, "VXLAN's group policy extension; give it on all machines.") { $0.gbp = try $1.flag() },
         Row("learning", .flag, "Let the VXLAN device learn addresses from the packets it gets.") {
             $0.learning = try $1.flag()
         },
@@ -93,7 +93,7 @@ extension Setting {
             "no-udp-checksum", .flag,
             "No UDP checksum on VXLAN packets: for kernels that compute it wrong in their offload."
         ) { $0.udpChecksum = try !$1.flag() },
-        Row("blackhole", .flag, "Drop packets for unused addresses of this node's subnet.") {
+        Row("blackhole", .flag, "Drop packets for unused addresses of this machine's subnet.") {
             $0.blackhole = try $1.flag()
         },
         Row("ip-forward", .flag, "Turn IPv4 forwarding on, and with --ipv6 that of IPv6.") {
@@ -101,14 +101,14 @@ extension Setting {
         },
         Row(
             .join, .list("host[:port]|file:path|-"),
-            "Nodes to join, or the token that `leasectl token` prints: in a file of mode 0600, or (-) on "
+            "Machines to join, or the token that `leasectl token` prints: in a file of mode 0600, or (-) on "
                 + "standard input. Repeatable."
         ) { $0.joins = try $1.joinTargets(stateDirectory: $0.stateDirectory) },
         Row("join-timeout", .duration, "How long to listen for a cluster before starting one (default: 3s).") {
             $0.joinTimeout = try $1.duration(seconds: 0...3_600)
         },
-        Row("name", .text("name"), "This node's name (default: the host name).") { $0.name = try $1.name() },
-        Row("iface", .list("name|address"), "Interface or address for traffic between nodes. Repeatable.") {
+        Row("name", .text("name"), "This machine's name (default: the host name).") { $0.name = try $1.name() },
+        Row("iface", .list("name|address"), "Interface or address for traffic between machines. Repeatable.") {
             $0.interfaces = try $1.texts()
         },
         Row("iface-regex", .list("regex"), "Like --iface, by regular expression. Repeatable.") {
@@ -118,7 +118,8 @@ extension Setting {
             $0.canReach = try $1.anyAddress()
         },
         Row(
-            "public-ip", .text("address|name"), "The address at which peers reach this node, or a name that follows it."
+            "public-ip", .text("address|name"),
+            "The address at which peers reach this machine, or a name that follows it."
         ) {
             $0.publicName = try $1.publicName()
             if $0.publicName == nil { $0.publicIP = try $1.publicAddress() }
@@ -129,7 +130,7 @@ extension Setting {
         ) {
             ($0.bindAddress, $0.bindPort) = try $1.bind(defaultPort: $0.bindPort)
         },
-        Row(.discover, .flag, "Find nodes with the same key on the local network, by multicast.") {
+        Row(.discover, .flag, "Find machines with the same key on the local network, by multicast.") {
             $0.discovers = try $1.flag()
         },
         Row("no-discover", .flag, "Do not use multicast to look for missing peers on the local networks.") {

@@ -86,12 +86,23 @@ enum DaemonChecks {
     }
 
     static func settings(_ facts: Facts) -> [Finding] {
-        (facts.status?.settingWarnings ?? []).filter { $0.subject != "--ipv6" }.prefix(8).map { note in
+        let notes = (facts.status?.settingWarnings ?? []).filter { $0.subject != "--ipv6" }
+        // feltd may be down, or the file may have changed since it started.
+        let lines = facts.environmentProblems.filter { problem in !notes.contains { $0.subject == problem.place } }
+        let restart = facts.hasNeverJoined ? "" : ", then run: systemctl restart feltd"
+        let unreported = lines.map { line in
             Finding(
-                "setting-tolerated", subject: note.subject, what: "\(note.subject): \(note.message)",
-                why: "feltd runs as it did before, but a new machine cannot join with this setting.",
-                fix: "# correct \(note.subject), then run: systemctl restart feltd".shown)
+                "setting-tolerated", subject: line.place, what: "\(line.place): \(line.message)",
+                why: "The line does not do what it seems to, and a new machine does not start with it.",
+                fix: "# correct \(line.place)\(restart)")
         }
+        return unreported
+            + notes.prefix(8).map { note in
+                Finding(
+                    "setting-tolerated", subject: note.subject, what: "\(note.subject): \(note.message)",
+                    why: "feltd runs as it did before, but a new machine cannot join with this setting.",
+                    fix: "# correct \(note.subject), then run: systemctl restart feltd".shown)
+            }
     }
 
     /// The node has seeds, and has never heard another node.

@@ -72,6 +72,8 @@ extension Daemon {
     private func reconciled(_ outcome: Result<ReconcileReport, DataplaneError>, mayHaveMissed: Bool) {
         if case .success = outcome, routing.reconciler.report == nil { verifyRestored() }
         feedReconciler(.reconciled(outcome, mayHaveMissed: mayHaveMissed))
+        // An owner's rule may tell members' addresses from others.
+        if context.firewall.members.hasOutdatedList { feedReconciler(.rulesChanged) }
     }
 
     /// Checks whether something is attached to the node's own subnet, until something is. From then on the claim is

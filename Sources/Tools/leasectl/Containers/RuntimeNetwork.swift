@@ -341,13 +341,10 @@ struct RuntimeNetwork {
             if lease.isMasqueraded { options.append("\(prefix)enable_ip_masquerade=false") }
             if usesNftables { options.append("\(prefix)gateway_mode_ipv4=nat-unprotected") }
             if usesNftables, !ipv6.isEmpty { options.append("\(prefix)gateway_mode_ipv6=nat-unprotected") }
-            return [
-                Step(
-                    arguments: [
-                        program, "network", "create", "--subnet", base[1], "--gateway", base[0], "--label",
-                        "\(Self.labelName)=\(label)",
-                    ] + reserved + ipv6 + options.flatMap { ["--opt", $0] } + [name])
-            ]
+            var arguments = [program, "network", "create", "--subnet", base[1], "--gateway", base[0]]
+            arguments += ["--label", "\(Self.labelName)=\(label)"] + reserved + ipv6
+            arguments += options.flatMap { ["--opt", $0] }
+            return [Step(arguments: arguments + [name])]
         case .podman:
             // podman refuses a subnet that an interface uses, and the VXLAN device has its base address. In an empty
             // network namespace podman does not see the device.

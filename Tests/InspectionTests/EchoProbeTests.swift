@@ -27,6 +27,21 @@ import Testing
         }
     }
 
+    @Test func `a closed port is read from its own machine's refusal of anybody's datagram`() {
+        func header(from: UInt8, to: UInt8, transport: UInt8) -> [UInt8] {
+            [0x45, 0, 0, 0, 0, 0, 0, 0, 64, transport, 0, 0, 10, 0, 0, from, 10, 0, 0, to]
+        }
+        func refusal(by sender: UInt8 = 2, code: UInt8 = 3, transport: UInt8 = 17) -> [UInt8] {
+            let quoted = header(from: 1, to: 2, transport: transport) + [0x9C, 0x40, 0x21, 0x19, 0, 8, 0, 0]
+            return header(from: sender, to: 1, transport: 1) + [3, code, 0, 0, 0, 0, 0, 0] + quoted
+        }
+        #expect(ICMPPacket(refusal())?.closedPort == 8473)
+        for other in [refusal(by: 254), refusal(code: 13), refusal(transport: 6)] {
+            #expect(ICMPPacket(other)?.closedPort == nil)
+        }
+        for length in 0..<refusal().count { #expect(ICMPPacket(Array(refusal().prefix(length)))?.closedPort == nil) }
+    }
+
     @Test func `truncated answers and answers to others are ignored`() {
         let header: [UInt8] = [0x45, 0, 0, 38, 0, 0, 0, 0, 64, 1, 0, 0, 127, 0, 0, 1, 127, 0, 0, 1]
         var reply = ICMPPacket.request(identifier: 0x1234)

@@ -78,6 +78,15 @@ package struct ICMPPacket {
 
     package var isPortUnreachable: Bool { type == Self.unreachable && code == 3 }
 
+    /// The UDP port that the sender of this packet reports as closed on itself.
+    package var closedPort: UInt16? {
+        guard isPortUnreachable, refusedDestination == source else { return nil }
+        let quoted = Array(payload)
+        // `refusedDestination` has checked that the quoted packet has its headers.
+        let (header, transport) = source.family == .v4 ? (Int(quoted[0] & 15) * 4, quoted[9]) : (40, quoted[6])
+        return transport == IPPROTO_UDP ? UInt16(quoted[header + 2]) << 8 | UInt16(quoted[header + 3]) : nil
+    }
+
     /// An echo request without an IP header.
     /// - Parameter padding: zeros at the end that make it longer.
     package static func request(identifier: UInt16, sequence: UInt16 = 1, padding: Int = 0, family: IPFamily = .v4)

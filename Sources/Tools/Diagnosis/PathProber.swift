@@ -55,6 +55,8 @@ struct PathProber: ~Copyable {
     private var refusers: Set<AnyIPAddress> = []
     /// The addresses for which another machine has refused a datagram.
     private var refusedOnTheWay: Set<AnyIPAddress> = []
+    /// The ports that their machines have reported as closed, to doctor or to feltd.
+    private var closedPorts: Set<Endpoint> = []
 
     /// - Throws: if no packet can be sent.
     static func run(_ reports: [PathReport]) throws(DoctorFailure) -> [PathReport] {
@@ -111,14 +113,15 @@ struct PathProber: ~Copyable {
             }
         }
         exchange(pings, atLeast: Self.settle)
-        // A kernel sends each machine one ICMP error a second, and feltd's own datagrams compete for it.
+        // A kernel sends each machine one ICMP error a second, and feltd's own datagrams may get it.
         let doubtful = reports.indices.filter { index in
             (reports[index].isInDoubt || reports[index].mayLackUDP) && answered.contains(sequence(index, .small))
         }
         let repeated = doubtful.prefix(8).flatMap { [ports[$0].gossip, ports[$0].vxlan] }.compactMap(\.self)
-        for _ in 0..<60 where repeated.contains(where: { $0.answer == .silent }) {
-            for port in repeated where port.answer == .silent { port.send() }
+        for _ in 0..<60 where repeated.contains(where: { answer(of: $0) == .silent }) {
+            for port in repeated where answer(of: port) == .silent { port.send() }
             usleep(50_000)
+            receive(waiting: 0)
         }
         provokeRefusal(from: doubtful.filter { reports[$0].mayLackUDP }.prefix(8).map { reports[$0].address })
         for (index, port) in ports.enumerated() {
@@ -155,7 +158,8 @@ struct PathProber: ~Copyable {
 
     /// A firewall that rejects a datagram usually says "port unreachable", too, but from its own address.
     private func answer(of port: PortProbe) -> PathReport.Port {
-        port.answer == .closed && refusedOnTheWay.contains(port.address) ? .forbidden : port.answer
+        if closedPorts.contains(port.target) { return .closed }
+        return port.answer == .closed && refusedOnTheWay.contains(port.target.address) ? .forbidden : port.answer
     }
 
     /// Finds the largest packet that reaches the peers that did not answer the large one.
@@ -263,6 +267,7 @@ struct PathProber: ~Copyable {
     private mutating func note(_ packet: ICMPPacket) {
         if packet.refusedDestination == packet.source {
             refusers.insert(packet.source)
+            if let port = packet.closedPort { closedPorts.insert(Endpoint(address: packet.source, port: port)) }
         } else if let target = packet.refusedDestination, packet.isPortUnreachable {
             refusedOnTheWay.insert(target)
         }
@@ -289,7 +294,7 @@ struct PathProber: ~Copyable {
 
 /// Sends an empty datagram to a UDP port. An open port ignores it, a closed one causes an ICMP error.
 private final class PortProbe {
-    let address: AnyIPAddress
+    let target: Endpoint
     private let socket: Descriptor
     /// The error, which the kernel reports only once.
     private var code: Int32 = 0
@@ -300,7 +305,7 @@ private final class PortProbe {
         let type = Int32(SOCK_DGRAM.rawValue | SOCK_CLOEXEC.rawValue | SOCK_NONBLOCK.rawValue)
         let number = Glibc.socket(address.family.number, type, 0)
         guard number >= 0 else { return nil }
-        self.address = address
+        target = Endpoint(address: address, port: port)
         socket = Descriptor(owning: number)
         if address.withSocketAddress(port: port, { connect(number, $0, $1) }) == 0 { send() }
     }

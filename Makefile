@@ -52,7 +52,7 @@ test-deps:
 
 # Everything that .ci/run installs, so that its steps can run side by side.
 .PHONY: ci-deps lint-deps runtimes
-ci-deps: deps test-deps chaos-deps lint-deps
+ci-deps: deps test-deps chaos-deps lint-deps busy-machine-deps
 	[ "$$(uname -m)" != x86_64 ] || .ci/kernel/build
 
 build: deps
@@ -99,8 +99,8 @@ integration-test: test-deps build build-tests
 endif
 
 # The long proofs, which take hours. All of them run, even if one fails, and a second run goes on where the first ended.
-DEEP = fresh-seeds wireguard-test former-release-test path-matrix former-paths crash-test sim fuzz chaos cold-demo test-deb \
-    newer-firewalls-test applications-test oldest-programs-test arm64-test
+DEEP = fresh-seeds wireguard-test former-release-test path-matrix former-paths busy-machine crash-test sim fuzz chaos \
+    cold-demo test-deb newer-firewalls-test applications-test oldest-programs-test arm64-test
 .PHONY: deep fresh-seeds
 deep:
 	@MAKEFLAGS="$$MAKEFLAGS MINUTES=20" .ci/deep $(DEEP)
@@ -142,6 +142,21 @@ path-matrix: test-deps build
 former-paths: OUTAGES = restart,upgrade,uplink
 former-paths: test-deps build $(FORMER_FOLDERS:%=%/feltd)
 	$(call EACH_FORMER,Integration/with-wireguard $(MATRIX) ^former --former $$former --outages $(OUTAGES))
+
+# Compares a busy machine before feltd, with it, and after `leasectl cleanup`: once for each of SEEDS seeds from SEED on.
+BUSY_MACHINE = Integration/BusyMachine/compare.py --programs $(RELEASE)
+SEEDS = 300
+.PHONY: busy-machine busy-machine-quick busy-machine-deps
+busy-machine-deps: test-deps
+	@{ $(call INSTALLED,python3-venv); } || apt-get install -y -qq --no-install-recommends python3-venv
+	@[ -x .build/pycares/bin/pip ] || python3 -m venv .build/pycares
+	@.build/pycares/bin/pip install --quiet --disable-pip-version-check pycares==5.2.1
+
+busy-machine: busy-machine-deps build
+	Integration/with-wireguard $(BUSY_MACHINE) --seed $(SEED) --seeds $(SEEDS) --jobs 4
+
+busy-machine-quick: busy-machine-deps build
+	$(BUSY_MACHINE) --seed 1 --seeds 8 --jobs 2
 
 # The script of d6ac7d0 writes a header. Later ones print an object for the linker.
 .build/former/%/.build/release/feltd: | deps

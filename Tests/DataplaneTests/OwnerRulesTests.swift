@@ -88,6 +88,15 @@ import Testing
         #expect(try copied(tables(rules)) == ["-d 10.244.7.3/32 -j DROP"])
     }
 
+    @Test func `a rule behind a runtime's accept rule stays behind it in the copy`() throws {
+        let (accept, drop) = ("-s 10.244.7.0/24 -j ACCEPT", "-s 10.244.7.2/32 -j DROP")
+        let tables = tables(["FORWARD -j NETAVARK_FORWARD", "NETAVARK_FORWARD \(accept)", "FORWARD \(drop)"])
+        let chains = try wanted(tables).chains["filter", default: [:]]
+        let accepting = try #require(chains.first { $0.value.last?.hasSuffix(accept) == true }?.key)
+        let copy = try #require(chains.values.first { $0.last?.hasSuffix(drop) == true })
+        #expect(copy.dropLast().last?.hasSuffix("-j \(accepting)") == true)
+    }
+
     @Test func `in the raw table Docker's drops are skipped, and the owner's are not`() throws {
         let rules = ["PREROUTING -d 10.244.7.2/32 ! -i br-1 -j DROP", "PREROUTING -d 10.244.7.3/32 -j DROP"]
         #expect(try copied(tables(rules, policy: "ACCEPT", table: "raw")) == ["-d 10.244.7.3/32 -j DROP"])

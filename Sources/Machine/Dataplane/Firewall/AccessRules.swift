@@ -113,7 +113,7 @@ package struct AccessRules: Hashable, Sendable {
         rules += (guests?.callers ?? []).map { "\($0) accept" }
         for name in interfaces.lateUplinks {
             rules += ingress.networks.map {
-                "iifname \(name.asInterface) \(isForeign("daddr", in: $0)) fib daddr type unicast accept"
+                "iifname \(name.asInterface) \(isForeign("daddr", in: $0)) fib daddr type != local accept"
             }
         }
         rules += interfaces.uplinks.map { "iifname \($0.asInterface) goto from_peer" }
@@ -121,7 +121,7 @@ package struct AccessRules: Hashable, Sendable {
         rules += matching("saddr", ingress.ownPrefixes, "fib saddr . iif oif exists accept")
         rules += ["iifname \"lo\" accept", "meta iifkind \"bridge\" fib saddr . iif oif exists accept"]
         if interfaces.recognisesBridged {
-            rules += betweenForeignSubnets.map { "meta iifkind \"bridge\" \($0) fib daddr type unicast accept" }
+            rules += betweenForeignSubnets.map { "meta iifkind \"bridge\" \($0) fib daddr type != local accept" }
         }
         rules += ["meta iifkind \"bridge\" \(Self.denial)", "goto from_peer"]
         return Chain(name: "untunnelled", rules: rules)

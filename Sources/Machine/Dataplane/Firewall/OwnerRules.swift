@@ -7,7 +7,8 @@ internal import Addressing
 /// in `DOCKER-USER` and of `ufw route`. The drops that runtimes generate never win.
 ///
 /// iptables cannot skip a single rule. So Felt's rules stand as late as they can, and if winning rules still follow, the
-/// packets pass a copy of those first.
+/// packets pass a copy of those first. The copy has the runtimes' accept rules too, so that a rule behind them refuses
+/// no more than it does without Felt.
 struct OwnerRules {
     /// The packets that Felt lets through, as conditions in the format of iptables-save.
     struct Packets {
@@ -183,13 +184,14 @@ struct OwnerRules {
         let selection = isNamed ? .all : selection
         let words = rule.words.dropFirst()
         guard let callee = authors.callee(of: rule) else {
-            if authors.isGenerated(rule) || rule.refuses && selection != .all || words.isEmpty { return nil }
+            if authors.isGenerated(rule), !authors.mayShadowOwnersRules(rule) { return nil }
+            if rule.refuses && selection != .all || words.isEmpty { return nil }
             return Copy(text: words.joined(separator: " "), mayRefuse: rule.refuses)
         }
         if Self.winningChains.contains(callee) { return Copy(text: words.joined(separator: " "), mayRefuse: true) }
         guard let chain = copy(chain: callee, selection, &wanted) else {
             // Even an empty chain ends the one that goes to it.
-            guard rule.isGoto, !authors.isGenerated(rule) else { return nil }
+            guard rule.isGoto else { return nil }
             return Copy(text: (words.dropLast(2) + ["-j", "RETURN"]).joined(separator: " "), mayRefuse: false)
         }
         return Copy(text: words.dropLast().joined(separator: " ") + " " + chain.text, mayRefuse: chain.mayRefuse)
@@ -200,7 +202,8 @@ struct OwnerRules {
         if let known = copiedChains[selection]?[chain] { return known }
         // This would also end a loop.
         copiedChains[selection, default: [:]].updateValue(nil, forKey: chain)
-        let copies = copies(of: chain, selection, &wanted)
+        var copies = copies(of: chain, selection, &wanted)
+        while copies.last?.text.hasSuffix("-j RETURN") == true { copies.removeLast() }
         guard !copies.isEmpty else { return nil }
         let name = wanted.chain([Self.heading(String(chain))] + copies.map(\.text), of: table)
         let copy = Copy(text: name, mayRefuse: copies.contains(where: \.mayRefuse))

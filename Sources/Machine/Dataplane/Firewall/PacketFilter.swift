@@ -189,7 +189,7 @@ package struct PacketFilter: Hashable, Sendable {
                 "iifname \(overlap.name.asInterface) \(ip) saddr \(overlap.lan) \(ip) daddr != \(network) accept")
         }
         let isForeign = own.map { "\(ip) saddr != \($0) \(ip) daddr != \($0) " }.joined()
-        direct += interfaces.lateUplinks.map { "iifname \($0.asInterface) \(isForeign)fib daddr type unicast accept" }
+        direct += interfaces.lateUplinks.map { "iifname \($0.asInterface) \(isForeign)fib daddr type != local accept" }
         direct += interfaces.uplinks.map { "iifname \($0.asInterface) goto outside" }
         // This machine's containers, of any network.
         direct.append("meta iifkind \"bridge\" accept")

@@ -21,6 +21,7 @@ struct RuleAuthors {
     private static let generatedChains = [
         "DOCKER", "NETAVARK", "CNI-", "KUBE-", "FLANNEL-", "cali-", "CILIUM", "WEAVE",
     ]
+    private static let acceptingChains = ["DOCKER", "NETAVARK", "CNI-", "KUBE-FORWARD", "FLANNEL-"]
     private static let generatedComments = ["cali:", "kube-router", "flanneld"]
     /// Those programs call these chains, and leave them to the owner.
     private static let ownersChains: Set<Substring> = ["DOCKER-USER", "CNI-ADMIN"]
@@ -63,6 +64,13 @@ struct RuleAuthors {
     func isGenerated(_ rule: IPTables.Rule) -> Bool {
         if Self.isGenerated(chain: rule.chain) || isDockers(rule) { return true }
         return rule.comment.map { comment in Self.generatedComments.contains { comment.hasPrefix($0) } } ?? false
+    }
+
+    /// Whether a generated rule may accept a packet before the owner's later rules see it. Network policies are left
+    /// out: their verdicts depend on marks, and their programs delete copies of their rules.
+    func mayShadowOwnersRules(_ rule: IPTables.Rule) -> Bool {
+        guard rule.target == "ACCEPT" || rule.target == "RETURN" else { return false }
+        return isDockers(rule) || Self.acceptingChains.contains { rule.chain.hasPrefix($0) }
     }
 
     /// Whether the rule is one of Docker's in a built-in chain. These have no comment, so only their form tells.

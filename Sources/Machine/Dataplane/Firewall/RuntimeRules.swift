@@ -115,12 +115,23 @@ package struct RuntimeRules: Hashable, Sendable {
         forwarded.ofAnyone = plain(devices).map { "-s \(network) -o \($0)" }
         var routed: [String] = []
         if usesPlainRoutes {
-            early.ofAnyone += exits.map { "-s \(network) -d \(network) -i \($0)" }
-            forwarded.ofAnyone += exits.map { "-s \(network) -d \(network) -o \($0)" }
+            for exit in exits {
+                // With br_netfilter, the packets of virtual machines on a bridge come here too.
+                guard let local = interfaces.uplinkBridges.contains(exit) ? ownSubnet : network else { continue }
+                early.ofAnyone.append("-s \(network) -d \(local) -i \(exit)")
+                forwarded.ofAnyone.append("-s \(local) -d \(network) -o \(exit)")
+            }
             // The machines themselves send from their own addresses, which our filter has checked.
-            if own?.filter?.admitsOnlyMembers == true { routed = plain([underlay]).map { "-d \(network) -i \($0)" } }
+            if own?.filter?.admitsOnlyMembers == true, let ownSubnet {
+                routed = plain([underlay]).map { "-d \(ownSubnet) -i \($0)" }
+                forwarded.answers = ["-s \(ownSubnet) \(answers)"]
+            }
         }
-        routed += (own?.filter?.allowed ?? []).map { ($0.prefixLength == 0 ? "" : "-s \($0) ") + "-d \(network)" }
+        for host in own?.filter?.allowed ?? [] {
+            let isAnyone = host.prefixLength == 0
+            routed.append((isAnyone ? "" : "-s \(host) ") + "-d \(network)")
+            forwarded.answers.append("-s \(network) " + (isAnyone ? "" : "-d \(host) ") + answers)
+        }
 
         // Felt's own table sets the guests' limits.
         var tunnels = devices
@@ -141,7 +152,6 @@ package struct RuntimeRules: Hashable, Sendable {
         forwarded.ofAnyone = early.ofAnyone + routed.map { "\($0) -m conntrack ! --ctstate DNAT" } + forwarded.ofAnyone
         forwarded.ofOutsiders += early.ofOutsiders
         early.ofAnyone += routed
-        if !routed.isEmpty { forwarded.answers = ["-s \(network) \(answers)"] }
 
         for bridge in plain([bridge].compactMap(\.self) + unknownBridges(to: tables, interfaces)) {
             // To each other and to the outside, with the answers, and to and from published ports.

@@ -42,7 +42,7 @@ struct RuleTranslator {
         ("fib saddr type local", address(NFTA_FIB_F_SADDR, is: RTN_LOCAL)),
         ("fib saddr type != local", address(NFTA_FIB_F_SADDR, is: RTN_LOCAL, NFT_CMP_NEQ)),
         ("fib daddr type local", address(NFTA_FIB_F_DADDR, is: RTN_LOCAL)),
-        ("fib daddr type unicast", address(NFTA_FIB_F_DADDR, is: RTN_UNICAST)),
+        ("fib daddr type != local", address(NFTA_FIB_F_DADDR, is: RTN_LOCAL, NFT_CMP_NEQ)),
         (
             "fib saddr . iif oif exists",
             [

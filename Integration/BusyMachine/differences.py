@@ -39,7 +39,8 @@ class Case:
     def seen_as(self) -> str:
         flow, setup = self.flow, self.setup
         if flow.kind is Kind.ADMITTED and flow.server.space == "remote":
-            return a.MACHINE if setup.path == setup.uplink else a.SUBNET.split("/")[0]
+            is_plain = setup.path == setup.uplink and setup.backend != "auto"
+            return a.MACHINE if is_plain else a.SUBNET.split("/")[0]
         is_masqueraded = setup.masquerades or setup.ip_masq or flow.family == 6
         if flow.kind is Kind.DEVICE or (flow.kind in (Kind.WAY_OUT, Kind.SIDEWAYS) and is_masqueraded):
             own = {"eth1": a.MACHINE_IN_SECOND_LAN, "vpn0": a.MACHINE_IN_VPN, setup.uplink: a.MACHINE}

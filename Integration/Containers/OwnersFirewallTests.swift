@@ -104,6 +104,11 @@ extension Integration {
             #expect(try !other.ping(pod, limit: 1).succeeded)
             try lab.administrator.find("forward-drop", of: "ip filter MINE", saying: ["flannel.1"], isAlone: true)
             try await lab.administrator.cure("forward-drop")
+
+            try node.namespace.run("sh", "-euc", "iptables -F MINE; iptables -A MINE -o flannel.1 -p tcp -j DROP")
+            let doctor = try node.leasectl.run("doctor")
+            #expect(doctor.succeeded, "\(doctor)")
+            #expect(doctor.output.contains("your rule `iptables -A MINE -o flannel.1 -p tcp -j DROP`"), "\(doctor)")
         }
     }
 }

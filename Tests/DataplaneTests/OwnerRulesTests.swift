@@ -99,7 +99,38 @@ import Testing
 
     @Test func `in the raw table Docker's drops are skipped, and the owner's are not`() throws {
         let rules = ["PREROUTING -d 10.244.7.2/32 ! -i br-1 -j DROP", "PREROUTING -d 10.244.7.3/32 -j DROP"]
-        #expect(try copied(tables(rules, policy: "ACCEPT", table: "raw")) == ["-d 10.244.7.3/32 -j DROP"])
+        let withDocker = tables(rules + ["DOCKER -j RETURN"], policy: "ACCEPT", table: "raw")
+        #expect(try copied(withDocker) == ["-d 10.244.7.3/32 -j DROP"])
+        #expect(try places(tables(rules, policy: "ACCEPT", table: "raw")) == [])
+    }
+
+    @Test(arguments: ["DOCKER-BLOCK", "KUBE-MINE", "CNI-BANS"])
+    func `a chain is the owner's although its name begins like a runtime's`(chain: String) throws {
+        let rules = ["FORWARD -j \(chain)", "\(chain) -s 192.168.50.9/32 -j DROP"]
+        #expect(try places(tables(rules)) == ["FORWARD 0 sort", "FORWARD 1 accept"])
+    }
+
+    @Test(
+        arguments: [
+            (docker + ["FORWARD -j LOG", "FORWARD -j mine", "mine -j REJECT"], []),
+            (["FORWARD -i eth0 -o eth1 -j DROP", "FORWARD -m conntrack --ctstate INVALID -j DROP"], []),
+            (["FORWARD -i eth0 -d 192.168.60.9/32 -j DROP"], ["FORWARD -i eth0 -d 192.168.60.9/32 -j DROP"]),
+            (["FORWARD -o eth1 -j DROP", "FORWARD -j DROP"], ["FORWARD -o eth1 -j DROP"]),
+            (["FORWARD -i flannel.1 -p tcp -j DROP"], ["members: FORWARD -i flannel.1 -p tcp -j DROP"]),
+            (["DOCKER-USER -p tcp -j DROP"] + docker, ["members: DOCKER-USER -p tcp -j DROP"]),
+            (
+                ["FORWARD -p tcp -j bans", "bans -s 192.0.2.1/32 -j DROP", "bans -s 10.244.7.2/32 -j DROP"],
+                ["FORWARD -p tcp -j bans", "members: bans -s 10.244.7.2/32 -j DROP"]
+            ),
+        ] as [([String], [String])])
+    func `the rules that may stop the cluster's packets are found`(rules: [String], expected: [String]) throws {
+        let cluster = OwnersRefusal.Cluster(
+            network: AnyIPBlock(try block("10.244.0.0/16")), tunnels: ["flannel.1"], bridges: ["cni0"],
+            devices: [try AnyIPAddress(parsing: "192.168.60.9")])
+        let found = OwnersRefusal.all(in: tables(rules), for: cluster).map {
+            $0.command.replacing("iptables -A ", with: $0.isBetweenMembers ? "members: " : "")
+        }
+        #expect(found == expected)
     }
 
     @Test func `the members' addresses are asked for only if a rule treats them otherwise than strangers`() throws {

@@ -106,6 +106,7 @@ package struct Collector {
             }
         }
         readRuntime(&facts)
+        facts.readOwnersRefusals()
         enterContainers(&facts, progress)
         askDevices(&facts, progress)
         if isConnected {

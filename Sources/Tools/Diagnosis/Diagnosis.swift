@@ -167,11 +167,13 @@ package struct Facts: Sendable {
     var ownSubnet: IPv4Block?
     var ipv6: IPv6Facts?
     var hasAllowRules = false
-    /// What is weaker than planned on this machine, and is no fault.
+    var ownersRefusals: [OwnersRefusal] = []
+    /// What is weaker than planned on this machine, or stops some of its traffic, and is no fault.
     package var weaknesses: [String] {
         let notes = status?.dataplane.notes ?? []
         return notes.filter { $0.subject == "filter" }.map { "the filter \($0.message)" }
             + notes.filter { $0.subject == "--public-ip" }.map { "--public-ip: \($0.message)" }
+            + notesOnOwnersRefusals
     }
 
     /// Why the allow rules are not in force.

@@ -37,6 +37,13 @@ extension IPTables {
 
         func value(of option: Substring) -> Substring? { words.drop { $0 != option }.dropFirst().first }
 
+        /// Nil if the rule lacks the option, or negates it.
+        func required(_ option: Substring) -> Substring? { text.contains("! \(option) ") ? nil : value(of: option) }
+
+        func required(block option: Substring) -> AnyIPBlock? {
+            required(option).flatMap { try? AnyIPBlock(parsing: $0) }
+        }
+
         /// The UDP ports to which it applies.
         var ports: [ClosedRange<UInt16>] {
             guard value(of: "-p") == "udp", let list = value(of: "--dport") ?? value(of: "--dports") else { return [] }

@@ -32,11 +32,4 @@ extension IPTables.Rule {
         }
         return destination.overlaps(cluster) && required(block: "-s")?.overlaps(network) != false
     }
-
-    /// Nil if the rule lacks the option, or negates it.
-    private func required(_ option: Substring) -> Substring? { text.contains("! \(option) ") ? nil : value(of: option) }
-
-    private func required(block option: Substring) -> AnyIPBlock? {
-        required(option).flatMap { try? AnyIPBlock(parsing: $0) }
-    }
 }

@@ -73,8 +73,11 @@ package struct NameDiversion: Hashable, Sendable {
     /// NAT decides once for each flow. Felt's queries get a conntrack zone of their own, so that a resolver can send
     /// them and others from one socket.
     private func contents(without missing: [Feature]) -> TableContents {
-        let containers =
-            ownSubnets.map { "\($0.family.keyword) saddr \($0)" } + Self.bridges.map { "iifname \"\($0)\"" }
+        var containers = ["iifname \(underlay.asInterface) accept"]
+        containers += ownSubnets.map { "\($0.family.keyword) saddr \($0) goto queries" }
+        // With br_netfilter, the pods of a cluster such as kind's ask their own server through this chain.
+        containers.append("ip saddr \(network) accept")
+        containers += Self.bridges.map { "iifname \"\($0)\" goto queries" }
         let redirect = ["udp dport 53 ct original zone \(port) redirect to :\(port)"]
         // A socket for a link-local server is bound to its interface, from where it cannot reach ::1.
         let linkLocal = "ip6 daddr fe80::/10 udp dport 53 ct original zone \(port) dnat ip6 to ip6 saddr : \(port)"
@@ -82,9 +85,7 @@ package struct NameDiversion: Hashable, Sendable {
         let refusals = LastQueryRoute.refusals(usesFib: !missing.contains(.fib))
         let reverse = [AnyIPBlock(network), ipv6Network].compactMap(\.self).flatMap(QueryPattern.all(ofReverse:))
         let chains: [TableContents.Chain] = [
-            .init(
-                name: "containers",
-                rules: ["iifname \(underlay.asInterface) accept"] + containers.map { "\($0) goto queries" }),
+            .init(name: "containers", rules: containers),
             .init(name: "pre", hook: "filter hook prerouting priority raw", rules: ["udp dport 53 goto containers"]),
             .init(name: "outgoing", hook: "filter hook output priority raw", rules: ["udp dport 53 goto queries"]),
             .init(name: "queries", rules: ["jump reverse", "jump suffix"]),

@@ -45,8 +45,6 @@ struct OwnerRules {
     private var authors: RuleAuthors
     private var copiedChains: [Selection: [Substring: Copy?]] = [:]
 
-    /// All of their rules win, so a copy calls the chain itself.
-    private static let winningChains: Set<Substring> = ["DOCKER-USER", "ufw-before-forward", "ufw6-before-forward"]
     /// The comment of a copy's first rule. The name of the original follows.
     fileprivate static let origin = "copy of "
 
@@ -103,31 +101,20 @@ struct OwnerRules {
 
     /// Nil if the chain accepts the packets that no rule refuses.
     private mutating func positionBeforePolicy() -> Int? {
-        guard let policy = policyRule(in: Substring(base)) ?? (dropsByDefault ? rules.count : nil) else { return nil }
+        guard let policy = authors.policyRule(in: Substring(base)) ?? (dropsByDefault ? rules.count : nil) else {
+            return nil
+        }
         // These lead straight to the policy.
         let exit = rules.firstIndex { $0.target == "RETURN" || $0.isGoto } ?? policy
         var position = min(policy, exit)
         // The log rules before a policy are meant for what it drops.
         for (index, rule) in rules.prefix(position).enumerated().reversed() {
             let summary = authors.summary(of: rule)
-            let isWinning = Self.winningChains.contains(rule.target ?? "")
+            let isWinning = RuleAuthors.winningChains.contains(rule.target ?? "")
             if summary.hasOwnersDecision || summary.isGenerated || isWinning { break }
             if summary.hasOwnersRule { position = index }
         }
         return position
-    }
-
-    /// The index of the owner's last rule in a chain, if it refuses every packet, or leads to such a rule.
-    private mutating func policyRule(in chain: Substring, depth: Int = 0) -> Int? {
-        let rules = authors[chain]
-        guard depth < 32, !Self.winningChains.contains(chain),
-            let index = rules.lastIndex(where: { authors.summary(of: $0).hasOwnersRule }),
-            rules[index].conditions.isEmpty
-        else { return nil }
-        guard let callee = authors.callee(of: rules[index]) else {
-            return rules[index].target == "DROP" || rules[index].target == "REJECT" ? index : nil
-        }
-        return policyRule(in: callee, depth: depth + 1) == nil ? nil : index
     }
 
     /// The first rule that a runtime has generated, or that must not refuse members' packets.
@@ -171,7 +158,7 @@ struct OwnerRules {
     private mutating func copies(
         of chain: Substring, from position: Int = 0, _ selection: Selection, _ wanted: inout IPTables.Wanted
     ) -> [Copy] {
-        let policy = selection == .allButPolicy ? policyRule(in: chain) : nil
+        let policy = selection == .allButPolicy ? authors.policyRule(in: chain) : nil
         return authors[chain].enumerated().dropFirst(position).compactMap { index, rule in
             copy(rule, selection == .allButPolicy && index != policy ? .all : selection, &wanted)
         }
@@ -188,7 +175,10 @@ struct OwnerRules {
             if rule.refuses && selection != .all || words.isEmpty { return nil }
             return Copy(text: words.joined(separator: " "), mayRefuse: rule.refuses)
         }
-        if Self.winningChains.contains(callee) { return Copy(text: words.joined(separator: " "), mayRefuse: true) }
+        // The copy calls such a chain itself.
+        if RuleAuthors.winningChains.contains(callee) {
+            return Copy(text: words.joined(separator: " "), mayRefuse: true)
+        }
         guard let chain = copy(chain: callee, selection, &wanted) else {
             // Even an empty chain ends the one that goes to it.
             guard rule.isGoto else { return nil }

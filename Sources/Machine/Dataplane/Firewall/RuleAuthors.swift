@@ -9,26 +9,36 @@ struct RuleAuthors {
         var hasOwnersRule = false
         /// Whether an owner's rule does more than log.
         var hasOwnersDecision = false
+        var hasOwnersRefusal = false
     }
 
     private let rules: [Substring: [IPTables.Rule]]
     private let chains: [String: String]
     /// Docker before 28 writes the rules for these into FORWARD itself.
     private let dockerBridges: Set<Substring>
+    private let hasDocker: Bool
     private var summaries: [Substring: Summary] = [:]
 
-    /// Of Docker, podman, CNI plugins and kube-proxy.
-    private static let generatedChains = [
-        "DOCKER", "NETAVARK", "CNI-", "KUBE-", "FLANNEL-", "cali-", "CILIUM", "WEAVE",
+    /// All of their rules win, also between members.
+    static let winningChains: Set<Substring> = ["DOCKER-USER", "ufw-before-forward", "ufw6-before-forward"]
+
+    /// How the names of generated chains begin. Owners also choose names such as DOCKER-BLOCK, and `DOCKER-USER` and
+    /// `CNI-ADMIN` are left to them.
+    private static let runtimeChains = [
+        "DOCKER-FORWARD", "DOCKER-BRIDGE", "DOCKER-CT", "DOCKER-INTERNAL", "DOCKER-INGRESS", "DOCKER-ISOLATION",
+        "NETAVARK_", "CNI-FORWARD", "CNI-ISOLATION", "KUBE-FORWARD", "FLANNEL-FWD",
     ]
-    private static let acceptingChains = ["DOCKER", "NETAVARK", "CNI-", "KUBE-FORWARD", "FLANNEL-"]
+    /// The same for Kubernetes' services and network policies.
+    private static let kubernetesChains = [
+        "KUBE-SERVICES", "KUBE-EXTERNAL-SERVICES", "KUBE-PROXY-", "KUBE-FIREWALL", "KUBE-NODE", "KUBE-IPVS-",
+        "KUBE-SOURCE-RANGES-", "KUBE-ROUTER-", "KUBE-POD-FW-", "KUBE-NWPLCY-", "cali-", "CILIUM_", "WEAVE-",
+    ]
     private static let generatedComments = ["cali:", "kube-router", "flanneld"]
-    /// Those programs call these chains, and leave them to the owner.
-    private static let ownersChains: Set<Substring> = ["DOCKER-USER", "CNI-ADMIN"]
 
     init(of table: String, _ tables: IPTables) {
         rules = Dictionary(grouping: tables.rules.filter { $0.table == table && !$0.isFelts }, by: \.chain)
         chains = tables.chains[table] ?? [:]
+        hasDocker = tables.chains.values.contains { $0["DOCKER"] != nil || $0["DOCKER-USER"] != nil }
         dockerBridges = Set((rules["FORWARD"] ?? []).filter { $0.target == "DOCKER" }.compactMap { $0.value(of: "-o") })
     }
 
@@ -42,7 +52,8 @@ struct RuleAuthors {
         if let callee = callee(of: rule) { return summary(ofChain: callee) }
         if isGenerated(rule) { return Summary(isGenerated: true, hasGeneratedRefusal: rule.refuses) }
         guard rule.target != "RETURN" || !rule.conditions.isEmpty else { return Summary() }
-        return Summary(hasOwnersRule: true, hasOwnersDecision: rule.target != "LOG" && rule.target != "NFLOG")
+        let onlyLogs = rule.target == "LOG" || rule.target == "NFLOG"
+        return Summary(hasOwnersRule: true, hasOwnersDecision: !onlyLogs, hasOwnersRefusal: rule.refuses)
     }
 
     private mutating func summary(ofChain chain: Substring) -> Summary {
@@ -56,9 +67,23 @@ struct RuleAuthors {
             if one.hasGeneratedRefusal { all.hasGeneratedRefusal = true }
             if one.hasOwnersRule { all.hasOwnersRule = true }
             if one.hasOwnersDecision { all.hasOwnersDecision = true }
+            if one.hasOwnersRefusal { all.hasOwnersRefusal = true }
         }
         summaries[chain] = all
         return all
+    }
+
+    /// The index of the owner's last rule in a chain, if it refuses every packet, or leads to such a rule.
+    mutating func policyRule(in chain: Substring, depth: Int = 0) -> Int? {
+        let rules = self[chain]
+        guard depth < 32, !Self.winningChains.contains(chain),
+            let index = rules.lastIndex(where: { summary(of: $0).hasOwnersRule }),
+            rules[index].conditions.isEmpty
+        else { return nil }
+        guard let callee = callee(of: rules[index]) else {
+            return rules[index].target == "DROP" || rules[index].target == "REJECT" ? index : nil
+        }
+        return policyRule(in: callee, depth: depth + 1) == nil ? nil : index
     }
 
     func isGenerated(_ rule: IPTables.Rule) -> Bool {
@@ -70,7 +95,7 @@ struct RuleAuthors {
     /// out: their verdicts depend on marks, and their programs delete copies of their rules.
     func mayShadowOwnersRules(_ rule: IPTables.Rule) -> Bool {
         guard rule.target == "ACCEPT" || rule.target == "RETURN" else { return false }
-        return isDockers(rule) || Self.acceptingChains.contains { rule.chain.hasPrefix($0) }
+        return isDockers(rule) || Self.isRuntimes(chain: rule.chain)
     }
 
     /// Whether the rule is one of Docker's in a built-in chain. These have no comment, so only their form tells.
@@ -78,7 +103,9 @@ struct RuleAuthors {
         let words = rule.words.dropFirst().map(String.init)
         switch rule.chain {
         case "FORWARD":
-            if rule.target?.hasPrefix("DOCKER") == true { return true }
+            if let target = rule.target, target.hasPrefix("DOCKER") {
+                return target == "DOCKER-USER" || Self.isRuntimes(chain: target)
+            }
             guard let bridge = rule.value(of: "-i") ?? rule.value(of: "-o"), dockerBridges.contains(bridge) else {
                 return false
             }
@@ -89,7 +116,7 @@ struct RuleAuthors {
             ].contains(words.joined(separator: " "))
         case "PREROUTING":
             // -d CONTAINER ! -i BRIDGE -j DROP. Docker 28.0 also names a port.
-            guard words.count >= 7, words[0] == "-d", words[2...3] == ["!", "-i"], rule.target == "DROP",
+            guard hasDocker, words.count >= 7, words[0] == "-d", words[2...3] == ["!", "-i"], rule.target == "DROP",
                 rule.comment == nil, let block = try? AnyIPBlock(parsing: words[1])
             else { return false }
             return block.prefixLength == block.family.bitWidth
@@ -98,7 +125,11 @@ struct RuleAuthors {
     }
 
     private static func isGenerated(chain: Substring) -> Bool {
-        !ownersChains.contains(chain) && generatedChains.contains { chain.hasPrefix($0) }
+        isRuntimes(chain: chain) || kubernetesChains.contains { chain.hasPrefix($0) }
+    }
+
+    private static func isRuntimes(chain: Substring) -> Bool {
+        chain == "DOCKER" || runtimeChains.contains { chain.hasPrefix($0) }
     }
 }
 

@@ -1,5 +1,6 @@
 internal import Addressing
 internal import ControlAPI
+internal import Dataplane
 internal import Netlink
 
 /// The kernel's state on a machine whose containers should have IPv6.
@@ -54,11 +55,13 @@ enum IPv6Checks {
                     fix: "journalctl -u feltd -p warning -n 20   # remove the cause that it names"))
         }
         if let peer = ipv6.peerOutOfReach {
+            let rules = facts.ownersRefusals.filter { $0.family == .v6 && $0.isBetweenMembers }
+            let suspects = rules.isEmpty ? "" : " Look at \(rules.map { "`\($0.command)`" }.listed(3))."
             findings.append(
                 Finding(
                     "ipv6-forward-drop", subject: "\(ipv6.subnet)",
                     what: "\(peer) answers this machine over IPv6, but not its containers",
-                    why: "A forward chain here drops the containers' IPv6 packets, or they lack a route.",
+                    why: "A forward chain here drops the containers' IPv6 packets, or they lack a route.\(suspects)",
                     fix: "nft list ruleset; ip6tables -S FORWARD   # in that chain, accept the packets from "
                         + "\(network(facts)) to \(network(facts))"))
         }

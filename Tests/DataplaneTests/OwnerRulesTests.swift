@@ -60,6 +60,17 @@ import Testing
         #expect(try places(tables(rules)) == expected)
     }
 
+    @Test func `the rules that ufw comes with end no policy, and its reload moves nothing`() throws {
+        let calls = ["before", "after-logging", "reject"].map { "FORWARD -j ufw-\($0)-forward" }
+        let loaded = [
+            "ufw-before-forward -p icmp -j ACCEPT", "ufw-after-logging-forward -j LOG", "ufw-reject-forward -j REJECT",
+        ]
+        let flushed = ["before", "after-logging", "reject"].map { "ufw-\($0)-forward -j RETURN" }
+        #expect(try places(tables(["FORWARD -j REJECT"] + calls + loaded)).last == "FORWARD 0 accept")
+        #expect(try places(tables(calls + loaded)) == ["FORWARD 1 accept"])
+        #expect(try places(tables(calls + flushed, policy: "ACCEPT")) == ["FORWARD 1 accept"])
+    }
+
     @Test func `a chain that accepts by default gets only what keeps the overlay whole`() throws {
         #expect(try places(tables(["FORWARD -i flannel.1 -p tcp -j DROP"], policy: "ACCEPT")) == [])
         #expect(try places(tables([Self.ban], policy: "ACCEPT")) == ["FORWARD 0 sort"])

@@ -101,9 +101,11 @@ struct OwnerRules {
 
     /// Nil if the chain accepts the packets that no rule refuses.
     private mutating func positionBeforePolicy() -> Int? {
-        guard let policy = authors.policyRule(in: Substring(base)) ?? (dropsByDefault ? rules.count : nil) else {
-            return nil
-        }
+        let chain = Substring(base)
+        let policies = [
+            authors.policyRule(in: chain), authors.ufwPolicy(in: chain), dropsByDefault ? rules.count : nil,
+        ]
+        guard let policy = policies.compactMap(\.self).min() else { return nil }
         // These lead straight to the policy.
         let exit = rules.firstIndex { $0.target == "RETURN" || $0.isGoto } ?? policy
         var position = min(policy, exit)
@@ -159,7 +161,8 @@ struct OwnerRules {
         of chain: Substring, from position: Int = 0, _ selection: Selection, _ wanted: inout IPTables.Wanted
     ) -> [Copy] {
         let policy = selection == .allButPolicy ? authors.policyRule(in: chain) : nil
-        return authors[chain].enumerated().dropFirst(position).compactMap { index, rule in
+        let rules = authors[chain].prefix(policy.map { $0 + 1 } ?? .max)
+        return rules.enumerated().dropFirst(position).compactMap { index, rule in
             copy(rule, selection == .allButPolicy && index != policy ? .all : selection, &wanted)
         }
     }

@@ -76,11 +76,8 @@ private struct Search {
 
     /// Whether the rule can match a valid packet that has at least one end in the cluster.
     private func mayMatch(_ rule: IPTables.Rule) -> Bool {
-        // ufw comes with these.
-        let isStock = rule.chain.hasPrefix("ufw") && !rule.chain.contains("-user-") && rule.refuses
-        guard !isStock, rule.required("--ctstate") != "INVALID", rule.required("--state") != "INVALID" else {
-            return false
-        }
+        let isForInvalid = rule.required("--ctstate") == "INVALID" || rule.required("--state") == "INVALID"
+        if isForInvalid || rule.comesWithUFW && rule.refuses { return false }
         return [("-s", "-i"), ("-d", "-o")].contains { (address: Substring, interface: Substring) in
             let block = rule.required(block: address)
             if let block, cluster.devices.contains(where: block.contains) { return true }

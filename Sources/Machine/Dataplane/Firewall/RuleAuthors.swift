@@ -10,6 +10,8 @@ struct RuleAuthors {
         /// Whether an owner's rule does more than log.
         var hasOwnersDecision = false
         var hasOwnersRefusal = false
+        /// Whether an owner's rule is not one of those that ufw comes with.
+        var hasWrittenRule = false
     }
 
     private let rules: [Substring: [IPTables.Rule]]
@@ -17,6 +19,7 @@ struct RuleAuthors {
     /// Docker before 28 writes the rules for these into FORWARD itself.
     private let dockerBridges: Set<Substring>
     private let hasDocker: Bool
+    private var policyRules: [Substring: Int?] = [:]
     private var summaries: [Substring: Summary] = [:]
 
     /// All of their rules win, also between members.
@@ -53,7 +56,9 @@ struct RuleAuthors {
         if isGenerated(rule) { return Summary(isGenerated: true, hasGeneratedRefusal: rule.refuses) }
         guard rule.target != "RETURN" || !rule.conditions.isEmpty else { return Summary() }
         let onlyLogs = rule.target == "LOG" || rule.target == "NFLOG"
-        return Summary(hasOwnersRule: true, hasOwnersDecision: !onlyLogs, hasOwnersRefusal: rule.refuses)
+        return Summary(
+            hasOwnersRule: true, hasOwnersDecision: !onlyLogs, hasOwnersRefusal: rule.refuses,
+            hasWrittenRule: !rule.comesWithUFW)
     }
 
     private mutating func summary(ofChain chain: Substring) -> Summary {
@@ -68,22 +73,37 @@ struct RuleAuthors {
             if one.hasOwnersRule { all.hasOwnersRule = true }
             if one.hasOwnersDecision { all.hasOwnersDecision = true }
             if one.hasOwnersRefusal { all.hasOwnersRefusal = true }
+            if one.hasWrittenRule { all.hasWrittenRule = true }
         }
         summaries[chain] = all
         return all
     }
 
-    /// The index of the owner's last rule in a chain, if it refuses every packet, or leads to such a rule.
-    mutating func policyRule(in chain: Substring, depth: Int = 0) -> Int? {
+    /// The index of the rule that acts as a chain's policy: it refuses every packet or leads to such a rule, and the
+    /// owner has written no later one.
+    mutating func policyRule(in chain: Substring) -> Int? {
+        if let known = policyRules[chain] { return known }
+        // This would also end a loop.
+        policyRules.updateValue(nil, forKey: chain)
+        guard !Self.winningChains.contains(chain) else { return nil }
         let rules = self[chain]
-        guard depth < 32, !Self.winningChains.contains(chain),
-            let index = rules.lastIndex(where: { summary(of: $0).hasOwnersRule }),
-            rules[index].conditions.isEmpty
-        else { return nil }
-        guard let callee = callee(of: rules[index]) else {
-            return rules[index].target == "DROP" || rules[index].target == "REJECT" ? index : nil
+        let lastWritten = rules.lastIndex { summary(of: $0).hasWrittenRule } ?? 0
+        let index = rules.dropFirst(lastWritten).firstIndex { rule in
+            guard rule.conditions.isEmpty else { return false }
+            if let callee = callee(of: rule) { return policyRule(in: callee) != nil }
+            return (rule.target == "DROP" || rule.target == "REJECT") && !isGenerated(rule)
         }
-        return policyRule(in: callee, depth: depth + 1) == nil ? nil : index
+        policyRules.updateValue(index, forKey: chain)
+        return index
+    }
+
+    /// Where ufw begins to carry out its policy. It sets the chain's policy to ACCEPT for a moment when it reloads.
+    mutating func ufwPolicy(in chain: Substring) -> Int? {
+        let rules = self[chain]
+        let lastWritten = rules.lastIndex { summary(of: $0).hasWrittenRule } ?? 0
+        return rules.dropFirst(lastWritten).firstIndex {
+            $0.target == "ufw-after-logging-forward" || $0.target == "ufw6-after-logging-forward"
+        }
     }
 
     func isGenerated(_ rule: IPTables.Rule) -> Bool {
@@ -134,6 +154,9 @@ struct RuleAuthors {
 }
 
 extension IPTables.Rule {
+    /// Whether it is in one of ufw's chains other than those for `ufw route` and for the owner's after.rules.
+    var comesWithUFW: Bool { chain.hasPrefix("ufw") && !chain.contains("-user-") && !chain.hasSuffix("-after-forward") }
+
     /// Whether its target may end a packet's way. A queue's program decides that.
     var refuses: Bool { ["DROP", "REJECT", "TARPIT", "QUEUE", "NFQUEUE"].contains(target) }
 }

@@ -55,6 +55,26 @@ extension Integration {
             #expect(try hasStrayed())
         }
 
+        @Test func `the packets do not follow a wide route into a second LAN either`() async throws {
+            let (lab, target) = try await makeLab(.vxlan, flags: [])
+            let (caller, booted) = (lab.nodes[0], lab.nodes[1])
+            let behind = try lab.addNamespace("behind")
+            try lab.connectSecondLAN(behind, to: booted)
+            try booted.namespace.ip("route add 10.0.0.0/8 via \(Lab.secondLANHost)")
+            try await booted.restart()
+            try behind.run(
+                "nft",
+                "table ip seen { chain c { type filter hook prerouting priority 0; ip daddr \(target) counter; }; }")
+            func hasStrayed() throws -> Bool {
+                _ = try ping(target, from: caller)
+                return try !behind.run("nft", "list table ip seen").output.contains("packets 0 ")
+            }
+            #expect(try !hasStrayed())
+            try booted.stop()
+            try booted.namespace.run("nft", "flush ruleset")
+            #expect(try hasStrayed())
+        }
+
         @Test func `a member ignores the redirect of a machine whose feltd has not started`() async throws {
             let (lab, target) = try await makeLab(.hostGateway, flags: [])
             let (caller, booted) = (lab.nodes[0], lab.nodes[1])

@@ -146,7 +146,7 @@ DIFFERENCES = [
     ),
     Difference(
         [Kind.OUTSIDER],
-        "from any other host to a container's own address",
+        "from any other host of a LAN or VPN to a container's own address",
         "Is dropped.",
         lambda _: STOPPED,
     ),

@@ -36,8 +36,8 @@ import Testing
             rules.masqueradedNetworks = [try AnyIPBlock(parsing: isIPv4 ? "172.17.0.0/16" : "fd17::/64")]
             rules.published = isIPv4 ? [] : [machine, try AnyIPAddress(parsing: "2001:db8::2")]
             rules.interfaces = Interfaces(
-                networks: [network], uplinks: ["eth0", "a\"b"], uplinkBridges: ["eth0"], pointToPointUplinks: ["a\"b"],
-                recognisesBridged: true, exits: ["eth0", "eth1"],
+                networks: [network], uplinks: ["eth0", "a\"b"], uplinkBridges: ["eth0"], pointToPointExits: ["a\"b"],
+                recognisesBridged: true, exits: ["eth0", "eth1", "a\"b"],
                 flannelSubnets: isIPv4 ? [try AnyIPBlock(parsing: "10.42.0.0/24")] : [],
                 overlaps: [.init(name: "eth1", address: machine, lan: own)], guarded: ["eth0", "br0"],
                 guardedBridges: ["br0"], guardsAll: variant == 4, separatesExits: variant == 7)

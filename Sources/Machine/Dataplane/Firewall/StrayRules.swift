@@ -2,9 +2,9 @@ internal import Addressing
 
 /// The part of `TrafficRules` that keeps packets for containers from straying to the LAN's router.
 ///
-/// Until a runtime has made its bridge, the default route covers the node's own subnet. The kernel would pass the peers'
-/// packets on to the router, and send an ICMP redirect that the caller remembers for five minutes. A route for the subnet
-/// would prevent that too, but Docker and libvirt avoid a subnet that has a route.
+/// Until a runtime has made its bridge, the default route or a VPN's route covers the node's own subnet. The kernel would
+/// pass the peers' packets on to the router, and send an ICMP redirect that the caller remembers for five minutes. A route
+/// for the subnet would prevent that too, but Docker and libvirt avoid a subnet that has a route.
 struct StrayRules {
     let ingress: Ingress
     /// Its family is that of the table.
@@ -19,9 +19,9 @@ struct StrayRules {
     /// IPv6 and auto have a route that refuses the whole network.
     private var outgoing: [Chain] {
         guard network.family == .v4, !ingress.isFenced, let ownSubnet else { return [] }
-        let drops = interfaces.uplinks.map { name in
+        let drops = interfaces.exits.map { name in
             // The LAN may overlap the subnet, and a bridged packet has no gateway.
-            let viaGateway = interfaces.pointToPointUplinks.contains(name) ? "" : " rt ip nexthop != \(ownSubnet)"
+            let viaGateway = interfaces.pointToPointExits.contains(name) ? "" : " rt ip nexthop != \(ownSubnet)"
             return "ip daddr \(ownSubnet.quickMatch()) oifname \(name.asInterface)\(viaGateway) drop"
         }
         let rules = ["\(Self.isRedirect(for: ownSubnet)) drop"] + drops

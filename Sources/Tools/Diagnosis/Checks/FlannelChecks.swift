@@ -25,8 +25,9 @@ enum FlannelChecks {
             Finding(
                 "flannel-device", subject: address.device,
                 what: "\(address.device) also has \(address.text), so another network such as flannel's uses it",
-                why: "The machine may call flannel's pods from Felt's address. If flannel starts first after a boot, "
-                    + "feltd does not start.",
+                why:
+                    "The machine calls flannel's pods on other nodes from Felt's address, and gets no answer. If flannel "
+                    + "starts first after a boot, feltd does not start.",
                 fix:
                     "ip address del \(address.text) dev \(address.device.asShellWord)   # once flannel has another VNI "
                     + "or backend, such as k3s's --flannel-backend=host-gw")

@@ -95,7 +95,7 @@ extension Integration {
                         || part.matches('html, div, section') && part.scrollWidth > part.clientWidth)
                     .slice(0, 8).map((part) => part.outerHTML.slice(0, 60))
                 """
-            for width in [320, 375, 768, 901, 1_101, 1_280] {
+            for width in [320, 375, 768, 901, 1_241, 1_280] {
                 try browser.resize(width: width, height: 800)
                 let found = try browser.value(tooWide).line
                 #expect(found == "[]", "at \(width) pixels")

@@ -33,8 +33,7 @@ package struct LaneSurvey: Sendable {
     private var peers: [NodeID: Peer] = [:]
     private var budget = WorkBudget(burst: 8, interval: .milliseconds(100))
 
-    private static let pause = Duration.milliseconds(700)
-    private static let longestPause = Duration.seconds(30)
+    private static let backoff = Backoff(first: .milliseconds(700), limit: .seconds(30))
 
     package init() {}
 
@@ -57,7 +56,7 @@ package struct LaneSurvey: Sendable {
     private mutating func advance(_ node: NodeID, _ now: Instant) -> [Effect] {
         guard let peer = peers[node] else { return [] }
         guard peer.plainAnswers < 2 else { return finish(node, with: .works) }
-        peers[node]?.due = now + min(Self.pause * (1 << min(max(0, peer.rounds - 2), 8)), Self.longestPause)
+        peers[node]?.due = now + Self.backoff.delay(after: peer.rounds - 2)
         peers[node]?.rounds += 1
         // The marked packet comes last, because the peer's kernel limits its errors.
         return [KernelProbe.Kind.usualRoute, .encryptedRoute, .plainRoute].map {

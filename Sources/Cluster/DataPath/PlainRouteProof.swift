@@ -84,9 +84,9 @@ package struct PlainRouteProof: Sendable {
         if peer.missing.isEmpty || peer.verdict == false { peer.missing = Self.probes(for: node, peer.target) }
         effects += peer.missing.map { .send($0) }
         peer.attempts += 1
-        let doublings = min(max(0, peer.attempts - Self.mostAttempts), 16)
+        let backoff = Backoff(first: Self.pause, limit: max(interval, .seconds(10)))
         peer.sentAt = now
-        peer.due = now + min(Self.pause * (1 << doublings), max(interval, .seconds(10)))
+        peer.due = now + backoff.delay(after: peer.attempts - Self.mostAttempts)
         peers[node] = peer
     }
 

@@ -328,7 +328,7 @@ package struct Prober: Sendable {
         } else {
             // Without probes, only a test finds out that the path is back.
             let longest = max(interval, .seconds((peer.mayProbe ? 120 : 20) * unansweredCount))
-            let wait = min(.seconds(4 << min(2 * peer.unansweredTests, 16)), longest)
+            let wait = Backoff(first: .seconds(4), limit: longest, factor: 4).delay(after: peer.unansweredTests)
             let mustSpare = peer.target.isMetered && peer.unansweredTests >= Self.meteredRetries
             peer.nextTest = now + (mustSpare ? Self.meteredInterval : wait)
             (peer.nextSearch, peer.unansweredTests) = (nil, peer.unansweredTests + 1)

@@ -163,8 +163,9 @@ package struct RouteTrial: Sendable {
         }
         if !state.isInUse, peer.unanswered > 0 { peer.votes = 0 }
         peer.unanswered += 1
-        let doublings = min(max(0, peer.unanswered - Self.quickProbes), 16)
-        (peer.sentAt, peer.due) = (now, now + min(Self.pause * (1 << doublings), max(interval, .seconds(10))))
+        let backoff = Backoff(first: Self.pause, limit: max(interval, .seconds(10)))
+        peer.sentAt = now
+        peer.due = now + backoff.delay(after: peer.unanswered - Self.quickProbes)
         peers[node] = peer
     }
 

@@ -603,7 +603,7 @@ struct FailureDetector: Sendable {
     private mutating func repeatProbe(_ now: Instant) {
         guard var running = probe, let member = members[running.target] else { return }
         running.repetitions += 1
-        let wait = member.roundTrip.timeout * (1 << min(running.repetitions, 3))
+        let wait = Backoff(first: member.roundTrip.timeout, doublings: 3).delay(after: running.repetitions)
         running.nextStep = min(now + wait, running.deadline)
         effects.append(.ping(running.target, sequence: running.sequence, rumour: nil))
         if running.repetitions <= 2 {

@@ -133,7 +133,8 @@ struct Joiner: Sendable {
     mutating func advance(isSyncing: Bool, _ now: Instant, using random: inout SplitMix64) -> [Effect] {
         guard var search, let next = search.nextAttempt, next <= now else { return [] }
         search.attempts += 1
-        let wait = timing.joinRetry * (1 << min(search.attempts - 1, isSparing ? 13 : mustWait ? 6 : 7))
+        let backoff = Backoff(first: timing.joinRetry, doublings: isSparing ? 13 : mustWait ? 6 : 7)
+        let wait = backoff.delay(after: search.attempts - 1)
         search.nextAttempt = now + random.jittered(wait)
         self.search = search
         var effects = seeds.shuffled(using: &random).filter { seed in

@@ -24,7 +24,7 @@ struct AbsenceVote: Sendable {
     private var questions = 0
     private(set) var nextQuestion: Instant
 
-    private static let firstPause = Duration.milliseconds(100)
+    private static let backoff = Backoff(first: .milliseconds(100), doublings: 9)
 
     init(owner: NodeID, at now: Instant) {
         self.owner = owner
@@ -36,7 +36,7 @@ struct AbsenceVote: Sendable {
     /// minute.
     mutating func asks(_ now: Instant) -> Bool {
         guard nextQuestion <= now else { return false }
-        nextQuestion = now + Self.firstPause * (1 << min(questions, 9))
+        nextQuestion = now + Self.backoff.delay(after: questions)
         questions += 1
         return true
     }

@@ -61,8 +61,7 @@ struct LinkProofs: Sendable {
     private var budget = WorkBudget(burst: 64, interval: .milliseconds(10))
 
     private static let noAddress = MACAddress(locallyAdministered: 0)
-    private static let firstPause = Duration.milliseconds(20)
-    private static let longestPause = Duration.seconds(30)
+    private static let backoff = Backoff(first: .milliseconds(20), limit: .seconds(30), factor: 4)
 
     init(stored: [NodeID: MACAddress], inherited: Set<IPv4Block>) {
         learned = stored
@@ -156,7 +155,7 @@ struct LinkProofs: Sendable {
                 }
                 if attempt.due <= now, budget.spend(at: now) {
                     effects.append(seen == nil ? .solicit(node, candidate.endpoint) : .check(node))
-                    attempt.due = now + min(Self.firstPause * (1 << min(2 * attempt.count, 16)), Self.longestPause)
+                    attempt.due = now + Self.backoff.delay(after: attempt.count)
                     attempt.count += 1
                 }
                 attempts[node] = attempt

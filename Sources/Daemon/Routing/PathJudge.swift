@@ -52,7 +52,7 @@ struct PathJudge: Sendable {
         var until: Instant?
         /// What the peer has asked for.
         var asked: (path: Path, until: Instant)?
-        var hold = firstHold
+        var hold = holdDown.first
         /// The probes that the direct path has lost, while a relay is on trial.
         var directLoss: Int?
         /// Whether the direct path has to be measured once it is back in use.
@@ -63,7 +63,7 @@ struct PathJudge: Sendable {
         var isHopelessUntil = Instant.zero
         /// The avoided relays are not tried again earlier.
         var nextRelayRetry = Instant.zero
-        var relayBackoff = firstRelayBackoff
+        var relayBackoff = relayRetries.first
     }
 
     private struct Series {
@@ -93,10 +93,9 @@ struct PathJudge: Sendable {
     private var nextSeries = Instant.zero
     private var effects: [Effect] = []
 
-    private static let firstHold = Duration.seconds(300)
-    private static let longestHold = Duration.seconds(4 * 3_600)
+    private static let holdDown = Backoff(first: .seconds(300), limit: .seconds(4 * 3_600), factor: 3)
     /// Longer than two tests, so that the two nodes cannot keep starting each other's retries.
-    private static let firstRelayBackoff = Duration.seconds(30)
+    private static let relayRetries = Backoff(first: .seconds(30), limit: holdDown.first)
     /// The time to find a relay and measure it.
     private static let trialTime = Duration.seconds(20)
     private static let mostAvoided = 3
@@ -122,7 +121,7 @@ struct PathJudge: Sendable {
             guard let peer = peers[node], series == nil, now >= max(peer.restsUntil, nextSeries) else { break }
             if peer.target.path.relay == nil, peer.avoided.isEmpty, peer.asked == nil { measure(node, now) }
         case .answered(let probe): accept(probe, now)
-        case .asked(let node, let span): obey(node, for: min(span, Self.longestHold), now)
+        case .asked(let node, let span): obey(node, for: min(span, Self.holdDown.limit), now)
         case .moved:
             for node in peers.keys.sorted() where peers[node]?.until != nil { release(node, restingFor: .zero, now) }
         case .tick: advance(now)
@@ -243,8 +242,8 @@ struct PathJudge: Sendable {
         }
         // If no path carries anything, the fault lies at one of the ends.
         guard peer.avoided.count < Self.mostAvoided else {
-            peers[node]?.isHopelessUntil = now + Self.firstHold
-            return release(node, restingFor: Self.firstHold, now)
+            peers[node]?.isHopelessUntil = now + Self.holdDown.first
+            return release(node, restingFor: Self.holdDown.first, now)
         }
         if series?.node == node { series = nil }
         peers[node]?.avoided.append(peer.target.path)
@@ -262,15 +261,15 @@ struct PathJudge: Sendable {
         guard peer.avoided.contains(where: { $0.relay != nil }) else { return false }
         peer.avoided.removeAll { $0.relay != nil }
         peer.nextRelayRetry = now + peer.relayBackoff
-        peer.relayBackoff = min(peer.relayBackoff * 2, Self.firstHold)
+        peer.relayBackoff = Self.relayRetries.next(after: peer.relayBackoff)
         peers[node] = peer
         return true
     }
 
     /// - Returns: the hold that begins now.
     private mutating func lengthenHold(of node: NodeID) -> Duration {
-        let hold = peers[node]?.hold ?? Self.firstHold
-        peers[node]?.hold = min(hold * 3, Self.longestHold)
+        let hold = peers[node]?.hold ?? Self.holdDown.first
+        peers[node]?.hold = Self.holdDown.next(after: hold)
         return hold
     }
 
@@ -289,7 +288,7 @@ struct PathJudge: Sendable {
         peers[node]?.until = nil
         peers[node]?.directLoss = nil
         peers[node]?.restsUntil = now + rest
-        peers[node]?.relayBackoff = Self.firstRelayBackoff
+        peers[node]?.relayBackoff = Self.relayRetries.first
         announce(node)
         if peers[node]?.target.follows == true { effects.append(.tell(node, .zero)) }
     }

@@ -21,11 +21,10 @@ struct PathMemory {
     private var noted: [NodeID: Path]
     private var stored: StoredPaths
     private var lastWrite: Instant?
-    private var pause = shortestPause
+    private var pause = backoff.first
     private(set) var nextDeadline: Instant?
 
-    private static let shortestPause = Duration.seconds(1)
-    private static let longestPause = Duration.seconds(900)
+    private static let backoff = Backoff(first: .seconds(1), limit: .seconds(900))
 
     init(stored: StoredPaths) {
         self.stored = stored
@@ -42,7 +41,7 @@ struct PathMemory {
     }
 
     mutating func planWrite(at now: Instant) {
-        nextDeadline = nextDeadline ?? max(now + Self.shortestPause, lastWrite.map { $0 + pause } ?? now)
+        nextDeadline = nextDeadline ?? max(now + Self.backoff.first, lastWrite.map { $0 + pause } ?? now)
     }
 
     mutating func remove(_ node: NodeID) { noted[node] = nil }
@@ -50,8 +49,8 @@ struct PathMemory {
     /// - Returns: the paths, unless the disk has them already.
     mutating func takeUnsaved(_ paths: StoredPaths, at now: Instant) -> StoredPaths? {
         guard nextDeadline.take() != nil, paths != stored else { return nil }
-        let isFrequent = lastWrite.map { now - $0 < Self.longestPause * 2 } ?? false
-        pause = isFrequent ? min(pause * 2, Self.longestPause) : Self.shortestPause
+        let isFrequent = lastWrite.map { now - $0 < Self.backoff.limit * 2 } ?? false
+        pause = isFrequent ? Self.backoff.next(after: pause) : Self.backoff.first
         (stored, lastWrite) = (paths, now)
         return paths
     }

@@ -189,8 +189,8 @@ package struct Reconciler: Sendable {
     private static let shortestRest = Duration.milliseconds(10)
     private static let longestRest = Duration.milliseconds(50)
     private static let memberBatch = Duration.seconds(1)
-    private static let firstRetry = Duration.milliseconds(250)
-    private static let firstHandshakeCheck = Duration.milliseconds(20)
+    private static let retries = Backoff(first: .milliseconds(250), doublings: 7)
+    private static let handshakePolls = Backoff(first: .milliseconds(20), doublings: 10)
 
     init(underlay: Underlay) { self.underlay = underlay }
 
@@ -354,9 +354,9 @@ package struct Reconciler: Sendable {
         if isOutdated {
             reconcile(situation, now)
         } else if failures > 0 {
-            retryAt = now + Self.firstRetry * (1 << min(failures - 1, 7))
+            retryAt = now + Self.retries.delay(after: failures - 1)
         } else if let report, report.pendingPaths > 0 || report.hasMovedEndpoints {
-            retryAt = now + Self.firstHandshakeCheck * (1 << min(handshakeChecks, 10))
+            retryAt = now + Self.handshakePolls.delay(after: handshakeChecks)
             handshakeChecks += 1
         }
     }

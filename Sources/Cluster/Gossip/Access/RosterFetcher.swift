@@ -52,7 +52,8 @@ struct RosterFetcher: Sendable {
         fetches.removeAll { $0.due <= now && $0.requests == Self.mostRequests }
         var requests: [(DoorMessage, to: Endpoint)] = []
         for (place, fetch) in fetches.enumerated() where fetch.due <= now {
-            fetches[place].due = now + Self.patience * (1 << fetch.requests)
+            fetches[place].due =
+                now + Backoff(first: Self.patience, doublings: Self.mostRequests).delay(after: fetch.requests)
             fetches[place].requests += 1
             let missing = fetch.pages.keys.reduce(UInt64.max) { $0 & ~(1 << UInt64($1)) }
             requests.append((.want(ticket: fetch.ticket, pages: missing), fetch.source))

@@ -67,7 +67,8 @@ struct DocumentFetcher: Sendable {
         begin(now)
         var requests: [(request: DocumentMessage, peer: NodeID)] = []
         for (place, fetch) in active.enumerated() where fetch.due <= now {
-            active[place].due = now + Self.patience * (1 << fetch.requests)
+            active[place].due =
+                now + Backoff(first: Self.patience, doublings: Self.mostRequests).delay(after: fetch.requests)
             active[place].requests += 1
             let missing = fetch.pages.keys.reduce(UInt64.max) { $0 & ~(1 << UInt64($1)) }
             requests.append((.want(fetch.stamp, pages: missing), fetch.peer))

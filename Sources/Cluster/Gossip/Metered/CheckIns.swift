@@ -36,7 +36,7 @@ struct CheckIns: Sendable {
     private var liveCount = 0
     private var isInMinority = false
     /// The pause after a roll that was outdated or incomplete.
-    private var recheckPause = firstRecheck
+    private var recheckPause = rechecks.first
     private var nextSecondOpinion = Instant.zero
     private var called: [NodeID: Instant] = [:]
     /// Rotates through the members that are called beside the contact.
@@ -52,7 +52,7 @@ struct CheckIns: Sendable {
     private static let longestWithoutContact = Duration.seconds(240)
     /// A contact that was removed from the cluster may not say so. So another candidate is asked now and then.
     private static let secondOpinionInterval = Duration.seconds(600)
-    private static let firstRecheck = Duration.seconds(2)
+    private static let rechecks = Backoff(first: .seconds(2), limit: interval)
     private static let callLifetime = Duration.seconds(10)
     private static let hasteLimit = Duration.seconds(30)
 
@@ -155,7 +155,7 @@ struct CheckIns: Sendable {
         liveCount = Int(roll.liveCount)
         isInMinority = 2 * liveCount < members
         nextDeadline = now + (isComplete ? Self.interval : recheckPause)
-        recheckPause = isComplete ? Self.firstRecheck : min(recheckPause * 2, Self.interval)
+        recheckPause = isComplete ? Self.rechecks.first : Self.rechecks.next(after: recheckPause)
     }
 }
 

@@ -41,7 +41,7 @@ struct Outboxes: Sendable {
 
     private static let mostItems = 64
     private static let mostAttempts = 4
-    private static let firstPatience = Duration.seconds(1)
+    private static let backoff = Backoff(first: .seconds(1), doublings: mostAttempts)
     /// A node that starts publishes several records in a row, and containers start one after another.
     private static let updateDelay = Duration.milliseconds(50)
     private static let documentDelay = Duration.seconds(5)
@@ -89,7 +89,7 @@ struct Outboxes: Sendable {
                 outbox.attempts = 0
             }
             parcels.append(Parcel(receiver: receiver, items: outbox.unanswered, sequence: outbox.sequence))
-            outbox.deadline = now + Self.firstPatience * (1 << outbox.attempts)
+            outbox.deadline = now + Self.backoff.delay(after: outbox.attempts)
             outbox.attempts += 1
             outboxes[receiver] = outbox.attempts < Self.mostAttempts ? outbox : nil
         }

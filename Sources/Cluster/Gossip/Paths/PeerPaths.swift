@@ -169,7 +169,9 @@ struct PathSearch: Sendable, Expiring {
     mutating func finish(longestPause: Duration, _ now: Instant, using random: inout SplitMix64) {
         pause = min(pause, longestPause)
         deadline = now + pause * Double.random(in: 0.75..<1, using: &random)
-        (round, isIntroduced, pause) = (0, false, pause * 2)
+        (round, isIntroduced) = (0, false)
+        // The next search may have a higher limit.
+        pause = Backoff(first: Self.firstPause, limit: longestPause * 2).next(after: pause)
     }
 
     /// Something has changed, so the search begins anew. It does so at most ten times a second.

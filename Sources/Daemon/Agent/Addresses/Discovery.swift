@@ -89,7 +89,7 @@ struct Discovery: Sendable {
         } else if announcementWait == Self.waitAmongPeers {
             announcementWait = Self.firstWait
         } else {
-            announcementWait = min(announcementWait * 2, Self.longestWait)
+            announcementWait = Backoff(first: Self.firstWait, limit: Self.longestWait).next(after: announcementWait)
         }
         nextAnnouncement = now + jittered(announcementWait)
         return [.announce]

@@ -66,15 +66,14 @@ struct KeyKeeper: Sendable {
     /// few.
     private var sendsToAll = false
     private var passesAt: Instant?
-    private var nextWait = firstWait
+    private var nextWait = backoff.first
     /// Peers that still get the ring in this round.
     private var queue: [Peer] = []
     /// When each peer that seals with an outdated key was last sent the ring.
     private var answered: [NodeID: Instant] = [:]
     private var random: SplitMix64
 
-    private static let firstWait = Duration.seconds(1)
-    private static let longestWait = Duration.seconds(30)
+    private static let backoff = Backoff(first: .seconds(1), limit: .seconds(30))
     private static let helpedAtOnce = 3
     /// How many peers get the ring in one batch, and the pause after it. A larger burst would overrun the network's
     /// buffers.
@@ -130,7 +129,7 @@ struct KeyKeeper: Sendable {
         guard let file, let wanted else { return [] }
         switch input {
         case .peersChanged(let peers):
-            if passesAt == nil, peers.contains(where: lacksKeys) { passesAt = now + Self.firstWait }
+            if passesAt == nil, peers.contains(where: lacksKeys) { passesAt = now + Self.backoff.first }
             return []
         case .heard(let peer, let key):
             // The peer cannot read answers under the new key, so the ring is sent under the peer's own.
@@ -150,8 +149,8 @@ struct KeyKeeper: Sendable {
             isSaving = false
             self.file = saved
             guard saved.state != file.state else { return save() }
-            (queue, nextWait) = ([], Self.firstWait)
-            passesAt = sendsToAll ? now : now + Self.firstWait
+            (queue, nextWait) = ([], Self.backoff.first)
+            passesAt = sendsToAll ? now : now + Self.backoff.first
             return [.use(saved.state)] + save()
         case .saveFailed:
             isSaving = false
@@ -181,7 +180,7 @@ struct KeyKeeper: Sendable {
         if queue.isEmpty {
             queue = live.filter { lacksKeys($0) && $0.link != .metered }.shuffled(using: &random)
             guard !queue.isEmpty else {
-                (passesAt, nextWait, sendsToAll) = (nil, Self.firstWait, false)
+                (passesAt, nextWait, sendsToAll) = (nil, Self.backoff.first, false)
                 return []
             }
             if !sendsToAll {
@@ -197,7 +196,7 @@ struct KeyKeeper: Sendable {
         let peers = queue.prefix(Self.batch)
         queue = Array(queue.dropFirst(Self.batch))
         passesAt = now + (queue.isEmpty ? nextWait : Self.pause)
-        if queue.isEmpty { nextWait = min(nextWait * 2, Self.longestWait) }
+        if queue.isEmpty { nextWait = Self.backoff.next(after: nextWait) }
         return peers.compactMap { peer in
             state.ids.first { peer.security.keyIDs.contains($0.bits) }.map { .pass(state, to: peer, key: $0) }
         }

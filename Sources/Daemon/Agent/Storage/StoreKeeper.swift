@@ -141,7 +141,7 @@ struct StoreKeeper: Sendable {
         case .ownNotWritten(let problem):
             isWritingOwn = false
             isOwnChanged = true
-            retriesOwnAt = now + .seconds(1 << min(ownFailures, 2))
+            retriesOwnAt = now + Backoff(first: .seconds(1), limit: .seconds(4)).delay(after: ownFailures)
             ownFailures += 1
             fail(problem, now)
         case .peersChanged(let peers):

@@ -99,16 +99,12 @@ package final class ControlClient {
     /// - Parameter timeout: seconds for connecting and then for each answer. Nil waits forever.
     package init(path: String, timeout: Double?) throws(ControlClientError) {
         guard let address = UnixSocketAddress(path: path) else { throw .unreachable(path, ENAMETOOLONG) }
-        let number = Glibc.socket(AF_UNIX, Int32(SOCK_STREAM.rawValue) | Int32(SOCK_CLOEXEC.rawValue), 0)
+        let number = Socket.open(AF_UNIX, SOCK_STREAM)
         guard number >= 0 else { throw .unreachable(path, errno) }
         (self.path, self.timeout) = (path, timeout)
         socket = Descriptor(owning: number)
         // Bounds send(2), and connect(2), which waits while the daemon's queue of connections is full (unix(7)).
-        if let timeout {
-            let seconds = min(max(timeout, 0.001), 86_400)
-            var limit = timeval(tv_sec: Int(seconds), tv_usec: Int(seconds.truncatingRemainder(dividingBy: 1) * 1e6))
-            setsockopt(number, SOL_SOCKET, SO_SNDTIMEO, &limit, socklen_t(MemoryLayout<timeval>.size))
-        }
+        if let timeout { Socket.setTimeout(number, .seconds(min(max(timeout, 0.001), 86_400)), for: SO_SNDTIMEO) }
         guard address.withPointer({ connect(number, $0, $1) }) == 0 else {
             if errno == EAGAIN { throw .timedOut(path, timeout ?? 0) }
             throw .unreachable(path, errno)

@@ -45,9 +45,8 @@ package struct ICMPPacket {
     /// A raw socket needs CAP_NET_RAW, the other one a group in net.ipv4.ping_group_range.
     /// - Returns: the descriptor, or -1.
     package static func openSocket(_ family: IPFamily, isRaw: Bool = true) -> Int32 {
-        socket(
-            family.number, Int32((isRaw ? SOCK_RAW : SOCK_DGRAM).rawValue | SOCK_CLOEXEC.rawValue),
-            Int32(family == .v4 ? IPPROTO_ICMP : IPPROTO_ICMPV6))
+        let icmp = Int32(family == .v4 ? IPPROTO_ICMP : IPPROTO_ICMPV6)
+        return Socket.open(family.number, isRaw ? SOCK_RAW : SOCK_DGRAM, protocol: icmp)
     }
 
     /// Reads a waiting packet. The kernel leaves IPv6's header out, so a header with only the source stands in.
@@ -205,12 +204,11 @@ package enum TestPacket {
     /// - Returns: whether the kernel accepted the packet.
     @discardableResult
     package static func send(to target: IPv4Address, from source: IPv4Address? = nil) -> Bool {
-        let number = socket(AF_INET, Int32(SOCK_DGRAM.rawValue | SOCK_CLOEXEC.rawValue), 0)
+        let number = Socket.open(AF_INET, SOCK_DGRAM)
         guard number >= 0 else { return false }
         let descriptor = Descriptor(owning: number)
         if let source {
-            var on: Int32 = 1
-            setsockopt(number, Int32(IPPROTO_IP), IP_TRANSPARENT, &on, socklen_t(MemoryLayout<Int32>.size))
+            Socket.set(number, IPPROTO_IP, IP_TRANSPARENT, 1)
             guard AnyIPAddress.v4(source).withSocketAddress({ bind(number, $0, $1) }) == 0 else { return false }
         }
         return send(on: descriptor.number, to: target)

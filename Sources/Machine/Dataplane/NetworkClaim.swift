@@ -58,7 +58,7 @@ package final class NetworkClaim {
     /// - Throws: if another feltd has an overlapping network, the same VNI, device or bridge, or the same subnet file.
     init(_ contents: Contents) throws(DataplaneError) {
         self.contents = contents
-        socket = Descriptor(owning: Glibc.socket(AF_UNIX, Int32(SOCK_DGRAM.rawValue | SOCK_CLOEXEC.rawValue), 0))
+        socket = Descriptor(owning: Socket.open(AF_UNIX, SOCK_DGRAM))
         var address = sockaddr_un()
         address.sun_family = sa_family_t(AF_UNIX)
         let name = Array(contents.name.utf8)
@@ -111,7 +111,7 @@ extension NetworkClaim.Tunnel {
 
 /// Whether the kernel could bind a VXLAN device to the UDP port on all IPv4 addresses.
 func isUDPPortFree(_ port: UInt16) -> Bool {
-    let socket = Descriptor(owning: Glibc.socket(AF_INET, Int32(SOCK_DGRAM.rawValue | SOCK_CLOEXEC.rawValue), 0))
+    let socket = Descriptor(owning: Socket.open(AF_INET, SOCK_DGRAM))
     var address = sockaddr_in()
     address.sin_family = sa_family_t(AF_INET)
     address.sin_port = port.bigEndian

@@ -58,9 +58,7 @@ struct NotificationSocket: ~Copyable {
     ///   - receiveBuffer: bytes.
     init(family: Int32, groups: [UInt32], receiveBuffer: Int32) throws(NetlinkError) {
         do {
-            let type = Int32(SOCK_RAW.rawValue | SOCK_CLOEXEC.rawValue)
-            let socket = Descriptor(
-                owning: Int32(try systemCall("socket") { Int(Glibc.socket(AF_NETLINK, type, family)) }))
+            let socket = try Descriptor(socket: AF_NETLINK, SOCK_RAW, protocol: family)
             var address = sockaddr_nl()
             address.nl_family = sa_family_t(AF_NETLINK)
             address.nl_groups = groups.reduce(0) { $0 | 1 << ($1 - 1) }

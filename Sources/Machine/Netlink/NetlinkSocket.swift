@@ -24,7 +24,7 @@ package struct NetlinkSocket: ~Copyable {
     /// The most that an answer takes of the receive buffer. Its memory counts, not its length.
     private static let answerCharge = 2048
     /// The kernel answers within the send; the timeout only keeps a bug from hanging the thread.
-    private static let timeout = timeval(tv_sec: 10, tv_usec: 0)
+    private static let timeout = Duration.seconds(10)
     /// How often a dump is repeated that the kernel calls inconsistent (NLM_F_DUMP_INTR).
     private static let mostAttempts = 20
     /// RTEXT_FILTER_SKIP_STATS: counters make up most of a link's message.
@@ -49,8 +49,7 @@ package struct NetlinkSocket: ~Copyable {
             _ = mnl_socket_setsockopt(handle, Int32(option), &on, socklen_t(MemoryLayout<Int32>.size))
         }
         let descriptor = mnl_socket_get_fd(handle)
-        var timeout = Self.timeout
-        setsockopt(descriptor, SOL_SOCKET, SO_RCVTIMEO, &timeout, socklen_t(MemoryLayout<timeval>.size))
+        Socket.setTimeout(descriptor, Self.timeout, for: SO_RCVTIMEO)
         let granted = setReceiveBuffer(of: descriptor, bytes: Self.receiveBuffer)
         self.handle = handle
         incoming = .allocate(byteCount: Self.receiveCapacity, alignment: 8)
@@ -354,9 +353,7 @@ package struct NetlinkSocket: ~Copyable {
         let size = changes.reduce(1024) { $0 + $1.size }
         if size > Self.sendCapacity {
             requests = RequestBuffer(capacity: size)
-            var bytes = Int32(clamping: size)
-            let length = socklen_t(MemoryLayout<Int32>.size)
-            setsockopt(mnl_socket_get_fd(handle), SOL_SOCKET, SO_SNDBUFFORCE, &bytes, length)
+            Socket.set(mnl_socket_get_fd(handle), SOL_SOCKET, SO_SNDBUFFORCE, Int32(clamping: size))
         }
         let mark = nfgenmsg(nfgen_family: 0, version: 0, res_id: UInt16(NFNL_SUBSYS_NFTABLES).bigEndian)
         // NFNL_MSG_BATCH_BEGIN.
@@ -438,13 +435,9 @@ package struct NetlinkError: Error, Hashable, Sendable, CustomStringConvertible 
 /// - Returns: the granted size in bytes of the kernel's accounting.
 @discardableResult
 func setReceiveBuffer(of descriptor: Int32, bytes: Int32) -> Int {
-    var bytes = bytes
-    let size = socklen_t(MemoryLayout<Int32>.size)
-    if setsockopt(descriptor, SOL_SOCKET, SO_RCVBUFFORCE, &bytes, size) != 0 {
-        setsockopt(descriptor, SOL_SOCKET, SO_RCVBUF, &bytes, size)
-    }
+    Socket.setReceiveBuffer(descriptor, bytes: bytes)
     var granted: Int32 = 0
-    var length = size
+    var length = socklen_t(MemoryLayout<Int32>.size)
     getsockopt(descriptor, SOL_SOCKET, SO_RCVBUF, &granted, &length)
     return Int(granted)
 }

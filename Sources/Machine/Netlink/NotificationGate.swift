@@ -36,9 +36,8 @@ package final class NotificationGate: Sendable {
     package func replaceRule(with rule: Rule) -> Bool {
         var program = rule.program
         return program.withUnsafeMutableBufferPointer { instructions in
-            var filter = sock_fprog(len: UInt16(instructions.count), filter: instructions.baseAddress)
-            return setsockopt(
-                socket.number, SOL_SOCKET, SO_ATTACH_FILTER, &filter, socklen_t(MemoryLayout<sock_fprog>.size)) == 0
+            let filter = sock_fprog(len: UInt16(instructions.count), filter: instructions.baseAddress)
+            return Socket.set(socket.number, SOL_SOCKET, SO_ATTACH_FILTER, structure: filter)
         }
     }
 }

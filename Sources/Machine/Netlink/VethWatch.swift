@@ -9,9 +9,7 @@ package struct VethWatch: ~Copyable {
 
     package init() throws(NetlinkError) {
         do {
-            let type = Int32(SOCK_RAW.rawValue | SOCK_CLOEXEC.rawValue)
-            let socket = Descriptor(
-                owning: Int32(try systemCall("socket") { Int(Glibc.socket(AF_NETLINK, type, NETLINK_ROUTE)) }))
+            let socket = try Descriptor(socket: AF_NETLINK, SOCK_RAW, protocol: NETLINK_ROUTE)
             var address = sockaddr_nl()
             address.nl_family = sa_family_t(AF_NETLINK)
             address.nl_groups = UInt32(RTMGRP_LINK)

@@ -67,7 +67,7 @@ final class ContainerProbe {
         }
         // Each has a target of its own, since a masquerade hides the source.
         senders = containers.enumerated().compactMap { index, container in
-            let sender = container.enter { _ in socket(AF_INET, Int32(SOCK_DGRAM.rawValue | SOCK_CLOEXEC.rawValue), 0) }
+            let sender = container.enter { _ in Socket.open(AF_INET, SOCK_DGRAM) }
             guard let sender, sender >= 0 else { return nil }
             return (sender, peerSubnet.base.advanced(by: UInt32(1 + index)))
         }

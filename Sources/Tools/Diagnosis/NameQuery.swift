@@ -50,7 +50,7 @@ final class NameQuery {
         var found: UnsafeMutablePointer<addrinfo>?
         guard getaddrinfo(server, "\(port)", &hints, &found) == 0, let place = found?.pointee else { return nil }
         defer { freeaddrinfo(found) }
-        let socket = Descriptor(owning: Glibc.socket(place.ai_family, place.ai_socktype, 0))
+        let socket = Descriptor(owning: Socket.open(place.ai_family, SOCK_DGRAM))
         guard connect(socket.number, place.ai_addr, place.ai_addrlen) == 0 else { return nil }
         var query: [UInt8] = [0, 1, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0]
         for label in name.split(separator: ".") { query += [UInt8(clamping: label.utf8.count)] + label.utf8 }

@@ -71,10 +71,9 @@ struct PathProber: ~Copyable {
 
     private init(_ reports: [PathReport], socket number: Int32) {
         // Sets DF, and ignores path MTUs that the kernel remembers: a packet leaves whole or not at all.
-        var discover = IP_PMTUDISC_PROBE
-        setsockopt(number, Int32(IPPROTO_IP), IP_MTU_DISCOVER, &discover, socklen_t(MemoryLayout<Int32>.size))
+        Socket.set(number, IPPROTO_IP, IP_MTU_DISCOVER, IP_PMTUDISC_PROBE)
         let other = ICMPPacket.openSocket(.v6)
-        setsockopt(other, Int32(IPPROTO_IPV6), IPV6_MTU_DISCOVER, &discover, socklen_t(MemoryLayout<Int32>.size))
+        Socket.set(other, IPPROTO_IPV6, IPV6_MTU_DISCOVER, IP_PMTUDISC_PROBE)
         rawIPv6 = Descriptor(owning: other)
         raw = Descriptor(owning: number)
         self.reports = Array(reports.prefix(Self.mostPeers))
@@ -284,8 +283,7 @@ struct PathProber: ~Copyable {
         let packet = ICMPPacket.request(
             identifier: identifier, sequence: ping.sequence,
             padding: max(0, ping.bytes - Self.headers - Int(family.extraHeader)), family: family)
-        var hops = ping.hops
-        setsockopt(raw.number, Int32(IPPROTO_IP), IP_TTL, &hops, socklen_t(MemoryLayout<Int32>.size))
+        Socket.set(raw.number, IPPROTO_IP, IP_TTL, ping.hops)
         _ = ping.address.withSocketAddress {
             sendto(family == .v4 ? raw.number : rawIPv6.number, packet, packet.count, 0, $0, $1)
         }
@@ -302,8 +300,7 @@ private final class PortProbe {
     /// Nil for port 0.
     init?(_ address: AnyIPAddress, _ port: UInt16) {
         guard port != 0 else { return nil }
-        let type = Int32(SOCK_DGRAM.rawValue | SOCK_CLOEXEC.rawValue | SOCK_NONBLOCK.rawValue)
-        let number = Glibc.socket(address.family.number, type, 0)
+        let number = Socket.open(address.family.number, SOCK_DGRAM, isBlocking: false)
         guard number >= 0 else { return nil }
         target = Endpoint(address: address, port: port)
         socket = Descriptor(owning: number)

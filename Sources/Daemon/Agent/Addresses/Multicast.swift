@@ -1,6 +1,7 @@
 internal import Addressing
 internal import Dataplane
 internal import Glibc
+internal import POSIX
 
 /// The multicast groups of the gossip socket (ip(7)).
 struct Multicast: Sendable {
@@ -16,10 +17,10 @@ struct Multicast: Sendable {
         self.socket = socket
         // Without IP_MULTICAST_ALL the socket gets only its own groups, not those of other programs on the machine.
         for (option, value) in [(IP_MULTICAST_TTL, Int32(1)), (IP_MULTICAST_LOOP, 0), (IP_MULTICAST_ALL, 0)] {
-            UDPSocket.set(socket.descriptor, Int32(IPPROTO_IP), option, value)
+            Socket.set(socket.descriptor, IPPROTO_IP, option, value)
         }
         for option in [IPV6_MULTICAST_LOOP, IPV6_MULTICAST_ALL] {
-            UDPSocket.set(socket.descriptor, Int32(IPPROTO_IPV6), option, 0)
+            Socket.set(socket.descriptor, IPPROTO_IPV6, option, 0)
         }
     }
 
@@ -39,7 +40,7 @@ struct Multicast: Sendable {
     /// Makes the next datagrams for a group leave into this LAN. False if the interface is gone.
     func direct(_ group: AnyIPAddress, into lan: Underlay) -> Bool {
         guard group.family == .v4 else {
-            return UDPSocket.set(socket.descriptor, Int32(IPPROTO_IPV6), IPV6_MULTICAST_IF, lan.interfaceIndex)
+            return Socket.set(socket.descriptor, IPPROTO_IPV6, IPV6_MULTICAST_IF, lan.interfaceIndex)
         }
         return request(IP_MULTICAST_IF, Membership(group: group, interfaceIndex: lan.interfaceIndex), from: lan.address)
             == 0
@@ -52,8 +53,7 @@ struct Multicast: Sendable {
         // An ipv6_mreq.
         let request = group.networkBytes + withUnsafeBytes(of: membership.interfaceIndex) { Array($0) }
         let option = joins ? IPV6_JOIN_GROUP : IPV6_LEAVE_GROUP
-        return setsockopt(socket.descriptor, Int32(IPPROTO_IPV6), option, request, socklen_t(request.count)) == 0
-            ? 0 : errno
+        return Socket.set(socket.descriptor, IPPROTO_IPV6, option, bytes: request) ? 0 : errno
     }
 
     private func request(_ option: Int32, _ membership: Membership, from source: AnyIPAddress? = nil) -> Int32 {
@@ -61,8 +61,7 @@ struct Multicast: Sendable {
         request.imr_multiaddr.s_addr = membership.group.v4?.bits.bigEndian ?? 0
         request.imr_address.s_addr = source?.v4?.bits.bigEndian ?? 0
         request.imr_ifindex = membership.interfaceIndex
-        let length = socklen_t(MemoryLayout<ip_mreqn>.size)
-        return setsockopt(socket.descriptor, Int32(IPPROTO_IP), option, &request, length) == 0 ? 0 : errno
+        return Socket.set(socket.descriptor, IPPROTO_IP, option, structure: request) ? 0 : errno
     }
 }
 

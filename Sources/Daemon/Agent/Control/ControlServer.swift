@@ -15,7 +15,7 @@ package final class ControlServer: Sendable {
     /// How many invalid lines in a row are tolerated.
     private static let mostBadLines = 32
 
-    private let socket: ControlListener.Socket
+    private let socket: ControlListener.BoundSocket
     private let connections = Mutex<[ControlConnection]>([])
     /// The clients that receive events, and the ids of their `watch` requests.
     private let watchers = Mutex<[(connection: ControlConnection, id: Int64)]>([])
@@ -215,12 +215,8 @@ final class ControlConnection: Sendable {
         self.stall = stall
         mayChange = PeerUser.isTrusted(descriptor)
         _ = fcntl(descriptor, F_SETFD, FD_CLOEXEC)
-        UDPSocket.set(descriptor, SOL_SOCKET, SO_SNDBUFFORCE, Self.sendBuffer)
-        let parts = stall.components
-        var limit = timeval(tv_sec: Int(parts.seconds), tv_usec: Int(parts.attoseconds / 1_000_000_000_000))
-        for option in [SO_RCVTIMEO, SO_SNDTIMEO] {
-            setsockopt(descriptor, SOL_SOCKET, option, &limit, socklen_t(MemoryLayout<timeval>.size))
-        }
+        Socket.set(descriptor, SOL_SOCKET, SO_SNDBUFFORCE, Self.sendBuffer)
+        Socket.setTimeout(descriptor, stall, for: SO_RCVTIMEO, SO_SNDTIMEO)
     }
 
     deinit { close(descriptor) }
@@ -364,7 +360,7 @@ package struct ControlServerError: Error, Hashable, Sendable, CustomStringConver
 /// Creates the listening socket with mode 0660. Replaces the socket of a dead daemon, but not that of a running one.
 enum ControlListener {
     /// A listening socket, and its name in the file system.
-    final class Socket: Sendable {
+    final class BoundSocket: Sendable {
         let descriptor: Int32
         private let path: String
         private let device: UInt
@@ -387,7 +383,7 @@ enum ControlListener {
         }
     }
 
-    static func open(_ path: String, group: UInt32?) throws(ControlServerError) -> Socket {
+    static func open(_ path: String, group: UInt32?) throws(ControlServerError) -> BoundSocket {
         guard let address = UnixSocketAddress(path: path) else {
             throw ControlServerError(path: path, problem: .pathTooLong)
         }
@@ -395,7 +391,7 @@ enum ControlListener {
         do { try Files.makeDirectories(directory) } catch {
             throw ControlServerError(path: path, problem: .system("mkdir \(directory)", error.code))
         }
-        let listener = socket(AF_UNIX, Int32(SOCK_STREAM.rawValue) | Int32(SOCK_CLOEXEC.rawValue), 0)
+        let listener = Socket.open(AF_UNIX, SOCK_STREAM)
         guard listener >= 0 else { throw ControlServerError(path: path, problem: .system("socket", errno)) }
         do throws(ControlServerError) {
             try clear(address)
@@ -413,7 +409,7 @@ enum ControlListener {
             guard lstat(path, &status) == 0, listen(listener, 64) == 0 else {
                 throw ControlServerError(path: path, problem: .system("listen", errno))
             }
-            return Socket(descriptor: listener, path: path, status: status)
+            return BoundSocket(descriptor: listener, path: path, status: status)
         } catch {
             close(listener)
             throw error
@@ -427,8 +423,7 @@ enum ControlListener {
         guard status.st_mode & S_IFMT == S_IFSOCK else {
             throw ControlServerError(path: address.path, problem: .occupied)
         }
-        let flags = Int32(SOCK_STREAM.rawValue) | Int32(SOCK_CLOEXEC.rawValue) | Int32(SOCK_NONBLOCK.rawValue)
-        let probe = socket(AF_UNIX, flags, 0)
+        let probe = Socket.open(AF_UNIX, SOCK_STREAM, isBlocking: false)
         guard probe >= 0 else { throw ControlServerError(path: address.path, problem: .system("socket", errno)) }
         defer { close(probe) }
         // EAGAIN: a daemon is listening, but is busy (unix(7)).

@@ -17,17 +17,16 @@ final class KernelProbeSocket: Sendable {
     /// - Parameter device: the interface that it must leave by. Nil if the routes decide.
     init?(sending probe: KernelProbe, from source: AnyIPAddress, through device: Int32?) {
         let type = probe.kind == .tcp ? SOCK_STREAM : SOCK_DGRAM
-        let number = socket(
-            source.family.number, Int32(type.rawValue | SOCK_CLOEXEC.rawValue | SOCK_NONBLOCK.rawValue), 0)
+        let number = Socket.open(source.family.number, type, isBlocking: false)
         guard number >= 0 else { return nil }
         descriptor = Descriptor(owning: number)
         self.probe = probe
-        func set(_ option: Int32, _ value: Int32) { UDPSocket.set(number, Int32(IPPROTO_IP), option, value) }
+        func set(_ option: Int32, _ value: Int32) { Socket.set(number, IPPROTO_IP, option, value) }
         if source.family == .v6 {
             // No interface has the source.
             set(IP_FREEBIND, 1)
-            UDPSocket.set(number, Int32(IPPROTO_IPV6), IPV6_RECVERR, 1)
-            UDPSocket.set(number, Int32(IPPROTO_IPV6), IPV6_UNICAST_HOPS, 1)
+            Socket.set(number, IPPROTO_IPV6, IPV6_RECVERR, 1)
+            Socket.set(number, IPPROTO_IPV6, IPV6_UNICAST_HOPS, 1)
         } else {
             set(IP_RECVERR, 1)
             set(IP_PKTINFO, 1)

@@ -14,20 +14,20 @@ final class ProbeSocket: Sendable {
 
     /// Nil if the endpoint cannot be bound.
     init?(binding endpoint: Endpoint, beside gossip: UDPSocket) {
-        let number = socket(AF_INET, Int32(SOCK_DGRAM.rawValue | SOCK_CLOEXEC.rawValue), 0)
+        let number = Socket.open(AF_INET, SOCK_DGRAM)
         guard number >= 0 else { return nil }
         // The socket for frames has the same port, and may be opened before or after this one.
-        UDPSocket.set(number, SOL_SOCKET, SO_REUSEPORT, 1)
+        Socket.set(number, SOL_SOCKET, SO_REUSEPORT, 1)
         // Only for this moment, so that no other program can share the port.
-        for shared in [number, gossip.descriptor] { UDPSocket.set(shared, SOL_SOCKET, SO_REUSEADDR, 1) }
+        for shared in [number, gossip.descriptor] { Socket.set(shared, SOL_SOCKET, SO_REUSEADDR, 1) }
         let isBound = SocketAddress(endpoint).withPointer { bind(number, $0, $1) } == 0
-        for shared in [number, gossip.descriptor] { UDPSocket.set(shared, SOL_SOCKET, SO_REUSEADDR, 0) }
+        for shared in [number, gossip.descriptor] { Socket.set(shared, SOL_SOCKET, SO_REUSEADDR, 0) }
         guard isBound else {
             close(number)
             return nil
         }
         // Sets DF and ignores the route's MTU, so that a probe can find a path wider than it was.
-        UDPSocket.set(number, Int32(IPPROTO_IP), IP_MTU_DISCOVER, IP_PMTUDISC_PROBE)
+        Socket.set(number, IPPROTO_IP, IP_MTU_DISCOVER, IP_PMTUDISC_PROBE)
         self.endpoint = endpoint
         descriptor = Descriptor(owning: number)
     }
@@ -37,8 +37,8 @@ final class ProbeSocket: Sendable {
 
     func send(_ probe: Probe, to endpoint: Endpoint) {
         let (bytes, number) = (probe.bytes, descriptor.number)
-        if let lane = probe.lane { UDPSocket.set(number, Int32(IPPROTO_IP), IP_TOS, Int32(lane.typeOfService)) }
-        defer { if probe.lane != nil { UDPSocket.set(number, Int32(IPPROTO_IP), IP_TOS, 0) } }
+        if let lane = probe.lane { Socket.set(number, IPPROTO_IP, IP_TOS, Int32(lane.typeOfService)) }
+        defer { if probe.lane != nil { Socket.set(number, IPPROTO_IP, IP_TOS, 0) } }
         let isRefused = SocketAddress(endpoint).withPointer {
             sendto(number, bytes, bytes.count, Int32(MSG_DONTWAIT | MSG_NOSIGNAL), $0, $1) < 0 && errno == EPERM
         }

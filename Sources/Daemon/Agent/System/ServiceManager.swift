@@ -1,4 +1,5 @@
 internal import Glibc
+internal import POSIX
 
 /// Reports the service's state to systemd (sd_notify(3)). Does nothing if NOTIFY_SOCKET is not set.
 package struct ServiceManager: Sendable {
@@ -57,7 +58,7 @@ package struct ServiceManager: Sendable {
         if bytes.first == UInt8(ascii: "@") { bytes[0] = 0 }
         withUnsafeMutableBytes(of: &address.sun_path) { $0.copyBytes(from: bytes) }
         let length = socklen_t(MemoryLayout<sa_family_t>.size + bytes.count + (bytes.first == 0 ? 0 : 1))
-        let socket = Glibc.socket(AF_UNIX, Int32(SOCK_DGRAM.rawValue | SOCK_CLOEXEC.rawValue), 0)
+        let socket = Socket.open(AF_UNIX, SOCK_DGRAM)
         guard socket >= 0 else { return .failed }
         defer { close(socket) }
         let flags = Int32(MSG_NOSIGNAL) | (waits ? 0 : Int32(MSG_DONTWAIT))

@@ -1,6 +1,7 @@
 internal import Addressing
 internal import Glibc
 internal import LeaseLedger
+internal import POSIX
 internal import Synchronization
 
 /// Passes WireGuard's packets on between nodes that cannot reach each other. The packets stay encrypted.
@@ -70,11 +71,11 @@ final class PacketRelay: Sendable {
     private static func open(_ first: UInt16) -> [Int32]? {
         var sockets: [Int32] = []
         for port in [first, first + 1] {
-            let descriptor = socket(AF_INET, Int32(SOCK_DGRAM.rawValue | SOCK_CLOEXEC.rawValue), 0)
+            let descriptor = Socket.open(AF_INET, SOCK_DGRAM)
             guard descriptor >= 0 else { break }
             sockets.append(descriptor)
             // WireGuard's packets may be fragmented, too.
-            UDPSocket.set(descriptor, Int32(IPPROTO_IP), IP_MTU_DISCOVER, IP_PMTUDISC_DONT)
+            Socket.set(descriptor, IPPROTO_IP, IP_MTU_DISCOVER, IP_PMTUDISC_DONT)
             let address = SocketAddress(Endpoint(address: .v4(IPv4Address(bits: 0)), port: port))
             guard address.withPointer({ bind(descriptor, $0, $1) }) == 0 else { break }
             if port != first { return sockets }

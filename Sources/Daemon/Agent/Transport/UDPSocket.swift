@@ -26,27 +26,23 @@ package final class UDPSocket: Sendable {
     /// - Parameter prepare: sets options before the socket is bound.
     package init(binding endpoint: Endpoint, prepare: (Int32) -> Void = { _ in }) throws(SocketError) {
         let family: Int32 = if case .v4 = endpoint.address { AF_INET } else { AF_INET6 }
-        let flags = Int32(SOCK_DGRAM.rawValue | SOCK_CLOEXEC.rawValue | SOCK_NONBLOCK.rawValue)
-        let descriptor = socket(family, flags, 0)
+        let descriptor = Socket.open(family, SOCK_DGRAM, isBlocking: false)
         guard descriptor >= 0 else { throw SocketError(endpoint: endpoint, code: errno) }
         func fail(_ code: Int32) -> SocketError {
             close(descriptor)
             return SocketError(endpoint: endpoint, code: code)
         }
-        // Make room for a burst of answers. SO_RCVBUFFORCE ignores the system's limit, but needs CAP_NET_ADMIN.
-        if !Self.set(descriptor, SOL_SOCKET, SO_RCVBUFFORCE, Self.receiveBuffer) {
-            Self.set(descriptor, SOL_SOCKET, SO_RCVBUF, Self.receiveBuffer)
-        }
+        // Make room for a burst of answers.
+        Socket.setReceiveBuffer(descriptor, bytes: Self.receiveBuffer)
         // ICMP errors go to the error queue, with the destination that they concern (ip(7)).
-
-        Self.set(descriptor, Int32(IPPROTO_IP), IP_RECVERR, 1)
-        Self.set(descriptor, Int32(IPPROTO_IP), IP_PKTINFO, 1)
+        Socket.set(descriptor, IPPROTO_IP, IP_RECVERR, 1)
+        Socket.set(descriptor, IPPROTO_IP, IP_PKTINFO, 1)
         // Allow fragments and do not set DF: gossip must get through even if a tunnel reduces the path's MTU.
-        Self.set(descriptor, Int32(IPPROTO_IP), IP_MTU_DISCOVER, IP_PMTUDISC_DONT)
+        Socket.set(descriptor, IPPROTO_IP, IP_MTU_DISCOVER, IP_PMTUDISC_DONT)
         if family == AF_INET6 {
-            Self.set(descriptor, Int32(IPPROTO_IPV6), IPV6_V6ONLY, 0)
-            Self.set(descriptor, Int32(IPPROTO_IPV6), IPV6_RECVPKTINFO, 1)
-            Self.set(descriptor, Int32(IPPROTO_IPV6), IPV6_RECVERR, 1)
+            Socket.set(descriptor, IPPROTO_IPV6, IPV6_V6ONLY, 0)
+            Socket.set(descriptor, IPPROTO_IPV6, IPV6_RECVPKTINFO, 1)
+            Socket.set(descriptor, IPPROTO_IPV6, IPV6_RECVERR, 1)
         }
         prepare(descriptor)
         guard SocketAddress(endpoint).withPointer({ bind(descriptor, $0, $1) }) == 0 else { throw fail(errno) }
@@ -68,12 +64,6 @@ package final class UDPSocket: Sendable {
         close(descriptor)
         close(stopPipe.read)
         close(stopPipe.write)
-    }
-
-    @discardableResult
-    static func set(_ descriptor: Int32, _ level: Int32, _ option: Int32, _ value: Int32) -> Bool {
-        var value = value
-        return setsockopt(descriptor, level, option, &value, socklen_t(MemoryLayout<Int32>.size)) == 0
     }
 
     /// The counters, by their names in `leasectl status`.
@@ -311,29 +301,28 @@ extension UDPSocket {
     /// A socket at a free port of all addresses in 127.0.0.0/8. Before Linux 5.7 it also listens on other interfaces.
     static func onLoopback() -> UDPSocket? {
         try? UDPSocket(binding: Endpoint(address: .unspecified, port: 0)) {
-            setsockopt($0, SOL_SOCKET, SO_BINDTODEVICE, "lo", 2)
+            Socket.set($0, SOL_SOCKET, SO_BINDTODEVICE, bytes: Array("lo".utf8))
         }
     }
 
     /// A second socket at this one's port. It gets the datagrams that have a bit of `mask` set in the byte at `offset`
     /// (SO_ATTACH_REUSEPORT_CBPF, socket(7)). Another feltd still finds the port taken: it binds without SO_REUSEPORT.
     func branch(at offset: Int, mask: UInt8) -> UDPSocket? {
-        Self.set(descriptor, SOL_SOCKET, SO_REUSEPORT, 1)
+        Socket.set(descriptor, SOL_SOCKET, SO_REUSEPORT, 1)
         let branch = try? UDPSocket(binding: localEndpoint) {
-            Self.set($0, SOL_SOCKET, SO_REUSEPORT, 1)
-            Self.set($0, Int32(IPPROTO_IP), IP_MULTICAST_ALL, 0)
-            Self.set($0, Int32(IPPROTO_IPV6), IPV6_MULTICAST_ALL, 0)
+            Socket.set($0, SOL_SOCKET, SO_REUSEPORT, 1)
+            Socket.set($0, IPPROTO_IP, IP_MULTICAST_ALL, 0)
+            Socket.set($0, IPPROTO_IPV6, IPV6_MULTICAST_ALL, 0)
         }
         // Each is a sock_filter (linux/filter.h): load a byte, jump if a bit is set, return the index of a socket.
         let instructions: [(code: UInt16, ifTrue: UInt8, ifFalse: UInt8, value: UInt32)] = [
             (0x30, 0, 0, UInt32(offset)), (0x45, 0, 1, UInt32(mask)), (0x06, 0, 0, 1), (0x06, 0, 0, 0),
         ]
-        let result = instructions.withUnsafeBytes { filter in
-            withUnsafeBytes(of: (UInt16(instructions.count), filter.baseAddress)) {
-                setsockopt(descriptor, SOL_SOCKET, SO_ATTACH_REUSEPORT_CBPF, $0.baseAddress, socklen_t($0.count))
-            }
+        let isAttached = instructions.withUnsafeBytes { filter in
+            let program = (UInt16(instructions.count), filter.baseAddress)
+            return Socket.set(descriptor, SOL_SOCKET, SO_ATTACH_REUSEPORT_CBPF, structure: program)
         }
-        return result == 0 ? branch : nil
+        return isAttached ? branch : nil
     }
 }
 

@@ -50,12 +50,9 @@ package struct DockerEngine {
 
     /// With HTTP/1.0, the answer has no chunks and ends with the connection.
     private func request(_ path: String) throws -> Descriptor {
-        let number = Glibc.socket(AF_UNIX, Int32(SOCK_STREAM.rawValue | SOCK_CLOEXEC.rawValue), 0)
+        let number = Socket.open(AF_UNIX, SOCK_STREAM)
         let connection = Descriptor(owning: number)
-        var limit = timeval(tv_sec: limitSeconds, tv_usec: 0)
-        for option in [SO_SNDTIMEO, SO_RCVTIMEO] {
-            setsockopt(number, SOL_SOCKET, option, &limit, socklen_t(MemoryLayout<timeval>.size))
-        }
+        Socket.setTimeout(number, .seconds(limitSeconds), for: SO_SNDTIMEO, SO_RCVTIMEO)
         guard socket.withPointer({ connect(number, $0, $1) }) == 0 else {
             throw ControlError(.unavailable, "Docker does not answer at \(socket.path): \(errorText(errno))")
         }

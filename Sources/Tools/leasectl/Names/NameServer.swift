@@ -70,10 +70,9 @@ struct NameServer {
     /// Throws if another program has the port. feltd's table would cut that program off from other machines.
     private static func checkFree(_ port: UInt16) throws {
         for type in [SOCK_DGRAM, SOCK_STREAM] {
-            let probe = Descriptor(owning: socket(AF_INET, Int32(type.rawValue | SOCK_CLOEXEC.rawValue), 0))
+            let probe = Descriptor(owning: Socket.open(AF_INET, type))
             // Connections that have ended do not count.
-            var reuses: Int32 = type == SOCK_STREAM ? 1 : 0
-            setsockopt(probe.number, SOL_SOCKET, SO_REUSEADDR, &reuses, socklen_t(MemoryLayout<Int32>.size))
+            Socket.set(probe.number, SOL_SOCKET, SO_REUSEADDR, type == SOCK_STREAM ? 1 : 0)
             var address = sockaddr_in()
             (address.sin_family, address.sin_port) = (sa_family_t(AF_INET), port.bigEndian)
             do { try probe.bind(to: address) } catch {

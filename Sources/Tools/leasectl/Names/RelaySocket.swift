@@ -23,8 +23,9 @@ final class RelaySocket {
     private init(owning number: Int32) { descriptor = Descriptor(owning: number) }
 
     private static func open(_ type: __socket_type, _ family: IPFamily) throws(SystemFailure) -> RelaySocket {
-        let flags = Int32(type.rawValue | SOCK_CLOEXEC.rawValue | SOCK_NONBLOCK.rawValue)
-        let number = try systemCall("socket") { Int(socket(family == .v4 ? AF_INET : AF_INET6, flags, 0)) }
+        let number = try systemCall("socket") {
+            Int(Socket.open(family == .v4 ? AF_INET : AF_INET6, type, isBlocking: false))
+        }
         return RelaySocket(owning: Int32(number))
     }
 
@@ -32,13 +33,13 @@ final class RelaySocket {
     static func listening(_ type: __socket_type, _ family: IPFamily, port: UInt16) throws(SystemFailure) -> RelaySocket
     {
         let socket = try open(type, family)
-        if family == .v6 { socket.enable(IPV6_V6ONLY, at: Int32(IPPROTO_IPV6)) }
+        if family == .v6 { Socket.set(socket.number, IPPROTO_IPV6, IPV6_V6ONLY, 1) }
         if type == SOCK_STREAM {
-            socket.enable(SO_REUSEADDR, at: SOL_SOCKET)
+            Socket.set(socket.number, SOL_SOCKET, SO_REUSEADDR, 1)
         } else if family == .v4 {
-            socket.enable(IP_PKTINFO, at: Int32(IPPROTO_IP))
+            Socket.set(socket.number, IPPROTO_IP, IP_PKTINFO, 1)
         } else {
-            socket.enable(IPV6_RECVPKTINFO, at: Int32(IPPROTO_IPV6))
+            Socket.set(socket.number, IPPROTO_IPV6, IPV6_RECVPKTINFO, 1)
         }
         let address = SocketAddress(Endpoint(address: family.unspecified, port: port))
         try socket.descriptor.bind(to: address.storage, length: Int(address.length))
@@ -63,11 +64,6 @@ final class RelaySocket {
             getsockname(number, $0.baseAddress?.assumingMemoryBound(to: sockaddr.self), &length)
         }
         return own.endpoint?.port
-    }
-
-    private func enable(_ option: Int32, at level: Int32) {
-        var on: Int32 = 1
-        setsockopt(number, level, option, &on, socklen_t(MemoryLayout<Int32>.size))
     }
 
     // MARK: Connected sockets

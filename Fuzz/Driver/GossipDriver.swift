@@ -12,8 +12,8 @@ struct GossipDriver: ~Copyable {
     private var counter: UInt64 = 0
     private var commit: OwnCommit?
 
-    private static let mostInputs = 96
-    private static let mostMembers = 8
+    private static let maxInputs = 96
+    private static let maxMembers = 8
     static let clusterID: UInt64 = 7
 
     static func run(_ bytes: [UInt8]) {
@@ -31,7 +31,7 @@ struct GossipDriver: ~Copyable {
             identity: identity, own: own, reserved: 1 << 16,
             offer: SettingsOffer(settings: settings, agreed: true, named: 1), verifyRecord: { _ in true },
             verifyRevocation: { _ in true }, tunnels: { _ in own.tunnels }, hasSeeds: true, randomSeed: 1)
-        configuration.mostMembers = Self.mostMembers
+        configuration.maxMembers = Self.maxMembers
         configuration.verify = { signature, _, _ in signature == FuzzRecords.signature }
         gossip = Gossip(configuration: configuration)
         reader = ByteReader(bytes)
@@ -39,7 +39,7 @@ struct GossipDriver: ~Copyable {
 
     private mutating func run() {
         take(.start)
-        for _ in 0..<Self.mostInputs {
+        for _ in 0..<Self.maxInputs {
             guard let kind = try? reader.integer(UInt8.self) else { break }
             switch kind % 8 {
             case 0, 1, 2: takeMessages()
@@ -73,7 +73,7 @@ struct GossipDriver: ~Copyable {
 
     private mutating func take(_ input: GossipInput) {
         for effect in gossip.handle(input, at: now) { check(effect) }
-        precondition(gossip.members.count <= Self.mostMembers + 1)
+        precondition(gossip.members.count <= Self.maxMembers + 1)
         if let claim = gossip.ledger?.own.claim {
             precondition(gossip.ledger?.pool.slot(of: claim.subnet) != nil, "claims outside the network")
         }

@@ -65,7 +65,7 @@ import Testing
         let text = ("\u{FEFF}" + #"{"b": 1, "a": "\ud83d\ude00", "b": 1.50,}"#).utf8
         #expect(try JSONValue(parsing: text, repeatedKeys: .keepFirst).line == #"{"b":1,"a":"😀"}"#)
         #expect(try JSONValue(parsing: text, repeatedKeys: .keepLast).line == #"{"b":1.50,"a":"😀"}"#)
-        #expect(throws: JSONError.self) { try JSONValue(parsing: "[1,2,3]".utf8, mostValues: 3) }
+        #expect(throws: JSONError.self) { try JSONValue(parsing: "[1,2,3]".utf8, maxValues: 3) }
     }
 
     /// Every number has only one way to be written.

@@ -19,7 +19,7 @@ import Testing
             return $0.signature.first == 1
         }
         configuration.verifyRevocation = { $0.signature.first == 1 }
-        configuration.mostMembers = Self.limit
+        configuration.maxMembers = Self.limit
         var victim = SingleNode(configuration)
         victim.run(for: .seconds(5))
         #expect(victim.gossip.ledger?.heldClaim != nil)
@@ -151,9 +151,9 @@ import Testing
                 issuerKey: Array(repeating: 0, count: 32), reason: .operatorRequest,
                 sign: { _ in Array(repeating: 1, count: 64) })
         }
-        for number in 1..<LeaseLedger.mostRevocations { victim.take(.ledger(.revocation(revocation(number)))) }
-        for number in 0..<10 { victim.hear([.revocation(revocation(LeaseLedger.mostRevocations + number))], by: liar) }
-        #expect(victim.gossip.ledger?.table.revocations.count == LeaseLedger.mostRevocations)
+        for number in 1..<LeaseLedger.maxRevocations { victim.take(.ledger(.revocation(revocation(number)))) }
+        for number in 0..<10 { victim.hear([.revocation(revocation(LeaseLedger.maxRevocations + number))], by: liar) }
+        #expect(victim.gossip.ledger?.table.revocations.count == LeaseLedger.maxRevocations)
     }
 
     @Test func `a claim with the highest epoch does not prevent others from claiming`() throws {

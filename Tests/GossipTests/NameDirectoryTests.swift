@@ -141,7 +141,7 @@ import Testing
 
     @Test func `beyond the cluster's limit only the longest lists are cut`() {
         let directory = directory((2...21).map { machine($0, (0..<1_200).map { "n\($0)" }) } + [machine(30, ["db"])])
-        #expect((NameDirectory.mostNames - 20...NameDirectory.mostNames).contains(directory.count))
+        #expect((NameDirectory.maxNames - 20...NameDirectory.maxNames).contains(directory.count))
         #expect(directory.listings[id(30)]?.entries.count == 1 && directory.problems.count == 1)
     }
 

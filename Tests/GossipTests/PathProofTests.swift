@@ -68,7 +68,7 @@ import Testing
         let number = challenges.open(.challenge(router), to: peer.nodeID, now, using: &random) ?? 0
         #expect(challenges.close(number, by: peer.nodeID, now) == .challenge(router))
         #expect(challenges.close(number, by: peer.nodeID, now) == nil)
-        #expect((0..<5_000).count { _ in challenges.spendSignature(now) } == Challenges.mostSignatures)
+        #expect((0..<5_000).count { _ in challenges.spendSignature(now) } == Challenges.maxSignatures)
     }
 
     @Test func `a working path stays, and its proof ends with the answers`() throws {

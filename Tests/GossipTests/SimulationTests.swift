@@ -77,7 +77,7 @@ import Testing
     @Test(arguments: [1, testSeed])
     func `tables that cannot become equal are not compared without a pause`(seed: UInt64) throws {
         var cluster = SimulatedCluster(seed: seed, settings: try testSettings())
-        cluster.mostMembers = 8
+        cluster.maxMembers = 8
         for _ in 0..<12 { cluster.addNode() }
         for index in 0..<12 { cluster.start(index, seeds: [0, 1]) }
         cluster.run(for: .seconds(10))

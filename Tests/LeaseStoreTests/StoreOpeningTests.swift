@@ -182,7 +182,7 @@ import Testing
             _ = try LeaseStore(stateDirectory: directory.path)
         }
         let kept = Files.entries(of: directory.path).filter { $0.contains("corrupt") }
-        #expect(kept.count == DatabaseFiles.mostKept)
+        #expect(kept.count == DatabaseFiles.maxKept)
         #expect(kept.contains { $0.hasSuffix("-12") })
     }
 

@@ -77,7 +77,7 @@ import Testing
         let feed = Feed { ClusterSnapshot() }
         for number in 0..<250 { await feed.record(EventInfo(kind: .claimed, message: "\(number)", ageSeconds: .nan)) }
         let events = await feed.events
-        #expect(events.count == Feed.mostEvents)
+        #expect(events.count == Feed.maxEvents)
         #expect(events.first?.message == "249" && events.last?.message == "150")
     }
 

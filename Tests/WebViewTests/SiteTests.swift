@@ -104,7 +104,7 @@ import Testing
         let task = Task { await live.run() }
         defer { task.cancel() }
         var clients: [LiveView.Client] = []
-        for _ in 0..<LiveView.mostClients { clients.append(try #require(await live.join())) }
+        for _ in 0..<LiveView.maxClients { clients.append(try #require(await live.join())) }
         #expect(await live.join() == nil)
         var signals: AsyncStream<Void>.Iterator? = clients[0].signals.makeAsyncIterator()
         var seen: [Section: Int] = [:]
@@ -128,7 +128,7 @@ import Testing
 
     @Test func `a connection that breaks before its stream begins does not count as a client`() async throws {
         let site = site()
-        for _ in 0..<3 * LiveView.mostClients {
+        for _ in 0..<3 * LiveView.maxClients {
             #expect(await get("/stream", site).0.status == 200)
             while await site.live.clientCount > 0 { await Task.yield() }
         }

@@ -148,20 +148,20 @@ import Testing
             }
             // Clients that may not wait are refused at once, before anything is answered.
             var refused = 0
-            for _ in 0..<((subnets - DataplaneFeed.mostWaiting) * askers) {
+            for _ in 0..<((subnets - DataplaneFeed.maxWaiting) * askers) {
                 refused += await group.next() == true ? 1 : 0
             }
             await gate.open()
             return await group.reduce(refused) { $0 + ($1 ? 1 : 0) }
         }
-        #expect(refused == (subnets - DataplaneFeed.mostWaiting) * askers)
-        #expect(await gate.asked == DataplaneFeed.mostWaiting)
-        #expect(await gate.mostTogether == 1)
+        #expect(refused == (subnets - DataplaneFeed.maxWaiting) * askers)
+        #expect(await gate.asked == DataplaneFeed.maxWaiting)
+        #expect(await gate.maxTogether == 1)
     }
 
     private actor Gate {
         private(set) var asked = 0
-        private(set) var mostTogether = 0
+        private(set) var maxTogether = 0
         private var inside = 0
         private var isOpen = false
         private var waiting: [CheckedContinuation<Void, Never>] = []
@@ -169,7 +169,7 @@ import Testing
         func pass() async {
             asked += 1
             inside += 1
-            mostTogether = max(mostTogether, inside)
+            maxTogether = max(maxTogether, inside)
             if !isOpen { await withCheckedContinuation { waiting.append($0) } }
             inside -= 1
         }

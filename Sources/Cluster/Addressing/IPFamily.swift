@@ -14,7 +14,7 @@ package enum IPFamily: CaseIterable, Hashable, Sendable, CustomStringConvertible
     package var extraHeader: UInt32 { self == .v4 ? 0 : 20 }
 
     /// The packet size that every host must accept (RFC 791 §3.1, RFC 8200 §5).
-    package var leastMTU: UInt32 { self == .v4 ? 576 : 1_280 }
+    package var minMTU: UInt32 { self == .v4 ? 576 : 1_280 }
 
     /// The address whose first bits are set.
     package func mask(_ length: Int) -> AnyIPAddress {

@@ -40,7 +40,7 @@ package struct PlainRouteProof: Sendable {
 
     private static let pause = Duration.milliseconds(600)
     /// Enough that a lossy link is rarely taken for a filter.
-    private static let mostAttempts = 8
+    private static let maxAttempts = 8
 
     package init() {}
 
@@ -70,13 +70,13 @@ package struct PlainRouteProof: Sendable {
     private mutating func hasten(_ node: NodeID, _ now: Instant) {
         guard let peer = peers[node] else { return }
         let rest =
-            peer.attempts == 0 ? Duration.seconds(2) : peer.attempts < Self.mostAttempts ? Self.pause : .seconds(1)
+            peer.attempts == 0 ? Duration.seconds(2) : peer.attempts < Self.maxAttempts ? Self.pause : .seconds(1)
         peers[node]?.due = min(peer.due, max(now, peer.sentAt.map { $0 + rest } ?? now))
     }
 
     private mutating func attempt(_ node: NodeID, _ now: Instant) {
         guard var peer = peers[node] else { return }
-        if peer.attempts >= Self.mostAttempts, peer.verdict != false {
+        if peer.attempts >= Self.maxAttempts, peer.verdict != false {
             peer.verdict = false
             effects.append(.changed(node))
         }
@@ -86,7 +86,7 @@ package struct PlainRouteProof: Sendable {
         peer.attempts += 1
         let backoff = Backoff(first: Self.pause, limit: max(interval, .seconds(10)))
         peer.sentAt = now
-        peer.due = now + backoff.delay(after: peer.attempts - Self.mostAttempts)
+        peer.due = now + backoff.delay(after: peer.attempts - Self.maxAttempts)
         peers[node] = peer
     }
 

@@ -7,7 +7,7 @@ package struct Probe: Hashable, Sendable {
     package var number: UInt64
     package var isAnswer = false
     /// The length of the question's IP packet, in bytes. Questions are padded to it; answers are always small.
-    package var size = Probe.leastSize
+    package var size = Probe.minSize
     /// The MTU of the sender's route to the receiver. 0 if it has none of its own.
     package var limit = 0
     /// The route that question and answer must take. Nil for the route of containers' packets.
@@ -16,7 +16,7 @@ package struct Probe: Hashable, Sendable {
     private static let magic = Array("path".utf8)
     /// IPv4 and UDP.
     private static let headers = 28
-    package static let leastSize = headers + 33
+    package static let minSize = headers + 33
 
     package func answer(by node: NodeID) -> Probe {
         Probe(sender: node, number: number, isAnswer: true, size: size, lane: lane)
@@ -29,7 +29,7 @@ package struct Probe: Hashable, Sendable {
         writer.integer(number)
         writer.integer(UInt16(clamping: size))
         writer.integer(UInt16(clamping: limit))
-        return writer.bytes + [UInt8](repeating: 0, count: isAnswer ? 0 : max(0, size - Self.leastSize))
+        return writer.bytes + [UInt8](repeating: 0, count: isAnswer ? 0 : max(0, size - Self.minSize))
     }
 }
 

@@ -271,7 +271,7 @@ package struct Prober: Sendable {
 
     private func limit(to node: NodeID) -> Int? { peers[node].flatMap { routeMTUs[$0.target.subnet] }.map { Int($0) } }
 
-    private mutating func send(to node: NodeID, size: Int = Probe.leastSize) {
+    private mutating func send(to node: NodeID, size: Int = Probe.minSize) {
         guard let peer = peers[node], peer.mayProbe else { return }
         let number = peer.number ?? random.next()
         peers[node]?.number = number

@@ -39,10 +39,10 @@ struct ReachTest: Sendable {
 
     static let pause = Duration.milliseconds(250)
     /// Together they take longer than the five seconds after which WireGuard repeats a handshake.
-    private static let mostProbes = 28
-    private static let leastReports = 4
+    private static let maxProbes = 28
+    private static let minReports = 4
 
-    var isOver: Bool { probes >= Self.mostProbes }
+    var isOver: Bool { probes >= Self.maxProbes }
 
     /// - Returns: how many probes were missed before this one.
     mutating func countProbe() -> Int {
@@ -53,7 +53,7 @@ struct ReachTest: Sendable {
     mutating func add(here: EndReport, there: EndReport) { reports.append((here, there, probes)) }
 
     var outcome: ProbeOutcome {
-        guard reports.count >= Self.leastReports, let first = reports.first, let last = reports.last else {
+        guard reports.count >= Self.minReports, let first = reports.first, let last = reports.last else {
             return .inconclusive
         }
         func side(_ flag: EndReport.Flags) -> PathSide? {

@@ -24,7 +24,7 @@ struct SizeSearch: Sendable {
 
     /// Every IPv4 host accepts this size (RFC 791 §3.1).
     private static let least = 576
-    private static let mostLostRounds = 16
+    private static let maxLostRounds = 16
 
     /// - Parameter expected: the result of the last search. Confirming it takes one round.
     init(widest: Int, expected: Int?) {
@@ -51,7 +51,7 @@ struct SizeSearch: Sendable {
             lostRounds += 1
         }
         if confirmations >= 8 + 3 * lostRounds { return .found(passes) }
-        guard lostRounds < Self.mostLostRounds else { return .abandoned }
+        guard lostRounds < Self.maxLostRounds else { return .abandoned }
         let floor = max(passes, Self.least)
         let sizes = rounds == 0 ? [expected + 1, expected] : [widest, (floor + fails) / 2, floor + 1, floor]
         sent = Set(sizes).filter { $0 <= widest }.sorted(by: >)

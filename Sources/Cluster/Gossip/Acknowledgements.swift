@@ -8,13 +8,13 @@ struct Acknowledgements: Sendable {
     private(set) var nextReminder: Instant?
     private var reminders = 0
 
-    private static let mostEarly = 256
+    private static let maxEarly = 256
     private static let reminder = Duration.milliseconds(150)
 
     /// Stores an acknowledgement until the sender's record arrives.
     mutating func addEarly(_ version: RecordVersion, from sender: NodeID) {
         // Most are from nodes whose records never arrived. Nodes that are starting send theirs again soon.
-        if early.count >= Self.mostEarly { early = [:] }
+        if early.count >= Self.maxEarly { early = [:] }
         early[sender] = version
     }
 

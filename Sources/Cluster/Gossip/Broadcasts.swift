@@ -27,7 +27,7 @@ struct Broadcasts: Sendable {
     /// The fewest members that each update of a flood is sent to.
     private static let floodFanout = 2
     /// With more updates waiting than this, liveness updates are sent fewer times, too.
-    private static let mostWaiting = 256
+    private static let maxWaiting = 256
 
     init(timing: GossipTiming) { self.timing = timing }
 
@@ -114,8 +114,8 @@ struct Broadcasts: Sendable {
         let full = max(1, min(4 + 4 * digits, 3 * members))
         // Comparing tables does not find a missed liveness update.
         if case .liveness = update {
-            guard count > Self.mostWaiting else { return full }
-            return max(min(full, 2 * timing.fanout), full * Self.mostWaiting / count)
+            guard count > Self.maxWaiting else { return full }
+            return max(min(full, 2 * timing.fanout), full * Self.maxWaiting / count)
         }
         return max(min(full, Self.floodFanout), Int(Double(full) * rate.share))
     }

@@ -68,9 +68,9 @@ struct CommandRelay: Sendable {
     /// The latest commands of the peers.
     private var carriedOut: [CarriedOut] = []
 
-    private static let mostPending = 64
-    private static let mostCarriedOut = 64
-    private static let mostAttempts = 12
+    private static let maxPending = 64
+    private static let maxCarriedOut = 64
+    private static let maxAttempts = 12
     private static let retry = Duration.milliseconds(250)
 
     // MARK: Requests of this node
@@ -81,7 +81,7 @@ struct CommandRelay: Sendable {
     ) -> [Effect] {
         guard let liveness else { return [.ended(number, .unknown)] }
         guard liveness.isLive else { return [.ended(number, .absent)] }
-        guard pending.count < Self.mostPending, pending[number] == nil else { return [.ended(number, .unanswered)] }
+        guard pending.count < Self.maxPending, pending[number] == nil else { return [.ended(number, .unanswered)] }
         pending[number] = Pending(request: request, target: target, nextAttempt: now)
         return advance(now)
     }
@@ -90,7 +90,7 @@ struct CommandRelay: Sendable {
     mutating func advance(_ now: Instant) -> [Effect] {
         var effects: [Effect] = []
         for (number, request) in pending where request.nextAttempt <= now {
-            guard request.attempts < Self.mostAttempts else {
+            guard request.attempts < Self.maxAttempts else {
                 pending[number] = nil
                 effects.append(.ended(number, .unanswered))
                 continue
@@ -104,7 +104,7 @@ struct CommandRelay: Sendable {
 
     /// The peers whose requests `advance` is about to give up.
     func failingTargets(_ now: Instant) -> [NodeID] {
-        pending.values.filter { $0.nextAttempt <= now && $0.attempts >= Self.mostAttempts }.map(\.target).sorted()
+        pending.values.filter { $0.nextAttempt <= now && $0.attempts >= Self.maxAttempts }.map(\.target).sorted()
     }
 
     mutating func receive(_ answer: PeerAnswer, number: UInt64, from sender: NodeID) -> [Effect] {
@@ -138,7 +138,7 @@ struct CommandRelay: Sendable {
         let outcome = outcome()
         guard !dryRun else { return (outcome, false) }
         carriedOut.append(CarriedOut(number: number, sender: sender, outcome: outcome))
-        if carriedOut.count > Self.mostCarriedOut { carriedOut.removeFirst() }
+        if carriedOut.count > Self.maxCarriedOut { carriedOut.removeFirst() }
         return (outcome, !outcome.isRefusal)
     }
 }

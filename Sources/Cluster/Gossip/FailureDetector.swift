@@ -148,10 +148,10 @@ struct FailureDetector: Sendable {
     private var effects: [Effect] = []
 
     /// The most pings on behalf of others or to check a rumour. The node's own probes are few.
-    static let mostPings = 1_024
-    static let mostContacts = 4_096
+    static let maxPings = 1_024
+    static let maxContacts = 4_096
     /// Each update goes to each of them. Further ones find it with their next check-in.
-    private static let mostClients = 512
+    private static let maxClients = 512
     /// Routers remember a connection for at least 30 seconds.
     private static let keepaliveInterval = Duration.seconds(20)
     private static let contactsAtOnce = 8
@@ -212,7 +212,7 @@ struct FailureDetector: Sendable {
         case .tick: break
         }
         advance(now)
-        assert(pings.count <= Self.mostPings + 1 && contacts.count <= Self.mostContacts)
+        assert(pings.count <= Self.maxPings + 1 && contacts.count <= Self.maxContacts)
         defer { effects = [] }
         return effects
     }
@@ -257,7 +257,7 @@ struct FailureDetector: Sendable {
     /// The live metered members whose contact this node is, and that have called it.
     var clients: [NodeID] {
         let all = unwatched.lazy.filter { members[$0]?.contact == nodeID && members[$0]?.lastHeard != nil }
-        return Array(all.prefix(Self.mostClients))
+        return Array(all.prefix(Self.maxClients))
     }
 
     /// For a `Roll`.
@@ -562,7 +562,7 @@ struct FailureDetector: Sendable {
                 suspicions[subject]?.delay(by: (now - suspicion.started) / 2)
             } else if !member.isWatched {
                 change(subject, to: .unreachable, member.incarnation, accuser: accusers[subject], now)
-            } else if wasHeard || !suspicion.isConfirmed, !suspicion.isChecked, pings.count < Self.mostPings {
+            } else if wasHeard || !suspicion.isConfirmed, !suspicion.isChecked, pings.count < Self.maxPings {
                 // Few members share the suspicion, or what was heard may be a replay: this node first pings the member
                 // itself.
                 suspicions[subject]?.noteCheck()
@@ -665,7 +665,7 @@ struct FailureDetector: Sendable {
     private mutating func pingFixedHelpers(_ now: Instant) {
         guard let due = nextKeepalive, due <= now else { return }
         nextKeepalive = now + Self.keepaliveInterval
-        for helper in fixedHelpers(of: nodeID) where members[helper]?.hasPath == false && pings.count < Self.mostPings {
+        for helper in fixedHelpers(of: nodeID) where members[helper]?.hasPath == false && pings.count < Self.maxPings {
             ping(helper, newSequence(), .contact, deadline: now + .seconds(1), now)
         }
     }
@@ -703,7 +703,7 @@ struct FailureDetector: Sendable {
     }
 
     private mutating func relay(_ sequence: UInt32, _ target: NodeID, for origin: Destination, _ now: Instant) {
-        guard let member = members[target], pings.count < Self.mostPings else { return }
+        guard let member = members[target], pings.count < Self.maxPings else { return }
         guard !hasContact || member.isWatched else {
             return effects.append(.acknowledgeNegatively(sequence: sequence, to: origin))
         }
@@ -714,7 +714,7 @@ struct FailureDetector: Sendable {
     /// A suspicion needs independent confirmation, so about four members of the cluster ping the suspect at once.
     private mutating func check(_ subject: NodeID, _ now: Instant) {
         guard members[subject]?.isWatched == true, !order.members.isEmpty,
-            Int.random(in: 0..<order.members.count, using: &random) < 4, pings.count < Self.mostPings
+            Int.random(in: 0..<order.members.count, using: &random) < 4, pings.count < Self.maxPings
         else { return }
         ping(subject, newSequence(), .check, deadline: now + scaled(timing.probeTimeout), now)
     }
@@ -744,7 +744,7 @@ struct FailureDetector: Sendable {
 
     /// This member is probably back.
     private mutating func contactSoon(_ subject: NodeID, _ now: Instant) {
-        guard contacts.count < Self.mostContacts, !contacts.contains(subject) else { return }
+        guard contacts.count < Self.maxContacts, !contacts.contains(subject) else { return }
         contacts.append(subject)
         nextContacts = min(nextContacts ?? now, now)
     }
@@ -810,7 +810,7 @@ struct FailureDetector: Sendable {
     }
 
     private mutating func contact(_ subject: NodeID, _ now: Instant) {
-        guard pings.count < Self.mostPings, var member = members[subject] else { return }
+        guard pings.count < Self.maxPings, var member = members[subject] else { return }
         if let last = member.lastContact, now - last < .milliseconds(200) { return }
         member.lastContact = now
         members[subject] = member
@@ -870,7 +870,7 @@ struct FailureDetector: Sendable {
     }
 
     private mutating func inquire(about subject: NodeID, _ now: Instant) {
-        guard !hasContact, pings.count < Self.mostPings, let member = members[subject], let contact = member.contact,
+        guard !hasContact, pings.count < Self.maxPings, let member = members[subject], let contact = member.contact,
             members[contact]?.liveness.isLive == true
         else { return }
         let sequence = newSequence()

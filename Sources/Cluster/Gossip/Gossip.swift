@@ -930,7 +930,7 @@ package struct Gossip: Sendable {
             massStart.addReader(sender, now)
             guard let table = ledger?.table else { break }
             let summaries = TableSync.summaries(for: hashes, table, using: &random)
-            sendAll(summaries, to: source, limit: 2 * TableSync.mostSummaries)
+            sendAll(summaries, to: source, limit: 2 * TableSync.maxSummaries)
         case .summary(let bucket, let last, let entries):
             guard let table = ledger?.table else { break }
             carryOut(sync.receive(summaryOf: Int(bucket), isLast: last, entries, from: sender, table, now), now)
@@ -1182,12 +1182,12 @@ package struct Gossip: Sendable {
         feed(.revocation(revocation), now)
     }
 
-    private var mostMembers: Int {
-        configuration.mostMembers ?? max(4_096, 2 * (ledger?.pool.count ?? 0))
+    private var maxMembers: Int {
+        configuration.maxMembers ?? max(4_096, 2 * (ledger?.pool.count ?? 0))
     }
 
     private mutating func makeRoom(for node: NodeID, from sender: NodeID, _ now: Instant) -> Bool {
-        switch detector.room(for: node, isFirstHand: node == sender, limit: mostMembers, at: now) {
+        switch detector.room(for: node, isFirstHand: node == sender, limit: maxMembers, at: now) {
         case .free: return true
         case .afterEvicting(let evicted):
             feed(.evicted(evicted), now)
@@ -1224,7 +1224,7 @@ package struct Gossip: Sendable {
     /// record to all others itself.
     private mutating func announce(_ record: SignedRecord, _ now: Instant) {
         if joiner.isSearching, record.claim == nil { return }
-        guard massStart.isUnderWay(now), liveCount <= LeaseLedger.mostAcknowledgers else {
+        guard massStart.isUnderWay(now), liveCount <= LeaseLedger.maxAcknowledgers else {
             return broadcasts.add(.record(record.nodeID), now)
         }
         for node in detector.live where isWatched(node) { send([message(record)], to: node, piggyback: false) }

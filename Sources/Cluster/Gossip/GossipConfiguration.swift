@@ -40,7 +40,7 @@ package struct GossipConfiguration: Sendable {
     package var randomSeed: UInt64
     package var timing = GossipTiming()
     /// The most members. Nil: twice the number of subnets, but at least 4,096.
-    package var mostMembers: Int?
+    package var maxMembers: Int?
 
     package init(
         identity: LeaseLedger.Identity, own: NodeRecord, reserved: UInt64, hint: IPv4Block? = nil,
@@ -96,7 +96,7 @@ package struct GossipTiming: Hashable, Sendable {
     /// How long tables may differ because an update is still under way.
     package var settling = Duration.milliseconds(300)
     /// The same on a cluster that never stops changing.
-    package var mostSettling = Duration.milliseconds(800)
+    package var maxSettling = Duration.milliseconds(800)
     /// Doubles with every attempt, up to 6.4 s. Seeds that start at the same time may not listen yet.
     package var joinRetry = Duration.milliseconds(50)
     /// Between contacts with a member that is down.

@@ -26,12 +26,12 @@ struct MassStart: Sendable {
     private static let startPhase = Duration.seconds(3)
     /// How long newcomers are introduced to a node that has read the table.
     private static let reading = Duration.seconds(3)
-    private static let mostReaders = 256
+    private static let maxReaders = 256
     /// Between two introductions. Newcomers that arrive in between are introduced together.
     private static let pace = Duration.milliseconds(20)
     /// The most newcomers in one introduction, so that a thousand newcomers at once do not keep this node from
     /// everything else.
-    private static let mostAtOnce = 128
+    private static let maxAtOnce = 128
 
     mutating func start(_ now: Instant) { startedAt = now }
 
@@ -47,12 +47,12 @@ struct MassStart: Sendable {
 
     /// When all nodes have probably joined.
     func end(members: Int) -> Instant {
-        lastArrival + .milliseconds(100) + .microseconds(2_500) * min(members, LeaseLedger.mostAcknowledgers)
+        lastArrival + .milliseconds(100) + .microseconds(2_500) * min(members, LeaseLedger.maxAcknowledgers)
     }
 
     /// Whether a record reaches the nodes that need it without being passed on by this one.
     func spreadsWithoutThisNode(_ node: NodeID, isNew: Bool, members: Int, _ now: Instant) -> Bool {
-        isUnderWay(now) && (isNew || newcomers.contains(node) && members <= LeaseLedger.mostAcknowledgers)
+        isUnderWay(now) && (isNew || newcomers.contains(node) && members <= LeaseLedger.maxAcknowledgers)
     }
 
     /// The record of an unknown node has arrived.
@@ -77,8 +77,8 @@ struct MassStart: Sendable {
 
     /// A peer is reading the table of this node.
     mutating func addReader(_ reader: NodeID, _ now: Instant) {
-        if readers.count >= Self.mostReaders { forgetReaders(now) }
-        guard readers[reader] != nil || readers.count < Self.mostReaders else { return }
+        if readers.count >= Self.maxReaders { forgetReaders(now) }
+        guard readers[reader] != nil || readers.count < Self.maxReaders else { return }
         readers[reader] = now
     }
 
@@ -97,7 +97,7 @@ struct MassStart: Sendable {
         arrivals.pass(now)
         guard let due = nextDeadline, due <= now else { return nil }
         forgetReaders(now)
-        let next = pending.prefix(Self.mostAtOnce)
+        let next = pending.prefix(Self.maxAtOnce)
         pending.removeFirst(next.count)
         nextDeadline = pending.isEmpty ? nil : now + Self.pace
         return Introduction(

@@ -43,14 +43,14 @@ struct TableSync: Sendable {
     private var checksLeft = 0
 
     private static let patience = Duration.milliseconds(250)
-    private static let mostTimeouts = 4
+    private static let maxTimeouts = 4
     private static let pauseAfterTimeouts = Duration.seconds(5)
     private static let checkPause = Duration.milliseconds(50)
     /// Between two rounds with the same peer, while more nodes are expected.
     private static let rest = Duration.milliseconds(150)
-    private static let mostChecks = 4
+    private static let maxChecks = 4
     /// The most datagrams of summaries in one answer.
-    static let mostSummaries = 8
+    static let maxSummaries = 8
 
     init(timing: GossipTiming) { self.timing = timing }
 
@@ -63,7 +63,7 @@ struct TableSync: Sendable {
     mutating func noteChange(_ now: Instant) { lastChange = now }
 
     /// So many updates were sent that some were probably lost: compares tables with a few peers until they match.
-    mutating func expectMissedUpdates() { checksLeft = Self.mostChecks }
+    mutating func expectMissedUpdates() { checksLeft = Self.maxChecks }
 
     /// Ends the first synchronisation without a peer.
     mutating func finish() { isSynchronised = true }
@@ -88,8 +88,8 @@ struct TableSync: Sendable {
             lastAgreement = now
             return !isSynchronised && member.liveness.isLive && !massStart.expectsMore ? synchronised() : []
         }
-        // On a cluster that never stops changing, `mostSettling` limits how long to wait.
-        let isDue = now - lastChange >= timing.settling || now - lastAgreement >= timing.mostSettling
+        // On a cluster that never stops changing, `maxSettling` limits how long to wait.
+        let isDue = now - lastChange >= timing.settling || now - lastAgreement >= timing.maxSettling
         let isSlow = abandoned.map { $0.peer == peer && now < $0.until } ?? false
         guard !isSynchronised || isDue && !isSlow else { return [] }
         return start(with: peer, table, now)
@@ -189,9 +189,9 @@ struct TableSync: Sendable {
         let isDone = session.isFetching && session.isWindowOpen && !session.isResting
         guard isDone || session.deadline <= now else { return [] }
         if !isDone, !session.isResting { session.giveUpOutstanding() }
-        guard session.timeouts < Self.mostTimeouts, session.round < Session.mostRounds else {
+        guard session.timeouts < Self.maxTimeouts, session.round < Session.maxRounds else {
             self.session = nil
-            if session.timeouts >= Self.mostTimeouts { abandoned = (session.peer, now + Self.pauseAfterTimeouts) }
+            if session.timeouts >= Self.maxTimeouts { abandoned = (session.peer, now + Self.pauseAfterTimeouts) }
             counters[.exchangesAborted, default: 0] += 1
             return []
         }
@@ -247,7 +247,7 @@ struct TableSync: Sendable {
         let ours = table.hash.buckets
         let differing = (0..<TableHash.bucketCount).filter { UInt32(truncatingIfNeeded: ours[$0]) != theirs[$0] }
         var messages: [GossipMessage] = []
-        var room = mostSummaries * (DatagramHeader.messageCapacity - 64)
+        var room = maxSummaries * (DatagramHeader.messageCapacity - 64)
         for bucket in differing.shuffled(using: &random) where room > 0 {
             let entries = table.entries(inBucket: bucket)
             var rest = entries[...]
@@ -302,10 +302,10 @@ private struct Session: Sendable {
     private static let largestWindow = 96
     /// The most entries in one request.
     static let page = 24
-    static let mostRounds = 256
-    private static let mostPushed = 64
+    static let maxRounds = 256
+    private static let maxPushed = 64
     /// After this many attempts the peer is assumed to refuse the entry: losses do not last that long.
-    private static let mostAttempts = 3
+    private static let maxAttempts = 3
 
     init(peer: NodeID, deadline: Instant, isCheck: Bool) {
         self.peer = peer
@@ -335,14 +335,14 @@ private struct Session: Sendable {
 
     /// Whether an entry that one side lacks is worth another attempt.
     mutating func isOpen(_ entry: TableEntry) -> Bool {
-        let isOpen = attempts[entry, default: 0] < Self.mostAttempts
+        let isOpen = attempts[entry, default: 0] < Self.maxAttempts
         if !isOpen { hasRefused = true }
         return isOpen
     }
 
     /// - Parameter others: how many revocations are pushed at the same time.
     mutating func push(_ records: [SignedRecord], besides others: Int) {
-        let open = records.filter { isOpen(.record($0.nodeID, $0.version)) }.prefix(max(0, Self.mostPushed - pushed))
+        let open = records.filter { isOpen(.record($0.nodeID, $0.version)) }.prefix(max(0, Self.maxPushed - pushed))
         for record in open { count(.record(record.nodeID, record.version)) }
         pushes += open
         pushed += open.count + others

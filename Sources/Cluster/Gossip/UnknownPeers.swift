@@ -12,13 +12,13 @@ struct UnknownPeers: Sendable {
     private var earlier: Set<UInt64> = []
     private var recentSince = Instant.zero
 
-    static let mostAnswered = 256
-    private static let mostRecent = 4_096
+    static let maxAnswered = 256
+    private static let maxRecent = 4_096
     private static let generation = Duration.seconds(60)
 
     /// Whether this datagram is new.
     mutating func admit(_ header: DatagramHeader, at now: Instant) -> Bool {
-        if recent.count >= Self.mostRecent || now - recentSince > Self.generation {
+        if recent.count >= Self.maxRecent || now - recentSince > Self.generation {
             earlier = recent
             recent = []
             recentSince = now
@@ -30,11 +30,11 @@ struct UnknownPeers: Sendable {
         return recent.insert(hash).inserted
     }
 
-    /// Limits the answers to one sender in 200 ms, and to `mostAnswered` a second in all.
+    /// Limits the answers to one sender in 200 ms, and to `maxAnswered` a second in all.
     mutating func mayAnswer(_ sender: NodeID, at now: Instant) -> Bool {
         if let last = answered[sender], now - last <= .milliseconds(200) { return false }
-        if answered.count >= Self.mostAnswered { answered = answered.filter { now - $0.value < .seconds(1) } }
-        guard answered.count < Self.mostAnswered else { return false }
+        if answered.count >= Self.maxAnswered { answered = answered.filter { now - $0.value < .seconds(1) } }
+        guard answered.count < Self.maxAnswered else { return false }
         answered[sender] = now
         return true
     }

@@ -73,13 +73,13 @@ extension LeaseLedger {
         let subject = revocation.revocation
         let bans = table.banned.count
         let hasRoom =
-            subject.isBan ? bans < Self.mostRevocations : table.revocations.count - bans < Self.mostRevocations
+            subject.isBan ? bans < Self.maxRevocations : table.revocations.count - bans < Self.maxRevocations
         return table.revocations[subject] == nil && !table.isSuperseded(subject)
             && !isExpired(revocation, by: swept(now)) && hasRoom
     }
 
     /// The most revocations of claims that are kept, and the most bans. A cluster needs far fewer.
-    package static let mostRevocations = 8_192
+    package static let maxRevocations = 8_192
 
     private func isExpired(_ revocation: SignedRevocation, by moment: ClusterTime) -> Bool {
         !revocation.revocation.isBan && ClusterTime(seconds: revocation.issuedAt) + lifetimes.claim <= moment

@@ -6,14 +6,14 @@ package struct GuestEdition: Hashable, Sendable {
     /// The latest marks that the list has taken into account, in ascending order. Zero comes before the first removal.
     package let marks: [UInt64]
 
-    private static let mostMarks = 64
+    private static let maxMarks = 64
     private static let randomBits: UInt64 = 20
     /// Every reader of JSON keeps such a number exact.
     private static let largestMark: UInt64 = 1 << 52
 
     package init(marks: [UInt64] = [0]) {
         let sorted = Set(marks.map { min($0, Self.largestMark) }).sorted()
-        self.marks = sorted.isEmpty ? [0] : sorted.suffix(Self.mostMarks)
+        self.marks = sorted.isEmpty ? [0] : sorted.suffix(Self.maxMarks)
     }
 
     package var mark: UInt64 { marks[marks.count - 1] }

@@ -25,7 +25,7 @@ package struct LeaseExplanation: Sendable {
     package var preference: Int?
     package var preferred: [Preferred] = []
 
-    static let mostPreferred = 16
+    static let maxPreferred = 16
 
     /// - Parameters:
     ///   - subnet: nil for the subnet that `subject` claims.
@@ -49,7 +49,7 @@ package struct LeaseExplanation: Sendable {
         let order = Preference(clusterID: clusterID, nodeID: subject).order(in: pool)
         let place = self.subnet.flatMap { order.firstIndex(of: $0) }
         preference = place.map { $0 + 1 }
-        preferred = order.prefix(min(place ?? order.count, Self.mostPreferred)).map { subnet in
+        preferred = order.prefix(min(place ?? order.count, Self.maxPreferred)).map { subnet in
             Preferred(subnet: subnet, holder: table.claims(on: subnet).first { $0.nodeID != subject }?.nodeID)
         }
     }

@@ -159,12 +159,12 @@ extension LeaseLedger {
 
     /// Whether every live peer has acknowledged the claim that waits for confirmation.
     var allPeersAcknowledged: Bool {
-        live.count <= Self.mostAcknowledgers && live.all.keys.allSatisfy(acknowledgements.contains)
+        live.count <= Self.maxAcknowledgers && live.all.keys.allSatisfy(acknowledgements.contains)
     }
 
     /// Whether a published claim waits for acknowledgements.
     package var waitsForAcknowledgements: Bool {
-        guard uncommitted == nil, live.count <= Self.mostAcknowledgers else { return false }
+        guard uncommitted == nil, live.count <= Self.maxAcknowledgers else { return false }
         if case .claiming = phase { return own.claim != nil && !live.isEmpty }
         return own.next != nil
     }
@@ -206,12 +206,12 @@ extension LeaseLedger {
     private func tenure(at now: Instant) -> UInt8 {
         let seconds = tenureSeconds(at: now)
         let tenure = seconds < 1 ? 0 : UInt8(63 - seconds.leadingZeroBitCount)
-        return tenure < Self.leastTenure ? 0 : tenure - tenure % Self.tenureStep
+        return tenure < Self.minTenure ? 0 : tenure - tenure % Self.tenureStep
     }
 
     var nextTenureChange: Instant? {
         guard let claim = own.claim, claim.tenure < 40 else { return nil }
-        return heldSince + .seconds(Int64(1) << Int64(max(claim.tenure + Self.tenureStep, Self.leastTenure)))
+        return heldSince + .seconds(Int64(1) << Int64(max(claim.tenure + Self.tenureStep, Self.minTenure)))
     }
 
     private mutating func growTenure(_ now: Instant, _ effects: inout [LedgerEffect]) {

@@ -211,11 +211,11 @@ extension LeaseLedger {
     }
 
     /// Whether this node is one of those that acknowledge a peer's claims. In a small cluster all do, in a large one
-    /// about half of `mostAcknowledgers`.
+    /// about half of `maxAcknowledgers`.
     private func acknowledgesFor(_ record: SignedRecord) -> Bool {
-        guard live.count > Self.mostAcknowledgers else { return true }
+        guard live.count > Self.maxAcknowledgers else { return true }
         let share = Mixing.hash(own.nodeID, UInt64(truncatingIfNeeded: record.nodeID.bits), record.version.sequence)
-        return share % UInt64(live.count) < UInt64(Self.mostAcknowledgers / 2)
+        return share % UInt64(live.count) < UInt64(Self.maxAcknowledgers / 2)
     }
 
     private func report(_ record: SignedRecord, after previous: SignedRecord?, _ effects: inout [LedgerEffect]) {

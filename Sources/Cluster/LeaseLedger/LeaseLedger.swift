@@ -109,10 +109,10 @@ package struct LeaseLedger: Sendable {
     static let largestKeptEpoch: UInt64 = 1 << 26
     /// Tenure is published when it reaches this value (1,024 s), then at every second step, each four times as long as
     /// the last. A change of it costs a disk write and a broadcast, and the epoch already orders young claims.
-    static let leastTenure: UInt8 = 10
+    static let minTenure: UInt8 = 10
     static let tenureStep: UInt8 = 2
     /// With more live peers than this, only some of them acknowledge a claim. Otherwise they would flood the claimant.
-    package static let mostAcknowledgers = 128
+    package static let maxAcknowledgers = 128
 
     /// - Parameters:
     ///   - own: the record of the last instance, or a new one without a claim. Its sequence must be at or above every
@@ -185,7 +185,7 @@ package struct LeaseLedger: Sendable {
             if own.link != link { changeOwn(&effects) { $0.link = link } }
         case .located(let endpoint, let publicIP, let backend, let others):
             let others = (others ?? Array(own.endpoints.dropFirst())).filter { $0 != endpoint }
-            locate([endpoint] + others.prefix(NodeRecord.mostEndpoints - 1), publicIP, backend, &effects)
+            locate([endpoint] + others.prefix(NodeRecord.maxEndpoints - 1), publicIP, backend, &effects)
         case .behindNAT:
             guard !own.isBehindNAT else { break }
             changeOwn(&effects) { $0.isBehindNAT = true }

@@ -221,7 +221,7 @@ package struct NodeSecurity: Hashable, Sendable {
     package var keyIDs: [UInt32]
 
     package static let agreementKeyLength = 32
-    package static let mostKeys = 16
+    package static let maxKeys = 16
 
     package init(agreementKey: [UInt8], keyIDs: [UInt32]) {
         self.agreementKey = agreementKey
@@ -231,7 +231,7 @@ package struct NodeSecurity: Hashable, Sendable {
     var encoded: [UInt8] {
         var writer = ByteWriter(reserving: Self.agreementKeyLength + 4 * keyIDs.count)
         writer.raw(agreementKey)
-        for id in keyIDs.prefix(Self.mostKeys) { writer.integer(id) }
+        for id in keyIDs.prefix(Self.maxKeys) { writer.integer(id) }
         return writer.bytes
     }
 
@@ -239,6 +239,6 @@ package struct NodeSecurity: Hashable, Sendable {
         var reader = ByteReader(encoded)
         agreementKey = Array(try reader.slice(Self.agreementKeyLength))
         keyIDs = []
-        while reader.remaining > 0, keyIDs.count < Self.mostKeys { keyIDs.append(try reader.integer()) }
+        while reader.remaining > 0, keyIDs.count < Self.maxKeys { keyIDs.append(try reader.integer()) }
     }
 }

@@ -25,7 +25,7 @@ extension NodeRecord {
     package static let longestName = 63
     package static let longestSoftware = 31
     /// Peers try only this many of the endpoints.
-    package static let mostEndpoints = 4
+    package static let maxEndpoints = 4
     /// The largest valid sequence number or epoch. No node can reach it.
     package static let largestCounter: UInt64 = 1 << 48
 

@@ -98,7 +98,7 @@ struct PathJudge: Sendable {
     private static let relayRetries = Backoff(first: .seconds(30), limit: holdDown.first)
     /// The time to find a relay and measure it.
     private static let trialTime = Duration.seconds(20)
-    private static let mostAvoided = 3
+    private static let maxAvoided = 3
     private static let length = 64
     private static let pause = Duration.milliseconds(50)
     /// A series ends early if its first probes are all answered, or on probation if so many get no answer at all.
@@ -241,7 +241,7 @@ struct PathJudge: Sendable {
             return
         }
         // If no path carries anything, the fault lies at one of the ends.
-        guard peer.avoided.count < Self.mostAvoided else {
+        guard peer.avoided.count < Self.maxAvoided else {
             peers[node]?.isHopelessUntil = now + Self.holdDown.first
             return release(node, restingFor: Self.holdDown.first, now)
         }

@@ -57,7 +57,7 @@ struct UnderlayTrial: Sendable {
 
     private static let interval = Duration.milliseconds(200)
     private static let rounds = 4
-    private static let mostPeers = 8
+    private static let maxPeers = 8
     /// After a move, the peers get this long to follow.
     private static let rest = Duration.seconds(4)
 
@@ -93,7 +93,7 @@ struct UnderlayTrial: Sendable {
             return trial = nil
         }
         let candidates = peers.filter { $0.isReached && !$0.isTranslated }.sorted { order($0) < order($1) }
-        let asked = Array(candidates.prefix(Self.mostPeers))
+        let asked = Array(candidates.prefix(Self.maxPeers))
         guard !asked.isEmpty else { return trial = nil }
         guard asked != trial?.peers else { return }
         // Two machines that moved at once could swap their networks. So one of them waits for the other.

@@ -7,7 +7,7 @@ struct Reach {
     private var reached = 0
     private var others: [(node: String, path: PathInfo)] = []
 
-    private static let mostNamed = 8
+    private static let maxNamed = 8
 
     init(_ peers: [LeaseInfo]) {
         var unansweredPings = 0
@@ -43,7 +43,7 @@ struct Reach {
 
     /// A line for each peer that is not counted, each after a line break.
     var exceptions: String {
-        others.prefix(Self.mostNamed).map { node, path in
+        others.prefix(Self.maxNamed).map { node, path in
             "\nPath to \(node.shown): \(path.details.shown)." + (path.fix.map { "\n  Do: \($0.shown)" } ?? "")
         }.joined()
     }

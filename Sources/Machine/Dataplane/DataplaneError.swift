@@ -45,7 +45,7 @@ package enum DataplaneError: Error, Hashable, Sendable, CustomStringConvertible 
             "changing the network is not permitted: run as root or grant CAP_NET_ADMIN"
         case .mtuTooSmall(let mtu, let override, let underlay):
             """
-            MTU \(mtu) is too small: it must be at least \(DataplaneConfiguration.leastMTU); \
+            MTU \(mtu) is too small: it must be at least \(DataplaneConfiguration.minMTU); \
             \(override.map { "--mtu is \($0), " } ?? "")\(quoted(underlay.name)) has \(underlay.mtu); \
             set a larger --mtu or take a link with a larger MTU
             """

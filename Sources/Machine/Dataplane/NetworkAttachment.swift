@@ -85,7 +85,7 @@ extension Underlay {
 }
 
 extension UnderlaySelector {
-    private static let mostAddresses = 64
+    private static let maxAddresses = 64
 
     func attachment(_ request: UnderlayRequest) throws(UnderlaySelectionError) -> NetworkAttachment {
         let chosen = try select(request)
@@ -96,7 +96,7 @@ extension UnderlaySelector {
             }
             return link.index == chosen.interfaceIndex || leadsOutside(link, at: entry)
         }
-        let others = entries.prefix(Self.mostAddresses).compactMap { entry in
+        let others = entries.prefix(Self.maxAddresses).compactMap { entry in
             byIndex[entry.interfaceIndex].flatMap { try? underlay($0, at: entry.address) }
         }
         var found: [NetworkAttachment.Address] = []

@@ -7,7 +7,7 @@ enum DatabaseFiles {
     static let name = "felt.db"
     static let companions = ["-wal", "-shm", "-journal"]
     /// How many damaged databases are kept.
-    static let mostKept = 8
+    static let maxKept = 8
 
     enum Condition: Equatable {
         case absent
@@ -80,7 +80,7 @@ enum DatabaseFiles {
                 .map { (number: $0, name: name) }
         }
         let number = (kept.map(\.number).max() ?? 0) + 1
-        for old in kept where old.number <= number - mostKept { unlink(directory + "/" + old.name) }
+        for old in kept where old.number <= number - maxKept { unlink(directory + "/" + old.name) }
         // The wall clock only names the file, for people.
         let time = Date().formatted(.iso8601.dateSeparator(.omitted).timeSeparator(.omitted))
         let keptAs = "\(directory)/\(prefix)\(reason.rawValue)-\(time)-\(number)"

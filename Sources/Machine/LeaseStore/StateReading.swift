@@ -84,7 +84,7 @@ extension Connection {
         let row = try prepare(
             """
             SELECT node_id, body, signature, incarnation, unreachable_seconds FROM peers
-            ORDER BY node_id LIMIT \(StoredState.mostRows)
+            ORDER BY node_id LIMIT \(StoredState.maxRows)
             """)
         while try row.step() {
             let nodeID = row.blob(0, longest: 16).flatMap { NodeID(networkBytes: $0) }
@@ -103,7 +103,7 @@ extension Connection {
 
     private func readRevocations(into state: inout StoredState) throws(StoreError) {
         let row = try prepare(
-            "SELECT node_id, claim_epoch, encoded FROM revocations ORDER BY 1, 2 LIMIT \(StoredState.mostRows)")
+            "SELECT node_id, claim_epoch, encoded FROM revocations ORDER BY 1, 2 LIMIT \(StoredState.maxRows)")
         while try row.step() {
             guard let nodeID = row.blob(0, longest: 16).flatMap({ NodeID(networkBytes: $0) }),
                 let revocation = row.unsigned(1).flatMap({ Revocation(nodeID: nodeID, code: $0) }),
@@ -119,7 +119,7 @@ extension Connection {
     private func readFlannelLeases(into state: inout StoredState) throws(StoreError) {
         // The first import makes the table.
         guard try integer("SELECT count(*) FROM sqlite_schema WHERE name = 'flannel'") == 1 else { return }
-        let row = try prepare("SELECT subnet, public_ip, vtep_mac FROM flannel LIMIT \(StoredState.mostRows)")
+        let row = try prepare("SELECT subnet, public_ip, vtep_mac FROM flannel LIMIT \(StoredState.maxRows)")
         while try row.step() {
             let vtepMAC = row.parsed(2) { try MACAddress(parsing: $0) }
             guard let subnet = row.parsed(0, { try IPv4Block(parsing: $0) }),
@@ -134,7 +134,7 @@ extension Connection {
     }
 
     private func readKeys(into state: inout StoredState) throws(StoreError) {
-        let row = try prepare("SELECT key, position FROM keys ORDER BY position LIMIT \(StoredState.mostRows)")
+        let row = try prepare("SELECT key, position FROM keys ORDER BY position LIMIT \(StoredState.maxRows)")
         while try row.step() {
             if let key = row.blob(0, longest: StoredState.keyLength), key.count == StoredState.keyLength {
                 state.keys.append(key)
@@ -150,7 +150,7 @@ extension Connection {
         let row = try prepare(
             """
             SELECT number, kind, json, boot_seconds, boot_id FROM events
-            ORDER BY number DESC LIMIT \(max(0, min(count, StoredState.mostRows)))
+            ORDER BY number DESC LIMIT \(max(0, min(count, StoredState.maxRows)))
             """)
         var entries: [JournalEntry] = []
         while try row.step() {

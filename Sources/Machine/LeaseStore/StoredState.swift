@@ -22,8 +22,8 @@ package struct StoredState: Hashable, Sendable {
 
     package static let keyLength = 32
     /// At most this many rows of a table are read.
-    static let mostRows = 100_000
-    static let mostSkippedNamed = 32
+    static let maxRows = 100_000
+    static let maxSkippedNamed = 32
 
     package init() {}
 
@@ -50,7 +50,7 @@ package struct StoredState: Hashable, Sendable {
 
     mutating func skip(_ table: String, _ row: String, _ reason: String) {
         skippedCount += 1
-        if skipped.count < Self.mostSkippedNamed {
+        if skipped.count < Self.maxSkippedNamed {
             skipped.append(SkippedRow(table: table, row: row, reason: reason))
         }
     }

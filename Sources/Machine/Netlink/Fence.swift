@@ -11,7 +11,7 @@ package struct Fence: Hashable, Sendable {
     let resolvers: Set<IPv4Address>
 
     /// More do not fit into a request. With more, port 53 of any host is open.
-    private static let mostResolvers = 32
+    private static let maxResolvers = 32
 
     package init(interfaceIndex: Int32, network: IPv4Block, resolvers: Set<IPv4Address>) {
         self.interfaceIndex = interfaceIndex
@@ -26,7 +26,7 @@ package struct Fence: Hashable, Sendable {
         code.load(word: destination)
         code.mask(~(UInt32.max >> network.prefixLength))
         code.accept(ifEqual: network.base.bits)
-        if resolvers.count <= Self.mostResolvers {
+        if resolvers.count <= Self.maxResolvers {
             code.load(word: destination)
             for (index, resolver) in resolvers.sorted().enumerated() {
                 // Jumps over the remaining comparisons and the drop.

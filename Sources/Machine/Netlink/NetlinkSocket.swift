@@ -14,7 +14,7 @@ package struct NetlinkSocket: ~Copyable {
     private var requests: RequestBuffer
     private var sequence: UInt32 = 0
     /// This many requests can each be answered by an error without overrunning the receive buffer.
-    private let mostRequestsPerSend: Int
+    private let maxRequestsPerSend: Int
 
     /// Bytes of requests in one send, far below the default send buffer of 208 KiB.
     private static let sendCapacity = 64 << 10
@@ -26,7 +26,7 @@ package struct NetlinkSocket: ~Copyable {
     /// The kernel answers within the send; the timeout only keeps a bug from hanging the thread.
     private static let timeout = Duration.seconds(10)
     /// How often a dump is repeated that the kernel calls inconsistent (NLM_F_DUMP_INTR).
-    private static let mostAttempts = 20
+    private static let maxAttempts = 20
     /// RTEXT_FILTER_SKIP_STATS: counters make up most of a link's message.
     private static let skipStatistics: UInt32 = 1 << 3
 
@@ -54,7 +54,7 @@ package struct NetlinkSocket: ~Copyable {
         self.handle = handle
         incoming = .allocate(byteCount: Self.receiveCapacity, alignment: 8)
         requests = RequestBuffer(capacity: Self.sendCapacity)
-        mostRequestsPerSend = min(max(granted / 2 / Self.answerCharge, 8), 2048)
+        maxRequestsPerSend = min(max(granted / 2 / Self.answerCharge, 8), 2048)
     }
 
     deinit {
@@ -82,7 +82,7 @@ package struct NetlinkSocket: ~Copyable {
         while next < changes.count {
             let start = next
             requests.removeAll()
-            while next < changes.count, next - start < mostRequestsPerSend, requests.hasRoom {
+            while next < changes.count, next - start < maxRequestsPerSend, requests.hasRoom {
                 requests.append(changes[next], sequence: sequence &+ UInt32(next - start))
                 next += 1
             }
@@ -201,7 +201,7 @@ package struct NetlinkSocket: ~Copyable {
     ) throws(NetlinkError) -> [Element] {
         let operation = "read the \(table)"
         var elements: [Element] = []
-        for _ in 0..<Self.mostAttempts {
+        for _ in 0..<Self.maxAttempts {
             elements.removeAll(keepingCapacity: true)
             let sequence = appendRequest(type, flags: NLM_F_DUMP, header) { message in
                 if let attribute { message.put(attribute.type, attribute.value) }
@@ -230,7 +230,7 @@ package struct NetlinkSocket: ~Copyable {
         }
         throw NetlinkError(
             operation: operation, code: EAGAIN,
-            kernelText: "it changed while it was read, \(Self.mostAttempts) times")
+            kernelText: "it changed while it was read, \(Self.maxAttempts) times")
     }
 
     // MARK: Looking up one object

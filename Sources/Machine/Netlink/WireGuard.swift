@@ -114,7 +114,7 @@ package struct WireGuardSocket: ~Copyable {
             }
             message.put(Int(WGPEER_A_PERSISTENT_KEEPALIVE_INTERVAL.rawValue), peer.keepalive)
             message.nest(Int(WGPEER_A_ALLOWEDIPS.rawValue)) {
-                for subnet in added.sorted().prefix(Self.mostSubnets) {
+                for subnet in added.sorted().prefix(Self.maxSubnets) {
                     message.nest(0) {
                         message.put(Int(WGALLOWEDIP_A_FAMILY.rawValue), UInt16(subnet.family.number))
                         message.put(Int(WGALLOWEDIP_A_IPADDR.rawValue), subnet.base)
@@ -126,7 +126,7 @@ package struct WireGuardSocket: ~Copyable {
     }
 
     /// More than a node ever holds. They fit one request.
-    private static let mostSubnets = 8
+    private static let maxSubnets = 8
 
     package mutating func removePeer(_ publicKey: [UInt8], from index: Int32) throws(NetlinkError) {
         try set(index, "remove a WireGuard peer", publicKey, WGPEER_F_REMOVE_ME.rawValue) { _ in }

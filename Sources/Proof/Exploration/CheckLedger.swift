@@ -14,7 +14,7 @@ internal import Glibc
         let limit = arguments.popFirst().flatMap { Int($0) }
         var isSound = try AccessSearch.run(set, part: part)
         for var scenario in chosen ?? Scenarios.quick where scenario.name.contains(part) {
-            if let limit { scenario.mostStates = limit }
+            if let limit { scenario.maxStates = limit }
             let isMutant = scenario.mutant != nil
             if isMutant {
                 let result = try scenario.search()

@@ -37,10 +37,10 @@ struct Explorer {
         var level = [(world, UInt32(0))]
         while !level.isEmpty, result.isComplete {
             var next: [(World, UInt32)] = []
-            for (world, number) in level where numbers.count < scenario.mostStates {
+            for (world, number) in level where numbers.count < scenario.maxStates {
                 expand(world, number, into: &next)
             }
-            result.isComplete = numbers.count < scenario.mostStates
+            result.isComplete = numbers.count < scenario.maxStates
             result.depth += 1
             level = next
         }

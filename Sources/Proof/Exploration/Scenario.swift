@@ -34,11 +34,11 @@ package struct Scenario: Sendable {
     let options: Options
     package var mutant: Mutant?
     /// The search stops at this number of states.
-    var mostStates: Int
+    var maxStates: Int
 
     init(
         _ name: String, nodes: Int = 2, subnets: Int = 2, observers: Int = 0, _ budget: Budget = [:],
-        _ options: Options = [], mutant: Mutant? = nil, mostStates: Int = 1_000_000
+        _ options: Options = [], mutant: Mutant? = nil, maxStates: Int = 1_000_000
     ) {
         self.name = name
         self.nodes = nodes
@@ -47,7 +47,7 @@ package struct Scenario: Sendable {
         self.budget = budget
         self.options = options
         self.mutant = mutant
-        self.mostStates = mostStates
+        self.maxStates = maxStates
     }
 }
 

@@ -55,14 +55,14 @@ package enum Scenarios {
     package static let deep: [Scenario] = [
         Scenario(
             "3 nodes, 1 subnet, an owner that used its subnet ends, a day passes", nodes: 3, subnets: 1,
-            [.day: 1, .crash: 1, .attach: 1], .startSettled, mostStates: 20_000_000),
+            [.day: 1, .crash: 1, .attach: 1], .startSettled, maxStates: 20_000_000),
         Scenario(
-            "3 nodes, 1 subnet, a restore", nodes: 3, subnets: 1, [.crash: 1, .restore: 1], mostStates: 20_000_000),
-        Scenario("3 nodes, 2 subnets, a crash", nodes: 3, [.crash: 1], mostStates: 20_000_000),
+            "3 nodes, 1 subnet, a restore", nodes: 3, subnets: 1, [.crash: 1, .restore: 1], maxStates: 20_000_000),
+        Scenario("3 nodes, 2 subnets, a crash", nodes: 3, [.crash: 1], maxStates: 20_000_000),
         Scenario(
             "2 nodes, 2 subnets, a restore", [.crash: 1, .restore: 1, .hastyDeadline: 2], [.lateDatagrams, .anyStart],
-            mostStates: 20_000_000),
-        Scenario("2 nodes, 1 subnet, a clone", subnets: 1, [.clone: 1], mostStates: 20_000_000),
+            maxStates: 20_000_000),
+        Scenario("2 nodes, 1 subnet, a clone", subnets: 1, [.clone: 1], maxStates: 20_000_000),
     ]
 
     /// Small worlds, each with an injected fault.
@@ -82,6 +82,6 @@ package enum Scenarios {
         _ mutant: Mutant, nodes: Int = 2, _ budget: Budget, _ options: Scenario.Options = [.lateDatagrams, .anyStart]
     ) -> Scenario {
         Scenario(
-            "mutant \(mutant.rawValue)", nodes: nodes, subnets: 1, budget, options, mutant: mutant, mostStates: 60_000)
+            "mutant \(mutant.rawValue)", nodes: nodes, subnets: 1, budget, options, mutant: mutant, maxStates: 60_000)
     }
 }

@@ -33,7 +33,7 @@ package struct Experiment {
     }
 
     /// A second, by each node. Without NAT it sends two.
-    private static let mostIdlePackets = 6.0
+    private static let maxIdlePackets = 6.0
 
     package let configuration: Configuration
     package internal(set) var cluster: SimulatedCluster
@@ -137,7 +137,7 @@ package struct Experiment {
     /// N1 and N2: expired NAT mappings cause no false failures, and little traffic.
     private mutating func checkNAT(_ load: Report.Load, falseVerdicts: Int) {
         if falseVerdicts > 0 { cluster.invariants.broken("N1: a live node was taken for dead", at: cluster.now) }
-        if load.packetsPerSecond > Self.mostIdlePackets {
+        if load.packetsPerSecond > Self.maxIdlePackets {
             cluster.invariants.broken("N2: an idle node sends \(load.packetsPerSecond) datagrams/s", at: cluster.now)
         }
     }

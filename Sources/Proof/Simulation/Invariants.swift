@@ -22,10 +22,10 @@ package struct Invariants {
     var latest: [NodeID: RecordVersion] = [:]
     var published: [NodeID: Set<RecordVersion>] = [:]
 
-    static let mostReported = 20
+    static let maxReported = 20
 
     mutating func broken(_ what: String, at now: Instant) {
-        if violations.count < Self.mostReported { violations.append("\(now): \(what)") }
+        if violations.count < Self.maxReported { violations.append("\(now): \(what)") }
     }
 
     mutating func falseFailure(of nodeID: NodeID, incarnation: UInt64) {

@@ -74,7 +74,7 @@ extension SimulatedCluster {
         configuration.verify = { _, _, _ in true }
         configuration.lifetimes = lifetimes
         configuration.reclaimAfter = reclaimAfter
-        configuration.mostMembers = mostMembers
+        configuration.maxMembers = maxMembers
         configuration.time = node.disk.time
         configuration.storedPaths = node.disk.paths
         if hasDoors {

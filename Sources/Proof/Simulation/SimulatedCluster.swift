@@ -29,7 +29,7 @@ package struct SimulatedCluster {
     package var lifetimes = Lifetimes()
     package var reclaimAfter = Duration.seconds(60)
     /// The most members of a node. Nil: the same as in the daemon.
-    package var mostMembers: Int?
+    package var maxMembers: Int?
     /// A hash of all delivered datagrams. Equal runs have equal hashes.
     package private(set) var trace: UInt64 = 0
     /// Failures that nodes report before this time do not count as false, because the network has just changed.

@@ -11,7 +11,7 @@ internal import POSIX
 /// Collects the facts from the daemon, the kernel, the machine's files and the peers. Changes nothing.
 package struct Collector {
     /// More peers are not asked for a test packet.
-    private static let mostTestPeers = 8
+    private static let maxTestPeers = 8
 
     private let database: String
     private let instance: Instance
@@ -379,15 +379,15 @@ package struct Collector {
     private func probePaths(_ wanted: DataplaneInfo?, _ facts: inout Facts, _ progress: (String) -> Void) {
         let reports = reports(wanted, facts)
         guard !reports.isEmpty else { return }
-        progress("probing \(min(reports.count, PathProber.mostPeers)) peers")
+        progress("probing \(min(reports.count, PathProber.maxPeers)) peers")
         do {
             facts.paths = try PathProber.run(reports).map(\.withVerdict)
         } catch {
             facts.unknown.append(.init(what: "the ways to the peers", reason: "\(error); run leasectl as root"))
         }
-        if reports.count > PathProber.mostPeers {
+        if reports.count > PathProber.maxPeers {
             facts.unknown.append(
-                .init(what: "\(reports.count - PathProber.mostPeers) peers", reason: "more than are probed at once"))
+                .init(what: "\(reports.count - PathProber.maxPeers) peers", reason: "more than are probed at once"))
         }
     }
 
@@ -524,7 +524,7 @@ package struct Collector {
         }
         let isServed = facts.names?.isServed == true
         let survey = ContainerSurvey(families: families, closed: facts.closedNetworks, docker: facts.dockerContainers)
-        facts.containers = survey.facts(of: Array(containers.prefix(ContainerSurvey.mostContainers))) {
+        facts.containers = survey.facts(of: Array(containers.prefix(ContainerSurvey.maxContainers))) {
             isServed ? (try? connect().names()) ?? [] : []
         }
         facts.hasNameServer = !ResolverSettings(files.text("/etc/resolv.conf") ?? "").listedServers.isEmpty
@@ -565,7 +565,7 @@ package struct Collector {
         guard !subjects.isEmpty else { return }
         progress("asking the kernel who drops packets")
         let blocked = facts.paths.filter(\.isBlocked)
-        let senders = blocked.filter(\.isLive).prefix(Self.mostTestPeers).map(\.nodeID)
+        let senders = blocked.filter(\.isLive).prefix(Self.maxTestPeers).map(\.nodeID)
         let routed = facts.leases.filter { lease in blocked.contains { $0.nodeID == lease.nodeID && $0.usesPlainRoute }
         }
         let gateway = facts.ownSubnet?.base.advanced(by: 1)
@@ -631,7 +631,7 @@ package struct Collector {
         let peers = ordered.compactMap { path in
             facts.leases.first { $0.nodeID == path.nodeID }.flatMap { lease in lease.block.map { (lease, $0) } }
         }
-        return Array(peers.prefix(Self.mostTestPeers))
+        return Array(peers.prefix(Self.maxTestPeers))
     }
 
     private func containerProbe(_ facts: inout Facts) -> ContainerProbe? {

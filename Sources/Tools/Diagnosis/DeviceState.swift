@@ -18,7 +18,7 @@ enum DeviceState: Equatable, Sendable {
     /// The kernel gives up on a neighbour after three requests, one a second.
     private static let patience = Duration.milliseconds(3_500)
     /// So many pings are waited for, one after the other.
-    private static let mostPings = 8
+    private static let maxPings = 8
 
     /// - Returns: the state of each device, by its name.
     static func survey(_ devices: [DeviceInfo], outside network: IPv4Block) -> [String: DeviceState] {
@@ -34,7 +34,7 @@ enum DeviceState: Equatable, Sendable {
                 neighbours[device.name] = link
             } else {
                 pings += 1
-                let answers = pings <= mostPings && EchoProbe.run(to: .v4(target), limit: 1).ok
+                let answers = pings <= maxPings && EchoProbe.run(to: .v4(target), limit: 1).ok
                 states[device.name] = answers ? .answers : .unknown("it is behind a router, and answers no ping")
             }
         }

@@ -48,7 +48,7 @@ struct FirewallDrop: Equatable {
     }
 
     /// With more members than this, a rule names none of them.
-    private static let mostListed = 8
+    private static let maxListed = 8
 
     private func matches(_ facts: Facts) -> [Match] {
         guard traffic.isForwarded else { return [portMatch(facts)] }
@@ -74,7 +74,7 @@ struct FirewallDrop: Equatable {
         let peers = facts.paths.filter { $0.isExpected && $0.address.family == machine?.family }
         let addresses = Set(peers.map(\.address) + [machine].compactMap(\.self)).sorted().map(\.description)
         // A router's address changes without notice.
-        let listed = addresses.count <= Self.mostListed && !peers.contains(where: \.isIndirect) ? addresses : []
+        let listed = addresses.count <= Self.maxListed && !peers.contains(where: \.isIndirect) ? addresses : []
         guard input == nil, let output else { return Match(sources: listed, input: input, port: port) }
         return Match(destinations: listed, output: output, port: port)
     }

@@ -7,7 +7,7 @@ struct ResolverSettings: Sendable {
     private(set) var listedServers: [String] = []
     private var searchList: [String] = []
     /// With fewer dots than this, a name is tried in the search list first.
-    private var leastDots = 1
+    private var minDots = 1
 
     init(_ text: String) {
         for words in text.split(whereSeparator: \.isNewline).map({ $0.split(whereSeparator: \.isWhitespace) }) {
@@ -16,7 +16,7 @@ struct ResolverSettings: Sendable {
             case "nameserver": listedServers += words.dropFirst().prefix(1).map(String.init)
             case "search", "domain": searchList = values
             case "options":
-                for value in values where value.hasPrefix("ndots:") { leastDots = Int(value.dropFirst(6)) ?? leastDots }
+                for value in values where value.hasPrefix("ndots:") { minDots = Int(value.dropFirst(6)) ?? minDots }
             default: break
             }
         }
@@ -27,7 +27,7 @@ struct ResolverSettings: Sendable {
 
     /// Whether a name without a dot is looked up in this domain before it is looked up as it is.
     func searchesFirst(_ domain: String) -> Bool {
-        leastDots > 0 && searchList.contains { $0 == domain || $0 == domain + "." }
+        minDots > 0 && searchList.contains { $0 == domain || $0 == domain + "." }
     }
 }
 

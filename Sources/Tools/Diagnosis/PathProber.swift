@@ -7,7 +7,7 @@ internal import POSIX
 /// port. Then it measures how many pings are lost.
 struct PathProber: ~Copyable {
     /// More peers are not probed.
-    static let mostPeers = 256
+    static let maxPeers = 256
     /// The time for all probes, and then for the search of the MTU.
     private static let limit = Duration.seconds(2)
     /// Each ping gets eight tries, so that a lossy path does not look like a blocked or a narrow one.
@@ -76,7 +76,7 @@ struct PathProber: ~Copyable {
         Socket.set(other, IPPROTO_IPV6, IPV6_MTU_DISCOVER, IP_PMTUDISC_PROBE)
         rawIPv6 = Descriptor(owning: other)
         raw = Descriptor(owning: number)
-        self.reports = Array(reports.prefix(Self.mostPeers))
+        self.reports = Array(reports.prefix(Self.maxPeers))
     }
 
     private func sequence(_ index: Int, _ kind: Kind, _ size: Int = 0) -> UInt16 {
@@ -85,7 +85,7 @@ struct PathProber: ~Copyable {
 
     /// The series follow the other pings of all peers.
     private func sequence(_ index: Int, round: Int) -> UInt16 {
-        UInt16(Self.mostPeers * 16 + index * (Self.fastPings + Self.slowPings) + round)
+        UInt16(Self.maxPeers * 16 + index * (Self.fastPings + Self.slowPings) + round)
     }
 
     private mutating func probe() {
@@ -103,7 +103,7 @@ struct PathProber: ~Copyable {
             }
             if let (ipv4, ipv6) = report.gateways {
                 pings.append(Ping(address: ipv4, sequence: sequence(index, .ipv4)))
-                pings.append(Ping(address: ipv6, sequence: sequence(index, .ipv6), bytes: Int(IPFamily.v6.leastMTU)))
+                pings.append(Ping(address: ipv6, sequence: sequence(index, .ipv6), bytes: Int(IPFamily.v6.minMTU)))
             }
             if let tunnel = report.tunnelAddress.map(AnyIPAddress.v4) {
                 pings.append(Ping(address: tunnel, sequence: sequence(index, .tunnel)))
@@ -256,7 +256,7 @@ struct PathProber: ~Copyable {
         guard poll(&waited, 2, milliseconds) > 0 else { return }
         for ready in waited where ready.revents != 0 {
             // A flood of other packets must not keep doctor here.
-            for _ in 0..<Self.mostPeers {
+            for _ in 0..<Self.maxPeers {
                 guard let bytes = ICMPPacket.receive(from: ready.fd) else { break }
                 if let packet = ICMPPacket(bytes) { note(packet) }
             }

@@ -42,7 +42,7 @@ package struct DocumentError: Error, Equatable, CustomStringConvertible {
 package enum DocumentFile {
     private static let longest = 64 << 20
     /// Keys of etcd, or elements of a list.
-    static let mostEntries = 100_000
+    static let maxEntries = 100_000
 
     /// - Parameter path: "-" is standard input.
     package static func read(_ path: String, limit: Int? = nil) throws -> [UInt8] {
@@ -106,8 +106,8 @@ struct DocumentPlace {
     var elements: [DocumentPlace] {
         get throws {
             guard case .array(let elements) = value else { throw error("is not a list; write […]") }
-            guard elements.count <= DocumentFile.mostEntries else {
-                throw error("has more than \(DocumentFile.mostEntries) entries; export it again")
+            guard elements.count <= DocumentFile.maxEntries else {
+                throw error("has more than \(DocumentFile.maxEntries) entries; export it again")
             }
             return elements.enumerated().map {
                 DocumentPlace(file: file, name: "\(name)[\($0.offset)]", value: $0.element)

@@ -17,7 +17,7 @@ struct EtcdDump {
 
     static let advice = "write what `etcdctl get --prefix \(FlannelDocument.prefix)` prints into it"
     private static let longestKey = 512
-    private static let mostKeyBytes = 8 << 20
+    private static let maxKeyBytes = 8 << 20
     private static let longestValue = 64 << 10
 
     init(parsing bytes: [UInt8], file: String) throws {
@@ -52,15 +52,15 @@ struct EtcdDump {
     }
 
     private mutating func add(_ key: some Collection<UInt8>, _ value: Value) throws {
-        guard entries.count < DocumentFile.mostEntries else {
-            throw DocumentError(file, "has more than \(DocumentFile.mostEntries) keys; \(Self.advice)")
+        guard entries.count < DocumentFile.maxEntries else {
+            throw DocumentError(file, "has more than \(DocumentFile.maxEntries) keys; \(Self.advice)")
         }
         guard key.count <= Self.longestKey else {
             throw DocumentError(file, "has a key of more than \(Self.longestKey) bytes; \(Self.advice)")
         }
         keyBytes += key.count
-        guard keyBytes <= Self.mostKeyBytes else {
-            throw DocumentError(file, "has more than \(Self.mostKeyBytes >> 20) MiB of keys; \(Self.advice)")
+        guard keyBytes <= Self.maxKeyBytes else {
+            throw DocumentError(file, "has more than \(Self.maxKeyBytes >> 20) MiB of keys; \(Self.advice)")
         }
         entries.append((String(decoding: key, as: UTF8.self).trimmed, value))
     }

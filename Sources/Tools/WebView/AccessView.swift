@@ -3,7 +3,7 @@ internal import ControlAPI
 
 /// Who may join, and who may reach whom. feltd gives felt-web no secret: an invitation's ID admits nobody.
 enum AccessView {
-    static let mostRows = 100
+    static let maxRows = 100
 
     static func html(_ snapshot: ClusterSnapshot, instance: Instance) -> String {
         guard let status = snapshot.status else { return note("Not known yet.") }
@@ -90,8 +90,8 @@ enum AccessView {
 
     private static func list(_ items: [String], or none: String) -> String {
         guard !items.isEmpty else { return note(none) }
-        let rest = "\(items.count - mostRows) more: <code>leasectl access</code> shows them."
-        return "<ul>\(items.prefix(mostRows).map { "<li>\($0)</li>" }.joined())</ul>"
-            + (items.count > mostRows ? note(rest) : "")
+        let rest = "\(items.count - maxRows) more: <code>leasectl access</code> shows them."
+        return "<ul>\(items.prefix(maxRows).map { "<li>\($0)</li>" }.joined())</ul>"
+            + (items.count > maxRows ? note(rest) : "")
     }
 }

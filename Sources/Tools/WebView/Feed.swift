@@ -99,7 +99,7 @@ struct ControlReader: Sendable {
 
 /// Caches feltd's answers for all clients. It asks feltd only when a client needs a newer answer, and once at a time.
 actor Feed {
-    static let mostEvents = 100
+    static let maxEvents = 100
 
     private let read: @Sendable () async -> ClusterSnapshot
     private var known = ClusterSnapshot()
@@ -143,7 +143,7 @@ actor Feed {
     }
 
     func record(_ event: EventInfo) {
-        if happened.count >= Self.mostEvents { happened.removeFirst() }
+        if happened.count >= Self.maxEvents { happened.removeFirst() }
         let age = event.ageSeconds.flatMap { $0 > 0 ? min($0, 1e9) : nil } ?? 0
         happened.append((event, .now - .seconds(age)))
     }
@@ -164,7 +164,7 @@ actor DataplaneFeed {
     typealias Answer = Result<DataplaneInfo, ControlError>
 
     /// The most subnets that may wait for their turn.
-    static let mostWaiting = 16
+    static let maxWaiting = 16
     private static let period = Duration.milliseconds(100)
     private static let maxAge = Duration.seconds(1)
 
@@ -181,7 +181,7 @@ actor DataplaneFeed {
     func answer(for subnet: String) async -> Answer {
         if let known = known[subnet], ContinuousClock.now - known.at < Self.maxAge { return known.answer }
         if let task = ongoing[subnet] { return await task.value }
-        guard ongoing.count < Self.mostWaiting else {
+        guard ongoing.count < Self.maxWaiting else {
             return .failure(ControlError(.unavailable, "too many traces are running; try again"))
         }
         let before = last

@@ -7,7 +7,7 @@ internal import ControlAPI
 /// A client receives a signal without contents, and then takes the sections that changed since its last one. So a slow
 /// client skips versions, and nothing is queued for it.
 package actor LiveView {
-    package static let mostClients = 32
+    package static let maxClients = 32
     /// Round trips and ages change without an event, so the page is rendered at least this often.
     private static let period = Duration.seconds(5)
     /// The page is rendered at most this often.
@@ -40,7 +40,7 @@ package actor LiveView {
     /// Adds a client until its signals are dropped. A connection may break before anything has read them.
     /// - Returns: Nil if there are too many clients.
     func join() -> Client? {
-        guard clients.count < Self.mostClients else { return nil }
+        guard clients.count < Self.maxClients else { return nil }
         lastNumber += 1
         let (signals, continuation) = AsyncStream<Void>.makeStream(bufferingPolicy: .bufferingNewest(1))
         clients[lastNumber] = continuation

@@ -2,7 +2,7 @@ internal import ControlAPI
 
 /// The table of machines, those with problems first.
 enum MachineTable {
-    static let mostRows = 1_000
+    static let maxRows = 1_000
 
     static func html(_ fleet: Fleet) -> String {
         let all = fleet.rowsByHealth.distinct
@@ -11,10 +11,10 @@ enum MachineTable {
         let head = headings(
             ["Machine", "State", "Path from here", "Encryption", "Its own paths"] + (hasGroups ? ["Groups"] : [])
                 + ["Release", "Subnet", "Problems"])
-        let rows = all.prefix(mostRows).map { line($0, hasGroups: hasGroups) }
-        let rest = "\(all.count - mostRows) more: <code>leasectl status --all</code> shows them."
+        let rows = all.prefix(maxRows).map { line($0, hasGroups: hasGroups) }
+        let rest = "\(all.count - maxRows) more: <code>leasectl status --all</code> shows them."
         return "<table class=\"machines\">\(head)<tbody>\(rows.joined())</tbody></table>"
-            + (all.count > mostRows ? note(rest) : "")
+            + (all.count > maxRows ? note(rest) : "")
     }
 
     private static func line(_ row: MachineRow, hasGroups: Bool) -> String {

@@ -3,15 +3,15 @@ internal import Glibc
 
 /// Draws the machines, the paths from this one, and the missing paths between the others, as SVG.
 enum MapView {
-    static let mostNodes = 400
+    static let maxNodes = 400
     /// With more machines, only those with a problem are labelled. All have a tooltip.
-    private static let mostNames = 28
-    private static let mostRoundTrips = 14
+    private static let maxNames = 28
+    private static let maxRoundTrips = 14
 
     static func html(_ fleet: Fleet) -> String {
         let nodes = fleet.rows.distinct
         let all = nodes.filter { !$0.isSelf }
-        let peers = all.worst(mostNodes)
+        let peers = all.worst(maxNodes)
         let named = labelled(peers, fleet.faults)
         let layout = MapLayout(peers: peers)
         let centre = MapLayout.centre
@@ -28,7 +28,7 @@ enum MapView {
         for ring in layout.rings {
             svg += text(centre.x, centre.y - ring.radius + 3.5, mark(ring.milliseconds), "scale", "middle")
         }
-        if peers.count <= mostRoundTrips {
+        if peers.count <= maxRoundTrips {
             for (peer, place) in zip(peers, layout.places) { svg += roundTrip(peer, place) }
         }
         // Labelled machines are drawn last, so that no other hides their names.
@@ -52,8 +52,8 @@ enum MapView {
     /// The IDs of the machines with a label. If too many have a problem, only the first one of each fault.
     private static func labelled(_ peers: [MachineRow], _ faults: [FleetFault]) -> Set<String> {
         let choices = [peers.map(\.nodeID), peers.filter { !$0.problems.isEmpty }.map(\.nodeID)]
-        let fitting = choices.first { $0.count <= mostNames }
-        return Set(fitting ?? faults.prefix(mostNames).compactMap(\.nodeIDs.first))
+        let fitting = choices.first { $0.count <= maxNames }
+        return Set(fitting ?? faults.prefix(maxNames).compactMap(\.nodeIDs.first))
     }
 
     /// Only a proven path is a solid line.
@@ -71,7 +71,7 @@ enum MapView {
             guard let hub = fault.nodeIDs.first.flatMap({ places[$0] }) else { return [] }
             return fault.nodeIDs.dropFirst().compactMap { places[$0] }.map { (hub, $0) }
         }
-        return pairs.prefix(mostNodes).map { from, to in
+        return pairs.prefix(maxNodes).map { from, to in
             let isClockwise = (to.turn - from.turn + 1).truncatingRemainder(dividingBy: 1) < 0.5
             // hypot(3) would need glibc 2.35.
             let (width, height) = (to.x - from.x, to.y - from.y)

@@ -3,8 +3,8 @@ internal import ControlAPI
 /// The metrics of a snapshot.
 enum ClusterMetrics {
     /// Only so many peers have a series for their round trip: the size of a scrape must not grow with the cluster.
-    static let mostPeers = 256
-    static let mostCounters = 200
+    static let maxPeers = 256
+    static let maxCounters = 200
 
     static func text(_ snapshot: ClusterSnapshot, streamClients: Int, failedReadings: UInt64) -> String {
         var metrics = MetricsText()
@@ -68,7 +68,7 @@ enum ClusterMetrics {
         metrics.add(
             "felt_machines", .gauge, "All machines, by their health as this node sees it.",
             all.countsByHealth.map { ([("health", $0.health.rawValue)], "\($0.count)") })
-        let rows = all.prefix(mostPeers)
+        let rows = all.prefix(maxPeers)
         func identity(_ row: MachineRow) -> [(String, String)] { [("peer", row.node), ("peer_id", row.nodeID)] }
         metrics.add(
             "felt_machine_info", .gauge, "A machine as this node sees it.",
@@ -85,7 +85,7 @@ enum ClusterMetrics {
             "felt_machine_problem", .gauge, "A machine's problem that this node sees.",
             rows.flatMap { row in row.problems.map { (identity(row) + [("problem", $0.id.rawValue)], "1") } })
         metrics.add(
-            "felt_machines_omitted", .gauge, "Machines beyond the \(mostPeers) with series of their own.",
+            "felt_machines_omitted", .gauge, "Machines beyond the \(maxPeers) with series of their own.",
             all.count - rows.count)
     }
 
@@ -167,7 +167,7 @@ enum ClusterMetrics {
             PathInfo.Kind.all.map { ([("kind", $0.rawValue)], "\(paths[$0])") })
         metrics.add("felt_path_faults", .gauge, "Live peers to which no path was found.", paths.faults.count)
         let all = snapshot.members.compactMap { member in member.path.map { (member: member, path: $0) } }
-        let peers = (all.filter(\.path.fault) + all.filter { !$0.path.fault }).prefix(mostPeers).map { member, path in
+        let peers = (all.filter(\.path.fault) + all.filter { !$0.path.fault }).prefix(maxPeers).map { member, path in
             (labels: [("peer", member.node), ("peer_id", member.nodeID)], path: path)
         }
         metrics.add(
@@ -184,7 +184,7 @@ enum ClusterMetrics {
     }
 
     private static func counters(_ status: StatusInfo, _ metrics: inout MetricsText) {
-        for (counter, value) in status.gossip.sorted(by: { $0.key < $1.key }).prefix(mostCounters) {
+        for (counter, value) in status.gossip.sorted(by: { $0.key < $1.key }).prefix(maxCounters) {
             guard let name = MetricsText.name(counter) else { continue }
             metrics.add(
                 "felt_gossip_\(name)_total", .counter, "Gossip: \(counter.shown), since feltd's start.", value)
@@ -198,7 +198,7 @@ enum ClusterMetrics {
         metrics.add(
             "felt_dataplane_unencrypted_subnets", .gauge, "Subnets of peers that are reached without encryption.",
             unencrypted)
-        let peers = snapshot.leases.compactMap { lease in lease.wireGuard.map { (lease, $0) } }.prefix(mostPeers)
+        let peers = snapshot.leases.compactMap { lease in lease.wireGuard.map { (lease, $0) } }.prefix(maxPeers)
         func add(
             _ name: String, _ kind: MetricsText.Kind, _ help: String, _ value: (WireGuardPeerInfo) -> String?
         ) {
@@ -223,12 +223,12 @@ enum ClusterMetrics {
         }
         metrics.add(
             "felt_peer_round_trip_seconds", .gauge, "Smoothed round trip to a peer.",
-            measured.prefix(mostPeers).map { member in
+            measured.prefix(maxPeers).map { member in
                 ([("peer", member.node), ("peer_id", member.nodeID)], "\((member.rttMilliseconds ?? 0) / 1_000)")
             })
         metrics.add(
             "felt_peer_round_trips_omitted", .gauge,
-            "Measured peers beyond the \(mostPeers) whose round trip is shown.", max(0, measured.count - mostPeers))
+            "Measured peers beyond the \(maxPeers) whose round trip is shown.", max(0, measured.count - maxPeers))
     }
 }
 

@@ -39,7 +39,7 @@ actor NameFeed {
 
 /// The table of containers' names. There may be thousands, so felt-web searches them, not the browser.
 enum NameView {
-    static let mostRows = 200
+    static let maxRows = 200
 
     static func card(search: String, table: String) -> String {
         """
@@ -56,13 +56,13 @@ enum NameView {
         guard !names.isEmpty else {
             return note(status.total == 0 ? "No container has a name yet." : "No name matches.") + problems
         }
-        let rows = names.prefix(mostRows).map { name in
+        let rows = names.prefix(maxRows).map { name in
             """
             <tr><td>\(name.fullName.html)\(name.guest.map { " (\($0.cut(16).html))" } ?? "")</td><td class="subnet">\(name.address.html)</td>\
             <td class="wide node">\(name.node.cut(64).html)</td><td>\(name.liveness.words.html)</td></tr>
             """
         }
-        let more = names.count > mostRows ? note("\(names.count - mostRows) more: search to find them.") : ""
+        let more = names.count > maxRows ? note("\(names.count - maxRows) more: search to find them.") : ""
         return """
             <table><thead><tr><th scope="col">Name</th><th scope="col">Address</th><th scope="col" class="wide">Machine</th>\
             <th scope="col">Its machine is</th></tr></thead><tbody>\(rows.joined())</tbody></table>\(more)\(problems)

@@ -101,7 +101,7 @@ enum Page {
 
 /// The details of the machine on which felt-web runs.
 enum OwnMachineView {
-    private static let mostNotes = 8
+    private static let maxNotes = 8
 
     static func html(_ snapshot: ClusterSnapshot) -> String {
         guard let status = snapshot.status else { return note("Not known yet.") }
@@ -158,9 +158,9 @@ enum OwnMachineView {
         notes += (status.dataplane.notes ?? []).filter { $0.subject == "filter" }.map { "The filter \($0.message)" }
         notes += status.dataplane.skipped.map { "\($0.subject) is left out: \($0.message)" }
         guard !notes.isEmpty else { return "" }
-        let rest = "\(notes.count - mostNotes) more: <code>leasectl status</code> shows them."
-        return "<ul class=\"notes\">\(notes.prefix(mostNotes).map { "<li>\($0.cut(400).html)</li>" }.joined())</ul>"
-            + (notes.count > mostNotes ? note(rest) : "")
+        let rest = "\(notes.count - maxNotes) more: <code>leasectl status</code> shows them."
+        return "<ul class=\"notes\">\(notes.prefix(maxNotes).map { "<li>\($0.cut(400).html)</li>" }.joined())</ul>"
+            + (notes.count > maxNotes ? note(rest) : "")
     }
 }
 

@@ -186,7 +186,7 @@ package struct Site: Sendable {
         guard method == "GET" else { return Answer(200, type, text: "") }
         guard let client = await live.join() else {
             return .line(
-                503, "\(LiveView.mostClients) browsers follow already; close one, or try again", [("Retry-After", "15")]
+                503, "\(LiveView.maxClients) browsers follow already; close one, or try again", [("Retry-After", "15")]
             )
         }
         return Answer(200, type, .events(client))

@@ -62,18 +62,18 @@ enum VerdictView {
 /// Where it does not work: each fault once, with its cure.
 enum FaultList {
     /// More faults are folded away, so that the machines stay on the first screen.
-    static let mostOpen = 4
-    static let mostFaults = 100
+    static let maxOpen = 4
+    static let maxFaults = 100
 
     static func html(_ faults: [FleetFault], instance: Instance) -> String {
         guard !faults.isEmpty else { return "" }
-        let items = faults.prefix(mostFaults).map { item($0, instance) }
-        let open = "<ul class=\"faults\">\(items.prefix(mostOpen).joined())</ul>"
-        guard faults.count > mostOpen else { return open }
-        let rest = faults.count > mostFaults ? note("<code>leasectl status --all</code> shows the others.") : ""
+        let items = faults.prefix(maxFaults).map { item($0, instance) }
+        let open = "<ul class=\"faults\">\(items.prefix(maxOpen).joined())</ul>"
+        guard faults.count > maxOpen else { return open }
+        let rest = faults.count > maxFaults ? note("<code>leasectl status --all</code> shows the others.") : ""
         return """
-            \(open)<details><summary>\(counted(faults.count - mostOpen, "more fault"))</summary>\
-            <ul class="faults">\(items.dropFirst(mostOpen).joined())</ul>\(rest)</details>
+            \(open)<details><summary>\(counted(faults.count - maxOpen, "more fault"))</summary>\
+            <ul class="faults">\(items.dropFirst(maxOpen).joined())</ul>\(rest)</details>
             """
     }
 

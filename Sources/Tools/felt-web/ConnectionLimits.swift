@@ -7,7 +7,7 @@ internal import NIOHTTPTypes
 enum ConnectionLimits {
     static let longestTarget = 2_048
     private static let longestHeaders = 16 << 10
-    private static let mostHeaders = 64
+    private static let maxHeaders = 64
     /// Seconds until a request must be complete.
     private static let requestTimeout: Int64 = 10
     /// Seconds until an answer or the next event must be written. This also ends connections of clients that send too
@@ -21,7 +21,7 @@ enum ConnectionLimits {
             ], idleTimeout: .seconds(requestTimeout),
             httpDecoderConfiguration: .init(
                 maxHeaderFieldSize: longestHeaders / 2, maxHeaderListSize: longestHeaders,
-                maxHeaderFieldCount: mostHeaders))
+                maxHeaderFieldCount: maxHeaders))
     }
 }
 

@@ -8,7 +8,7 @@ internal import WebView
 /// Serves the site over HTTP.
 struct Server {
     /// More connections wait in the kernel's queue.
-    private static let mostConnections = 128
+    private static let maxConnections = 128
 
     let host: AnyIPAddress
     let port: UInt16
@@ -31,7 +31,7 @@ struct Server {
             server: .http1(configuration: ConnectionLimits.http),
             configuration: ApplicationConfiguration(
                 address: .hostname("\(host)", port: Int(port)),
-                availableConnectionsDelegate: .maximum(Self.mostConnections, logger: log)),
+                availableConnectionsDelegate: .maximum(Self.maxConnections, logger: log)),
             onServerRunning: { _ in log.info("serving http://\(Endpoint(address: host, port: port)), asking \(socket)")
             },
             logger: Logger(label: "http"))

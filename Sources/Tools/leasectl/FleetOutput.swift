@@ -72,7 +72,7 @@ struct FleetStatus {
     /// Nil for all machines.
     let node: String?
 
-    private static let mostFaults = 20
+    private static let maxFaults = 20
 
     func run() throws {
         let client = try options.connect()
@@ -154,11 +154,11 @@ struct FleetStatus {
 
     private func text(_ faults: [FleetFault]) -> String {
         var lines: [String] = []
-        for fault in faults.prefix(Self.mostFaults) {
+        for fault in faults.prefix(Self.maxFaults) {
             lines.append("\(fault.subject): \(fault.message)")
             if let fix = fault.fix { lines.append("  do: \(options.instance.qualified(fix))") }
         }
-        if faults.count > Self.mostFaults { lines.append("… and \(faults.count - Self.mostFaults) more faults") }
+        if faults.count > Self.maxFaults { lines.append("… and \(faults.count - Self.maxFaults) more faults") }
         return lines.map { $0.shown + "\n" }.joined()
     }
 }

@@ -62,7 +62,7 @@ struct TopSample {
     var events: [EventInfo] = []
     var problem: ControlClientError?
 
-    private static let mostEvents = 8
+    private static let maxEvents = 8
 
     init() {}
 
@@ -92,7 +92,7 @@ struct TopSample {
         if let status { for line in head(status, former) { add(line.text, line.isBad ? .bad : .strong) } }
         if let problem { add("\(problem)", .bad) }
         add("")
-        let events = events.suffix(Self.mostEvents)
+        let events = events.suffix(Self.maxEvents)
         let room = max(height - lines.count - (events.isEmpty ? 0 : events.count + 2) - 1, 1)
         let rows = Fleet(status: status, leases: leases, members: members, access: access).rowsByHealth
         let table = table(rows).text(headings: true, isStyled: false).split(separator: "\n").map(String.init)

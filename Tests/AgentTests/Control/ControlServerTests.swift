@@ -125,7 +125,7 @@ import Testing
             for client in clients { client.say(#"{"id":1,"method":"m"}"#) }
             let answers = clients.compactMap { $0.line() }
             #expect(answers.count == 100)
-            #expect(answers.count { $0 == #"{"id":1,"result":"m"}"# } >= ControlServer.mostClients)
+            #expect(answers.count { $0 == #"{"id":1,"result":"m"}"# } >= ControlServer.maxClients)
             #expect(answers.allSatisfy { $0.contains("result") || $0.contains(#""code":"unavailable""#) })
         }
     }
@@ -258,7 +258,7 @@ import Testing
             }
             while (try? call()) == nil { usleep(10_000) }
             #expect(try call() == "a")
-            #expect((1...ControlServer.mostClients).contains(most.load(ordering: .relaxed)))
+            #expect((1...ControlServer.maxClients).contains(most.load(ordering: .relaxed)))
         }
     }
 }

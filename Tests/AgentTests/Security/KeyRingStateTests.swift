@@ -62,7 +62,7 @@ import Testing
         var starts: [(name: String, ring: KeyRingState, removed: Set<KeyID>)] = []
         for partition in ["X", "Y", "Z"] {
             var ring = try Self.ring(first)
-            for number in 1..<KeyRingState.mostKeys { try ring.add(try Self.keys("\(partition)\(number)")[0].key) }
+            for number in 1..<KeyRingState.maxKeys { try ring.add(try Self.keys("\(partition)\(number)")[0].key) }
             starts.append((partition, ring, []))
         }
         var search = KeyRingSearch(from: starts, keys: try Self.keys("X1", "Y7"), steps: 2)
@@ -152,7 +152,7 @@ import Testing
 
     @Test func `the ring is bounded, and absurd clocks are refused`() throws {
         var state = try Self.ring(ClusterKey())
-        for _ in 1..<KeyRingState.mostKeys { try state.add(ClusterKey()) }
+        for _ in 1..<KeyRingState.maxKeys { try state.add(ClusterKey()) }
         #expect(throws: KeyRingError.full) { try state.add(ClusterKey()) }
         var absurd = state.encoded
         absurd[5] = 0xFF

@@ -101,7 +101,7 @@ package struct AccessKeeper: Sendable {
 
     /// An invitation is closed this long after its expiry at the earliest, so that its last users' records arrive first.
     package static let grace = Duration.seconds(10)
-    private static let mostExamined = 1_024
+    private static let maxExamined = 1_024
 
     /// - Parameters:
     ///   - stored: nil in an open cluster.
@@ -450,7 +450,7 @@ package struct AccessKeeper: Sendable {
 
     private mutating func markExamined(_ stamp: RosterStamp) {
         guard isAdmin else { return }
-        if examined.count >= Self.mostExamined { examined = [] }
+        if examined.count >= Self.maxExamined { examined = [] }
         examined.insert(stamp)
     }
 }

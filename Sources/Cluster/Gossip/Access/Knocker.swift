@@ -25,7 +25,7 @@ struct Knocker: Sendable {
     private var cookies: [Endpoint: UInt64] = [:]
     private var lastRefusal: (reason: Refusal.Reason, by: Endpoint, at: Instant)?
 
-    private static let mostCookies = 1_024
+    private static let maxCookies = 1_024
 
     init(
         _ identity: LeaseLedger.Identity, _ crypto: any AccessCryptography, name: String, voucher: Voucher?,
@@ -74,7 +74,7 @@ struct Knocker: Sendable {
     /// - Returns: whether the cookie is new, so that another knock proves this machine's address.
     mutating func keep(_ cookie: UInt64?, from member: Endpoint) -> Bool {
         guard let cookie, cookies[member] != cookie else { return false }
-        if cookies.count >= Self.mostCookies { cookies = [:] }
+        if cookies.count >= Self.maxCookies { cookies = [:] }
         cookies[member] = cookie
         return true
     }

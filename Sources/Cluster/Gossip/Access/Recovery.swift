@@ -32,8 +32,8 @@ struct RosterSurvey: Sendable {
 
     private static let span = Duration.seconds(20)
     private static let pause = Duration.seconds(2)
-    private static let mostRosters = 16
-    private static let mostMachines = 1_024
+    private static let maxRosters = 16
+    private static let maxMachines = 1_024
 
     /// - Parameter knocks: those that fetch a roster.
     mutating func begin(with knocks: [Knock], _ now: Instant) {
@@ -48,7 +48,7 @@ struct RosterSurvey: Sendable {
     }
 
     mutating func noteCaller(_ source: Endpoint) {
-        if !callers.contains(source) { callers = callers.suffix(Self.mostMachines - 1) + [source] }
+        if !callers.contains(source) { callers = callers.suffix(Self.maxMachines - 1) + [source] }
     }
 
     /// A machine has signed a refusal.
@@ -56,7 +56,7 @@ struct RosterSurvey: Sendable {
     /// - Returns: the knocks to answer with.
     mutating func note(_ witness: NodeID, with stamp: RosterStamp, own: Roster?, _ now: Instant) -> [Knock] {
         guard isRunning(now) else { return [] }
-        if witnesses.count >= Self.mostMachines {
+        if witnesses.count >= Self.maxMachines {
             let known = rosters.map(\.roster) + [own].compactMap(\.self)
             witnesses = witnesses.filter { node, _ in known.contains { $0.machines[node] != nil } }
         }
@@ -66,7 +66,7 @@ struct RosterSurvey: Sendable {
 
     mutating func add(_ roster: SignedRoster, _ now: Instant) {
         guard wants(roster.stamp, now) else { return }
-        rosters = (rosters + [roster]).sorted { $0.stamp < $1.stamp }.suffix(Self.mostRosters)
+        rosters = (rosters + [roster]).sorted { $0.stamp < $1.stamp }.suffix(Self.maxRosters)
     }
 
     /// - Returns: where to knock now.

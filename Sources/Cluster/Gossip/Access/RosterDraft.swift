@@ -50,12 +50,12 @@ struct RosterDraft {
     private let formerLength: Int
     private var newEdits: [RosterEdit.Change] = []
 
-    private static let mostRemovals = 256
-    private static let mostClosedInvitations = 32
-    private static let mostExpiredInvitations = 128
+    private static let maxRemovals = 256
+    private static let maxClosedInvitations = 32
+    private static let maxExpiredInvitations = 128
     /// The latest removals keep what an approval restores, as far as their rules have at most this many services.
-    private static let mostRestorable = (removals: 32, services: 256)
-    private static let mostEdits = (edits: 64, services: 256)
+    private static let maxRestorable = (removals: 32, services: 256)
+    private static let maxEdits = (edits: 64, services: 256)
 
     init(_ roster: Roster, keys: [[UInt8]]?, table: RecordTable, waiting: [WaitingMachine]) {
         (self.roster, self.keys, self.table, self.waiting) = (roster, keys, table, waiting)
@@ -217,7 +217,7 @@ struct RosterDraft {
     }
 
     private static func endpoints(of record: NodeRecord) -> [Endpoint] {
-        let published = record.endpoints.prefix(NodeRecord.mostEndpoints)
+        let published = record.endpoints.prefix(NodeRecord.maxEndpoints)
         let others = record.publicIPs.filter { address in !published.contains { $0.address == address } }
         return published + others.prefix(2).map { Endpoint(address: $0, port: record.endpoint.port) }
     }
@@ -281,7 +281,7 @@ struct RosterDraft {
     /// An admin that is cut off leaves expired invitations open, but not so many that a periodic job fills the roster.
     private mutating func invite(_ invitation: Roster.Invitation, at time: ClusterTime) {
         let expired = roster.invitations.filter { $0.state == .open && $0.hasExpired(at: time) }
-        for old in expired.dropLast(Self.mostExpiredInvitations) {
+        for old in expired.dropLast(Self.maxExpiredInvitations) {
             _ = listUsers(of: old)
             close(old.id, as: .expired)
         }
@@ -320,7 +320,7 @@ struct RosterDraft {
 
     private mutating func allow(_ rule: AllowRule) throws(AccessError) {
         for case .machine(let node) in [rule.from, rule.to] { try listMember(node) }
-        guard rule.services.count <= AllowRule.mostServices else { throw .tooManyServices }
+        guard rule.services.count <= AllowRule.maxServices else { throw .tooManyServices }
         var rule = rule
         // Each command adds its own rule, without the services that the two parties have already.
         var known = Set(roster.rules.filter { $0.from == rule.from && $0.to == rule.to }.flatMap(\.services))
@@ -455,31 +455,31 @@ struct RosterDraft {
     }
 
     private mutating func prune() {
-        let surplus = max(0, roster.removals.count - Self.mostRemovals)
+        let surplus = max(0, roster.removals.count - Self.maxRemovals)
         roster.removals.removeFirst(surplus)
         roster.earlierRemovals += UInt32(surplus)
-        let old = Set(roster.invitations.filter { $0.state != .open }.dropLast(Self.mostClosedInvitations))
+        let old = Set(roster.invitations.filter { $0.state != .open }.dropLast(Self.maxClosedInvitations))
         roster.invitations.removeAll(where: old.contains)
         var edited = 0
-        let kept = roster.edits.suffix(Self.mostEdits.edits).reversed().prefix { edit in
+        let kept = roster.edits.suffix(Self.maxEdits.edits).reversed().prefix { edit in
             switch edit.change {
             case .allow(let rule), .disallow(let rule): edited += rule.services.count
             case .groups(_, let groups): edited += groups.count
             case .remove, .undoRemoval: break
             }
-            return edited <= Self.mostEdits.services
+            return edited <= Self.maxEdits.services
         }
         roster.earlierEdits += UInt32(roster.edits.count - kept.count)
         roster.edits = kept.reversed()
         var services = 0
         for (age, place) in roster.removals.indices.reversed().enumerated() {
             let own = roster.removals[place].rules.reduce(0) { $0 + max(1, $1.services.count) }
-            if services + own > Self.mostRestorable.services {
+            if services + own > Self.maxRestorable.services {
                 roster.removals[place].rules = []
             } else {
                 services += own
             }
-            guard age >= Self.mostRestorable.removals else { continue }
+            guard age >= Self.maxRestorable.removals else { continue }
             roster.removals[place].rules = []
             roster.removals[place].machine.groups = []
             roster.removals[place].machine.subnet = nil

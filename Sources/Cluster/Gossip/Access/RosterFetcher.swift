@@ -17,8 +17,8 @@ struct RosterFetcher: Sendable {
 
     private var fetches: [Fetch] = []
 
-    private static let mostFetches = 16
-    private static let mostRequests = 5
+    private static let maxFetches = 16
+    private static let maxRequests = 5
     /// The wait for the answer to the first request. It doubles with each further one.
     private static let patience = Duration.milliseconds(150)
 
@@ -29,7 +29,7 @@ struct RosterFetcher: Sendable {
         var fetch = fetch
         // The first source usually delivers before the others are asked.
         fetch.due = fetches.contains { $0.stamp == fetch.stamp } ? now + Self.patience : now
-        fetches = fetches.filter { $0.source.address != fetch.source.address }.suffix(Self.mostFetches - 1) + [fetch]
+        fetches = fetches.filter { $0.source.address != fetch.source.address }.suffix(Self.maxFetches - 1) + [fetch]
     }
 
     mutating func cancel(upTo stamp: RosterStamp) { fetches.removeAll { $0.stamp <= stamp } }
@@ -49,11 +49,11 @@ struct RosterFetcher: Sendable {
 
     /// The requests that are due.
     mutating func advance(_ now: Instant) -> [(DoorMessage, to: Endpoint)] {
-        fetches.removeAll { $0.due <= now && $0.requests == Self.mostRequests }
+        fetches.removeAll { $0.due <= now && $0.requests == Self.maxRequests }
         var requests: [(DoorMessage, to: Endpoint)] = []
         for (place, fetch) in fetches.enumerated() where fetch.due <= now {
             fetches[place].due =
-                now + Backoff(first: Self.patience, doublings: Self.mostRequests).delay(after: fetch.requests)
+                now + Backoff(first: Self.patience, doublings: Self.maxRequests).delay(after: fetch.requests)
             fetches[place].requests += 1
             let missing = fetch.pages.keys.reduce(UInt64.max) { $0 & ~(1 << UInt64($1)) }
             requests.append((.want(ticket: fetch.ticket, pages: missing), fetch.source))

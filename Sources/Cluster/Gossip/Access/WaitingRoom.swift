@@ -42,8 +42,8 @@ struct WaitingRoom: Sendable {
     private(set) var nextReport: Instant?
     private var lastReport: Instant?
 
-    private static let mostOfOneSender = 16
-    private static let mostEntries = 256
+    private static let maxOfOneSender = 16
+    private static let maxEntries = 256
     private static let memory = Duration.seconds(86_400)
     /// The least time between two batches of reports, and between two reports of one machine.
     private static let batchPause = Duration.seconds(3)
@@ -73,8 +73,8 @@ struct WaitingRoom: Sendable {
         }
         if let reportedAt = entry.reportedAt, now - reportedAt >= Self.repeatPause { entry.reportedAt = nil }
         entries.append(entry)
-        makeRoom(among: entries.indices.filter { entries[$0].sender == entry.sender }, limit: Self.mostOfOneSender)
-        makeRoom(among: Array(entries.indices), limit: Self.mostEntries)
+        makeRoom(among: entries.indices.filter { entries[$0].sender == entry.sender }, limit: Self.maxOfOneSender)
+        makeRoom(among: Array(entries.indices), limit: Self.maxEntries)
         if entry.reportedAt == nil { planReport(now) }
         return isNew
     }

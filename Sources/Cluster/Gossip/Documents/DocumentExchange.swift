@@ -51,7 +51,7 @@ struct DocumentExchange: Sendable {
     private static let comparisonPace = Duration.milliseconds(250)
     private static let answersPerSecond = 1_024
     /// The offers that fit one datagram. Comparing digests finds the rest.
-    private static let mostFresh = 28
+    private static let maxFresh = 28
     /// An author offers a short document to more members, up to this many pages in all.
     private static let firstPages = 32
 
@@ -145,7 +145,7 @@ struct DocumentExchange: Sendable {
         if id.author == identity.nodeID {
             // An earlier instance wrote it. The next version counts on from there.
             reviewOwn(id.kind)
-        } else if fresh.count < Self.mostFresh, !fresh.contains(id) {
+        } else if fresh.count < Self.maxFresh, !fresh.contains(id) {
             fresh.append(id)
         }
         return [.changed(id.kind), .stored(id, source: source)]

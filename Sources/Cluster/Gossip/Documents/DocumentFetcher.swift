@@ -18,10 +18,10 @@ struct DocumentFetcher: Sendable {
     private var active: [Fetch] = []
 
     /// Further offers are dropped. Comparing digests finds them again.
-    private static let mostWaiting = 512
+    private static let maxWaiting = 512
     /// No fetch begins while so many pages are under way, or half as many from its peer.
-    private static let mostPages = 48
-    private static let mostRequests = 3
+    private static let maxPages = 48
+    private static let maxRequests = 3
     /// The wait for the answer to the first request. It doubles with each further one.
     private static let patience = Duration.milliseconds(250)
 
@@ -30,7 +30,7 @@ struct DocumentFetcher: Sendable {
     mutating func add(_ stamp: DocumentStamp, offeredBy peer: NodeID) {
         if let place = waiting.firstIndex(where: { $0.peer == peer && $0.stamp.id == stamp.id }) {
             if stamp.supersedes(waiting[place].stamp) { waiting[place].stamp = stamp }
-        } else if waiting.count < Self.mostWaiting, waiting.count(where: { $0.peer == peer }) < Self.mostWaiting / 2 {
+        } else if waiting.count < Self.maxWaiting, waiting.count(where: { $0.peer == peer }) < Self.maxWaiting / 2 {
             waiting.append((peer, stamp))
         }
     }
@@ -60,7 +60,7 @@ struct DocumentFetcher: Sendable {
     /// Begins the fetches for which there is room.
     /// - Returns: the requests that are due.
     mutating func advance(_ now: Instant) -> [(request: DocumentMessage, peer: NodeID)] {
-        for failed in active where failed.due <= now && failed.requests == Self.mostRequests {
+        for failed in active where failed.due <= now && failed.requests == Self.maxRequests {
             if failed.pages.isEmpty { waiting.removeAll { $0.peer == failed.peer } }
             active.removeAll { $0.stamp.id == failed.stamp.id }
         }
@@ -68,7 +68,7 @@ struct DocumentFetcher: Sendable {
         var requests: [(request: DocumentMessage, peer: NodeID)] = []
         for (place, fetch) in active.enumerated() where fetch.due <= now {
             active[place].due =
-                now + Backoff(first: Self.patience, doublings: Self.mostRequests).delay(after: fetch.requests)
+                now + Backoff(first: Self.patience, doublings: Self.maxRequests).delay(after: fetch.requests)
             active[place].requests += 1
             let missing = fetch.pages.keys.reduce(UInt64.max) { $0 & ~(1 << UInt64($1)) }
             requests.append((.want(fetch.stamp, pages: missing), fetch.peer))
@@ -81,9 +81,9 @@ struct DocumentFetcher: Sendable {
         var pages = Dictionary(active.map { ($0.peer, $0.stamp.pageCount) }, uniquingKeysWith: +)
         var total = pages.values.reduce(0, +)
         var place = 0
-        while place < waiting.count, total < Self.mostPages {
+        while place < waiting.count, total < Self.maxPages {
             let (peer, stamp) = waiting[place]
-            guard pages[peer, default: 0] < Self.mostPages / 2, !active.contains(where: { $0.stamp.id == stamp.id })
+            guard pages[peer, default: 0] < Self.maxPages / 2, !active.contains(where: { $0.stamp.id == stamp.id })
             else {
                 place += 1
                 continue

@@ -39,14 +39,14 @@ struct Outboxes: Sendable {
     private var documentChanges: [DocumentID: Changes] = [:]
     private var comparisons: [NodeID: Instant] = [:]
 
-    private static let mostItems = 64
-    private static let mostAttempts = 4
-    private static let backoff = Backoff(first: .seconds(1), doublings: mostAttempts)
+    private static let maxItems = 64
+    private static let maxAttempts = 4
+    private static let backoff = Backoff(first: .seconds(1), doublings: maxAttempts)
     /// A node that starts publishes several records in a row, and containers start one after another.
     private static let updateDelay = Duration.milliseconds(50)
     private static let documentDelay = Duration.seconds(5)
     private static let documentInterval = Duration.seconds(600)
-    private static let mostOffers = 4
+    private static let maxOffers = 4
 
     var nextDeadline: Instant? { outboxes.earliestDeadline }
 
@@ -58,7 +58,7 @@ struct Outboxes: Sendable {
         }
         for receiver in receivers {
             var outbox = outboxes[receiver] ?? Outbox(deadline: due)
-            guard outbox.waiting.count < Self.mostItems, !outbox.waiting.contains(item) else { continue }
+            guard outbox.waiting.count < Self.maxItems, !outbox.waiting.contains(item) else { continue }
             outbox.waiting.append(item)
             outbox.deadline = min(outbox.deadline, due)
             outboxes[receiver] = outbox
@@ -70,7 +70,7 @@ struct Outboxes: Sendable {
         var changes =
             documentChanges[id].flatMap { now - $0.last < Self.documentInterval ? $0 : nil } ?? Changes(last: now)
         changes.last = now
-        if changes.offeredAt < now, changes.offers < Self.mostOffers {
+        if changes.offeredAt < now, changes.offers < Self.maxOffers {
             changes.offers += 1
             changes.offeredAt = now + Self.documentDelay
         }
@@ -83,7 +83,7 @@ struct Outboxes: Sendable {
         for (receiver, var outbox) in outboxes.due(now) {
             if !outbox.waiting.isEmpty {
                 let earlier = outbox.unanswered.filter { !outbox.waiting.contains($0) }
-                outbox.unanswered = Array((outbox.waiting + earlier).prefix(Self.mostItems))
+                outbox.unanswered = Array((outbox.waiting + earlier).prefix(Self.maxItems))
                 outbox.waiting = []
                 outbox.sequence = UInt32(truncatingIfNeeded: random.next())
                 outbox.attempts = 0
@@ -91,7 +91,7 @@ struct Outboxes: Sendable {
             parcels.append(Parcel(receiver: receiver, items: outbox.unanswered, sequence: outbox.sequence))
             outbox.deadline = now + Self.backoff.delay(after: outbox.attempts)
             outbox.attempts += 1
-            outboxes[receiver] = outbox.attempts < Self.mostAttempts ? outbox : nil
+            outboxes[receiver] = outbox.attempts < Self.maxAttempts ? outbox : nil
         }
         return parcels
     }

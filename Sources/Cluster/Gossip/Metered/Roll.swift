@@ -17,7 +17,7 @@ package struct Roll: Hashable, Sendable {
     package var bits: [UInt8]
 
     /// Leaves room for an acknowledgement in the same datagram. Further members count as live.
-    private static let mostMembers = 4_800
+    private static let maxMembers = 4_800
 
     package init(tableHash: UInt64, liveCount: UInt16, bits: [UInt8]) {
         self.tableHash = tableHash
@@ -26,7 +26,7 @@ package struct Roll: Hashable, Sendable {
     }
 
     init(_ table: RecordTable, liveCount: Int, state: (NodeID) -> State) {
-        let nodes = table.all.map(\.nodeID).sorted().prefix(Self.mostMembers)
+        let nodes = table.all.map(\.nodeID).sorted().prefix(Self.maxMembers)
         var bits = [UInt8](repeating: 0, count: (nodes.count + 3) / 4)
         for (place, node) in nodes.enumerated() { bits[place / 4] |= state(node).rawValue << (place % 4 * 2) }
         while bits.last == 0 { bits.removeLast() }

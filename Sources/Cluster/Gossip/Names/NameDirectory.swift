@@ -31,10 +31,10 @@ package struct NameDirectory: Sendable {
         fileprivate var answers: [(short: Bool, full: Bool)] = []
     }
 
-    package static let mostNames = 20_000
+    package static let maxNames = 20_000
     /// More might not fit 512 bytes, and a resolver that retries over TCP does not reach Felt.
-    package static let mostAddresses = 16
-    package static let mostIPv6Addresses = 10
+    package static let maxAddresses = 16
+    package static let maxIPv6Addresses = 10
 
     private let own: NodeID
     package private(set) var listings: [NodeID: Listing] = [:]
@@ -50,11 +50,11 @@ package struct NameDirectory: Sendable {
     package var problems: [String] {
         var problems = listings.values.filter { $0.label == nil && !$0.entries.isEmpty }.map {
             "the machine \(quoted($0.machine.name)) cannot be part of a name; give it a --name with 1 to "
-                + "\(NameLabel.mostBytes) ASCII characters before the first dot"
+                + "\(NameLabel.maxBytes) ASCII characters before the first dot"
         }
         if listings.values.contains(where: { $0.entries.count < $0.published }) {
             problems.append(
-                "the cluster exceeds its limit of \(Self.mostNames) names, so the longest lists are cut; use fewer names"
+                "the cluster exceeds its limit of \(Self.maxNames) names, so the longest lists are cut; use fewer names"
             )
         }
         return problems.sorted()
@@ -118,7 +118,7 @@ package struct NameDirectory: Sendable {
 
     /// The most names of one machine with which the cluster keeps its limit.
     private var share: Int {
-        var room = Self.mostNames
+        var room = Self.maxNames
         for (place, count) in listings.values.map(\.published).sorted().enumerated() {
             let share = room / (listings.count - place)
             if count > share { return share }
@@ -130,7 +130,7 @@ package struct NameDirectory: Sendable {
     /// Chooses the addresses for these names.
     /// - Returns: the machines for which the choice has changed.
     private mutating func select(_ labels: Set<NameLabel>, in family: IPFamily) -> Set<NodeID> {
-        let most = family == .v4 ? Self.mostAddresses : Self.mostIPv6Addresses
+        let most = family == .v4 ? Self.maxAddresses : Self.maxIPv6Addresses
         let seed = UInt64(truncatingIfNeeded: own.bits >> 64)
         // For each name, the labels of the live machines that have it.
         var live: [NameLabel: Set<NameLabel?>] = [:]

@@ -5,12 +5,12 @@ internal import LeaseLedger
 package struct NameLabel: Hashable, Sendable, CustomStringConvertible {
     package let description: String
 
-    package static let mostBytes = 63
+    package static let maxBytes = 63
 
     /// Ignores case, and turns other ASCII characters into `-`. Nil if the text is empty, too long or not ASCII.
     package init?(_ text: some StringProtocol) {
-        guard text.utf8.prefix(Self.mostBytes).allSatisfy({ $0 < 0x80 }) else { return nil }
-        let bytes = text.unicodeScalars.prefix(Self.mostBytes + 1).map { scalar -> UInt8 in
+        guard text.utf8.prefix(Self.maxBytes).allSatisfy({ $0 < 0x80 }) else { return nil }
+        let bytes = text.unicodeScalars.prefix(Self.maxBytes + 1).map { scalar -> UInt8 in
             let byte = UInt8(clamping: scalar.value)
             if (UInt8(ascii: "A")...UInt8(ascii: "Z")).contains(byte) { return byte | 0x20 }
             return Self.isAllowed(byte) ? byte : UInt8(ascii: "-")
@@ -22,7 +22,7 @@ package struct NameLabel: Hashable, Sendable, CustomStringConvertible {
     package init?(machine name: String) { self.init(name.prefix { $0 != "." }) }
 
     fileprivate init?(exactly bytes: ArraySlice<UInt8>) {
-        guard (1...Self.mostBytes).contains(bytes.count), bytes.allSatisfy(Self.isAllowed) else { return nil }
+        guard (1...Self.maxBytes).contains(bytes.count), bytes.allSatisfy(Self.isAllowed) else { return nil }
         description = String(decoding: bytes, as: UTF8.self)
     }
 
@@ -64,7 +64,7 @@ package struct NameList: Sendable {
     /// Bytes of an encoded list.
     package static let longest = 16 << 10
     /// The most bad lines that are reported for one source.
-    private static let mostProblems = 5
+    private static let maxProblems = 5
 
     package private(set) var entries: [Entry] = []
     /// What was left out of the sources, one sentence each.
@@ -111,7 +111,7 @@ package struct NameList: Sendable {
                 let (found, problem) = parser.parse(line)
                 if let problem {
                     faults += 1
-                    if faults <= Self.mostProblems { problems.append("\(source), line \(number): \(problem)") }
+                    if faults <= Self.maxProblems { problems.append("\(source), line \(number): \(problem)") }
                 }
                 for entry in found where !seen.contains(entry) {
                     guard entry.encodedLength <= room else {
@@ -123,7 +123,7 @@ package struct NameList: Sendable {
                     entries.append(entry)
                 }
             }
-            if faults > Self.mostProblems { problems.append("\(source): \(faults) lines are wrong in all") }
+            if faults > Self.maxProblems { problems.append("\(source): \(faults) lines are wrong in all") }
             if excess > 0 {
                 problems.append(
                     "\(source): \(excess) of its names exceed a machine's limit of \(Self.longest >> 10) KiB; "

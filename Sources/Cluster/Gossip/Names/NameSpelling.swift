@@ -43,7 +43,7 @@ package struct NameSpelling: Sendable {
         }
         let written = labels.joined(separator: ".")
         guard let label = NameLabel(written) else {
-            throw Problem(text: "\(shown) is longer than \(NameLabel.mostBytes) characters; shorten it")
+            throw Problem(text: "\(shown) is longer than \(NameLabel.maxBytes) characters; shorten it")
         }
         return (label, written)
     }

@@ -156,7 +156,7 @@ struct Surroundings: Sendable {
     /// - Returns: whether no peer saw it there before.
     mutating func observe(_ endpoint: Endpoint, insteadOf former: Endpoint?) -> Bool {
         let isNew = !observed.contains(endpoint)
-        observed = [endpoint] + observed.filter { $0 != endpoint && $0 != former }.prefix(PathProbe.mostCandidates - 1)
+        observed = [endpoint] + observed.filter { $0 != endpoint && $0 != former }.prefix(PathProbe.maxCandidates - 1)
         return isNew
     }
 }

@@ -25,7 +25,7 @@ package struct PathProbe: Hashable, Sendable {
     /// Where other members see the sender.
     package var candidates: [Endpoint]
 
-    static let mostCandidates = 3
+    static let maxCandidates = 3
 
     package init(number: UInt64, target: NodeID, sentTo: Endpoint, candidates: [Endpoint]) {
         self.number = number
@@ -88,19 +88,19 @@ struct Challenges: Sendable {
     private var recent: [UInt64: (asked: NodeID, question: Question)] = [:]
     private var earlier: [UInt64: (asked: NodeID, question: Question)] = [:]
     private var recentSince = Instant.zero
-    private var signatures = WorkBudget(burst: mostSignatures, interval: generation / mostSignatures)
+    private var signatures = WorkBudget(burst: maxSignatures, interval: generation / maxSignatures)
 
     private static let generation = Duration.seconds(2)
     /// For each generation: enough for a search for 250 peers at once.
-    static let mostQuestions = 4_096
-    static let mostSignatures = 1_024
+    static let maxQuestions = 4_096
+    static let maxSignatures = 1_024
 
     /// - Returns: the random number that the answer must repeat. Nil if too many questions were asked.
     mutating func open(
         _ question: Question, to peer: NodeID, _ now: Instant, using random: inout SplitMix64
     ) -> UInt64? {
         age(now)
-        guard recent.count < Self.mostQuestions else { return nil }
+        guard recent.count < Self.maxQuestions else { return nil }
         var number = random.next()
         // A ping's sequence number has 32 bits.
         if case .ping = question { number >>= 32 }

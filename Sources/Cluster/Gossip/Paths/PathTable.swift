@@ -127,7 +127,7 @@ struct PathTable: Sendable {
         case .doubted(let node): if peers[node]?.isLost == false { check(node, now) }
         case .named(let endpoints, let node):
             guard let peer = peers[node] else { break }
-            for endpoint in endpoints.filter(surroundings.mayBePeer).prefix(PeerPaths.mostCandidates)
+            for endpoint in endpoints.filter(surroundings.mayBePeer).prefix(PeerPaths.maxCandidates)
             where isBetter(.direct(endpoint), for: peer) {
                 probe(node, on: .direct(endpoint), now)
             }
@@ -563,8 +563,8 @@ struct PathTable: Sendable {
         guard !peer.works || !isBest(peer) || lacksAddress || peer.lacksDetour else { return searches[node] = nil }
         // Endpoints of the peer's record need no help from its side, so one round will do.
         let needsPeer = !peer.works || rank(of: peer.path, to: peer) > .translated
-        let rounds = !needsPeer ? 1 : carriesPackets(peer) && search.isIntroduced ? 3 : PathSearch.mostRounds
-        guard search.round < (peer.lacksDetour ? PathSearch.mostRounds : rounds) else {
+        let rounds = !needsPeer ? 1 : carriesPackets(peer) && search.isIntroduced ? 3 : PathSearch.maxRounds
+        guard search.round < (peer.lacksDetour ? PathSearch.maxRounds : rounds) else {
             return finishSearch(for: node, peer, now)
         }
         searches[node]?.finishRound(now)

@@ -17,7 +17,7 @@ struct PeerPaths: Sendable {
 
         init(_ record: NodeRecord) {
             publicKey = record.publicKey
-            let most = NodeRecord.mostEndpoints
+            let most = NodeRecord.maxEndpoints
             endpoints = record.endpoints.count <= most ? record.endpoints : Array(record.endpoints.prefix(most))
             isBehindNAT = record.isBehindNAT
             provesPaths = record.provesPaths
@@ -71,7 +71,7 @@ struct PeerPaths: Sendable {
     /// that as a leg of their relay.
     var detour: NodeID?
 
-    static let mostCandidates = 8
+    static let maxCandidates = 8
 
     /// - Parameter stored: the endpoint that an earlier instance has proven.
     init(_ record: NodeRecord, stored: Endpoint? = nil, isLive: Bool = false) {
@@ -112,7 +112,7 @@ struct PeerPaths: Sendable {
         let others = [lastDirect, findings?.source?.endpoint].compactMap(\.self) + (findings?.reported ?? [])
         var candidates: [Endpoint] = []
         for endpoint in published.endpoints + others
-        where candidates.count < Self.mostCandidates && !candidates.contains(endpoint) {
+        where candidates.count < Self.maxCandidates && !candidates.contains(endpoint) {
             if surroundings.mayBePeer(endpoint) { candidates.append(endpoint) }
         }
         return candidates
@@ -158,7 +158,7 @@ struct PathSearch: Sendable, Expiring {
 
     init(at now: Instant) { deadline = now }
 
-    static var mostRounds: Int { waits.count }
+    static var maxRounds: Int { waits.count }
 
     mutating func finishRound(_ now: Instant) {
         if round == 0 { began = now }

@@ -54,7 +54,7 @@ extension ByteReader {
     /// Count 1 · endpoints.
     mutating func candidates() throws(DecodingFailure) -> [Endpoint] {
         let count = Int(try integer(UInt8.self))
-        guard count <= PathProbe.mostCandidates else { throw .lengthOutOfRange }
+        guard count <= PathProbe.maxCandidates else { throw .lengthOutOfRange }
         var endpoints: [Endpoint] = []
         while endpoints.count < count { endpoints.append(try endpoint()) }
         return endpoints

@@ -115,7 +115,7 @@ package struct AllowRule: Hashable, Sendable {
     package var services: [Service]
 
     package static let everything = AllowRule(from: .all, to: .all)
-    package static let mostServices = 64
+    package static let maxServices = 64
 
     package init(from: Party, to: Party, services: [Service] = []) {
         (self.from, self.to, self.services) = (from, to, services)

@@ -118,10 +118,10 @@ package struct Roster: Hashable, Sendable {
     /// Encoded fields of later releases.
     var unknown: [UInt8] = []
 
-    package static let mostGroups = 16
+    package static let maxGroups = 16
     package static let longestGroup = 32
-    package static let mostKeys = 8
-    package static let mostFormerNames = 4
+    package static let maxKeys = 8
+    package static let maxFormerNames = 4
 
     package init(_ appointment: Appointment) { self.appointment = appointment }
 

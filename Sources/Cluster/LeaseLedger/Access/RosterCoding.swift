@@ -91,7 +91,7 @@ extension Roster {
         }
         unknown = kept.bytes
         guard version <= NodeRecord.largestCounter, appointment.generation < 1 << 31, earlierRemovals < 1 << 31,
-            (1...Self.mostKeys).contains(keyDigests.count)
+            (1...Self.maxKeys).contains(keyDigests.count)
         else { throw .valueOutOfRange }
     }
 
@@ -208,7 +208,7 @@ extension ByteReader {
     fileprivate mutating func groups() throws(DecodingFailure) -> [String] {
         var groups: [String] = []
         for _ in 0..<(try integer(UInt8.self)) { groups.append(try group()) }
-        guard groups.count <= Roster.mostGroups else { throw .lengthOutOfRange }
+        guard groups.count <= Roster.maxGroups else { throw .lengthOutOfRange }
         return groups
     }
 
@@ -279,7 +279,7 @@ extension ByteReader {
             rule.services.append(service)
         }
         // Further bytes may narrow the rule.
-        guard remaining == 0, rule.services.count <= AllowRule.mostServices else { throw .lengthOutOfRange }
+        guard remaining == 0, rule.services.count <= AllowRule.maxServices else { throw .lengthOutOfRange }
         return rule
     }
 }

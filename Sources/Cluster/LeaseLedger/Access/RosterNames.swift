@@ -44,7 +44,7 @@ extension Roster {
 extension Roster.Machine {
     package mutating func rename(to new: String) {
         let former = (formerNames + [name]).filter { !$0.isEmpty && $0 != new }
-        formerNames = former.prefix(1) + former.dropFirst().suffix(Roster.mostFormerNames - 1)
+        formerNames = former.prefix(1) + former.dropFirst().suffix(Roster.maxFormerNames - 1)
         name = new
     }
 }

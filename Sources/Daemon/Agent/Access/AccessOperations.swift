@@ -9,7 +9,7 @@ internal import LeaseLedger
 struct AccessOperations: Sendable {
     let daemon: Daemon
 
-    private static let mostUses = 1_000
+    private static let maxUses = 1_000
     private static let longestValidity = Duration.seconds(3_650 * 86_400)
 
     // MARK: The admin
@@ -46,8 +46,8 @@ struct AccessOperations: Sendable {
 
     func invite(_ request: InvitationRequest) async throws -> AccessResult {
         let (groups, uses) = (try Self.groups(request.groups ?? []), request.uses ?? 1)
-        guard (1...Self.mostUses).contains(uses) else {
-            throw ControlError(.badRequest, "--uses \(uses) is out of range; give 1 to \(Self.mostUses)")
+        guard (1...Self.maxUses).contains(uses) else {
+            throw ControlError(.badRequest, "--uses \(uses) is out of range; give 1 to \(Self.maxUses)")
         }
         let expires = (request.expires ?? "24h").trimmed
         let validity = try Self.validity(expires)
@@ -185,9 +185,9 @@ struct AccessOperations: Sendable {
                 "\(quoted(wrong)) cannot name a group; use up to \(Roster.longestGroup) letters, digits, - and _, and not all or self"
             )
         }
-        guard names.count <= Roster.mostGroups else {
+        guard names.count <= Roster.maxGroups else {
             throw ControlError(
-                .badRequest, "\(names.count) groups are too many; a machine has at most \(Roster.mostGroups)")
+                .badRequest, "\(names.count) groups are too many; a machine has at most \(Roster.maxGroups)")
         }
         return names
     }

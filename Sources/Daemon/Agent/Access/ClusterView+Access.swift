@@ -154,7 +154,7 @@ extension ClusterView {
         case .noSuchRule: ControlError(.notFound, "there is no such rule; write it as `leasectl access` shows it")
         case .tooManyServices:
             ControlError(
-                .badRequest, "a rule takes at most \(AllowRule.mostServices) services; use ranges such as tcp/8000-8100"
+                .badRequest, "a rule takes at most \(AllowRule.maxServices) services; use ranges such as tcp/8000-8100"
             )
         case .full:
             ControlError(.conflict, "the roster is full (64 KiB); cancel invitations, or remove rules or machines")

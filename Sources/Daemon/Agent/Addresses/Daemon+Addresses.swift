@@ -21,7 +21,7 @@ struct AddressState: Sendable {
     /// The errno of the last attempt to join the groups, or 0.
     fileprivate var multicastFailure: Int32 = 0
 
-    fileprivate static let mostUnlisted = 8
+    fileprivate static let maxUnlisted = 8
 
     init(_ attachment: NetworkAttachment, _ context: DaemonContext, knownAs: Endpoint?) {
         self.knownAs = knownAs
@@ -100,7 +100,7 @@ extension Daemon {
     /// and gossip would take an unknown address for a router's.
     func noteAddresses(of datagram: OpenedDatagram) {
         if let address = datagram.destination, addresses.own?.contains(address) == false,
-            addresses.unlisted.count < AddressState.mostUnlisted,
+            addresses.unlisted.count < AddressState.maxUnlisted,
             addresses.unlisted.updateValue(clock.now, forKey: address) == nil
         {
             feedGossip(.addresses(addresses.local))

@@ -15,7 +15,7 @@ struct OwnAddresses: Equatable, Sendable {
     let lans: [Underlay]
 
     /// A socket can join 20 groups (net.ipv4.igmp_max_memberships).
-    private static let mostLANs = 16
+    private static let maxLANs = 16
 
     /// - Parameter overlay: the cluster's network, if it is known.
     init(
@@ -35,10 +35,10 @@ struct OwnAddresses: Equatable, Sendable {
         let first = publicAddress ?? underlay.address
         var others = stable.map(\.underlay.address).filter { $0 != first }
         // IPv6 gets the last place, and those that IPv4 leaves.
-        let (ipv4, room) = (others.filter { $0.family == .v4 }, NodeRecord.mostEndpoints - 2)
+        let (ipv4, room) = (others.filter { $0.family == .v4 }, NodeRecord.maxEndpoints - 2)
         let ipv6 = others.filter { $0.family == .v6 }
         others = Array(ipv4.prefix(room)) + ipv6 + Array(ipv4.dropFirst(room))
-        endpoints = ([first] + others).prefix(NodeRecord.mostEndpoints).map {
+        endpoints = ([first] + others).prefix(NodeRecord.maxEndpoints).map {
             Endpoint(address: $0, port: configuration.bindPort)
         }
         let firstIPv6 = endpoints.first { $0.address.family == .v6 }?.address
@@ -56,7 +56,7 @@ struct OwnAddresses: Equatable, Sendable {
         lans = stable.filter {
             $0.hasCarrier && !$0.isTunnel && ($0.underlay.prefixLength < 32 || $0.underlay.address.family == .v6)
         }
-        .prefix(Self.mostLANs).map(\.underlay)
+        .prefix(Self.maxLANs).map(\.underlay)
     }
 
     func contains(_ address: AnyIPAddress) -> Bool { local.contains { $0.address == address } }
@@ -110,12 +110,12 @@ extension JoinToken {
     static func seeds(own: [Endpoint], peers: [[Endpoint]]) -> [Endpoint] {
         func isPublic(_ peer: [Endpoint]) -> Bool { peer.first?.address.isPrivate == false }
         let ranked = peers.filter(isPublic) + peers.filter { !isPublic($0) }
-        let theirs = (0...NodeRecord.mostEndpoints).flatMap { place in
+        let theirs = (0...NodeRecord.maxEndpoints).flatMap { place in
             ranked.compactMap { $0.dropFirst(place).first }
         }
         // A new machine may have only one family.
         let firsts = IPFamily.allCases.compactMap { family in (own + theirs).first { $0.address.family == family } }
         var seen: Set<Endpoint> = []
-        return Array((own + firsts + theirs).filter { $0.port != 0 && seen.insert($0).inserted }.prefix(mostSeeds))
+        return Array((own + firsts + theirs).filter { $0.port != 0 && seen.insert($0).inserted }.prefix(maxSeeds))
     }
 }

@@ -17,7 +17,7 @@ final class ConfigurationReader {
         values = named.values
     }
 
-    private static let mostEntries = 1_024
+    private static let maxEntries = 1_024
 
     func fail(_ problem: String) -> ConfigurationError { ConfigurationError(input, problem) }
 
@@ -48,8 +48,8 @@ final class ConfigurationReader {
             // A path may contain blanks.
             part.hasPrefix("file:") ? [part] : part.split(whereSeparator: \.isWhitespace).map(String.init)
         }
-        guard entries.count <= Self.mostEntries else {
-            throw fail("has \(entries.count) entries; give at most \(Self.mostEntries)")
+        guard entries.count <= Self.maxEntries else {
+            throw fail("has \(entries.count) entries; give at most \(Self.maxEntries)")
         }
         return try entries.map(printable)
     }
@@ -73,7 +73,7 @@ final class ConfigurationReader {
     }
 
     func mtu() throws(ConfigurationError) -> Int64 {
-        let least = Int64(DataplaneConfiguration.leastMTU)
+        let least = Int64(DataplaneConfiguration.minMTU)
         let text = try text()
         guard let number = Int64(text), number >= least, number <= 65_535 else {
             throw fail(
@@ -238,7 +238,7 @@ final class ConfigurationReader {
     }
 
     func expressions() throws(ConfigurationError) -> [String] {
-        guard values.count <= Self.mostEntries, !values.contains("") else {
+        guard values.count <= Self.maxEntries, !values.contains("") else {
             throw fail("has an empty entry; remove it")
         }
         // A regular expression may contain commas, so the values are not split.

@@ -229,7 +229,7 @@ extension FeltdConfiguration {
     }
 
     private func checkIPv6(_ settings: NetworkSettings, _ chosen: [Setting: NamedValue]) throws(ConfigurationError) {
-        let (pool, least) = (settings.pool, IPFamily.v6.leastMTU)
+        let (pool, least) = (settings.pool, IPFamily.v6.minMTU)
         if let network = request.ipv6Network, network.prefixLength > pool.longestIPv6Prefix,
             request.network != nil || token == nil && !hasState
         {

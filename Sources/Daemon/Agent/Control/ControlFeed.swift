@@ -98,12 +98,12 @@ struct ControlHandlers: Sendable {
         return await daemon.view.membersWithPaths
     }
 
-    private static let mostTestPackets = 64
+    private static let maxTestPackets = 64
 
     private func sendTestPackets(_ request: TestPacketRequest) async throws -> TestPacketInfo {
         let peer = try await daemon.view.node(request.node, prefersLive: true)
         var info = TestPacketInfo(sent: 0)
-        for text in request.addresses.prefix(Self.mostTestPackets) {
+        for text in request.addresses.prefix(Self.maxTestPackets) {
             guard let target = try? IPv4Address(parsing: text) else { continue }
             guard case .answered(.count(let sent)) = await daemon.ask(.sendPacket(to: target), of: peer) else { break }
             info.sent += Int(sent)

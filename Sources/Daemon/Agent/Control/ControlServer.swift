@@ -9,11 +9,11 @@ internal import Synchronization
 package final class ControlServer: Sendable {
     /// The most clients at once. A further client replaces the one that has been idle longest, or is asked to try
     /// again.
-    package static let mostClients = 64
+    package static let maxClients = 64
     /// How many of them may be read-only clients, so that root always finds a place.
-    static let mostReaders = 48
+    static let maxReaders = 48
     /// How many invalid lines in a row are tolerated.
-    private static let mostBadLines = 32
+    private static let maxBadLines = 32
 
     private let socket: ControlListener.BoundSocket
     private let connections = Mutex<[ControlConnection]>([])
@@ -95,8 +95,8 @@ package final class ControlServer: Sendable {
     private func makeRoom(for newcomer: ControlConnection) -> Bool {
         connections.withLock { connections in
             let isFull =
-                connections.count >= Self.mostClients
-                || !newcomer.mayChange && connections.count { !$0.mayChange } >= Self.mostReaders
+                connections.count >= Self.maxClients
+                || !newcomer.mayChange && connections.count { !$0.mayChange } >= Self.maxReaders
             if isFull {
                 let idle = connections.compactMap { client in
                     newcomer.mayChange || !client.mayChange ? client.idleSince.map { (client, since: $0) } : nil
@@ -120,7 +120,7 @@ package final class ControlServer: Sendable {
         defer { remove(connection) }
         var (input, badLines) = ([UInt8](), 0)
         do throws(ControlConnection.Problem) {
-            while badLines < Self.mostBadLines, let line = try connection.readLine(&input) {
+            while badLines < Self.maxBadLines, let line = try connection.readLine(&input) {
                 switch Result(catching: { () throws(ControlError) in try ControlRequest(line: line) }) {
                 case .success(let request):
                     badLines = 0
@@ -206,7 +206,7 @@ final class ControlConnection: Sendable {
     let mayChange: Bool
 
     /// How long a client must have been idle before a new one may replace it.
-    private static let leastIdle = Duration.seconds(1)
+    private static let minIdle = Duration.seconds(1)
     /// Bytes that the kernel keeps for a client that reads slowly: room for about a thousand events.
     private static let sendBuffer: Int32 = 512 << 10
 
@@ -232,7 +232,7 @@ final class ControlConnection: Sendable {
     /// Closes the connection if the client has been idle for a while.
     func endIfIdle() -> Bool {
         let isIdle = state.withLock { state in
-            guard let since = state.idleSince, since + Self.leastIdle <= .now else { return false }
+            guard let since = state.idleSince, since + Self.minIdle <= .now else { return false }
             state.hasEnded = true
             return true
         }

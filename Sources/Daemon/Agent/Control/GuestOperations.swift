@@ -209,8 +209,8 @@ struct GuestOperations: Sendable {
 
     private static func services(_ texts: [String]?) throws(ControlError) -> [AllowRule.Service] {
         guard let texts else { return [] }
-        guard (1...AllowRule.mostServices).contains(texts.count) else {
-            throw ControlError(.badRequest, "give 1 to \(AllowRule.mostServices) services, or none for all traffic")
+        guard (1...AllowRule.maxServices).contains(texts.count) else {
+            throw ControlError(.badRequest, "give 1 to \(AllowRule.maxServices) services, or none for all traffic")
         }
         var services: [AllowRule.Service] = []
         for text in texts {

@@ -19,7 +19,7 @@ final class KernelWatch: Sendable {
     }
 
     /// More are not compared, and cause a reconciliation.
-    private static let mostEntries = 4_096
+    private static let maxEntries = 4_096
 
     private let state = Mutex(State())
     /// Up while a call is queued and has not begun. That call will also cover new notifications.
@@ -103,7 +103,7 @@ final class KernelWatch: Sendable {
         guard isOverrun || !changes.isEmpty else { return false }
         state.withLock { state in
             state.linkChanges? += changes
-            if isOverrun || state.linkChanges?.count ?? 0 > Self.mostEntries { state.linkChanges = nil }
+            if isOverrun || state.linkChanges?.count ?? 0 > Self.maxEntries { state.linkChanges = nil }
         }
         return true
     }
@@ -111,7 +111,7 @@ final class KernelWatch: Sendable {
     /// - Returns: false if there is no room.
     private func collect(_ entries: [NetlinkNotification]) -> Bool {
         state.withLock { state in
-            guard state.entries.count + entries.count <= Self.mostEntries else { return false }
+            guard state.entries.count + entries.count <= Self.maxEntries else { return false }
             state.entries += entries
             return true
         }

@@ -46,7 +46,7 @@ struct NameKeeper {
     private(set) var ownList: [UInt8]?
     private(set) var status: NamesStatus
 
-    private static let mostProblems = 20
+    private static let maxProblems = 20
 
     init(_ status: NamesStatus, instance: Instance, files: NameFiles, own: NodeID, log: Logger) {
         (self.status, self.instance, self.files, self.own, self.log) = (status, instance, files, own, log)
@@ -81,7 +81,7 @@ struct NameKeeper {
             problems = ["names cannot be written in \(Files.parent(of: files.hosts)): \(error); trying again"]
         }
         (last, hasFailed) = (situation, !problems.isEmpty)
-        problems = (problems + directory.problems + sourceProblems).prefix(Self.mostProblems).map(\.shown)
+        problems = (problems + directory.problems + sourceProblems).prefix(Self.maxProblems).map(\.shown)
         for problem in problems where !status.problems.contains(problem) { log.warning(problem, id: "names-skipped") }
         status.problems = problems
         status.total = directory.count

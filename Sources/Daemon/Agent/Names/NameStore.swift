@@ -15,7 +15,7 @@ struct NameStore {
     /// What was last written to the hosts files with the machines' own names.
     private var machineFiles: [String: String] = [:]
 
-    private static let mostSources = 1_024
+    private static let maxSources = 1_024
     /// Bytes of all sources together.
     private static let longestSources = 1 << 20
 
@@ -33,10 +33,10 @@ struct NameStore {
         let paths = Files.entries(of: files.sources).filter { !$0.hasPrefix(".") && !$0.hasSuffix("~") }.sorted()
             .map { "\(files.sources)/\($0)" }
         var (texts, problems, room) = ([String: String](), [String](), Self.longestSources)
-        if paths.count > Self.mostSources {
-            problems.append("\(files.sources): only the first \(Self.mostSources) files are read; merge them")
+        if paths.count > Self.maxSources {
+            problems.append("\(files.sources): only the first \(Self.maxSources) files are read; merge them")
         }
-        for (_, path) in paths.prefix(Self.mostSources).map({ (Files.size(of: $0) ?? 0, $0) }).sorted(by: <) {
+        for (_, path) in paths.prefix(Self.maxSources).map({ (Files.size(of: $0) ?? 0, $0) }).sorted(by: <) {
             var status = stat()
             if stat(path, &status) == 0, status.st_mode & S_IFMT != S_IFREG {
                 problems.append("\(path) is not a regular file; remove it")

@@ -18,7 +18,7 @@ package final class DefaultExecutor: TaskExecutor {
     }
 
     /// Several, so that a task that blocks holds up no other.
-    private static let mostThreads = 4
+    private static let maxThreads = 4
 
     private let pool = Mutex(Pool())
     private let hasJob = Semaphore()
@@ -49,7 +49,7 @@ package final class DefaultExecutor: TaskExecutor {
                 pool.idleThreads -= 1
                 return true
             }
-            if pool.threads < Self.mostThreads, Threads.startIfPossible({ [self] in work() }) { pool.threads += 1 }
+            if pool.threads < Self.maxThreads, Threads.startIfPossible({ [self] in work() }) { pool.threads += 1 }
             precondition(pool.threads > 0, "cannot create a thread: the system's limit is reached")
             return false
         }

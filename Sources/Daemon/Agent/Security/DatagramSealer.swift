@@ -143,8 +143,8 @@ struct OpenBudget: Sendable {
     static let memberFailures = 10_000.0
     /// For all unknown senders together.
     static let allFailures = 20_000.0
-    static let mostSources = 1_024
-    static let mostProven = 8_192
+    static let maxSources = 1_024
+    static let maxProven = 8_192
     private static let provenFor = Duration.seconds(600)
 
     init(at now: Instant) { unknownSources = Bucket(tokens: Self.allFailures, filled: now) }
@@ -158,9 +158,9 @@ struct OpenBudget: Sendable {
     }
 
     mutating func opened(_ source: AnyIPAddress, at now: Instant) {
-        if proven[source] == nil, proven.count >= Self.mostProven {
+        if proven[source] == nil, proven.count >= Self.maxProven {
             proven = proven.filter { now - $0.value < Self.provenFor }
-            guard proven.count < Self.mostProven else { return }
+            guard proven.count < Self.maxProven else { return }
         }
         proven[source] = now
     }
@@ -169,11 +169,11 @@ struct OpenBudget: Sendable {
         let isMember = isProven(source, now)
         let burst = isMember ? Self.memberFailures : Self.unknownSourceFailures
         if !isMember { unknownSources.tokens -= 1 }
-        if failing[source] == nil, failing.count >= Self.mostSources {
+        if failing[source] == nil, failing.count >= Self.maxSources {
             // Drop the sources whose budget is full again.
             failing = failing.filter { now - $0.value.filled < .seconds(2) }
             // This many failing sources at once must be forged. The limit for all unknown senders applies to them.
-            guard failing.count < Self.mostSources else { return }
+            guard failing.count < Self.maxSources else { return }
         }
         failing[source, default: Bucket(tokens: burst, filled: now)].tokens -= 1
     }

@@ -31,7 +31,7 @@ package struct JoinToken: Hashable, Sendable {
     /// Whether it leads to a managed cluster, but admits no machine.
     package var isRecoveryLine: Bool { invitation != nil && invitation?.seed == nil }
 
-    static let mostSeeds = 8
+    static let maxSeeds = 8
     private static let prefixes = ["felt1-", "felt2-"]
     private static let noSeed = [UInt8](repeating: 0, count: 32)
     private static let shortestBody = 20
@@ -39,7 +39,7 @@ package struct JoinToken: Hashable, Sendable {
     package init(key: ClusterKey, clusterID: UInt64, seeds: [Endpoint], name: HostPort? = nil) {
         self.key = key
         self.clusterID = clusterID
-        self.seeds = Array(seeds.prefix(max(0, Self.mostSeeds - Self.pieces(of: name).count)))
+        self.seeds = Array(seeds.prefix(max(0, Self.maxSeeds - Self.pieces(of: name).count)))
         self.name = name
     }
 
@@ -110,7 +110,7 @@ package struct JoinToken: Hashable, Sendable {
 extension JoinToken {
     /// Characters of a token, from no seed to eight IPv6 seeds.
     private static let lengths = 68...334
-    private static let mostCandidates = 64
+    private static let maxCandidates = 64
 
     /// The one token in a text. A token in a comment does not count.
     package init(foundIn text: String) throws(JoinTokenError) {
@@ -140,7 +140,7 @@ extension JoinToken {
         // The format's number makes the body begin with A.
         let markers = prefixes.map { Array(($0 + "A").utf8) }
         let starts = letters.indices.filter { start in markers.contains { letters[start...].starts(with: $0) } }
-        return starts.prefix(mostCandidates).compactMap { start -> JoinToken? in
+        return starts.prefix(maxCandidates).compactMap { start -> JoinToken? in
             for length in lengths where start + length <= letters.count {
                 let candidate = String(decoding: letters[start..<start + length], as: UTF8.self)
                 if let token = try? JoinToken(parsing: candidate) { return token }

@@ -29,7 +29,7 @@ package struct KeyFile: Sendable {
     }
 
     private func checkCount(_ ring: KeyRing) throws(KeyFileError) {
-        guard ring.keys.count > KeyRingState.mostKeys else { return }
+        guard ring.keys.count > KeyRingState.maxKeys else { return }
         throw KeyFileError(path: path, problem: .tooMany(count: ring.keys.count))
     }
 
@@ -82,7 +82,7 @@ package struct KeyFileError: Error, Hashable, Sendable, CustomStringConvertible 
         case .file(let problem): return "key file \(SecretFileError(path: shownPath(path), problem))"
         case .empty: return "\(name) holds no key; write one base64 key of 32 bytes a line"
         case .tooMany(let count):
-            return "\(name) holds \(count) keys, and only the first \(KeyRingState.mostKeys) can be used; remove some"
+            return "\(name) holds \(count) keys, and only the first \(KeyRingState.maxKeys) can be used; remove some"
         case .notBase64(let line):
             return "\(name), line \(line), is not base64; write one base64 key of 32 bytes a line"
         case .wrongLength(let line, let length):

@@ -79,7 +79,7 @@ struct KeyKeeper: Sendable {
     /// buffers.
     private static let batch = 32
     private static let pause = Duration.milliseconds(20)
-    private static let mostAnswered = 1_024
+    private static let maxAnswered = 1_024
 
     init(file: KeyRingFile?, randomSeed: UInt64) {
         self.file = file
@@ -136,7 +136,7 @@ struct KeyKeeper: Sendable {
             guard file.state.isOutdated(key), lacksKeys(peer),
                 now - (answered[peer.nodeID] ?? .zero) > .milliseconds(200)
             else { return [] }
-            if answered.count >= Self.mostAnswered { answered = [:] }
+            if answered.count >= Self.maxAnswered { answered = [:] }
             answered[peer.nodeID] = now
             return [.pass(file.state, to: peer, key: key)]
         case .received(let theirs, let sender):

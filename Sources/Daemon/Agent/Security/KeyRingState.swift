@@ -43,17 +43,17 @@ package struct KeyRingState: Hashable, Sendable {
     private(set) var choice: Choice
 
     /// How many keys operators can add. A rotation needs two.
-    package static let mostKeys = 8
+    package static let maxKeys = 8
     /// How many keys a node uses. Operators on both sides of a partition may each have added some.
-    static let mostUsed = NodeSecurity.mostKeys
+    static let maxUsed = NodeSecurity.maxKeys
     /// How many keys a ring remembers, almost all of them removed: enough for a rotation a day for eleven years.
-    static let mostRemembered = 4_096
+    static let maxRemembered = 4_096
 
     /// The keys that a node starts with. The first one seals.
     package init(_ ring: KeyRing) {
         choice = Choice(ring.sealing, at: 0)
         entries = [:]
-        for key in ring.keys.prefix(Self.mostKeys) { entries[key.id] = Entry(added: 0, key: key) }
+        for key in ring.keys.prefix(Self.maxKeys) { entries[key.id] = Entry(added: 0, key: key) }
     }
 
     /// The keys of a roster. Nil if there are none.
@@ -73,7 +73,7 @@ package struct KeyRingState: Hashable, Sendable {
             entries: entries.merging(other.entries) { $0.merged(with: $1) }, choice: max(choice, other.choice))
     }
 
-    var isOverfull: Bool { entries.count > Self.mostRemembered }
+    var isOverfull: Bool { entries.count > Self.maxRemembered }
 
     // MARK: Keys in use
 
@@ -83,7 +83,7 @@ package struct KeyRingState: Hashable, Sendable {
     package var ids: [KeyID] {
         let others = entries.filter { $0.key != choice.id && $0.value.key != nil }
             .sorted { ($0.value.added, $0.key) > ($1.value.added, $1.key) }
-        return [choice.id] + others.prefix(Self.mostUsed - 1).map(\.key)
+        return [choice.id] + others.prefix(Self.maxUsed - 1).map(\.key)
     }
 
     package var ring: KeyRing {
@@ -107,8 +107,8 @@ package struct KeyRingState: Hashable, Sendable {
     package mutating func add(_ key: ClusterKey) throws(KeyRingError) {
         guard !holds(key.id) else { throw .known(key.id) }
         guard entries[key.id] == nil else { throw .wasRemoved(key.id) }
-        guard ids.count < Self.mostKeys else { throw .full }
-        guard entries.count < Self.mostRemembered else { throw .exhausted }
+        guard ids.count < Self.maxKeys else { throw .full }
+        guard entries.count < Self.maxRemembered else { throw .exhausted }
         entries[key.id] = Entry(added: clock + 1, key: key)
     }
 
@@ -162,9 +162,9 @@ package enum KeyRingError: Error, Hashable, Sendable, CustomStringConvertible {
         case .unknown(let id): "there is no key \(id); see: leasectl key list"
         case .wasRemoved(let id): "key \(id) was removed from this cluster and is not taken again; generate a new one"
         case .seals(let id): "key \(id) is in use; switch to another one with `leasectl key use` first"
-        case .full: "the cluster has \(KeyRingState.mostKeys) keys; remove one with `leasectl key remove`"
+        case .full: "the cluster has \(KeyRingState.maxKeys) keys; remove one with `leasectl key remove`"
         case .exhausted:
-            "the key ring is full: it remembers \(KeyRingState.mostRemembered) keys, including removed ones"
+            "the key ring is full: it remembers \(KeyRingState.maxRemembered) keys, including removed ones"
         }
     }
 }
@@ -175,8 +175,8 @@ package enum KeyRingError: Error, Hashable, Sendable, CustomStringConvertible {
 extension KeyRingState {
     private static let format: UInt8 = 1
     /// The limits of a piece, which has to fit into one datagram.
-    private static let mostKeysInPiece = 16
-    private static let mostRemovedInPiece = 48
+    private static let maxKeysInPiece = 16
+    private static let maxRemovedInPiece = 48
     /// A higher clock is invalid: no later change of the keys could win against it.
     private static let largestClock: UInt64 = 1 << 32
 
@@ -189,9 +189,9 @@ extension KeyRingState {
         var removed = entries.filter { $0.value.key == nil }.keys.sorted()[...]
         var pieces: [[UInt8]] = []
         repeat {
-            pieces.append(piece(held.prefix(Self.mostKeysInPiece - 1), removed.prefix(Self.mostRemovedInPiece)))
-            held = held.dropFirst(Self.mostKeysInPiece - 1)
-            removed = removed.dropFirst(Self.mostRemovedInPiece)
+            pieces.append(piece(held.prefix(Self.maxKeysInPiece - 1), removed.prefix(Self.maxRemovedInPiece)))
+            held = held.dropFirst(Self.maxKeysInPiece - 1)
+            removed = removed.dropFirst(Self.maxRemovedInPiece)
         } while !held.isEmpty || !removed.isEmpty
         return pieces
     }
@@ -230,7 +230,7 @@ extension KeyRingState {
         let (sealing, chosen) = (KeyID(bits: try reader.integer()), try clock(&reader))
         var entries: [KeyID: Entry] = [:]
         let keys = Int(try reader.integer(UInt8.self))
-        guard keys <= mostKeysInPiece else { throw .lengthOutOfRange }
+        guard keys <= maxKeysInPiece else { throw .lengthOutOfRange }
         for _ in 0..<keys {
             let added = try clock(&reader)
             guard let key = ClusterKey(bytes: Array(try reader.slice(ClusterKey.length))) else {
@@ -240,7 +240,7 @@ extension KeyRingState {
         }
         guard let key = entries[sealing]?.key else { throw .valueOutOfRange }
         let removed = Int(try reader.integer(UInt8.self))
-        guard removed <= mostRemovedInPiece else { throw .lengthOutOfRange }
+        guard removed <= maxRemovedInPiece else { throw .lengthOutOfRange }
         for _ in 0..<removed {
             let (id, added) = (KeyID(bits: try reader.integer()), try clock(&reader))
             // A removed key that still seals is among the keys, too.

@@ -135,7 +135,7 @@ final class LogRateLimit: Sendable {
     private let buckets = Mutex<[String: Bucket]>([:])
     /// Identifiers are few and fixed. If there are more than this, because some were made from external input, the rest
     /// share a bucket.
-    private static let mostIdentifiers = 512
+    private static let maxIdentifiers = 512
 
     init(burst: Int = 100, perSecond: Double = 5) {
         self.burst = Double(burst)
@@ -145,7 +145,7 @@ final class LogRateLimit: Sendable {
     /// How many lines of this identifier were dropped since the last one. Nil if this one must be dropped, too.
     func admit(_ identifier: String, at now: Instant) -> Int? {
         buckets.withLock { buckets in
-            let key = buckets[identifier] == nil && buckets.count >= Self.mostIdentifiers ? "" : identifier
+            let key = buckets[identifier] == nil && buckets.count >= Self.maxIdentifiers ? "" : identifier
             var bucket = buckets[key] ?? Bucket(tokens: burst, filled: now)
             bucket.tokens = min(burst, bucket.tokens + max(0, (now - bucket.filled).inSeconds) * perSecond)
             bucket.filled = max(bucket.filled, now)

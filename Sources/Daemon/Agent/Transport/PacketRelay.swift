@@ -160,7 +160,7 @@ struct RelayedTraffic {
 
     private var sides = [Side(), Side()]
 
-    private static let mostBegun = 16
+    private static let maxBegun = 16
     /// Between handshakes from addresses that have proven nothing. A node begins one every five seconds.
     private static let pause = Duration.milliseconds(50)
 
@@ -178,7 +178,7 @@ struct RelayedTraffic {
             }
             sides[side].newest = source
             sides[side].begun.append(Handshake(index: Self.word(1, of: packet), source: source))
-            if sides[side].begun.count > Self.mostBegun { sides[side].begun.removeFirst() }
+            if sides[side].begun.count > Self.maxBegun { sides[side].begun.removeFirst() }
             let known = [sides[other].proven, sides[other].newest].compactMap(\.self)
             return known.count == 2 && known[0] == known[1] ? [known[0]] : known
         case (2, 92):

@@ -166,7 +166,7 @@ final class Transport: Sendable {
             guard let gossip = open(datagram, sealer, now) else { continue }
             opened.append(gossip)
             replySources.withLock { sources in
-                if sources.count >= OpenBudget.mostProven { sources = [:] }
+                if sources.count >= OpenBudget.maxProven { sources = [:] }
                 sources[datagram.source] = datagram.destination
             }
         }

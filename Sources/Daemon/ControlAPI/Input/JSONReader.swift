@@ -13,11 +13,11 @@ extension JSONValue {
     package static let deepest = 64
 
     /// Reads JSON (RFC 8259) in linear time. Also accepts a byte order mark, and a comma before a closing bracket.
-    /// - Parameter mostValues: bounds the memory, at 150 bytes a value. Long texts use up the share of several.
+    /// - Parameter maxValues: bounds the memory, at 150 bytes a value. Long texts use up the share of several.
     package init(
-        parsing bytes: some Collection<UInt8>, repeatedKeys: RepeatedKeys = .refuse, mostValues: Int = 750_000
+        parsing bytes: some Collection<UInt8>, repeatedKeys: RepeatedKeys = .refuse, maxValues: Int = 750_000
     ) throws(JSONError) {
-        var reader = JSONReader(Array(bytes), repeatedKeys: repeatedKeys, mostValues: mostValues)
+        var reader = JSONReader(Array(bytes), repeatedKeys: repeatedKeys, maxValues: maxValues)
         self = try reader.document()
     }
 
@@ -44,7 +44,7 @@ package struct JSONError: Error, Hashable, Sendable, CustomStringConvertible {
 private struct JSONReader {
     private let bytes: [UInt8]
     private let repeatedKeys: JSONValue.RepeatedKeys
-    private let mostValues: Int
+    private let maxValues: Int
     private let start: Int
     private var position: Int
     private var values = 0
@@ -53,13 +53,13 @@ private struct JSONReader {
 
     private static let longestKey = 4_096
     private static let longestText = 4 << 20
-    private static let mostMembers = 100_000
+    private static let maxMembers = 100_000
     private static let escapes: [Unicode.Scalar: Unicode.Scalar] = [
         "\"": "\"", "\\": "\\", "/": "/", "b": "\u{8}", "f": "\u{C}", "n": "\n", "r": "\r", "t": "\t",
     ]
 
-    init(_ bytes: [UInt8], repeatedKeys: JSONValue.RepeatedKeys, mostValues: Int) {
-        (self.bytes, self.repeatedKeys, self.mostValues) = (bytes, repeatedKeys, mostValues)
+    init(_ bytes: [UInt8], repeatedKeys: JSONValue.RepeatedKeys, maxValues: Int) {
+        (self.bytes, self.repeatedKeys, self.maxValues) = (bytes, repeatedKeys, maxValues)
         start = bytes.starts(with: InputFile.byteOrderMark) ? InputFile.byteOrderMark.count : 0
         position = start
     }
@@ -74,7 +74,7 @@ private struct JSONReader {
     private mutating func value(depth: Int) throws(JSONError) -> JSONValue {
         skipBlanks()
         values += 1
-        guard values <= mostValues else { throw tooLarge("more than \(mostValues) values") }
+        guard values <= maxValues else { throw tooLarge("more than \(maxValues) values") }
         try allocate(90)
         switch next {
         case "{", "[":
@@ -103,7 +103,7 @@ private struct JSONReader {
         while try hasMore(before: "}", isFirst: members.isEmpty) {
             let place = position
             guard next == "\"" else { throw expected("a key in double quotes") }
-            guard members.count < Self.mostMembers else { throw tooLarge("more than \(Self.mostMembers) keys") }
+            guard members.count < Self.maxMembers else { throw tooLarge("more than \(Self.maxMembers) keys") }
             let key = try string()
             guard key.utf8.count <= Self.longestKey else {
                 throw error("a key is longer than \(Self.longestKey) bytes", at: place)
@@ -199,7 +199,7 @@ private struct JSONReader {
 
     private mutating func allocate(_ count: Int) throws(JSONError) {
         memory += count
-        guard memory / 150 <= mostValues else { throw tooLarge("the values need too much memory") }
+        guard memory / 150 <= maxValues else { throw tooLarge("the values need too much memory") }
     }
 
     /// A string holds 15 bytes in place, and doubles its storage when it grows.

@@ -10,7 +10,7 @@ package struct FleetSurvey: Sendable {
     private var results: [NodeID: (report: [UInt8]?, at: Instant)] = [:]
 
     /// Half of the requests that gossip can have pending. doctor and the prober need the rest.
-    static let mostAsked = 32
+    static let maxAsked = 32
     /// How long a result serves later clients.
     package static let freshness = Duration.seconds(1)
     /// Longer than any client waits.
@@ -45,7 +45,7 @@ package struct FleetSurvey: Sendable {
     }
 
     private mutating func takeNext() -> [NodeID] {
-        let next = Array(queue.prefix(Self.mostAsked - asked.count))
+        let next = Array(queue.prefix(Self.maxAsked - asked.count))
         queue.removeFirst(next.count)
         asked.formUnion(next)
         return next

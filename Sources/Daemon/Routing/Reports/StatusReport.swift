@@ -22,9 +22,9 @@ package struct StatusReport: Hashable, Sendable {
     var paths: [PathFinding] = []
     var omittedPaths = 0
 
-    static let mostPaths = 40
+    static let maxPaths = 40
     private static let pathLength: UInt8 = 24
-    private static let mostProblems = 32
+    private static let maxProblems = 32
     /// A problem's number is its place in this list, so the list only grows at its end.
     static let numberedProblems: [MachineProblem] = [
         .unknown, .notReady, .noSubnet, .store, .dataplane, .unenforced, .names, .noPath, .departed, .refused, .banned,
@@ -59,10 +59,10 @@ package struct StatusReport: Hashable, Sendable {
         }
         write(.problems) { $0.raw(problems.map { UInt8(Self.numberedProblems.firstIndex(of: $0) ?? 0) }) }
         write(.counts) { for kind in PathInfo.Kind.all { $0.integer(UInt16(clamping: counts[kind] ?? 0)) } }
-        write(.omitted) { $0.integer(UInt16(clamping: omittedPaths + max(0, paths.count - Self.mostPaths))) }
+        write(.omitted) { $0.integer(UInt16(clamping: omittedPaths + max(0, paths.count - Self.maxPaths))) }
         write(.paths) {
             $0.integer(Self.pathLength)
-            for path in paths.prefix(Self.mostPaths) { path.write(to: &$0) }
+            for path in paths.prefix(Self.maxPaths) { path.write(to: &$0) }
         }
         return writer.bytes
     }
@@ -92,7 +92,7 @@ package struct StatusReport: Hashable, Sendable {
     }
 
     private mutating func readProblems(_ numbers: ArraySlice<UInt8>) {
-        for number in numbers.prefix(Self.mostProblems).map(Int.init) {
+        for number in numbers.prefix(Self.maxProblems).map(Int.init) {
             let problem = number < Self.numberedProblems.count ? Self.numberedProblems[number] : .unknown
             if !problems.contains(problem) { problems.append(problem) }
         }

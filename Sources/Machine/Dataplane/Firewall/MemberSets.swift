@@ -51,7 +51,7 @@ package final class MemberSets: Sendable {
     private let ipv6: MemberSets?
 
     /// A record with more addresses would make too many pairs.
-    private static let mostAddresses = 16
+    private static let maxAddresses = 16
 
     package init(_ family: IPFamily = .v4) {
         state = Mutex(State(family: family))
@@ -166,7 +166,7 @@ package final class MemberSets: Sendable {
         let (networks, inner) = (ingress.networks, name.sourceFamily(in: family))
         var elements = Elements()
         for member in ingress[keyPath: members] {
-            let addresses = member.addresses.prefix(mostAddresses)
+            let addresses = member.addresses.prefix(maxAddresses)
             let machine = addresses.filter { $0.family == family }
             guard name != .machines else {
                 elements.formUnion(machine.map { [$0] })

@@ -105,7 +105,7 @@ extension NetworkPlan {
             (route.destination, route.typeOfService) = (host, lane.typeOfService)
         } else if path.mtu < mtu(of: path.tunnel) {
             // Below IPv6's minimum, the tunnel's packets are fragmented.
-            route.limit(toMTU: prefix.family == .v6 ? max(path.mtu, IPFamily.v6.leastMTU) : path.mtu)
+            route.limit(toMTU: prefix.family == .v6 ? max(path.mtu, IPFamily.v6.minMTU) : path.mtu)
         }
         return route
     }

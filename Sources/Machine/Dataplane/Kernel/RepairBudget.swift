@@ -6,12 +6,12 @@ package import LeaseLedger
 /// about a twentieth of the time.
 package struct RepairBudget: Sendable {
     /// Enough for hundreds of repairs with 1,000 peers.
-    private static let mostSaved = Duration.seconds(1)
+    private static let maxSaved = Duration.seconds(1)
     /// One part in 20.
     private static let share = 20
     private static let longestWait = Duration.seconds(1)
 
-    private var saved = Self.mostSaved
+    private var saved = Self.maxSaved
     private var countedUntil: Instant?
 
     package init() {}
@@ -30,7 +30,7 @@ package struct RepairBudget: Sendable {
 
     private mutating func save(until now: Instant) {
         if let countedUntil, now > countedUntil {
-            saved = min(saved + (now - countedUntil) / Self.share, Self.mostSaved)
+            saved = min(saved + (now - countedUntil) / Self.share, Self.maxSaved)
         }
         countedUntil = max(countedUntil ?? now, now)
     }

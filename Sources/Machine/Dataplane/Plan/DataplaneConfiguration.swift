@@ -126,7 +126,7 @@ package struct DataplaneConfiguration: Hashable, Sendable {
 
 extension DataplaneConfiguration {
     /// The smallest MTU that every IPv4 host must accept (RFC 791 §3.1).
-    package static let leastMTU: UInt32 = 576
+    package static let minMTU: UInt32 = 576
 
     /// The largest header of the tunnels that this node offers. With auto, a new kernel must not change it.
     private var largestOverhead: UInt32 {
@@ -141,7 +141,7 @@ extension DataplaneConfiguration {
 
     /// Why containers cannot have IPv6 over this underlay. The kernel takes IPv6 off a device with a smaller MTU.
     package func ipv6MTUProblem(over underlay: Underlay) -> String? {
-        let (least, overhead) = (IPFamily.v6.leastMTU, max(largestOverhead, tunnels.map(\.overhead).max() ?? 0))
+        let (least, overhead) = (IPFamily.v6.minMTU, max(largestOverhead, tunnels.map(\.overhead).max() ?? 0))
         guard let mtu = try? effectiveMTU(over: underlay, overhead: overhead), mtu < least else { return nil }
         return
             "IPv6 needs an MTU of \(least), and \(quoted(underlay.name)) with its \(underlay.mtu) leaves containers \(mtu); raise its MTU, or leave --ipv6 out"
@@ -168,7 +168,7 @@ extension DataplaneConfiguration {
         let overhead = overhead ?? largestOverhead
         let carried = carriedMTU(over: underlay, overhead: overhead)
         let chosen = mtu.map { overhead > 0 ? min($0, carried) : $0 } ?? carried
-        guard chosen >= Self.leastMTU else {
+        guard chosen >= Self.minMTU else {
             throw .mtuTooSmall(chosen, override: mtu, underlay: underlay)
         }
         return chosen

@@ -227,7 +227,7 @@ package struct NetworkPlan: Hashable, Sendable {
         let extra = tunnel.isEncrypted ? end.address?.family.extraHeader ?? 0 : 0
         let overhead = tunnel.overhead + extra
         let carried = (end.proof?.mtu ?? (extra > 0 ? underlay.mtu : nil)).map {
-            max($0, DataplaneConfiguration.leastMTU + overhead) - overhead
+            max($0, DataplaneConfiguration.minMTU + overhead) - overhead
         }
         return Path(
             tunnel: tunnel.kind, address: end.address, port: end.port,

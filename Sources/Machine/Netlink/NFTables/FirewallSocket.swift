@@ -11,7 +11,7 @@ package struct FirewallSocket: ~Copyable {
     private var socket: NetlinkSocket
 
     /// A request with this many pairs of addresses fits the socket's buffer.
-    private static let mostElements = 512
+    private static let maxElements = 512
     private let family: IPFamily
     private var header: nfgenmsg { nfgenmsg(nfgen_family: UInt8(family.number), version: 0, res_id: 0) }
 
@@ -54,8 +54,8 @@ package struct FirewallSocket: ~Copyable {
     private mutating func change(
         _ kind: nf_tables_msg_types, _ elements: [Element], _ set: String, _ table: String
     ) throws(NetlinkError) {
-        for start in stride(from: 0, to: elements.count, by: Self.mostElements) {
-            let part = Array(elements[start...].prefix(Self.mostElements))
+        for start in stride(from: 0, to: elements.count, by: Self.maxElements) {
+            let part = Array(elements[start...].prefix(Self.maxElements))
             let request = TableRequest(kind, table: table, TableAttribute.elements(part, of: set))
             let refusal = try socket.transact("change the set \(set)", [request], family: header.nfgen_family)
             if let refusal { throw refusal.error }

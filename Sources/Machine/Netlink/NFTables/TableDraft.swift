@@ -26,7 +26,7 @@ package struct TableDraft {
     private var requests: [(request: TableRequest, part: Part?)] = []
 
     /// An attribute holds less than 64 KiB.
-    private static let mostElements = 512
+    private static let maxElements = 512
     /// NF_INET_* (linux/netfilter.h).
     private static let hooks = ["prerouting", "input", "forward", "output", "postrouting"]
     /// nft(8), "Standard priority names".
@@ -59,8 +59,8 @@ package struct TableDraft {
                 .text(NFTA_SET_NAME, name), .number(NFTA_SET_KEY_TYPE, family == .v4 ? 7 : 8),
                 .number(NFTA_SET_KEY_LEN, family.bitWidth / 8), .number(NFTA_SET_ID, requests.count),
             ])
-        for start in stride(from: 0, to: addresses.count, by: Self.mostElements) {
-            let elements = addresses[start...].prefix(Self.mostElements).map { [$0] }
+        for start in stride(from: 0, to: addresses.count, by: Self.maxElements) {
+            let elements = addresses[start...].prefix(Self.maxElements).map { [$0] }
             add(NFT_MSG_NEWSETELEM, TableAttribute.elements(elements, of: name))
         }
     }

@@ -3,10 +3,10 @@ internal import ControlAPI
 
 /// Faults between an application and this machine's kernel: in a container's own routes and resolver.
 enum ContainerChecks {
-    private static let mostFindings = 8
+    private static let maxFindings = 8
 
     static func routes(_ facts: Facts) -> [Finding] {
-        facts.containers.filter { !$0.wrongRoutes.isEmpty }.prefix(mostFindings).map { container in
+        facts.containers.filter { !$0.wrongRoutes.isEmpty }.prefix(maxFindings).map { container in
             let commands = container.wrongRoutes.map {
                 "nsenter --net=\(container.namespace.asShellWord) ip route replace \($0.network) via \($0.gateway)"
             }
@@ -36,7 +36,7 @@ enum ContainerChecks {
 
     static func reversePath(_ facts: Facts) -> [Finding] {
         func loosen(_ device: String) -> String { "sysctl -w \("net/ipv4/conf/\(device)/rp_filter".asShellWord)=2" }
-        return facts.containers.filter { !$0.filteredAddresses.isEmpty }.prefix(mostFindings).map { container in
+        return facts.containers.filter { !$0.filteredAddresses.isEmpty }.prefix(maxFindings).map { container in
             let filtered = container.filteredAddresses
             let inside = filtered.compactMap(\.interface).map {
                 "nsenter --net=\(container.namespace.asShellWord) \(loosen($0))"
@@ -51,7 +51,7 @@ enum ContainerChecks {
     }
 
     static func resolvers(_ facts: Facts) -> [Finding] {
-        facts.containers.filter { $0.unresolved != nil }.prefix(mostFindings).map { container in
+        facts.containers.filter { $0.unresolved != nil }.prefix(maxFindings).map { container in
             let servers = container.resolver?.servers.map(\.shown).listed(3) ?? ""
             return Finding(
                 "container-dns", subject: container.name,
@@ -113,7 +113,7 @@ enum ContainerChecks {
             }
             return nil
         }
-        return Array(found.prefix(mostFindings))
+        return Array(found.prefix(maxFindings))
     }
 }
 

@@ -285,9 +285,9 @@ enum MachineChecks {
 /// The database.
 enum StoreChecks {
     /// Bytes. A transaction and its log need less.
-    private static let leastFree: UInt64 = 1 << 20
+    private static let minFree: UInt64 = 1 << 20
     /// Transactions a second. An idle cluster writes none.
-    private static let mostWrites = 2.0
+    private static let maxWrites = 2.0
     private static let fewestWrites: UInt64 = 5
     /// Seconds. A healthy disk needs milliseconds.
     private static let longestWrite = 1.0
@@ -324,7 +324,7 @@ enum StoreChecks {
             what = problem
         } else if store.isReadOnly {
             what = "the file system of \(store.path) is read-only"
-        } else if let free = store.freeBytes, free < leastFree {
+        } else if let free = store.freeBytes, free < minFree {
             what = "the file system of \(store.path) has \(free) bytes left"
         } else {
             return nil
@@ -348,7 +348,7 @@ enum StoreChecks {
 
     static func busy(_ facts: Facts) -> Finding? {
         let store = facts.store
-        guard store.writes >= fewestWrites, store.seconds > 0, Double(store.writes) > store.seconds * mostWrites else {
+        guard store.writes >= fewestWrites, store.seconds > 0, Double(store.writes) > store.seconds * maxWrites else {
             return nil
         }
         return Finding(

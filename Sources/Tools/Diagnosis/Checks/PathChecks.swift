@@ -82,7 +82,7 @@ extension Facts {
 
 /// The ways to the peers. Tells faults of the machine, gossip port, VXLAN port and MTU apart.
 enum PathChecks {
-    private static let mostNamed = 8
+    private static let maxNamed = 8
 
     /// An absence that is no longer an outage, in seconds.
     private static let longAbsence = 3.0 * 86_400
@@ -142,7 +142,7 @@ enum PathChecks {
             " If this site's public address is no longer \($0), the others cannot find it: `feltd up --public-ip NAME` "
                 + "follows dynamic DNS."
         }
-        return silent.prefix(mostNamed).map { path in
+        return silent.prefix(maxNamed).map { path in
             let doubt = path.isIndirect ? " Or only its feltd is stopped, or its site blocks UDP." : ""
             let hint = path.isBeyondLAN && !facts.hearsBeyondLAN ? renumbering : nil
             return Finding(
@@ -178,7 +178,7 @@ enum PathChecks {
             .filter { !restored.contains($0.nodeID) }
             .filter { !$0.isLossy || $0.gossip != .silent || isDropped }
             .filter { $0.gossip == .closed || !incompatible.contains("\($0.gossipAddress)") }
-            .prefix(mostNamed).map { path in
+            .prefix(maxNamed).map { path in
                 if path.gossip == .closed {
                     return Finding(
                         "peer-daemon-down", subject: path.node,
@@ -209,7 +209,7 @@ enum PathChecks {
     /// The peers behind NAT whose kernel still answers.
     static func stopped(_ facts: Facts) -> [Finding] {
         guard facts.isRunning else { return [] }
-        return facts.paths.filter(\.answersOnlyInTunnel).prefix(mostNamed).map { path in
+        return facts.paths.filter(\.answersOnlyInTunnel).prefix(maxNamed).map { path in
             Finding(
                 "peer-daemon-down", subject: path.node,
                 what: "\(path.words) answers through \(path.tunnelTitle), but its feltd is not heard",
@@ -225,7 +225,7 @@ enum PathChecks {
         guard facts.isRunning || !facts.differences.contains(where: { $0.actual == nil }) else { return [] }
         let advice = PathAdvice(facts)
         let blocked = facts.paths.filter { $0.lacksTunnel && ($0.vxlan == .closed || !isExplained) }
-        let findings = blocked.prefix(mostNamed).map { path in
+        let findings = blocked.prefix(maxNamed).map { path in
             let (id, tunnel) = (path.tunnelKind, path.tunnelTitle)
             if path.vxlan == .closed {
                 return Finding(
@@ -260,7 +260,7 @@ enum PathChecks {
                 subject: member.node, what: "no path to \(member.node): \(path.message ?? "")",
                 why: separated, fix: PathAdvice(facts).remedy(for: path, to: member))
         }
-        return Array(findings.prefix(mostNamed))
+        return Array(findings.prefix(maxNamed))
     }
 
     /// The peers whose packets to the containers never came, although feltd sees no fault in the path.
@@ -292,14 +292,14 @@ enum PathChecks {
                 what: "the loss on the path to \(path.node)",
                 reason: "fast pings are lost, and slow ones do not confirm it; a firewall may limit their rate")
         }
-        return Array((untested + hidden + limited).prefix(mostNamed))
+        return Array((untested + hidden + limited).prefix(maxNamed))
     }
 
     /// Peers that offer WireGuard, and that are reached without it.
     static func wireGuard(_ facts: Facts) -> [Finding] {
         let advice = PathAdvice(facts)
         let silent = facts.paths.filter(\.isLive).compactMap { path in path.silentWireGuard.map { (path, $0) } }
-        return silent.prefix(mostNamed).map { path, endpoint in
+        return silent.prefix(maxNamed).map { path, endpoint in
             let offer = path.host == nil ? ", but does not answer" : " at \(endpoint), but does not answer there"
             return Finding(
                 "wireguard-silent", subject: path.node,
@@ -311,7 +311,7 @@ enum PathChecks {
 
     static func oneWay(_ facts: Facts) -> [Finding] {
         let advice = PathAdvice(facts)
-        return facts.paths.filter { $0.isOneWay(members: facts.members.count) }.prefix(mostNamed).map { path in
+        return facts.paths.filter { $0.isOneWay(members: facts.members.count) }.prefix(maxNamed).map { path in
             let silence =
                 path.verdict?.gossipVia.map { "hears it only through \($0)" }
                 ?? "has not heard it for \(Int(path.heardSeconds ?? 0)) s"
@@ -325,7 +325,7 @@ enum PathChecks {
 
     static func loss(_ facts: Facts) -> [Finding] {
         let interface = facts.underlay?.name.asShellWord ?? "eth0"
-        return facts.paths.filter(\.isLossy).prefix(mostNamed).compactMap { path in
+        return facts.paths.filter(\.isLossy).prefix(maxNamed).compactMap { path in
             guard let loss = path.loss else { return nil }
             let tunnel = loss.isInTunnel ? " through \(path.tunnelTitle)" : ""
             let search = path.host.map { "mtr \($0) shows where" } ?? "test the uplinks of both sites"
@@ -338,7 +338,7 @@ enum PathChecks {
     }
 
     static func pathMTU(_ facts: Facts) -> [Finding] {
-        facts.paths.filter { $0.answers && $0.answersLarge == false && !$0.isLossy }.prefix(mostNamed).map { path in
+        facts.paths.filter { $0.answers && $0.answersLarge == false && !$0.isLossy }.prefix(maxNamed).map { path in
             let found = path.largestBytes.map { "; \($0) come through" } ?? ""
             let interface = facts.underlay?.name.asShellWord ?? "eth0"
             return Finding(

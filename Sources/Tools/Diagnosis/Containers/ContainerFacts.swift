@@ -49,7 +49,7 @@ struct ContainerSurvey {
     }
 
     /// Each takes up to three sockets at once.
-    static let mostContainers = 256
+    static let maxContainers = 256
 
     let families: [Family]
     /// The parts of this machine's subnets that do not belong to the cluster.

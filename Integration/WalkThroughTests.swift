@@ -48,7 +48,7 @@ final class WalkThrough {
     }
 
     private let lab: Lab
-    private static let patience = Duration.seconds(180)
+    private static let timeout = Duration.seconds(180)
     private var image: String { "\(lab.folder)/postgres.tar" }
     /// The latest invitation that a step has printed.
     private var token = ""
@@ -96,7 +96,7 @@ final class WalkThrough {
     private func expectRules(db: Witness, shops: [(machine: InstalledMachine, till: Witness)]) async throws {
         try await waitReaching(shops.map { (db, $0.till) })
         for (shop, other) in zip(shops, shops.reversed()) {
-            try await waitUntil("\(shop.machine.node.name) reaches the database", within: Self.patience) {
+            try await waitUntil("\(shop.machine.node.name) reaches the database", within: Self.timeout) {
                 try paste([.query], on: shop.machine)
                 return nil
             }
@@ -107,7 +107,7 @@ final class WalkThrough {
 
     private func waitReaching(_ pairs: [(Witness, Witness)]) async throws {
         for (caller, target) in pairs {
-            try await waitUntil("\(caller.address) reaches \(target.address)", within: Self.patience) {
+            try await waitUntil("\(caller.address) reaches \(target.address)", within: Self.timeout) {
                 try caller.reaches(target) ? nil : "an answer"
             }
         }

@@ -5,7 +5,7 @@ enum Firewall: CaseIterable {
     case ufw, firewalld
 
     /// Each call of firewall-cmd starts Python, and a change takes several. On a busy machine that adds up to minutes.
-    static let patience = Duration.seconds(240)
+    static let timeout = Duration.seconds(240)
 
     /// Lets the machine's feltd find its firewalld.
     static func prepare(_ machine: Machine) {
@@ -48,7 +48,7 @@ enum Firewall: CaseIterable {
         try await waitUntil("the bus is there") { fileExists("\(node.folder)/bus") ? nil : bus.log }
         let daemon = try machine.start(
             ["firewalld", "--nofork", "--nopid"], environment: environment, log: "\(node.folder)/firewalld.log")
-        try await waitUntil("firewalld answers", within: Self.patience) {
+        try await waitUntil("firewalld answers", within: Self.timeout) {
             let state = try machine.run(["firewall-cmd", "--state"], environment: environment)
             return state.succeeded ? nil : state.report + daemon.log
         }

@@ -106,7 +106,7 @@ extension Integration {
             func expect(isOpen: Bool, after command: String = "true") async throws {
                 try machine.mustRun(["sh", "-euc", command], environment: node.options.environment)
                 try await waitUntil(
-                    "the port is \(isOpen ? "open" : "closed") after `\(command)`", within: Firewall.patience
+                    "the port is \(isOpen ? "open" : "closed") after `\(command)`", within: Firewall.timeout
                 ) {
                     let before = try node.leasectl.count("datagramsNotFelt")
                     try host.shell("echo no gossip | socat -u - UDP-SENDTO:192.168.60.1:8473; sleep 1")
@@ -144,7 +144,7 @@ extension Integration {
                 ? "ufw allow 8472:8473/udp" : "firewall-cmd --permanent --add-port=8472-8473/udp; firewall-cmd --reload"
             try machine.mustRun(["sh", "-euc", ports], environment: node.options.environment)
             var fixes: [String] = []
-            try await waitUntil("doctor names the firewall", within: Firewall.patience) {
+            try await waitUntil("doctor names the firewall", within: Firewall.timeout) {
                 let report = try node.doctor()
                 fixes = report.findings.map(\.fix)
                 return report.ids == ["forward-drop"] ? nil : "\(report)"
@@ -195,7 +195,7 @@ extension Integration {
 
         private func expectConnected(_ pods: [Pod]) async throws {
             for (from, to) in [(pods[0], pods[1]), (pods[1], pods[0])] {
-                try await waitUntil("\(from.address) reaches \(to.address)", within: Firewall.patience) {
+                try await waitUntil("\(from.address) reaches \(to.address)", within: Firewall.timeout) {
                     let (ping, call) = (try from.ping(to, limit: 1), try from.call(to))
                     return ping.succeeded && call.lines == [from.address] ? nil : ping.report + call.report
                 }

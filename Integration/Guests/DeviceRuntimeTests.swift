@@ -55,7 +55,7 @@ extension Integration {
 
             func check() async throws {
                 for caller in [pod.namespace.inside([]), try runtime.inside("web")] {
-                    try await waitUntil("the printer answers", within: Firewall.patience) {
+                    try await waitUntil("the printer answers", within: Firewall.timeout) {
                         try call(address, 9_100, from: caller) == lan.answer ? nil : "its answer"
                     }
                     #expect(try call(address, 80, from: caller) == [])

@@ -14,8 +14,8 @@ struct Leasectl {
     /// Runs a command, which may fail.
     func run(_ words: [String], environment: [String: String] = [:]) throws -> Command {
         // On a busy machine, several synced writes and the peers' answers may take longer than the default.
-        let patience = words.contains("--wait") && !words.contains("--timeout") ? ["--timeout", "30"] : []
-        let command = try base + patience + words
+        let timeout = words.contains("--wait") && !words.contains("--timeout") ? ["--timeout", "30"] : []
+        let command = try base + timeout + words
         return try Command.run(space?.inside(command) ?? command, environment: environment)
     }
 

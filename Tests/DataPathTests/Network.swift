@@ -69,7 +69,7 @@ final class Network {
             let there = stalled.contains(peer) ? nil : report(of: peer, on: node)
             queue.append((node, .reported(id, here: report(of: node, on: peer), there: there)))
         case .changed, .resized: changes += 1
-        case .doubt, .readTargets, .blocked, .missed: break
+        case .invalidate, .readTargets, .blocked, .missed: break
         }
     }
 

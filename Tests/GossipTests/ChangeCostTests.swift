@@ -85,7 +85,7 @@ import Testing
             ]
         }
         #expect(answers(toBatchOf: 64) == [64, 64])
-        node.run(for: Backlog.patience)
+        node.run(for: Backlog.timeout)
         #expect(answers(toBatchOf: 64) == [64, 4])
         #expect(answers(toBatchOf: 10) == [10, 10])
     }

@@ -38,8 +38,8 @@ import Testing
         cluster.run(for: .milliseconds(100))
         cluster.network.mend()
         #expect(cluster.nodes[joiner].claim?.claimClass ?? .tentative == .tentative, "seed \(seed)")
-        let patience = try #require(cluster.nodes[joiner].gossip?.ledger?.floodingTime) * 2 - .milliseconds(200)
-        #expect(cluster.run(for: patience) { $0.nodes[joiner].claim?.claimClass == .confirmed }, "seed \(seed)")
+        let timeout = try #require(cluster.nodes[joiner].gossip?.ledger?.floodingTime) * 2 - .milliseconds(200)
+        #expect(cluster.run(for: timeout) { $0.nodes[joiner].claim?.claimClass == .confirmed }, "seed \(seed)")
     }
 
     @Test func `slow updates are no flood, and many at once are one until they have drained`() {

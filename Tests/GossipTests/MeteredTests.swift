@@ -183,7 +183,7 @@ import Testing
         cluster.give(.traffic(with: nodeID, isActive: true), to: caller)
         // `Routing` does this when packets get no answer.
         cluster.run(for: .seconds(16))
-        cluster.give(.doubtPath(nodeID), to: caller)
+        cluster.give(.invalidatePath(nodeID), to: caller)
         cluster.run(for: .seconds(74))
         #expect(!sees(shop, from: caller, in: cluster))
     }

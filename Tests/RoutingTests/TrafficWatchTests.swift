@@ -26,7 +26,7 @@ import Testing
     @Test func `data without an answer cast doubt on the path, and do not keep it in use`() {
         let effects = watch { TrafficCounters(sent: 10 * $0, received: 0) }
         #expect(effects.first?.0 == 20)
-        #expect(effects.first?.1 == .doubt(node))
+        #expect(effects.first?.1 == .invalidate(node))
         #expect(effects.last?.1 == .ended(node))
     }
 

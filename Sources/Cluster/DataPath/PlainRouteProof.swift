@@ -53,7 +53,7 @@ package struct PlainRouteProof: Sendable {
         case .targets(let targets):
             peers = peers.filter { targets[$0.key] == $0.value.target }
             for (node, target) in targets where peers[node] == nil { peers[node] = Peer(target: target, due: now) }
-        case .retest(let node): for node in node.map({ [$0] }) ?? Array(peers.keys) { hasten(node, now) }
+        case .retest(let node): for node in node.map({ [$0] }) ?? Array(peers.keys) { reschedule(node, now) }
         case .answered(let probe): accept(probe, now)
         case .tick:
             let due = peers.filter { $0.value.due <= now }.map { ($0.value.due, $0.key) }.sorted { $0 < $1 }
@@ -67,7 +67,7 @@ package struct PlainRouteProof: Sendable {
     /// Between two tests. A kernel sends one machine one ICMP error a second, after a burst of six.
     private var interval: Duration { .seconds(max(5, 2 * peers.count)) }
 
-    private mutating func hasten(_ node: NodeID, _ now: Instant) {
+    private mutating func reschedule(_ node: NodeID, _ now: Instant) {
         guard let peer = peers[node] else { return }
         let rest =
             peer.attempts == 0 ? Duration.seconds(2) : peer.attempts < Self.maxAttempts ? Self.pause : .seconds(1)

@@ -53,7 +53,7 @@ package struct Prober: Sendable {
         case send(Probe, to: Endpoint)
         case ask(NodeID)
         /// A path that worked has missed probes.
-        case doubt(NodeID)
+        case invalidate(NodeID)
         /// The path has failed, or has passed after a failure.
         case changed(NodeID)
         /// A test has ended with the outcome `blocked`.
@@ -160,7 +160,7 @@ package struct Prober: Sendable {
         case .retest(let node?): retest(node, now)
         // After a failed test, the unanswered data may be its probes. Another series would count as traffic, too.
         case .unanswered(let node): if peers[node]?.nextTest == nil { retest(node, now) }
-        case .busy(let node): if peers[node]?.nextTest == nil { retest(node, now) } else { hasten(node, now) }
+        case .busy(let node): if peers[node]?.nextTest == nil { retest(node, now) } else { reschedule(node, now) }
         case .retest(nil):
             measuredAt = [:]
             for node in Array(peers.keys) {
@@ -174,7 +174,7 @@ package struct Prober: Sendable {
             if probe.isAnswer { acceptAnswer(probe, now) } else { noteQuestion(probe, now) }
         case .asked(let node):
             skipQueue(node, now)
-            hasten(node, now)
+            reschedule(node, now)
             callWitnesses(besides: node, now)
         case .reported(let node, let here, let there): acceptReport(of: node, here, there, now)
         case .tick: advance(now)
@@ -229,7 +229,7 @@ package struct Prober: Sendable {
     }
 
     /// Moves the next probe forward, at most once a second.
-    private mutating func hasten(_ node: NodeID, _ now: Instant) {
+    private mutating func reschedule(_ node: NodeID, _ now: Instant) {
         guard let peer = peers[node], peer.isIdle, peer.testedAt.map({ now - $0 >= .seconds(1) }) ?? true else {
             return
         }
@@ -296,7 +296,7 @@ package struct Prober: Sendable {
         let missed = test.countProbe()
         peers[node]?.test = test
         send(to: node)
-        if missed == 2, peer.outcome?.hasPassed == true { effects.append(.doubt(node)) }
+        if missed == 2, peer.outcome?.hasPassed == true { effects.append(.invalidate(node)) }
         if missed % 4 == (peer.mayProbe ? 2 : 0), !peer.isAsked {
             peers[node]?.isAsked = true
             effects.append(.ask(node))
@@ -353,7 +353,7 @@ package struct Prober: Sendable {
 
     private mutating func noteQuestion(_ probe: Probe, _ now: Instant) {
         guard let peer = peers[probe.sender] else { return }
-        if peer.outcome?.hasPassed != true { hasten(probe.sender, now) }
+        if peer.outcome?.hasPassed != true { reschedule(probe.sender, now) }
         guard probe.limit != peer.theirLimit else { return }
         // Most paths are equally wide in both directions.
         peers[probe.sender]?.theirLimit = probe.limit

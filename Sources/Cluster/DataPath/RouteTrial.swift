@@ -103,7 +103,7 @@ package struct RouteTrial: Sendable {
         case .targets(let targets, let initial):
             self.initial = initial
             follow(targets, now)
-        case .retest(let node): for node in node.map({ [$0] }) ?? Array(peers.keys) { hasten(node, now) }
+        case .retest(let node): for node in node.map({ [$0] }) ?? Array(peers.keys) { reschedule(node, now) }
         case .restart(let node):
             peers[node]?.unanswered = 0
             peers[node]?.due = now
@@ -114,7 +114,7 @@ package struct RouteTrial: Sendable {
         case .received(let probe) where probe.isAnswer: accept(probe, now)
         case .received(let probe):
             // A question on the other lane means that the peer knows something new.
-            if (probe.lane == .plain) != (state(of: probe.sender) == .works) { hasten(probe.sender, now) }
+            if (probe.lane == .plain) != (state(of: probe.sender) == .works) { reschedule(probe.sender, now) }
         case .tick: for node in peers.filter({ $0.value.due <= now }).keys.sorted() { probe(node, now) }
         }
         nextDeadline = peers.values.lazy.map(\.due).min()
@@ -148,7 +148,7 @@ package struct RouteTrial: Sendable {
         }
     }
 
-    private mutating func hasten(_ node: NodeID, _ now: Instant) {
+    private mutating func reschedule(_ node: NodeID, _ now: Instant) {
         guard let peer = peers[node] else { return }
         let rest = peer.unanswered < Self.quickProbes ? Self.pause : .seconds(1)
         peers[node]?.due = min(peer.due, max(now, peer.sentAt.map { $0 + rest } ?? now))
@@ -186,6 +186,6 @@ package struct RouteTrial: Sendable {
         set(answer.lane == .plain ? .works : .unproven, for: node)
         // The cause may be this machine's own port.
         guard isContested else { return }
-        for other in Array(peers.keys) where self.state(of: other) != self.state(of: node) { hasten(other, now) }
+        for other in Array(peers.keys) where self.state(of: other) != self.state(of: node) { reschedule(other, now) }
     }
 }

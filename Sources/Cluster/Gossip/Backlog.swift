@@ -12,13 +12,13 @@ struct Backlog: Sendable {
     /// The daemon reads up to 64 datagrams at once. So many wait only while the node is behind.
     static let largeBatch = 48
     /// A burst is over sooner.
-    static let patience = Duration.seconds(1)
+    static let timeout = Duration.seconds(1)
 
     mutating func noteBatch(of count: Int, at now: Instant) { since = count < Self.largeBatch ? nil : since ?? now }
 
     /// - Returns: whether to handle the message.
     mutating func admit(_ message: GossipMessage, at now: Instant) -> Bool {
-        guard let since, now - since >= Self.patience else { return true }
+        guard let since, now - since >= Self.timeout else { return true }
         switch message {
         case .joinRequest, .buckets, .want, .indirectPing, .pathProbe, .pathChallenge, .request(.reportPathEnd, _, _):
             return requests.spend(at: now)

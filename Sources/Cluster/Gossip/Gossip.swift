@@ -133,12 +133,12 @@ package struct Gossip: Sendable {
             if isRunning { send(messages, to: Destination(endpoint), piggyback: false) }
         case .deliver(let messages, let node): if isRunning { send(messages, to: node, piggyback: false) }
         case .addresses(let addresses): route(.addresses(addresses), now)
-        case .doubtPath(let node): route(.doubted(node), now)
+        case .invalidatePath(let node): route(.doubted(node), now)
         case .candidates(let endpoints, let node): route(.named(endpoints, node), now)
         case .avoidPaths(let paths, let node): route(.avoid(paths, node), now)
         case .traffic(let node, let isActive):
             route(.traffic(node, isActive: isActive), now)
-            if isActive { checkIns?.hasten(now) }
+            if isActive { checkIns?.reschedule(now) }
         case .request(let request, let peer, let number):
             let liveness = members[peer]?.liveness
             carryOut(relay.send(request, number: number, to: peer, liveness: liveness, now))
@@ -401,7 +401,7 @@ package struct Gossip: Sendable {
             case .keepalive(let endpoint, let beacon): effects.append(.keepalive(to: endpoint, beacon))
             case .failed(let node):
                 detect(.unanswered(node), now)
-                checkIns?.hasten(now)
+                checkIns?.reschedule(now)
             case .changed(let node):
                 effects.append(.pathChanged(node))
                 showPath(to: node, now)

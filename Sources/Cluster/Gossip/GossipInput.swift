@@ -20,7 +20,7 @@ package enum GossipInput: Sendable {
     /// The present addresses of this machine. They decide which peers are on its LANs.
     case addresses([LocalAddress])
     /// Packets for this peer's containers do not arrive: test its path now.
-    case doubtPath(NodeID)
+    case invalidatePath(NodeID)
     /// The peer's public name leads to these endpoints.
     case candidates([Endpoint], of: NodeID)
     /// These paths answer gossip, but do not carry the containers' packets: find a detour for those. Replaces the

@@ -42,7 +42,7 @@ struct TableSync: Sendable {
     private var nextCheck: Instant?
     private var checksLeft = 0
 
-    private static let patience = Duration.milliseconds(250)
+    private static let timeout = Duration.milliseconds(250)
     private static let maxTimeouts = 4
     private static let pauseAfterTimeouts = Duration.seconds(5)
     private static let checkPause = Duration.milliseconds(50)
@@ -101,7 +101,7 @@ struct TableSync: Sendable {
     ) -> [Effect] {
         guard session == nil else { return [] }
         counters[.exchanges, default: 0] += 1
-        session = Session(peer: peer, deadline: now + Self.patience, isCheck: isCheck)
+        session = Session(peer: peer, deadline: now + Self.timeout, isCheck: isCheck)
         return [.began(with: peer), buckets(of: table, to: peer)]
     }
 
@@ -161,7 +161,7 @@ struct TableSync: Sendable {
             }
         }
         session.push(pushes, besides: revocations.count)
-        session.deadline = now + Self.patience
+        session.deadline = now + Self.timeout
         self.session = session
         return [.pushRevocations(revocations, to: session.peer)]
     }
@@ -195,7 +195,7 @@ struct TableSync: Sendable {
             counters[.exchangesAborted, default: 0] += 1
             return []
         }
-        session.deadline = now + Self.patience
+        session.deadline = now + Self.timeout
         if session.isFetching, !session.wanted.isEmpty {
             let window = session.nextWindow()
             self.session = session

@@ -35,7 +35,7 @@ struct ClusterClock: Sendable {
     private static let smallStep = Duration.seconds(3_600)
     /// How long peers must report a time far ahead before this node takes it. So neither a forged datagram nor a peer
     /// that has just resumed changes the time.
-    private static let patience = Duration.seconds(10)
+    private static let timeout = Duration.seconds(10)
     /// The most that one datagram can advance the time, once in `smallStep`, so that a forged time cannot expire
     /// everything for good. A new machine is behind by the age of the cluster.
     private static let longestLeap = Duration.seconds(3_660 * 86_400)
@@ -73,7 +73,7 @@ struct ClusterClock: Sendable {
             rumour = (zero, now)
             return false
         }
-        guard now - rumour.since >= Self.patience else { return false }
+        guard now - rumour.since >= Self.timeout else { return false }
         self.rumour = nil
         return true
     }

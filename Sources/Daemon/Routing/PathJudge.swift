@@ -52,15 +52,15 @@ struct PathJudge: Sendable {
         var until: Instant?
         /// What the peer has asked for.
         var asked: (path: Path, until: Instant)?
-        var hold = holdDown.first
+        var holdDown = flapDamping.first
         /// The probes that the direct path has lost, while a relay is on trial.
         var directLoss: Int?
         /// Whether the direct path has to be measured once it is back in use.
-        var isOnProbation = false
+        var isBackFromHoldDown = false
         /// No series begins earlier.
         var restsUntil = Instant.zero
         /// Until then no path is given up, because all have failed alike.
-        var isHopelessUntil = Instant.zero
+        var backoffUntil = Instant.zero
         /// The avoided relays are not tried again earlier.
         var nextRelayRetry = Instant.zero
         var relayBackoff = relayRetries.first
@@ -93,9 +93,9 @@ struct PathJudge: Sendable {
     private var nextSeries = Instant.zero
     private var effects: [Effect] = []
 
-    private static let holdDown = Backoff(first: .seconds(300), limit: .seconds(4 * 3_600), factor: 3)
+    private static let flapDamping = Backoff(first: .seconds(300), limit: .seconds(4 * 3_600), factor: 3)
     /// Longer than two tests, so that the two nodes cannot keep starting each other's retries.
-    private static let relayRetries = Backoff(first: .seconds(30), limit: holdDown.first)
+    private static let relayRetries = Backoff(first: .seconds(30), limit: flapDamping.first)
     /// The time to find a relay and measure it.
     private static let trialTime = Duration.seconds(20)
     private static let maxAvoided = 3
@@ -121,7 +121,7 @@ struct PathJudge: Sendable {
             guard let peer = peers[node], series == nil, now >= max(peer.restsUntil, nextSeries) else { break }
             if peer.target.path.relay == nil, peer.avoided.isEmpty, peer.asked == nil { measure(node, now) }
         case .answered(let probe): accept(probe, now)
-        case .asked(let node, let span): obey(node, for: min(span, Self.holdDown.limit), now)
+        case .asked(let node, let span): obey(node, for: min(span, Self.flapDamping.limit), now)
         case .moved:
             for node in peers.keys.sorted() where peers[node]?.until != nil { release(node, restingFor: .zero, now) }
         case .tick: advance(now)
@@ -156,7 +156,7 @@ struct PathJudge: Sendable {
         peers[node]?.asked?.path = direct
         if peer.until != nil {
             release(node, restingFor: .zero, now)
-            peers[node]?.isOnProbation = true
+            peers[node]?.isBackFromHoldDown = true
         } else if peer.asked != nil {
             announce(node)
         }
@@ -168,11 +168,13 @@ struct PathJudge: Sendable {
             guard let until = peer.until, until <= now else { continue }
             // A trial that runs out has found no relay.
             release(node, restingFor: peer.directLoss == nil ? .zero : .seconds(60), now)
-            peers[node]?.isOnProbation = peer.directLoss == nil
+            peers[node]?.isBackFromHoldDown = peer.directLoss == nil
         }
         guard let present = series, present.due <= now else { return }
         let isSilent = present.answers == 0 && present.sent >= Self.silentProbes
-        if isSilent, peers[present.node]?.isOnProbation == true { return judge(present.node, lost: Self.length, now) }
+        if isSilent, peers[present.node]?.isBackFromHoldDown == true {
+            return judge(present.node, lost: Self.length, now)
+        }
         guard present.sent < Self.length else {
             return judge(present.node, lost: Self.length - present.answers.nonzeroBitCount, now)
         }
@@ -190,7 +192,7 @@ struct PathJudge: Sendable {
     /// Measures a relay on trial, or a direct path on probation.
     private mutating func measureWaiting(_ now: Instant) {
         let waiting = peers.filter { _, peer in
-            peer.target.path.relay == nil ? peer.isOnProbation && peer.asked == nil : peer.directLoss != nil
+            peer.target.path.relay == nil ? peer.isBackFromHoldDown && peer.asked == nil : peer.directLoss != nil
         }
         if let node = waiting.keys.min() { measure(node, now) }
     }
@@ -213,15 +215,15 @@ struct PathJudge: Sendable {
         series = nil
         nextSeries = now + .seconds(1)
         guard let peer = peers[node] else { return }
-        peers[node]?.isOnProbation = false
+        peers[node]?.isBackFromHoldDown = false
         if let directLoss = peer.directLoss {
             peers[node]?.directLoss = nil
-            guard 3 * lost <= directLoss else { return release(node, restingFor: lengthenHold(of: node), now) }
+            guard 3 * lost <= directLoss else { return release(node, restingFor: lengthenHoldDown(of: node), now) }
             effects.append(.gaveUp(node, loss: 100 * directLoss / Self.length))
-            keepAvoiding(node, for: lengthenHold(of: node), now)
+            keepAvoiding(node, for: lengthenHoldDown(of: node), now)
         } else if lost == Self.length {
             // Otherwise WireGuard may only wait for a handshake, which the prober allows for.
-            if peer.isOnProbation { giveUp(node, loss: lost, now) }
+            if peer.isBackFromHoldDown { giveUp(node, loss: lost, now) }
         } else if scattered > Self.tolerableLoss {
             peers[node]?.directLoss = lost
             peers[node]?.avoided = [peer.target.path]
@@ -234,7 +236,7 @@ struct PathJudge: Sendable {
     // MARK: Avoiding
 
     private mutating func giveUp(_ node: NodeID, loss: Int, _ now: Instant) {
-        guard let peer = peers[node], now >= peer.isHopelessUntil else { return }
+        guard let peer = peers[node], now >= peer.backoffUntil else { return }
         guard !peer.avoided.contains(peer.target.path) else {
             // No other path was found. The peer is told, so that both nodes try the relays at the same time.
             if let until = peer.until, retryRelays(to: node, now) { keepAvoiding(node, for: until - now, now) }
@@ -242,15 +244,15 @@ struct PathJudge: Sendable {
         }
         // If no path carries anything, the fault lies at one of the ends.
         guard peer.avoided.count < Self.maxAvoided else {
-            peers[node]?.isHopelessUntil = now + Self.holdDown.first
-            return release(node, restingFor: Self.holdDown.first, now)
+            peers[node]?.backoffUntil = now + Self.flapDamping.first
+            return release(node, restingFor: Self.flapDamping.first, now)
         }
         if series?.node == node { series = nil }
         peers[node]?.avoided.append(peer.target.path)
         peers[node]?.directLoss = nil
         effects.append(.gaveUp(node, loss: 100 * loss / Self.length))
         let remaining = peer.directLoss == nil ? peer.until.map { $0 - now } : nil
-        keepAvoiding(node, for: remaining ?? lengthenHold(of: node), now)
+        keepAvoiding(node, for: remaining ?? lengthenHoldDown(of: node), now)
     }
 
     /// Stops avoiding the relays, with a backoff. A metered pair does not, because each retry would keep a broken path
@@ -267,10 +269,10 @@ struct PathJudge: Sendable {
     }
 
     /// - Returns: the hold that begins now.
-    private mutating func lengthenHold(of node: NodeID) -> Duration {
-        let hold = peers[node]?.hold ?? Self.holdDown.first
-        peers[node]?.hold = Self.holdDown.next(after: hold)
-        return hold
+    private mutating func lengthenHoldDown(of node: NodeID) -> Duration {
+        let holdDown = peers[node]?.holdDown ?? Self.flapDamping.first
+        peers[node]?.holdDown = Self.flapDamping.next(after: holdDown)
+        return holdDown
     }
 
     private mutating func keepAvoiding(_ node: NodeID, for span: Duration, _ now: Instant) {

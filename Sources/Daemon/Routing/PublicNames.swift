@@ -27,7 +27,7 @@ struct PublicNames: Sendable {
         if entries[node]?.name != name { entries[node] = name.map { Entry(name: $0, due: now) } }
     }
 
-    mutating func hasten(_ node: NodeID, at now: Instant) { entries[node]?.due = now }
+    mutating func reschedule(_ node: NodeID, at now: Instant) { entries[node]?.due = now }
 
     /// - Parameters:
     ///   - isMetered: whether the queries cross a metered uplink.

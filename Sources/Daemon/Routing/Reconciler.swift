@@ -52,7 +52,7 @@ package struct Reconciler: Sendable {
         /// Links, addresses or the default route have changed.
         case networkChanged
         /// Peers may answer through another address than the underlay's.
-        case underlayDoubted
+        case underlayInvalidated
         case underlaySelected(Result<Underlay, UnderlaySelectionError>)
         /// Another program has changed the firewall.
         case rulesChanged
@@ -238,7 +238,7 @@ package struct Reconciler: Sendable {
         case .networkChanged:
             searchContainers(situation)
             selectUnderlay()
-        case .underlayDoubted: selectUnderlay()
+        case .underlayInvalidated: selectUnderlay()
         case .underlaySelected(let outcome): selected(outcome, situation, now)
         case .rulesChanged:
             mayRulesBeDamaged = true

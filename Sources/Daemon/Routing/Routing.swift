@@ -300,7 +300,7 @@ package struct Routing: Sendable {
         for effect in links.review(candidates, on: reconciler.underlay, answeredAt: answeredAt, at: moment.now) {
             switch effect {
             case .solicit(let node, let endpoint): ping(node, at: endpoint, moment)
-            case .check(let node): effects.append(.gossip(.doubtPath(node)))
+            case .check(let node): effects.append(.gossip(.invalidatePath(node)))
             case .confirm(let addresses): effects.append(.confirmNeighbours(addresses, on: reconciler.underlay))
             case .learned:
                 pathMemory.planWrite(at: moment.now)
@@ -330,7 +330,7 @@ package struct Routing: Sendable {
                 }
                 feedProber(.targetsMayDiffer, moment)
             case .settled: for node in moment.gossip.members.all.keys.sorted() { routeFrames(to: node, moment) }
-            case .translated: names.hasten(moment.gossip.nodeID, at: moment.now)
+            case .translated: names.reschedule(moment.gossip.nodeID, at: moment.now)
             case .event(.liveness(let node, _)):
                 reviewPath(to: node, moment)
                 feedProber(.targetsMayDiffer, moment)
@@ -416,8 +416,8 @@ package struct Routing: Sendable {
             case .readCounters: effects.append(.readCounters)
             case .began(let node): effects.append(.gossip(.traffic(with: node, isActive: true)))
             case .ended(let node): effects.append(.gossip(.traffic(with: node, isActive: false)))
-            case .doubt(let node):
-                effects.append(.gossip(.doubtPath(node)))
+            case .invalidate(let node):
+                effects.append(.gossip(.invalidatePath(node)))
                 feedProber(.unanswered(node), moment)
             case .test(let node): feedProber(.busy(node), moment)
             }
@@ -494,7 +494,7 @@ package struct Routing: Sendable {
     private mutating func audit(_ hasSilentFirewall: Bool, _ moment: Moment) {
         mayGoalDiffer = true
         endFlannelLeases(moment)
-        feedReconciler(.underlayDoubted, moment)
+        feedReconciler(.underlayInvalidated, moment)
         feedReconciler(.audit(includingRules: hasSilentFirewall || reconciler.rulesProblem != nil), moment)
     }
 
@@ -543,11 +543,11 @@ package struct Routing: Sendable {
     private mutating func feedUnderlayTrial(_ input: UnderlayTrial.Input, _ moment: Moment) {
         for effect in underlayTrial.handle(input, at: moment.now) {
             switch effect {
-            case .survey: feedReconciler(.underlayDoubted, moment)
+            case .survey: feedReconciler(.underlayInvalidated, moment)
             case .ping(let node, let endpoint): ping(node, at: endpoint, moment)
             case .move(let address):
                 chosenUnderlay = address
-                feedReconciler(.underlayDoubted, moment)
+                feedReconciler(.underlayInvalidated, moment)
             }
         }
     }
@@ -568,8 +568,8 @@ package struct Routing: Sendable {
             case .readTargets: readTargets(moment)
             case .send(let probe, let endpoint): effects.append(.sendProbe(probe, to: endpoint))
             case .ask(let node): askForReport(node, moment)
-            case .doubt(let node):
-                effects.append(.gossip(.doubtPath(node)))
+            case .invalidate(let node):
+                effects.append(.gossip(.invalidatePath(node)))
                 feedLanes(.retest(node), moment)
             case .changed(let node): reviewPath(to: node, moment)
             case .blocked(let node) where hasEncryptedStandby(node):
@@ -707,7 +707,7 @@ package struct Routing: Sendable {
     private mutating func askForReport(_ node: NodeID, _ moment: Moment) {
         // Where no probe can be sent, gossip's proof decides.
         if moment.gossip.path(to: node, at: moment.now)?.evidence == .untested {
-            effects.append(.gossip(.doubtPath(node)))
+            effects.append(.gossip(.invalidatePath(node)))
         }
         let number = random.next()
         reportRequests[number] = node

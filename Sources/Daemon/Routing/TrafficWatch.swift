@@ -21,7 +21,7 @@ struct TrafficWatch: Sendable {
         case began(NodeID)
         case ended(NodeID)
         /// Packets leave, and none return.
-        case doubt(NodeID)
+        case invalidate(NodeID)
         /// So much has passed since the last test that another one costs little beside it.
         case test(NodeID)
     }
@@ -39,7 +39,7 @@ struct TrafficWatch: Sendable {
 
     private static let idleTime = Duration.seconds(180)
     private static let readInterval = Duration.seconds(4)
-    private static let patience = Duration.seconds(12)
+    private static let timeout = Duration.seconds(12)
     private static let testInterval = Duration.seconds(18)
     /// Far more than the tests of both ends add, so that they cannot keep each other going.
     private static let bytesPerTest: UInt64 = 4_096
@@ -69,9 +69,9 @@ struct TrafficWatch: Sendable {
                 use.unansweredSince = use.unansweredSince ?? now
             }
             use.counters = counters
-            if let since = use.unansweredSince, now - since >= Self.patience {
+            if let since = use.unansweredSince, now - since >= Self.timeout {
                 use.unansweredSince = nil
-                effects.append(.doubt(node))
+                effects.append(.invalidate(node))
             }
             let bytes = counters.sent &+ counters.received
             let lastTest = use.lastTest ?? (bytes, now)

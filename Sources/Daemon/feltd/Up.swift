@@ -142,7 +142,7 @@ struct Newcomer {
     private let isJoining: Bool
     /// Whether the operator only changes a setting, at a terminal that others may see. Scripts still get the token.
     private let hidesToken: Bool
-    private static let patience = Duration.seconds(60)
+    private static let startTimeout = Duration.seconds(60)
 
     /// Call this before feltd starts.
     init(_ settings: FeltdConfiguration, given: [Setting: [String]]) {
@@ -168,7 +168,7 @@ struct Newcomer {
 
     /// Waits until feltd has looked for its cluster, and ends an earlier `leasectl leave`.
     func rejoin() {
-        let deadline = ContinuousClock.now + Self.patience
+        let deadline = ContinuousClock.now + Self.startTimeout
         while ContinuousClock.now < deadline {
             if let status, !["joining", "listening"].contains(status.state) { return rejoin(status) }
             usleep(100_000)
@@ -190,10 +190,10 @@ struct Newcomer {
     /// - Parameter failure: why feltd cannot start. Nil if it runs or may still start.
     /// - Returns: what the operator should know now.
     func awaitPeers(failure: () -> String? = { nil }) throws(StartFailure) -> String {
-        let deadline = ContinuousClock.now + Self.patience
+        let deadline = ContinuousClock.now + Self.startTimeout
         while true {
             let problem: StartFailure
-            switch look(awaitsTests: ContinuousClock.now < deadline - Self.patience * 0.75) {
+            switch look(awaitsTests: ContinuousClock.now < deadline - Self.startTimeout * 0.75) {
             case .success(let greeting): return greeting
             case .failure(let missing): problem = missing
             }

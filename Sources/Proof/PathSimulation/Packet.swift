@@ -19,7 +19,7 @@ struct Packet {
         case vxlan(Packet)
         case wireGuard(Packet, from: [UInt8], to: [UInt8])
         /// One of the packets with which WireGuard renews a session or answers data. Only its bytes matter.
-        case wireGuardUpkeep(length: Int)
+        case wireGuardKeepalive(length: Int)
         /// A WireGuard packet on its way through feltd, with the frame that `FrameRouter` has made for it.
         case frame([UInt8], Payload)
     }
@@ -58,7 +58,7 @@ extension Packet.Payload {
         case .vxlan(let inner): 22 + inner.length
         // WireGuard pads to 16 bytes.
         case .wireGuard(let inner, _, _): 32 + (inner.length + 15) / 16 * 16
-        case .wireGuardUpkeep(let length): length
+        case .wireGuardKeepalive(let length): length
         case .frame(_, let inner): Int(FrameRouter.overhead) + inner.length
         }
     }
@@ -68,7 +68,7 @@ extension Packet.Payload {
         case .gossip: "gossip"
         case .keepalive: "keepalive"
         case .wireGuard: "WireGuard: probes"
-        case .wireGuardUpkeep: "WireGuard: handshakes and keepalives"
+        case .wireGuardKeepalive: "WireGuard: handshakes and keepalives"
         case .frame: "WireGuard: relayed"
         case .probe, .kernelProbe, .refusal, .data, .vxlan: "other"
         }

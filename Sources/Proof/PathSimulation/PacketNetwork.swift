@@ -37,7 +37,7 @@ final class PacketNetwork {
     private var reached: Machine?
 
     /// For so long a kernel uses the entry of a neighbour that does not answer.
-    private static let neighbourPatience = Duration.seconds(8)
+    private static let neighbourTimeout = Duration.seconds(8)
 
     init(overlay: IPv4Block, mutant: PathMutant?, seed: UInt64) {
         self.overlay = overlay
@@ -115,7 +115,7 @@ final class PacketNetwork {
         if let entry = host.neighbours[address], entry.hardwareAddress != owner?.hardwareAddress {
             let since = entry.silentSince ?? now
             host.neighbours[address]?.silentSince = since
-            if now - since >= Self.neighbourPatience { setNeighbour(address, of: host, to: nil) }
+            if now - since >= Self.neighbourTimeout { setNeighbour(address, of: host, to: nil) }
             return nil
         }
         guard let owner else { return nil }
@@ -198,7 +198,7 @@ final class PacketNetwork {
         let payload = Packet.Payload.wireGuard(packet, from: machine.publicKey, to: peer.publicKey)
         machine.kernel.sessions[peer.publicKey]?.counters.sent += UInt64(payload.length)
         guard let loopback = endpoint.address.v4, loopback.isLoopback else {
-            countUpkeep(of: peer.publicKey, at: endpoint, for: packet, on: machine)
+            countKeepalives(of: peer.publicKey, at: endpoint, for: packet, on: machine)
             return transmit(Packet(source: machine.endpoint, destination: endpoint, payload: payload), from: machine)
         }
         guard let process = machine.process, process.framePort == endpoint.port else { return }
@@ -206,7 +206,7 @@ final class PacketNetwork {
     }
 
     /// A session is renewed after two minutes, and data that get no answer draw a keepalive (WireGuard paper, §6).
-    private func countUpkeep(of peer: [UInt8], at endpoint: Endpoint, for packet: Packet, on machine: Machine) {
+    private func countKeepalives(of peer: [UInt8], at endpoint: Endpoint, for packet: Packet, on machine: Machine) {
         var lengths: [Int] = []
         if machine.kernel.sessions[peer]?.handshakeAt.map({ now - $0 >= .seconds(120) }) ?? true {
             machine.kernel.sessions[peer]?.handshakeAt = now
@@ -216,10 +216,10 @@ final class PacketNetwork {
         }
         if case .probe(let probe) = packet.payload, probe.isAnswer { lengths.append(32) }
         for length in lengths where !Site.isOnLink(endpoint.address) {
-            let upkeep = Packet(
-                source: machine.endpoint, destination: endpoint, payload: .wireGuardUpkeep(length: length))
+            let keepalive = Packet(
+                source: machine.endpoint, destination: endpoint, payload: .wireGuardKeepalive(length: length))
             for site in [machine.site, site(at: endpoint.address)] {
-                site?.uplinkBytes[upkeep.payload.kind, default: 0] += upkeep.length
+                site?.uplinkBytes[keepalive.payload.kind, default: 0] += keepalive.length
             }
         }
     }

@@ -168,8 +168,8 @@ package final class PathExperiment {
             network.connects(one, to: other) || !canConnect(one, other) && report(of: one, on: other)?.fault == true
         }
         // A metered machine that was cut off calls only every two minutes.
-        let patience = isMetered ? 150 : 0
-        expect("all pairs connect, or are reported", within: seconds + patience) { pairs.allSatisfy(isFine) }
+        let grace = isMetered ? 150 : 0
+        expect("all pairs connect, or are reported", within: seconds + grace) { pairs.allSatisfy(isFine) }
         for (one, other) in pairs.filter({ !isFine($0, $1) }).prefix(4) {
             let (here, there) = (report(of: one, on: other)?.details, report(of: other, on: one)?.details)
             fail("\(one.name) does not reach \(other.name). It says: \(here ?? "-"). The other: \(there ?? "-")")

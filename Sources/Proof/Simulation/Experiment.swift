@@ -95,7 +95,7 @@ package struct Experiment {
     private var isFull: Bool { configuration.scenario == .fullPool || configuration.scenario == .pressure }
 
     /// What a cluster with metered nodes may take longer: a contact's verdict needs five minutes, and the next roll two.
-    var patience: Duration { configuration.metered > 0 ? .seconds(420) : .zero }
+    var grace: Duration { configuration.metered > 0 ? .seconds(420) : .zero }
 
     var seeds: [Int] { Array(0..<min(3, configuration.nodes)) }
 
@@ -150,7 +150,7 @@ package struct Experiment {
             cluster.start(index, seeds: seeds)
         }
         let isFull = isFull
-        let rested = cluster.run(for: .seconds(120) + patience, grain: .milliseconds(50)) {
+        let rested = cluster.run(for: .seconds(120) + grace, grain: .milliseconds(50)) {
             $0.haveEqualTables && $0.seesAllAlive && (isFull || $0.allHold) && $0.overlaps.isEmpty
         }
         if !rested { cluster.invariants.broken("C1: the cluster does not come to rest", at: cluster.now) }
@@ -188,7 +188,7 @@ package struct Experiment {
         _ what: String, within limit: Duration, grain: Duration = .milliseconds(10),
         _ condition: @escaping (SimulatedCluster) -> Bool
     ) -> Double? {
-        let (began, limit) = (cluster.now, limit + patience)
+        let (began, limit) = (cluster.now, limit + grace)
         guard cluster.run(for: limit, grain: grain, until: condition) else {
             cluster.invariants.broken("C1: \(what): not within \(limit)", at: cluster.now)
             return nil

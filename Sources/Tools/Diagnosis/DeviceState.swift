@@ -16,7 +16,7 @@ enum DeviceState: Equatable, Sendable {
     case unknown(String)
 
     /// The kernel gives up on a neighbour after three requests, one a second.
-    private static let patience = Duration.milliseconds(3_500)
+    private static let timeout = Duration.milliseconds(3_500)
     /// So many pings are waited for, one after the other.
     private static let maxPings = 8
 
@@ -61,7 +61,7 @@ enum DeviceState: Equatable, Sendable {
             }
             if let failure = try socket.commit([.putNeighbour(known)]).first { throw DoctorFailure(failure.reason) }
         }
-        usleep(UInt32(patience / .microseconds(1)))
+        usleep(UInt32(timeout / .microseconds(1)))
         return try links.mapValues { link in
             guard let found = try entry(link) else { return .silent }
             if found.isPermanent { return .unknown("it has a permanent ARP entry") }

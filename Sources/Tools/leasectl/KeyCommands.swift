@@ -65,13 +65,13 @@ struct KeyAdd: ParsableCommand {
                 "give a \(generate ? "new " : "")key to \(ring.nodes.count) nodes; they still encrypt with \(ring.sealing)"
             return try KeyPlan(action: "add", key: nil, missing: ring.nodes.map(\.node)).show(plan, options)
         }
-        let patience = Patience(options)
+        let waiter = Waiter(options)
         let given = key == "-" ? try Self.keyOnStandardInput() : key
         var added = try options.connect().call(ControlMethods.keyAdd, KeyAddition(key: given))
         var late: (any Error)?
         if operation.wait {
             do {
-                added.ring = try options.wait(patience, "key \(added.id) is not yet at") { try $0.lacking(added.id) }
+                added.ring = try options.wait(waiter, "key \(added.id) is not yet at") { try $0.lacking(added.id) }
             } catch {
                 // A new key is printed only this once, so it is printed after a timeout too.
                 late = error
@@ -105,13 +105,13 @@ struct KeyUse: ParsableCommand {
     func run() throws {
         let (options, id) = (operation.options, id.lowercased())
         if operation.dryRun { return try KeyPlan.show("use", id, "encrypt with", options) }
-        let patience = Patience(options)
+        let waiter = Waiter(options)
         if operation.wait, !force {
-            try options.wait(patience, "key \(id) is not yet at") { try $0.lacking(id) }
+            try options.wait(waiter, "key \(id) is not yet at") { try $0.lacking(id) }
         }
         var ring = try options.connect().call(ControlMethods.keyUse, KeyChoice(id: id, force: force))
         if operation.wait {
-            ring = try options.wait(patience, "key \(id) is not yet in use at") { $0.notSealing(with: id) }
+            ring = try options.wait(waiter, "key \(id) is not yet in use at") { $0.notSealing(with: id) }
         }
         try options.print(ring)
     }
@@ -138,16 +138,16 @@ struct KeyRemove: ParsableCommand {
         let (options, id) = (operation.options, id.lowercased())
         try warnOfAbsentNodes(id, options)
         if operation.dryRun { return try KeyPlan.show("remove", id, "remove", options) }
-        let patience = Patience(options)
+        let waiter = Waiter(options)
         if operation.wait, !force {
             // The daemon refuses to remove the sealing key: waiting would not help.
-            try options.wait(patience, "the new key is not yet in use at") {
+            try options.wait(waiter, "the new key is not yet in use at") {
                 $0.sealing == id ? [] : $0.notSealing(with: $0.sealing)
             }
         }
         var ring = try options.connect().call(ControlMethods.keyRemove, KeyChoice(id: id, force: force))
         if operation.wait {
-            ring = try options.wait(patience, "key \(id) is still at") { ring in
+            ring = try options.wait(waiter, "key \(id) is still at") { ring in
                 ring.live.filter { $0.keys.contains(id) }.map(\.node)
             }
         }
@@ -228,9 +228,9 @@ extension GlobalOptions {
     /// - Parameter problem: what those nodes have in common. Their names complete it.
     @discardableResult
     fileprivate func wait(
-        _ patience: Patience, _ problem: String, _ behind: (KeyRingInfo) throws -> [String]
+        _ waiter: Waiter, _ problem: String, _ behind: (KeyRingInfo) throws -> [String]
     ) throws -> KeyRingInfo {
-        try patience.wait(for: { try connect().call(ControlMethods.keyList) }) { ring in
+        try waiter.wait(for: { try connect().call(ControlMethods.keyList) }) { ring in
             let names = try behind(ring)
             return names.isEmpty ? nil : "\(problem) \(names.listed(4))"
         }

@@ -16,12 +16,12 @@ struct OperationOptions: ParsableArguments {
         _ method: ControlMethod<LeaseRequest, LeaseChange>, _ request: LeaseRequest,
         isDone: (_ change: LeaseChange, _ leases: [LeaseInfo]) -> Bool
     ) throws {
-        let patience = Patience(options)
+        let waiter = Waiter(options)
         var request = request
         request.dryRun = dryRun
         var change = try options.connect().call(method, request)
         if wait, !dryRun, change.state != .unchanged {
-            try patience.wait(for: { try options.connect().call(ControlMethods.list) }) {
+            try waiter.wait(for: { try options.connect().call(ControlMethods.list) }) {
                 isDone(change, $0) ? nil : change.message
             }
             change.state = .done
@@ -34,7 +34,7 @@ struct OperationOptions: ParsableArguments {
 }
 
 /// Waits until the cluster has reached a state. --timeout counts from the moment when this value was made.
-struct Patience {
+struct Waiter {
     private let start = ContinuousClock.now
     private let timeout: Double
 

@@ -76,7 +76,7 @@ import Testing
             return nil
         }
         let services = ServiceManager(path: "\(scratch.path)/notify", watchdog: .seconds(30))
-        let notifier = StartupNotifier(services, patience: .zero)
+        let notifier = StartupNotifier(services, timeout: .zero)
         #expect(try await next()?.hasPrefix("STATUS=not ready yet") == true)
         #expect(try await next() == "READY=1")
         #expect(try await next() == "WATCHDOG=1")

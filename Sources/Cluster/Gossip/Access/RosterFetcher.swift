@@ -20,7 +20,7 @@ struct RosterFetcher: Sendable {
     private static let maxFetches = 16
     private static let maxRequests = 5
     /// The wait for the answer to the first request. It doubles with each further one.
-    private static let patience = Duration.milliseconds(150)
+    private static let timeout = Duration.milliseconds(150)
 
     var nextDeadline: Instant? { fetches.lazy.map(\.due).min() }
 
@@ -28,7 +28,7 @@ struct RosterFetcher: Sendable {
         guard !fetches.contains(where: { $0.source == fetch.source && $0.ticket == fetch.ticket }) else { return }
         var fetch = fetch
         // The first source usually delivers before the others are asked.
-        fetch.due = fetches.contains { $0.stamp == fetch.stamp } ? now + Self.patience : now
+        fetch.due = fetches.contains { $0.stamp == fetch.stamp } ? now + Self.timeout : now
         fetches = fetches.filter { $0.source.address != fetch.source.address }.suffix(Self.maxFetches - 1) + [fetch]
     }
 
@@ -53,7 +53,7 @@ struct RosterFetcher: Sendable {
         var requests: [(DoorMessage, to: Endpoint)] = []
         for (place, fetch) in fetches.enumerated() where fetch.due <= now {
             fetches[place].due =
-                now + Backoff(first: Self.patience, doublings: Self.maxRequests).delay(after: fetch.requests)
+                now + Backoff(first: Self.timeout, doublings: Self.maxRequests).delay(after: fetch.requests)
             fetches[place].requests += 1
             let missing = fetch.pages.keys.reduce(UInt64.max) { $0 & ~(1 << UInt64($1)) }
             requests.append((.want(ticket: fetch.ticket, pages: missing), fetch.source))

@@ -23,7 +23,7 @@ struct DocumentFetcher: Sendable {
     private static let maxPages = 48
     private static let maxRequests = 3
     /// The wait for the answer to the first request. It doubles with each further one.
-    private static let patience = Duration.milliseconds(250)
+    private static let timeout = Duration.milliseconds(250)
 
     var nextDeadline: Instant? { active.lazy.map(\.due).min() }
 
@@ -68,7 +68,7 @@ struct DocumentFetcher: Sendable {
         var requests: [(request: DocumentMessage, peer: NodeID)] = []
         for (place, fetch) in active.enumerated() where fetch.due <= now {
             active[place].due =
-                now + Backoff(first: Self.patience, doublings: Self.maxRequests).delay(after: fetch.requests)
+                now + Backoff(first: Self.timeout, doublings: Self.maxRequests).delay(after: fetch.requests)
             active[place].requests += 1
             let missing = fetch.pages.keys.reduce(UInt64.max) { $0 & ~(1 << UInt64($1)) }
             requests.append((.want(fetch.stamp, pages: missing), fetch.peer))

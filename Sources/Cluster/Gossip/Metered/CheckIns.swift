@@ -74,7 +74,7 @@ struct CheckIns: Sendable {
     }
 
     /// Containers need the contact now, so a failure should not wait for the next check-in.
-    mutating func hasten(_ now: Instant) {
+    mutating func reschedule(_ now: Instant) {
         guard let contact, now - max(answeredAt, called[contact] ?? .zero) >= Self.hasteLimit else { return }
         nextDeadline = now
     }

@@ -116,7 +116,7 @@ struct PathTable: Sendable {
                 findings[node]?.seenAs = nil
             }
             surroundings.addresses = addresses
-            reviewUpkeep(now)
+            reviewKeepalive(now)
         case .liveness(let node, let isLive): setLiveness(of: node, isLive: isLive, now)
         case .pinged(let node, let sequence): pinged(node, sequence, now)
         case .contacted(let node): contact(node, now)
@@ -135,7 +135,7 @@ struct PathTable: Sendable {
         case .traffic(let node, let isActive):
             guard let former = peers[node], former.isInUse != isActive else { break }
             peers[node]?.isInUse = isActive
-            followUpkeep(of: node, after: former, now)
+            updateKeepalive(of: node, after: former, now)
         case .paused(let span):
             checks.delayAll(by: span)
             searches.delayAll(by: span)
@@ -185,12 +185,12 @@ struct PathTable: Sendable {
     /// The proven endpoints that differ from the first one in the peer's record, or that put a metered pair on one LAN.
     var foundEndpoints: [NodeID: Endpoint] {
         peers.all.compactMapValues { peer in
-            peer.lastDirect == peer.published.endpoints.first && peer.upkeep != .near ? nil : peer.lastDirect
+            peer.lastDirect == peer.published.endpoints.first && peer.keepalivePolicy != .near ? nil : peer.lastDirect
         }
     }
 
     /// Whether one of the two nodes is metered, and they share a LAN.
-    func isNear(_ node: NodeID) -> Bool { peers[node]?.upkeep == .near }
+    func isNear(_ node: NodeID) -> Bool { peers[node]?.keepalivePolicy == .near }
 
     /// Where a metered node calls a member beyond its LAN without its contact. Nil if no such endpoint is known.
     func directEndpoint(of node: NodeID) -> Endpoint? {
@@ -301,7 +301,7 @@ struct PathTable: Sendable {
         if record.contact == identity.nodeID { beacons[Beacon(runNonce: record.version.runNonce)] = node }
         guard var peer = peers[node] else {
             peers[node] = PeerPaths(record, stored: stored)
-            return reviewUpkeep(of: node, now)
+            return reviewKeepalive(of: node, now)
         }
         let (former, published) = (peer.published, PeerPaths.Published(record))
         guard former != published else { return }
@@ -319,7 +319,7 @@ struct PathTable: Sendable {
         if !peer.worksDirectly || former.relaysPackets != published.relaysPackets { loseRelay(node, now) }
         if peer.worksDirectly { reached.insert(node) }
         effects.append(.changed(node))
-        reviewUpkeep(of: node, now)
+        reviewKeepalive(of: node, now)
         guard let peer = peers[node], peer.isLive else { return }
         if peer.hasMoved, hasPlainAddress(peer), searches[node] == nil {
             // All nodes get this record at once. They let it spread first, and search only if their pings fail.
@@ -339,7 +339,7 @@ struct PathTable: Sendable {
         if record.contact != surroundings.contact || record.pausesPaths != surroundings.pausesPaths {
             surroundings.contact = record.contact
             surroundings.pausesPaths = record.pausesPaths
-            reviewUpkeep(now)
+            reviewKeepalive(now)
         }
         if record.contact != nil { nextKeepalive = nextKeepalive ?? now }
         guard record.isBehindNAT else { return }
@@ -386,7 +386,7 @@ struct PathTable: Sendable {
 
     /// The peer's router may have another address, or its uplink may be back.
     private mutating func heardBeacon(of node: NodeID, at source: Endpoint, _ now: Instant) {
-        guard let peer = peers[node], peer.upkeep == .contact, !peer.works || peer.path != .direct(source),
+        guard let peer = peers[node], peer.keepalivePolicy == .contact, !peer.works || peer.path != .direct(source),
             findings[node]?.sourceTested.map({ now - $0 >= Self.beaconPause }) ?? true
         else { return }
         heard(node, from: Destination(source), now)
@@ -400,28 +400,28 @@ struct PathTable: Sendable {
         return !peer.crossesMeteredUplink || path.relay == nil || path.relay == peer.goBetween
     }
 
-    private func upkeep(of node: NodeID, _ peer: PeerPaths) -> PeerPaths.Upkeep {
+    private func keepalivePolicy(of node: NodeID, _ peer: PeerPaths) -> PeerPaths.KeepalivePolicy {
         guard let contact = surroundings.contact ?? peer.published.contact else { return .always }
         if let last = peer.lastDirect, isOnLAN(.direct(last), to: peer) { return .near }
         if contact == node || contact == identity.nodeID { return .contact }
         return surroundings.pausesPaths && peer.published.pausesPaths ? .onDemand(through: contact) : .always
     }
 
-    private mutating func reviewUpkeep(_ now: Instant) {
-        let nodes = peers.all.filter { $0.value.upkeep != .always || hasMeteredEnd($0.value) }.keys
-        for node in nodes.sorted() { reviewUpkeep(of: node, now) }
+    private mutating func reviewKeepalive(_ now: Instant) {
+        let nodes = peers.all.filter { $0.value.keepalivePolicy != .always || hasMeteredEnd($0.value) }.keys
+        for node in nodes.sorted() { reviewKeepalive(of: node, now) }
     }
 
-    private mutating func reviewUpkeep(of node: NodeID, _ now: Instant) {
+    private mutating func reviewKeepalive(of node: NodeID, _ now: Instant) {
         guard let former = peers[node] else { return }
-        let upkeep = upkeep(of: node, former)
-        guard upkeep != former.upkeep else { return }
-        peers[node]?.upkeep = upkeep
-        followUpkeep(of: node, after: former, now)
+        let keepalivePolicy = keepalivePolicy(of: node, former)
+        guard keepalivePolicy != former.keepalivePolicy else { return }
+        peers[node]?.keepalivePolicy = keepalivePolicy
+        updateKeepalive(of: node, after: former, now)
     }
 
     /// The pair's upkeep has changed, or its containers have begun or ceased to use the path.
-    private mutating func followUpkeep(of node: NodeID, after former: PeerPaths, _ now: Instant) {
+    private mutating func updateKeepalive(of node: NodeID, after former: PeerPaths, _ now: Instant) {
         guard var peer = peers[node] else { return }
         effects.append(.changed(node))
         if let contact = peer.goBetween {
@@ -429,7 +429,7 @@ struct PathTable: Sendable {
             peer.path = .relayed(by: contact)
             peer.evidence = .untested
             if peer.isDormant { findings[node] = nil }
-        } else if peer.path.relay != nil, former.goBetween != nil || peer.upkeep == .contact {
+        } else if peer.path.relay != nil, former.goBetween != nil || peer.keepalivePolicy == .contact {
             guard let endpoint = peer.lastDirect ?? peer.published.endpoints.first else { return }
             peer.path = .direct(endpoint)
             peer.evidence = .lost
@@ -448,7 +448,7 @@ struct PathTable: Sendable {
     private mutating func pinged(_ node: NodeID, _ sequence: UInt32, _ now: Instant) {
         guard let peer = peers[node], !peer.isDormant else { return }
         let pings = peer.isLive && !peer.isLost ? PathCheck.pings : 0
-        checks[node, default: PathCheck(pingsLeft: pings, deadline: now + peer.patience)].add(sequence)
+        checks[node, default: PathCheck(pingsLeft: pings, deadline: now + peer.timeout)].add(sequence)
     }
 
     private mutating func check(_ node: NodeID, _ start: Instant) {
@@ -464,8 +464,8 @@ struct PathTable: Sendable {
         let sequence = UInt32(truncatingIfNeeded: random.next())
         checks[node]?.add(sequence)
         checks[node]?.pingsLeft -= 1
-        let patience = peers[node]?.patience ?? PathCheck.patience
-        checks[node]?.deadline = now + (check.pingsLeft > 1 ? PathCheck.interval : patience)
+        let timeout = peers[node]?.timeout ?? PathCheck.timeout
+        checks[node]?.deadline = now + (check.pingsLeft > 1 ? PathCheck.interval : timeout)
         effects.append(.ping(node, sequence: sequence, to: destination))
     }
 
@@ -509,9 +509,9 @@ struct PathTable: Sendable {
         peer.hasMoved = false
         (peer.path, peer.evidence, peer.lastDirect) = (path, .proven(at: now), path.endpoint ?? former.lastDirect)
         // The two nodes may no longer share a LAN.
-        if peer.upkeep == .near, path.relay != nil { peer.lastDirect = nil }
+        if peer.keepalivePolicy == .near, path.relay != nil { peer.lastDirect = nil }
         (peers[node], checks[node]) = (peer, nil)
-        defer { reviewUpkeep(of: node, now) }
+        defer { reviewKeepalive(of: node, now) }
         guard path != former.path || !former.works else { return }
         if path != former.path || former.isLost || !isPlain(peer) { effects.append(.changed(node)) }
         if carriesPackets(peer) { findings[node]?.relayPort = nil }
@@ -821,7 +821,7 @@ struct PathTable: Sendable {
 
     private func needsKeepalive(_ node: NodeID, _ peer: PeerPaths) -> Bool {
         // A mobile network may filter a public address, too.
-        if peer.upkeep == .contact { return node == surroundings.contact }
+        if peer.keepalivePolicy == .contact { return node == surroundings.contact }
         if peer.isDormant { return false }
         return surroundings.isBehindNAT || peer.mayPassFirewall || findings[node]?.wasIntroduced == true
     }

@@ -45,7 +45,7 @@ struct PeerPaths: Sendable {
     }
 
     /// When the path is kept up.
-    enum Upkeep: Equatable {
+    enum KeepalivePolicy: Equatable {
         case always
         /// One of the two nodes is metered, but the path stays on their LAN.
         case near
@@ -56,7 +56,7 @@ struct PeerPaths: Sendable {
     }
 
     var published: Published
-    var upkeep = Upkeep.always
+    var keepalivePolicy = KeepalivePolicy.always
     /// Whether containers use the path. Known only if a metered uplink lies on it.
     var isInUse = false
     var path: Path
@@ -83,12 +83,12 @@ struct PeerPaths: Sendable {
 
     var works: Bool { if case .proven = evidence { true } else { false } }
     /// The contact through which the path leads while it is not in use.
-    var goBetween: NodeID? { if case .onDemand(let contact) = upkeep { contact } else { nil } }
+    var goBetween: NodeID? { if case .onDemand(let contact) = keepalivePolicy { contact } else { nil } }
     /// Nothing is sent for a dormant path, except on the LAN.
     var isDormant: Bool { goBetween != nil && !isInUse }
-    var crossesMeteredUplink: Bool { upkeep == .contact || goBetween != nil }
+    var crossesMeteredUplink: Bool { keepalivePolicy == .contact || goBetween != nil }
     /// How long to wait for the answer to a ping. A modem that has been idle needs a second or two to wake up.
-    var patience: Duration { crossesMeteredUplink ? .seconds(3) : PathCheck.patience }
+    var timeout: Duration { crossesMeteredUplink ? .seconds(3) : PathCheck.timeout }
     var worksDirectly: Bool { works && path.endpoint != nil }
     var lacksDetour: Bool { detour == nil && avoids(path) }
     /// Whether the containers' packets have no path until a relay is found.
@@ -129,7 +129,7 @@ struct PathCheck: Sendable, Expiring {
     static let pings = 4
     static let interval = Duration.milliseconds(200)
     /// How long to wait for the answer to the failure detector's ping, and to the last ping of a check.
-    static let patience = Duration.milliseconds(600)
+    static let timeout = Duration.milliseconds(600)
 
     mutating func add(_ sequence: UInt32) {
         if !sequences.contains(sequence) { sequences = sequences.suffix(2 * Self.pings) + [sequence] }

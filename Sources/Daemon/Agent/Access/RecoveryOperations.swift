@@ -69,7 +69,9 @@ struct RecoveryOperations: Sendable {
             // A member that this machine's copy does not list may have yet to call.
             guard ContinuousClock.now >= start + Self.callingPeriod else { continue }
             let view = await daemon.view
-            if let plan = try? view.recoveryPlan(seed, usesLocalCopy: usesLocalCopy), view.doubt(about: plan) == nil {
+            if let plan = try? view.recoveryPlan(seed, usesLocalCopy: usesLocalCopy),
+                view.doubt(about: plan) == nil
+            {
                 return plan
             }
         }

@@ -5,16 +5,16 @@ internal import Routing
 
 /// Asks the machines for their reports, and answers such requests.
 extension Daemon {
-    private static let usualPatience = 4.0
-    private static let longestPatience = 30.0
+    private static let usualTimeout = 4.0
+    private static let longestTimeout = 30.0
 
     /// Waits until each live machine has answered or has been given up, or until the client's time is over.
     func surveyFleet(_ request: FleetRequest) async throws -> [MachineReport] {
-        let patience = request.timeoutSeconds ?? Self.usualPatience
-        guard patience >= 0 else { throw ControlError(.badRequest, "\"timeoutSeconds\" must not be negative") }
+        let timeout = request.timeoutSeconds ?? Self.usualTimeout
+        guard timeout >= 0 else { throw ControlError(.badRequest, "\"timeoutSeconds\" must not be negative") }
         let only = try request.node.map { try view.node($0, prefersLive: true) }
         let (start, nodes) = (clock.now, try view.reporters.filter { only == nil || $0 == only })
-        let end = start + .seconds(min(patience, Self.longestPatience))
+        let end = start + .seconds(min(timeout, Self.longestTimeout))
         askForReports(of: fleetSurvey.want(nodes, at: start))
         while clock.now < end, !isStopping, !nodes.allSatisfy({ fleetSurvey.hasResult(of: $0, wantedAt: start) }) {
             try await Task.sleep(for: .milliseconds(10))

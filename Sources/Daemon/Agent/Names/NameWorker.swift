@@ -18,8 +18,8 @@ final class NameWorker: Sendable {
         var phase = Phase.new
         var situation: NameKeeper.Situation?
         var servedPort: UInt16?
-        var doubtsRules = false
-        var doubtsRoutes = false
+        var mustCheckRules = false
+        var mustCheckRoutes = false
         var status: NamesStatus
         var directory: NameDirectory?
         var ownList: [UInt8] = []
@@ -93,20 +93,20 @@ final class NameWorker: Sendable {
     /// Diverts queries to --dns-port from now on.
     func serve() {
         state.withLock { $0.servedPort = $0.status.port }
-        doubtRules()
+        invalidateRules()
     }
 
-    func doubtRules() {
+    func invalidateRules() {
         wake { state in
-            state.doubtsRules = state.servedPort != nil
-            return state.doubtsRules
+            state.mustCheckRules = state.servedPort != nil
+            return state.mustCheckRules
         }
     }
 
-    func doubtRoutes() {
+    func invalidateRoutes() {
         wake { state in
-            state.doubtsRoutes = state.servedPort != nil
-            return state.doubtsRoutes
+            state.mustCheckRoutes = state.servedPort != nil
+            return state.mustCheckRoutes
         }
     }
 
@@ -125,12 +125,12 @@ final class NameWorker: Sendable {
     private func runRound(_ keeper: inout NameKeeper, _ publish: @escaping @Sendable () async -> Void) -> Bool {
         keeper.sleep(orUntil: wakeup.number)
         _ = try? wakeup.read(limit: 8)
-        let (phase, situation, port, doubtsRules, doubtsRoutes) = state.withLock { state in
-            defer { (state.doubtsRules, state.doubtsRoutes) = (false, false) }
-            return (state.phase, state.situation, state.servedPort, state.doubtsRules, state.doubtsRoutes)
+        let (phase, situation, port, mustCheckRules, mustCheckRoutes) = state.withLock { state in
+            defer { (state.mustCheckRules, state.mustCheckRoutes) = (false, false) }
+            return (state.phase, state.situation, state.servedPort, state.mustCheckRules, state.mustCheckRoutes)
         }
         guard phase == .running, let situation else { return phase != .stopped }
-        if doubtsRoutes { keeper.keepLastRoute() }
+        if mustCheckRoutes { keeper.keepLastRoute() }
         let former = keeper.ownList
         keeper.keepFiles(situation)
         if let list = keeper.ownList, list != former {
@@ -138,7 +138,7 @@ final class NameWorker: Sendable {
             Task { await publish() }
         }
         state.withLock { [directory = keeper.directory] in $0.directory = directory }
-        if let port { keeper.keepDiversion(to: port, situation, isDoubted: doubtsRules) }
+        if let port { keeper.keepDiversion(to: port, situation, isDoubted: mustCheckRules) }
         state.withLock { [status = keeper.status] in $0.status = status }
         return true
     }

@@ -130,14 +130,14 @@ actor Daemon {
             isEcho: { [worker = context.dataplane] in await worker.isConfirmed(by: $0) },
             linkChanged: { [weak self] in await self?.followLink() },
             underlayMayMove: { [weak self] in
-                self?.context.names.doubtRoutes()
+                self?.context.names.invalidateRoutes()
                 await self?.feedReconciler(.networkChanged)
             },
             entriesMayDiffer: { [weak self] mayBeInFront in
                 await self?.feedReconciler(.kernelChanged(mayBeInFront: mayBeInFront))
             })
         firewallWatch.start(table: context.configuration.instance.table, log: log) { [weak self] in
-            self?.context.names.doubtRules()
+            self?.context.names.invalidateRules()
             await self?.feedReconciler(.rulesChanged)
         }
     }

@@ -3,22 +3,22 @@ internal import Synchronization
 
 /// Keeps a start that takes long from holding up the machine's boot.
 ///
-/// The daemon reports the service as started when subnet.env is written. If that takes longer than `patience`, this type
+/// The daemon reports the service as started when subnet.env is written. If that takes longer than `timeout`, this type
 /// does, and feltd keeps trying. systemd then expects signs of life, so this type sends them until a daemon runs. It has
 /// its own thread, because the start may block on the disk or on another program.
 final class StartupNotifier: Sendable {
     /// Less than the unit's TimeoutStartSec.
-    static let patience = Duration.seconds(15)
+    static let timeout = Duration.seconds(15)
     private static let interval: useconds_t = 250_000
 
     private let services: ServiceManager
     private let hasDaemon = Atomic(false)
 
-    init(_ services: ServiceManager, patience: Duration = patience) {
+    init(_ services: ServiceManager, timeout: Duration = timeout) {
         self.services = services
         // Without a service manager there is nothing more to report.
         guard services.status("not ready yet; `leasectl status` says why") else { return }
-        let deadline = ContinuousClock.now + patience
+        let deadline = ContinuousClock.now + timeout
         Threads.start { [self] in
             while .now < deadline { pause() }
             services.notify("READY=1")

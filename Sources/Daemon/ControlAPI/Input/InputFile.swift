@@ -7,7 +7,7 @@ package enum InputFile {
     /// Bytes of a file with keys or a token.
     package static let longestSecret = 64 << 10
     /// Seconds that a named pipe may be without a writer before it counts as empty.
-    private static let writerPatience = 5
+    private static let writerTimeout = 5
 
     /// The file as UTF-8 without a byte order mark.
     /// - Parameters:
@@ -31,7 +31,7 @@ package enum InputFile {
                 if isComplete(String(decoding: bytes, as: UTF8.self)) { break }
                 pauses += 1
                 // poll(2) does not tell a slow writer from none. read(2) does.
-                if isStandardInput || pauses < writerPatience { continue }
+                if isStandardInput || pauses < writerTimeout { continue }
             }
             let count = Glibc.read(waited.fd, &chunk, chunk.count)
             if count == 0 { break }

@@ -29,17 +29,17 @@ package enum FirewallCommand {
     /// Whether nft and the kernel would take a script. Changes nothing.
     static func accepts(_ script: String) -> Bool { (try? run(["nft", "--check", "-f", "-"], script)) != nil }
 
-    /// - Parameter patience: a short time limit, for a caller that has another way. Nil for the usual one.
+    /// - Parameter timeout: a short time limit, for a caller that has another way. Nil for the usual one.
     /// - Returns: the tool's output.
-    static func run(_ arguments: [String], _ input: String = "", patience: Duration? = nil) throws(FirewallError)
+    static func run(_ arguments: [String], _ input: String = "", timeout: Duration? = nil) throws(FirewallError)
         -> String
     {
         let isNFT = arguments[0] == "nft"
-        let limit = isNFT ? try limitOfNFT(mayTest: patience == nil) : .seconds(30)
+        let limit = isNFT ? try limitOfNFT(mayTest: timeout == nil) : .seconds(30)
         do {
-            return try run(arguments, input, limit: patience ?? limit)
+            return try run(arguments, input, limit: timeout ?? limit)
         } catch {
-            if case .hung = error, isNFT, patience == nil { nft.withLock { $0 = .hung(at: .now) } }
+            if case .hung = error, isNFT, timeout == nil { nft.withLock { $0 = .hung(at: .now) } }
             throw error
         }
     }

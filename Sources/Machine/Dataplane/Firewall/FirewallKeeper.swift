@@ -255,8 +255,8 @@ package struct FirewallKeeper {
             return false
         }
         if plan.filter?.vxlan.isEmpty == false, plan.untracked?.family == family {
-            let patience = RulesTable.names(family).isEmpty ? TrafficTableKeeper.patience : nil
-            if others.passUntrackedPackets(patience: patience) { rules.untracked = plan.untracked }
+            let timeout = RulesTable.names(family).isEmpty ? TrafficTableKeeper.timeout : nil
+            if others.passUntrackedPackets(timeout: timeout) { rules.untracked = plan.untracked }
         }
         // VXLAN over IPv4 also carries IPv6, whose sources are then left to this table.
         if !unpaired.isEmpty { rules.filter?.pairsSenders = false }

@@ -2,13 +2,13 @@ internal import Addressing
 
 extension OtherFirewalls {
     /// Those of these networks that iptables masquerades on their way to the cluster. None if in doubt.
-    /// - Parameter patience: see `FirewallCommand.run`.
-    func masqueraded(among networks: [AnyIPBlock], toward cluster: AnyIPBlock, patience: Duration?) -> [AnyIPBlock] {
+    /// - Parameter timeout: see `FirewallCommand.run`.
+    func masqueraded(among networks: [AnyIPBlock], toward cluster: AnyIPBlock, timeout: Duration?) -> [AnyIPBlock] {
         let variants = [(hasIPTables, "nft"), (Self.legacyTables(family).contains("nat"), "legacy")]
         var rules: [IPTables.Rule] = []
         for case (true, let variant) in variants {
             let command = ["\(family.keyword)tables-\(variant)-save", "-t", "nat"]
-            guard let saved = try? FirewallCommand.run(command, patience: patience) else { return [] }
+            guard let saved = try? FirewallCommand.run(command, timeout: timeout) else { return [] }
             rules += IPTables(saved: saved, family).rules.filter { ["POSTROUTING", "LIBVIRT_PRT"].contains($0.chain) }
         }
         return networks.filter { network in

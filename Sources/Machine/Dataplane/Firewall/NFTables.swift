@@ -31,10 +31,10 @@ struct TableContents: Equatable {
     /// Writes the table atomically. Deleting one makes nft wait 20 ms for the kernel, so a new table is only added.
     /// - Parameters:
     ///   - more: further commands for the same transaction.
-    ///   - patience: see `FirewallCommand.run`.
-    func load(as table: String, with more: String = "", patience: Duration? = nil) throws(FirewallError) {
+    ///   - timeout: see `FirewallCommand.run`.
+    func load(as table: String, with more: String = "", timeout: Duration? = nil) throws(FirewallError) {
         let text = exists(table) ? script(for: table) : definition(of: table)
-        _ = try FirewallCommand.run(["nft", "-f", "-"], text + more, patience: patience)
+        _ = try FirewallCommand.run(["nft", "-f", "-"], text + more, timeout: timeout)
         // If the kernel refuses this, nft's encoding is better than none.
         for chain in chains where chain.distrustsNFT { try? rewrite(chain, in: table) }
     }

@@ -16,7 +16,7 @@ struct TrafficTableKeeper {
     }
 
     /// How long nft may keep a machine without its rules. Then the fallback stands in while nft gets more time.
-    static let patience = Duration.seconds(2)
+    static let timeout = Duration.seconds(2)
     static let lossOfPairs = "a member can send from another member's addresses"
 
     private let instance: Instance
@@ -85,10 +85,10 @@ struct TrafficTableKeeper {
         func keepSets(of contents: TableContents) throws(FirewallError) {
             do { try members.keep(contents.sets, in: table.name) } catch { throw .failed("\(error)") }
         }
-        func load(patience: Duration?) -> FirewallError? {
+        func load(timeout: Duration?) -> FirewallError? {
             do {
                 let elements = members.script(for: planned.sets, in: table.name)
-                try planned.load(as: table.name, with: elements, patience: patience)
+                try planned.load(as: table.name, with: elements, timeout: timeout)
                 return nil
             } catch {
                 return error
@@ -104,13 +104,13 @@ struct TrafficTableKeeper {
             rescue.expect(contents, as: table.name, in: rules.network.family)
         }
         if hasFallback { try relyOnFallback(fallback(for: rules)) }
-        var failure = load(patience: hasFallback ? nil : Self.patience)
+        var failure = load(timeout: hasFallback ? nil : Self.timeout)
         if let cause = failure, !hasFallback {
             do { try writeFallback(for: rules, as: table.name) } catch {
                 throw .unfiltered(.failed("\(cause); \(error)"))
             }
             try relyOnFallback(fallback(for: rules))
-            if case .hung = cause, fallback(for: rules) != planned { failure = load(patience: nil) }
+            if case .hung = cause, fallback(for: rules) != planned { failure = load(timeout: nil) }
         }
         guard let failure else {
             try keepSets(of: planned)
@@ -191,7 +191,7 @@ extension TrafficRules {
         guard keepsSources, !masqueradesAllNetworks, !interfaces.otherBridgeNetworks.isEmpty else { return self }
         var rules = self
         rules.masqueradedNetworks = OtherFirewalls(network.family).masqueraded(
-            among: interfaces.otherBridgeNetworks, toward: network, patience: TrafficTableKeeper.patience)
+            among: interfaces.otherBridgeNetworks, toward: network, timeout: TrafficTableKeeper.timeout)
         return rules
     }
 

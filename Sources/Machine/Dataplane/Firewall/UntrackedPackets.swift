@@ -6,18 +6,18 @@ internal import Netlink
 /// tracking unless another firewall treats new and untracked UDP packets differently, or may translate them.
 extension OtherFirewalls {
     /// False if in doubt.
-    /// - Parameter patience: see `FirewallCommand.run`.
-    func passUntrackedPackets(patience: Duration?) -> Bool {
+    /// - Parameter timeout: see `FirewallCommand.run`.
+    func passUntrackedPackets(timeout: Duration?) -> Bool {
         // `iptables` is one of two variants, and the other one may have rules too.
         let variants = [(hasIPTables, "nft"), (!Self.legacyTables(family).isEmpty, "legacy")]
         for case (true, let variant) in variants {
             let command = ["\(family.keyword)tables-\(variant)-save"]
-            guard let saved = try? FirewallCommand.run(command, patience: patience),
+            guard let saved = try? FirewallCommand.run(command, timeout: timeout),
                 !IPTables(saved: saved).rules.contains(where: \.needsTracking)
             else { return false }
         }
         guard hasTables else { return true }
-        guard let text = try? FirewallCommand.run(["nft", "--json", "--terse", "list", "ruleset"], patience: patience),
+        guard let text = try? FirewallCommand.run(["nft", "--json", "--terse", "list", "ruleset"], timeout: timeout),
             let ruleset = try? JSONDecoder().decode(Ruleset.self, from: Data(text.utf8))
         else { return false }
         return !ruleset.needsTracking(besides: family == .v4 ? .v6 : .v4)

@@ -4,11 +4,11 @@ extension OperationOptions {
     /// Changes the roster and prints the effect. With --wait it returns when every live member enforces the change.
     func run<Request>(_ method: ControlMethod<Request, AccessResult>, _ request: Request) throws {
         try options.checkFormat()
-        let patience = Patience(options)
+        let waiter = Waiter(options)
         var result = try options.connect().call(method, request)
         do {
             if wait, !dryRun {
-                try patience.wait(for: { try options.connect().call(ControlMethods.access) }) { info in
+                try waiter.wait(for: { try options.connect().call(ControlMethods.access) }) { info in
                     result.behind = info.machines(behind: result.version)
                     let live = result.behind.filter { $0.liveness?.isLive == true }
                     guard live.isEmpty else { return "not heard yet by \(live.map(\.node).listed(4))" }

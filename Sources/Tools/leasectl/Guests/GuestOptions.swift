@@ -9,7 +9,7 @@ struct GuestOptions: ParsableArguments {
     var dryRun = false
 
     /// The rules of other firewalls can take far longer than --timeout's default.
-    private static let minPatience = 60.0
+    private static let minTimeout = 60.0
 
     /// Says what is left to do, and returns when the kernel has followed the change.
     func finish(_ change: GuestChange) throws {
@@ -18,8 +18,8 @@ struct GuestOptions: ParsableArguments {
         }
         guard !change.dryRun else { return }
         var patient = options
-        patient.timeout = max(options.timeout, Self.minPatience)
-        let guests = try Patience(patient).wait(for: { try options.connect().call(ControlMethods.guests) }) {
+        patient.timeout = max(options.timeout, Self.minTimeout)
+        let guests = try Waiter(patient).wait(for: { try options.connect().call(ControlMethods.guests) }) {
             $0.inEffect || $0.problem != nil ? nil : "the kernel's rules and routes"
         }
         if !guests.inEffect, let problem = guests.problem {

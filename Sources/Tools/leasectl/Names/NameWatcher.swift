@@ -94,7 +94,7 @@ final class NameWatcher {
 
     private static let period = Duration.seconds(30)
     /// How long after an event a container may still wait for DHCP.
-    private static let patience = Duration.seconds(60)
+    private static let timeout = Duration.seconds(60)
 
     init(_ runtime: String, source: any NameSource, runDirectory: String) {
         (self.runtime, self.source) = (runtime, source)
@@ -147,7 +147,7 @@ final class NameWatcher {
                 let listing = try source.list()
                 try publish(listing.addresses)
                 if listing.changesSilently { pause = .seconds(3) }
-                if age < .milliseconds(500) || listing.isPending && age < Self.patience { pause = .milliseconds(500) }
+                if age < .milliseconds(500) || listing.isPending && age < Self.timeout { pause = .milliseconds(500) }
                 reported = nil
             } catch let error as ControlError where error.code == .notFound {
                 throw error

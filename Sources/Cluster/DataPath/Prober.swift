@@ -206,7 +206,7 @@ package struct Prober: Sendable {
         for (node, target) in targets where peers[node]?.target != target {
             var peer = Peer(target: target, due: now, mayProbe: !target.mayLackAddress)
             // A proof holds only for its path. A failure stands until a test says otherwise.
-            if let former = peers[node]?.outcome, former.hasFailed { peer.outcome = former }
+            if let previous = peers[node]?.outcome, previous.hasFailed { peer.outcome = previous }
             peers[node] = peer
             retest(node, now)
         }

@@ -108,8 +108,8 @@ package struct RouteTrial: Sendable {
             peers[node]?.unanswered = 0
             peers[node]?.due = now
         case .follow(let node, let subnet, let new):
-            let former = states.updateValue(new, forKey: subnet) ?? initial
-            if former != new { effects.append(.changed(node, from: former, to: new)) }
+            let previous = states.updateValue(new, forKey: subnet) ?? initial
+            if previous != new { effects.append(.changed(node, from: previous, to: new)) }
         case .blocked(let node): if state(of: node) != .works { set(.blocked, for: node) }
         case .received(let probe) where probe.isAnswer: accept(probe, now)
         case .received(let probe):
@@ -130,10 +130,12 @@ package struct RouteTrial: Sendable {
     }
 
     private mutating func set(_ new: PlainRouteState, for node: NodeID) {
-        guard let subnet = peers[node]?.target.subnet, case let former = state(of: node), new != former else { return }
+        guard let subnet = peers[node]?.target.subnet, case let previous = state(of: node), new != previous else {
+            return
+        }
         states[subnet] = new
         peers[node]?.votes = 0
-        effects.append(.changed(node, from: former, to: new))
+        effects.append(.changed(node, from: previous, to: new))
     }
 
     private mutating func follow(_ targets: [NodeID: Target], _ now: Instant) {

@@ -187,8 +187,8 @@ struct Joiner: Sendable {
     }
 
     private mutating func isLiveMember(at endpoint: Endpoint, _ detector: FailureDetector, _ now: Instant) -> Bool {
-        if let known = seedMembers[endpoint], let present = detector.endpoint(ofLive: known.nodeID) {
-            if present == endpoint { return true }
+        if let known = seedMembers[endpoint], let current = detector.endpoint(ofLive: known.nodeID) {
+            if current == endpoint { return true }
             if let welcomed = known.welcomed, now - welcomed < Self.seedAnswered { return true }
         }
         guard let node = detector.liveMember(at: endpoint) else { return false }

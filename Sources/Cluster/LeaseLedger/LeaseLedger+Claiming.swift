@@ -102,22 +102,22 @@ extension LeaseLedger {
     ///
     /// A subnet that was just revoked, or that another node is pinned to, is taken only if no other is free: a
     /// reservation steers other nodes away, but no node goes without a subnet while one is free.
-    /// - Parameter former: the subnet to move away from.
-    func nextSubnet(besides former: IPv4Block? = nil) -> IPv4Block? {
-        if let pin = own.pin, pin != former, isFree(pin) { return pin }
+    /// - Parameter previous: the subnet to move away from.
+    func nextSubnet(besides previous: IPv4Block? = nil) -> IPv4Block? {
+        if let pin = own.pin, pin != previous, isFree(pin) { return pin }
         var spared: Set<IPv4Block> = []
         for record in table.all where record.nodeID != own.nodeID {
             if let pin = record.record.pin { spared.insert(pin) }
         }
         if let avoided { spared.insert(avoided) }
-        let isEligible = { (subnet: IPv4Block) in subnet != former && isFree(subnet) }
+        let isEligible = { (subnet: IPv4Block) in subnet != previous && isFree(subnet) }
         for case let subnet? in [listedSubnet, hint]
         where pool.slot(of: subnet) != nil && !spared.contains(subnet) && isEligible(subnet) {
             return subnet
         }
         let preference = Preference(clusterID: identity.clusterID, nodeID: own.nodeID)
         if let subnet = preference.first(in: pool, where: { !spared.contains($0) && isEligible($0) }) { return subnet }
-        return former == nil ? preference.first(in: pool, where: isEligible) : nil
+        return previous == nil ? preference.first(in: pool, where: isEligible) : nil
     }
 
     /// Whether no other node claims the subnet or is listed with it, and no machine outside the cluster uses it.

@@ -39,7 +39,7 @@ extension LeaseLedger {
     }
 
     private mutating func changeOverIfDue(_ now: Instant, _ effects: inout [LedgerEffect]) {
-        guard let former = own.claim, let next = own.next, let since = preparingSince, uncommitted == nil,
+        guard let previous = own.claim, let next = own.next, let since = preparingSince, uncommitted == nil,
             table[own.nodeID]?.record.next == next
         else { return }
         guard live.isEmpty || allPeersAcknowledged || since + confirmationTime <= now else { return }
@@ -50,7 +50,7 @@ extension LeaseLedger {
         preparingSince = nil
         vacating = nil
         phase = claimClass == .isolated ? .claiming(since: now) : .holding
-        effects.append(.event(.moved(from: former.subnet, to: next.subnet)))
+        effects.append(.event(.moved(from: previous.subnet, to: next.subnet)))
         changeOwn(&effects) { record in
             record.claim = Claim(subnet: next.subnet, claimClass: claimClass, epoch: next.epoch)
             record.next = nil

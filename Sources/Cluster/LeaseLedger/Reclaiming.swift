@@ -92,15 +92,15 @@ extension LeaseLedger {
     /// at once, they keep their votes.
     private func voters(onClaimInUse isUsed: Bool, _ now: Instant) -> Int {
         let (time, hour) = (clock.time(at: now), lifetimes.day / 24)
-        let present = 1 + live.count
+        let current = 1 + live.count
         let absent = presence.absent.map(\.value).filter { time - $0 <= lifetimes.day * (isUsed ? 2 : 1) }.sorted()
         var outliving = absent[...]
         for (index, lastHeard) in absent.enumerated() {
             outliving = outliving.drop { $0 < lastHeard + hour }
-            let voters = present + absent.count - index
-            if lastHeard + hour > time || 2 * (present + outliving.count) <= voters { return voters }
+            let voters = current + absent.count - index
+            if lastHeard + hour > time || 2 * (current + outliving.count) <= voters { return voters }
         }
-        return present
+        return current
     }
 
     mutating func count(_ report: AbsenceReport, by peer: NodeID, _ now: Instant) {

@@ -315,23 +315,23 @@ package struct Inspector {
     private func rows(
         _ kind: String, expected: [(object: String, text: String)], actual: [(object: String, text: String)]
     ) -> [RouteRow] {
-        var present: [String: [String]] = [:]
-        for (object, text) in actual { present[object, default: []].append(text) }
+        var current: [String: [String]] = [:]
+        for (object, text) in actual { current[object, default: []].append(text) }
         var rows: [RouteRow] = []
         var missing: [(object: String, text: String)] = []
         for (object, text) in expected {
-            if let place = present[object]?.firstIndex(of: text) {
-                present[object]?.remove(at: place)
+            if let place = current[object]?.firstIndex(of: text) {
+                current[object]?.remove(at: place)
                 rows.append(RouteRow(kind, object, node: nodes[object], expected: text, actual: text))
             } else {
                 missing.append((object, text))
             }
         }
         for (object, text) in missing {
-            let other = present[object]?.isEmpty == false ? present[object]?.removeFirst() : nil
+            let other = current[object]?.isEmpty == false ? current[object]?.removeFirst() : nil
             rows.append(RouteRow(kind, object, node: nodes[object], expected: text, actual: other))
         }
-        for (object, texts) in present {
+        for (object, texts) in current {
             rows += texts.map { RouteRow(kind, object, node: nodes[object], expected: nil, actual: $0) }
         }
         func order(_ row: RouteRow) -> (AnyIPAddress, String, String) {

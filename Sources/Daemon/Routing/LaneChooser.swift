@@ -110,7 +110,7 @@ struct LaneChooser: Sendable {
         for effect in trial.handle(input, at: now) {
             switch effect {
             case .send(let probe, let node, let endpoint): send(probe, to: node, at: endpoint)
-            case .changed(let node, let former, let state): effects.append(.changed(node, from: former, to: state))
+            case .changed(let node, let previous, let state): effects.append(.changed(node, from: previous, to: state))
             }
         }
     }

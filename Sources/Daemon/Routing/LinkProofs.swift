@@ -131,7 +131,7 @@ struct LinkProofs: Sendable {
     mutating func review(
         _ candidates: [NodeID: Candidate], on underlay: Underlay, answeredAt: (NodeID) -> Instant?, at now: Instant
     ) -> [Effect] {
-        var (effects, former) = ([Effect](), attempts)
+        var (effects, previous) = ([Effect](), attempts)
         let addresses = Set(candidates.values.map(\.endpoint.address))
         // A bridge keeps its neighbours' entries if its cable is moved while feltd is stopped.
         let doubtful = addresses.subtracting(watched).intersection(sightings.keys)
@@ -150,7 +150,7 @@ struct LinkProofs: Sendable {
                 effects.append(.learned)
             } else if candidate.isGossipThere || seen == nil && !candidate.isElsewhere {
                 var attempt = Attempt(candidate: candidate, sighting: seen, due: now)
-                if let last = former.removeValue(forKey: node), last.candidate == candidate, last.sighting == seen {
+                if let last = previous.removeValue(forKey: node), last.candidate == candidate, last.sighting == seen {
                     attempt = last
                 }
                 if attempt.due <= now, budget.spend(at: now) {

@@ -170,17 +170,17 @@ struct PathJudge: Sendable {
             release(node, restingFor: peer.directLoss == nil ? .zero : .seconds(60), now)
             peers[node]?.isBackFromHoldDown = peer.directLoss == nil
         }
-        guard let present = series, present.due <= now else { return }
-        let isSilent = present.answers == 0 && present.sent >= Self.silentProbes
-        if isSilent, peers[present.node]?.isBackFromHoldDown == true {
-            return judge(present.node, lost: Self.length, now)
+        guard let current = series, current.due <= now else { return }
+        let isSilent = current.answers == 0 && current.sent >= Self.silentProbes
+        if isSilent, peers[current.node]?.isBackFromHoldDown == true {
+            return judge(current.node, lost: Self.length, now)
         }
-        guard present.sent < Self.length else {
-            return judge(present.node, lost: Self.length - present.answers.nonzeroBitCount, now)
+        guard current.sent < Self.length else {
+            return judge(current.node, lost: Self.length - current.answers.nonzeroBitCount, now)
         }
-        effects.append(.probe(present.node, number: present.firstNumber &+ UInt64(present.sent)))
+        effects.append(.probe(current.node, number: current.firstNumber &+ UInt64(current.sent)))
         series?.sent += 1
-        series?.due = now + (present.sent + 1 < Self.length ? Self.pause : .seconds(1))
+        series?.due = now + (current.sent + 1 < Self.length ? Self.pause : .seconds(1))
     }
 
     // MARK: Measuring
@@ -198,14 +198,14 @@ struct PathJudge: Sendable {
     }
 
     private mutating func accept(_ answer: Probe, _ now: Instant) {
-        guard let present = series, present.node == answer.sender else { return }
-        let index = answer.number &- present.firstNumber
-        guard index < present.sent else { return }
-        let answers = present.answers | 1 << index
+        guard let current = series, current.node == answer.sender else { return }
+        let index = answer.number &- current.firstNumber
+        guard index < current.sent else { return }
+        let answers = current.answers | 1 << index
         series?.answers = answers
         // A relay is kept for long, so it gets the whole series.
-        let isClean = answers & Self.cleanStart == Self.cleanStart && peers[present.node]?.directLoss == nil
-        if isClean { judge(present.node, lost: 0, now) }
+        let isClean = answers & Self.cleanStart == Self.cleanStart && peers[current.node]?.directLoss == nil
+        if isClean { judge(current.node, lost: 0, now) }
     }
 
     private mutating func judge(_ node: NodeID, lost: Int, _ now: Instant) {

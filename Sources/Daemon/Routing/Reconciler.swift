@@ -336,14 +336,14 @@ package struct Reconciler: Sendable {
         _ outcome: Result<ReconcileReport, DataplaneError>, _ mayHaveMissed: Bool, _ situation: Situation,
         _ now: Instant
     ) {
-        guard case .running(let start, let wasRepair, let formerDepth) = work else { return }
+        guard case .running(let start, let wasRepair, let previousDepth) = work else { return }
         work = .idle
-        let hadNoWork = formerDepth == .changes && (try? outcome.get())?.changesSent == 0
+        let hadNoWork = previousDepth == .changes && (try? outcome.get())?.changesSent == 0
         restsUntil = now + min(max((now - start) * 2, hadNoWork ? .zero : Self.shortestRest), Self.longestRest)
         if wasRepair { repairBudget.spend(now - start, at: now) }
         if mayHaveMissed { (isOutdated, depth) = (true, max(depth, .ownEntries)) }
         switch outcome {
-        case .success(let new): succeeded(new, formerDepth, wasRepair: wasRepair, situation, now)
+        case .success(let new): succeeded(new, previousDepth, wasRepair: wasRepair, situation, now)
         case .failure(let error):
             if case .underlayGone = error { selectUnderlay() }
             if problem != "\(error)" { effects.append(.notify(.failed("\(error)"))) }
@@ -362,7 +362,7 @@ package struct Reconciler: Sendable {
     }
 
     private mutating func succeeded(
-        _ new: ReconcileReport, _ formerDepth: Depth, wasRepair: Bool, _ situation: Situation, _ now: Instant
+        _ new: ReconcileReport, _ previousDepth: Depth, wasRepair: Bool, _ situation: Situation, _ now: Instant
     ) {
         if report != nil, new.changesSent > 0 {
             if wasRepair { notifyRepairs(new.changesSent, now) }
@@ -379,7 +379,7 @@ package struct Reconciler: Sendable {
         effects += new.skipped.filter { !skipped.contains($0) }.map { .notify(.skipped($0)) }
         effects += new.notes.filter { !notes.contains($0) }.map { .notify(.note($0)) }
         let isPublished =
-            formerDepth == .changes && new.effectiveMTU == report?.effectiveMTU && publishingProblem == nil
+            previousDepth == .changes && new.effectiveMTU == report?.effectiveMTU && publishingProblem == nil
         report = new
         if new.plan?.hasNarrowPaths == true { hasSeenNarrowPath = true }
         problem = nil
@@ -392,7 +392,7 @@ package struct Reconciler: Sendable {
         case .none: effects.append(.withdrawLease)
         }
         // A peer's change is no reason to try rules again that have failed.
-        let compared = formerDepth == .allRoutes ? keptRules : checkedRules
+        let compared = previousDepth == .allRoutes ? keptRules : checkedRules
         if compared != situation.firewall { keepRules(situation, now) }
     }
 
@@ -507,8 +507,8 @@ package struct Reconciler: Sendable {
 
 extension FirewallPlan {
     /// Whether the allow rules are the same, and every machine has kept its groups. A newcomer may bring its own.
-    fileprivate func keepsPolicy(of former: FirewallPlan) -> Bool {
-        guard let policy, let old = former.policy else { return policy == former.policy }
+    fileprivate func keepsPolicy(of previous: FirewallPlan) -> Bool {
+        guard let policy, let old = previous.policy else { return policy == previous.policy }
         return policy.rules == old.rules && old.groups.allSatisfy { policy.groups[$0.key] == $0.value }
     }
 }

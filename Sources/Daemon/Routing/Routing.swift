@@ -634,8 +634,8 @@ package struct Routing: Sendable {
             case .send(let probe, let node, let endpoint):
                 if hasRoute(on: probe.lane, to: node, at: endpoint) { effects.append(.sendProbe(probe, to: endpoint)) }
             case .sendToKernel(let probe): send(probe)
-            case .changed(let node, let former, let state):
-                if !state.isInUse || !former.isInUse { effects.append(.notify(.laneChanged(node, state))) }
+            case .changed(let node, let previous, let state):
+                if !state.isInUse || !previous.isInUse { effects.append(.notify(.laneChanged(node, state))) }
                 mayGoalDiffer = true
             }
         }

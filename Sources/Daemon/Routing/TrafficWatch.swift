@@ -62,10 +62,10 @@ struct TrafficWatch: Sendable {
         var effects: [Effect] = []
         for (node, var use) in uses.sorted(by: { $0.key < $1.key }) {
             let counters = countersOf(node) ?? TrafficCounters()
-            if let former = use.counters, counters.received != former.received {
+            if let previous = use.counters, counters.received != previous.received {
                 use.receivedAt = now
                 use.unansweredSince = nil
-            } else if let former = use.counters, counters.sent > former.sent &+ Self.keepaliveSize {
+            } else if let previous = use.counters, counters.sent > previous.sent &+ Self.keepaliveSize {
                 use.unansweredSince = use.unansweredSince ?? now
             }
             use.counters = counters

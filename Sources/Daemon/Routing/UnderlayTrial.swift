@@ -69,8 +69,8 @@ struct UnderlayTrial: Sendable {
     mutating func handle(_ input: Input, at now: Instant) -> [Effect] {
         switch input {
         case .peersChanged: nextSurvey = nextSurvey ?? now + Self.interval
-        case .surveyed(let peers, let present, let addresses):
-            if present != underlay { (underlay, trial, witness) = (present, nil, nil) }
+        case .surveyed(let peers, let current, let addresses):
+            if current != underlay { (underlay, trial, witness) = (current, nil, nil) }
             consider(peers.filter { !$0.routes.isEmpty }, addresses: addresses, now)
         case .heard(let node, let source):
             let peer = trial?.peers.first { $0.nodeID == node }
@@ -105,11 +105,11 @@ struct UnderlayTrial: Sendable {
     private func order(_ peer: Peer) -> (Int, NodeID) { (peer.routes[0].exit.source == underlay ? 0 : 1, peer.nodeID) }
 
     private mutating func advance(_ now: Instant) -> [Effect] {
-        guard let present = trial, present.nextRound <= now else { return [] }
-        guard present.roundsLeft > 0 else { return decide(present, now) }
+        guard let current = trial, current.nextRound <= now else { return [] }
+        guard current.roundsLeft > 0 else { return decide(current, now) }
         trial?.roundsLeft -= 1
         trial?.nextRound = now + Self.interval
-        return present.peers.flatMap { peer in peer.routes.map { Effect.ping(peer.nodeID, at: $0.endpoint) } }
+        return current.peers.flatMap { peer in peer.routes.map { Effect.ping(peer.nodeID, at: $0.endpoint) } }
     }
 
     private mutating func decide(_ ended: Trial, _ now: Instant) -> [Effect] {

@@ -56,7 +56,7 @@ struct Up: AsyncParsableCommand {
                     "--instance: feltd up sets up the first network of a machine; for more see man feltd",
                     status: StartFailure.usage)
             }
-            let former = files.contents
+            let previous = files.contents
             let (wasInUse, wasMember) = (SystemdService.isInUse, newcomer.isMember)
             do { try files.keep(given, joins: settings.joins) } catch { throw StartFailure("\(error)") }
             try SystemdService.restart()
@@ -78,10 +78,10 @@ struct Up: AsyncParsableCommand {
                 guard wasInUse else {
                     // Before the settings are gone: without them, feltd would start a cluster of its own.
                     try SystemdService.disable()
-                    files.restore(former)
+                    files.restore(previous)
                     throw error
                 }
-                files.restore(former)
+                files.restore(previous)
                 try SystemdService.restart()
                 throw StartFailure("\(error); the former settings are in use again", status: error.status)
             }

@@ -92,7 +92,7 @@ package struct IdentityFile: Sendable {
     /// - Parameter keepingFormer: whether the former file stays beside it, for an earlier release that would take the
     ///   new one for that of another machine.
     package func replace(with identity: Identity, keepingFormer: Bool) throws(IdentityError) {
-        if keepingFormer, let former = try? Files.read(path) { try? Files.write(former, to: path + ".former") }
+        if keepingFormer, let previous = try? Files.read(path) { try? Files.write(previous, to: path + ".former") }
         try write(identity, replaces: true)
     }
 

@@ -96,15 +96,15 @@ package struct WireGuardSocket: ~Copyable {
 
     /// Creates the peer, or changes its keepalive and its subnets.
     /// - Parameters:
-    ///   - present: the peer as it is. Nil if it does not exist yet.
+    ///   - current: the peer as it is. Nil if it does not exist yet.
     ///   - endpoint: nil leaves the present one, which the kernel may have learned from the peer's packets.
     package mutating func put(
-        _ peer: WireGuardPeer, over present: WireGuardPeer?, endpoint: Endpoint?, on index: Int32
+        _ peer: WireGuardPeer, over current: WireGuardPeer?, endpoint: Endpoint?, on index: Int32
     ) throws(NetlinkError) {
         // The kernel replaces subnets by removing all of them first, and drops the packets that arrive meanwhile.
-        let keepsSubnets = present.map { $0.subnets.isSubset(of: peer.subnets) } ?? false
+        let keepsSubnets = current.map { $0.subnets.isSubset(of: peer.subnets) } ?? false
         let flags = keepsSubnets ? 0 : WGPEER_F_REPLACE_ALLOWEDIPS.rawValue
-        let added = keepsSubnets ? peer.subnets.subtracting(present?.subnets ?? []) : peer.subnets
+        let added = keepsSubnets ? peer.subnets.subtracting(current?.subnets ?? []) : peer.subnets
         try set(index, "set a WireGuard peer", peer.publicKey, flags) { message in
             if let endpoint {
                 let bytes = SocketAddress(endpoint).withPointer {

@@ -56,9 +56,9 @@ package struct Router: Sendable {
     /// - Returns: the source with which the host's datagram leaves.
     package mutating func send(from host: Endpoint, to destination: Endpoint, at now: Instant) -> Endpoint {
         let flow = Flow(host: host, destination: kind == .symmetric ? destination : nil)
-        let present = ports[flow].flatMap { isInUse($0, now) && mappings[$0]?.host == host ? $0 : nil }
-        let port = present ?? freePort(for: host, now)
-        if present == nil { (ports[flow], mappings[port]) = (port, Mapping(host: host, lastSent: now)) }
+        let current = ports[flow].flatMap { isInUse($0, now) && mappings[$0]?.host == host ? $0 : nil }
+        let port = current ?? freePort(for: host, now)
+        if current == nil { (ports[flow], mappings[port]) = (port, Mapping(host: host, lastSent: now)) }
         mappings[port]?.lastSent = now
         mappings[port]?.destinations[destination] = now
         return Endpoint(address: address, port: port)

@@ -427,11 +427,11 @@ package struct Collector {
         let leases = Dictionary(facts.leases.map { ($0.nodeID, $0) }) { first, _ in first }
         let routes = Dictionary((wanted?.routes ?? []).map { ($0.subnet, $0) }) { first, _ in first }
         // A machine that was installed again is a new node. If several have one address, the one heard last runs there.
-        let present = facts.members.filter {
+        let current = facts.members.filter {
             $0.nodeID != own && $0.liveness != .left && $0.liveness != .banned && $0.path?.cause != .nat
         }
         func machine(of node: MemberInfo) -> [String] { [facts.remote(node).host ?? node.nodeID, node.address] }
-        var machines = Dictionary(grouping: present, by: machine)
+        var machines = Dictionary(grouping: current, by: machine)
         // This machine would answer the probes for its own former installations.
         if let here = facts.members.first(where: { $0.nodeID == own }) {
             machines[machine(of: here)]?.removeAll { $0.liveness != .alive }

@@ -104,14 +104,14 @@ package enum Remedy: Sendable {
         switch self {
         case .setting(let path, let value): try write(value + "\n", to: "/proc/sys/\(path)", flags: O_WRONLY)
         case .file(let path, let contents):
-            if let present = files.text(path) {
-                guard present != contents else { return }
+            if let current = files.text(path) {
+                guard current != contents else { return }
                 throw DoctorFailure("\(files.root)\(path): exists with other contents; compare them by hand")
             }
             try write(contents, to: files.root + path, flags: O_WRONLY | O_CREAT | O_EXCL)
         case .line(let path, let text):
-            let present = files.text(path) ?? ""
-            let start = present.isEmpty || present.hasSuffix("\n") ? "" : "\n"
+            let current = files.text(path) ?? ""
+            let start = current.isEmpty || current.hasSuffix("\n") ? "" : "\n"
             try write("\(start)\(text)\n", to: files.root + path, flags: O_WRONLY | O_APPEND)
         }
     }

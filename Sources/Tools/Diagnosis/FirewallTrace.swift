@@ -283,13 +283,13 @@ enum LegacyCounters {
 /// Delays the signals that end a program, until `release`.
 package struct BlockedSignals {
     private static let numbers = [SIGINT, SIGTERM, SIGHUP, SIGQUIT]
-    private var former = sigset_t()
+    private var previous = sigset_t()
 
     package init() {
         var blocked = sigset_t()
         sigemptyset(&blocked)
         for signal in Self.numbers { sigaddset(&blocked, signal) }
-        pthread_sigmask(SIG_BLOCK, &blocked, &former)
+        pthread_sigmask(SIG_BLOCK, &blocked, &previous)
     }
 
     package var isPending: Bool {
@@ -299,7 +299,7 @@ package struct BlockedSignals {
     }
 
     package func release() {
-        var former = former
-        pthread_sigmask(SIG_SETMASK, &former, nil)
+        var previous = previous
+        pthread_sigmask(SIG_SETMASK, &previous, nil)
     }
 }

@@ -122,8 +122,8 @@ package struct ImportPlan {
 
     private mutating func importNodeSettings(_ settings: [String: String], _ target: ImportTarget) throws {
         let bytes = Array((try JSONValue(encoding: settings).pretty + "\n").utf8)
-        let present = try? Files.read(target.nodeSettings)
-        guard bytes != present, present != nil || !settings.isEmpty else { return }
+        let current = try? Files.read(target.nodeSettings)
+        guard bytes != current, current != nil || !settings.isEmpty else { return }
         nodeSettings = bytes
         let flags = settings.map { "--\($0.key)=\($0.value)" }.sorted().joined(separator: " ")
         lines.append(

@@ -63,8 +63,8 @@ enum AccessView {
     private static func waiting(_ access: AccessInfo, _ approve: String) -> String {
         let items = access.machines.compactMap { machine in
             machine.knock.map { knock in
-                let former = knock.claimsToHaveBeen.map { " It claims to have been \($0.node.cut(64))." } ?? ""
-                let text = "at \(machine.address ?? "an unknown address") \(words(of: knock)).\(former)"
+                let previous = knock.claimsToHaveBeen.map { " It claims to have been \($0.node.cut(64))." } ?? ""
+                let text = "at \(machine.address ?? "an unknown address") \(words(of: knock)).\(previous)"
                 return "A machine that calls itself <b>\(machine.node.cut(64).html)</b> \(text.html)"
                     + aside("heard \(shortAge(knock.ageSeconds)) ago")
                     + "<br>ID <code>\(machine.nodeID.cut(64).html)</code>"

@@ -40,14 +40,14 @@ struct Top: ParsableCommand {
         }
         let terminal = try Terminal()
         defer { terminal.restore() }
-        var former: TopSample?
+        var previous: TopSample?
         while true {
             let sample = TopSample(options)
             let size = Console.size()
-            guard terminal.draw(sample.screen(after: former, width: size.columns, height: size.rows)),
+            guard terminal.draw(sample.screen(after: previous, width: size.columns, height: size.rows)),
                 terminal.wait(interval)
             else { return }
-            former = sample
+            previous = sample
         }
     }
 }
@@ -79,17 +79,17 @@ struct TopSample {
         }
     }
 
-    func screen(after former: TopSample?, width: Int, height: Int) -> [String] {
-        lines(after: former, width: width, height: height).map { $0.tone.applied(to: $0.text) }
+    func screen(after previous: TopSample?, width: Int, height: Int) -> [String] {
+        lines(after: previous, width: width, height: height).map { $0.tone.applied(to: $0.text) }
     }
 
-    /// - Parameter former: the sample before this one, for rates.
-    func lines(after former: TopSample?, width: Int, height: Int) -> [(text: String, tone: Tone)] {
+    /// - Parameter previous: the sample before this one, for rates.
+    func lines(after previous: TopSample?, width: Int, height: Int) -> [(text: String, tone: Tone)] {
         var lines: [(text: String, tone: Tone)] = []
         func add(_ text: String, _ tone: Tone = .plain) {
             lines.append((TextWidth.cut(text.shown, max(width, 1)), tone))
         }
-        if let status { for line in head(status, former) { add(line.text, line.isBad ? .bad : .strong) } }
+        if let status { for line in head(status, previous) { add(line.text, line.isBad ? .bad : .strong) } }
         if let problem { add("\(problem)", .bad) }
         add("")
         let events = events.suffix(Self.maxEvents)
@@ -108,14 +108,14 @@ struct TopSample {
         return Array(lines.prefix(max(height, 1)))
     }
 
-    private func head(_ status: StatusInfo, _ former: TopSample?) -> [(text: String, isBad: Bool)] {
+    private func head(_ status: StatusInfo, _ previous: TopSample?) -> [(text: String, isBad: Bool)] {
         let (peers, plane) = (status.peers, status.dataplane)
         let problem = status.ownProblems.first(where: \.failsStatus)
         var rate = ""
-        if let former, let old = former.status, time > former.time {
+        if let previous, let old = previous.status, time > previous.time {
             func perSecond(_ name: String) -> Int {
                 let (new, old) = (status.gossip[name] ?? 0, old.gossip[name] ?? 0)
-                return Int(Double(new - min(new, old)) / ((time - former.time) / .seconds(1)))
+                return Int(Double(new - min(new, old)) / ((time - previous.time) / .seconds(1)))
             }
             rate = "   messages \(perSecond("datagramsSent")) out, \(perSecond("datagramsReceived")) in a second"
         }
@@ -151,17 +151,17 @@ struct TopSample {
 
 /// Takes over the whole screen, and restores its former contents at the end.
 private final class Terminal {
-    private var former = termios()
+    private var previous = termios()
     /// Signals wait, so that the screen is always restored.
     private let signals: BlockedSignals
     private var isRestored = false
 
     init() throws {
-        guard tcgetattr(STDIN_FILENO, &former) == 0 else {
+        guard tcgetattr(STDIN_FILENO, &previous) == 0 else {
             throw DocumentError("the terminal", "cannot be read: \(errorText(errno)); use top --once")
         }
         signals = BlockedSignals()
-        var raw = former
+        var raw = previous
         raw.c_lflag &= ~tcflag_t(ICANON | ECHO | ISIG)
         tcsetattr(STDIN_FILENO, TCSANOW, &raw)
         // The alternate screen, without a cursor (xterm's control sequences).
@@ -174,7 +174,7 @@ private final class Terminal {
         guard !isRestored else { return }
         isRestored = true
         write("\u{1B}[?25h\u{1B}[?1049l")
-        tcsetattr(STDIN_FILENO, TCSANOW, &former)
+        tcsetattr(STDIN_FILENO, TCSANOW, &previous)
     }
 
     /// - Returns: false if the terminal is gone.

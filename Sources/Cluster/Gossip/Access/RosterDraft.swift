@@ -47,7 +47,7 @@ struct RosterDraft {
     private(set) var keys: [[UInt8]]?
     private let table: RecordTable
     private let waiting: [WaitingMachine]
-    private let formerLength: Int
+    private let previousLength: Int
     private var newEdits: [RosterEdit.Change] = []
 
     private static let maxRemovals = 256
@@ -59,7 +59,7 @@ struct RosterDraft {
 
     init(_ roster: Roster, keys: [[UInt8]]?, table: RecordTable, waiting: [WaitingMachine]) {
         (self.roster, self.keys, self.table, self.waiting) = (roster, keys, table, waiting)
-        formerLength = SignedRecord.signatureLength + roster.encoded.count
+        previousLength = SignedRecord.signatureLength + roster.encoded.count
     }
 
     mutating func apply(_ change: AccessChange) throws(AccessError) {
@@ -79,9 +79,9 @@ struct RosterDraft {
             // A machine that has just joined stays, as it would a second later.
             _ = listUsers(of: invitation)
             close(id, as: .cancelled)
-        case .approve(let node, let former, let undoingRemoval):
+        case .approve(let node, let previous, let undoingRemoval):
             guard undoingRemoval || !roster.hasRemoved(node) else { throw .wasRemoved(node) }
-            try approve(node, replacing: former)
+            try approve(node, replacing: previous)
         case .remove(let node): try remove(node)
         case .listAddresses: listAddresses()
         case .forgetAddresses(let node):
@@ -98,12 +98,12 @@ struct RosterDraft {
         }
     }
 
-    private mutating func recover(removing removed: NodeID?, replacing former: NodeID?) throws(AccessError) {
+    private mutating func recover(removing removed: NodeID?, replacing previous: NodeID?) throws(AccessError) {
         (roster.version, roster.earlierRemovals) = (0, 0)
         (roster.edits, roster.earlierEdits) = ([], 0)
         roster.dropUnknownFields()
         if let removed { try remove(removed) }
-        try approve(roster.admin, replacing: former)
+        try approve(roster.admin, replacing: previous)
         let listed = roster.machines
         // The table may be that of an old backup, so names and subnets wait for the next review.
         reviewInvitations(expiredBy: nil)
@@ -138,7 +138,7 @@ struct RosterDraft {
         if roster.machines[node]?.name.isEmpty == true { roster.machines[node]?.name = name }
     }
 
-    private mutating func approve(_ node: NodeID, replacing former: NodeID?) throws(AccessError) {
+    private mutating func approve(_ node: NodeID, replacing previous: NodeID?) throws(AccessError) {
         if roster.hasRemoved(node), let removal = roster.removal(of: node) {
             roster.machines[node] = removal.machine
             roster.machines[node]?.subnet = nil
@@ -146,10 +146,10 @@ struct RosterDraft {
             try inherit(removal, by: node)
         }
         list(node)
-        guard let former, former != node else { return }
-        guard machine(former) != nil || roster.hasRemoved(former) else { throw .notMember(former) }
-        try remove(former)
-        if let removal = roster.removal(of: former) { try inherit(removal, by: node) }
+        guard let previous, previous != node else { return }
+        guard machine(previous) != nil || roster.hasRemoved(previous) else { throw .notMember(previous) }
+        try remove(previous)
+        if let removal = roster.removal(of: previous) { try inherit(removal, by: node) }
     }
 
     /// Gives a listed machine the groups, rules and subnet that a removed one had.
@@ -233,12 +233,12 @@ struct RosterDraft {
 
     /// Lists the newcomers, their names and their subnets.
     mutating func review(expiredBy time: ClusterTime?) {
-        let former = roster
+        let previous = roster
         reviewInvitations(expiredBy: time)
         listNames()
         listSubnets()
         // A new address alone is not worth a version, which every member has to confirm.
-        if roster != former || roster.machines.values.contains(where: \.endpoints.isEmpty) { listAddresses() }
+        if roster != previous || roster.machines.values.contains(where: \.endpoints.isEmpty) { listAddresses() }
     }
 
     private mutating func listAddresses() {
@@ -437,11 +437,11 @@ struct RosterDraft {
         // The last 4 KiB are kept for changes that shut a machine out.
         let room = Roster.longest - (keys == nil ? 0 : 4 << 10)
         let narrows = keys == nil || newEdits.contains { if case .disallow = $0 { true } else { false } }
-        if narrows, SignedRecord.signatureLength + roster.encoded.count > max(room, formerLength) { shedDetails() }
+        if narrows, SignedRecord.signatureLength + roster.encoded.count > max(room, previousLength) { shedDetails() }
         let keys = keys ?? [crypto.digest(AccessPurpose.newKey.message(crypto.entropy + roster.encoded))]
         roster.keyDigests = crypto.digests(ofKeys: keys)
         let bytes = SignedRoster(roster, crypto, sign: identity.sign).bytes
-        guard bytes.count <= max(room, formerLength), let signed = SignedRoster(verifying: bytes, crypto) else {
+        guard bytes.count <= max(room, previousLength), let signed = SignedRoster(verifying: bytes, crypto) else {
             throw .full
         }
         return Edition(signed, keys: keys)

@@ -162,9 +162,9 @@ struct DocumentExchange: Sendable {
         unpublished.remove(kind)
         nextPublication = now + Self.publicationPace
         let id = DocumentID(kind, author: identity.nodeID)
-        let former = held[id]?.stamp
+        let previous = held[id]?.stamp
         let document = SignedDocument(
-            id, generation: max(incarnation, former?.generation ?? 0), counter: (former?.counter ?? 0) + 1,
+            id, generation: max(incarnation, previous?.generation ?? 0), counter: (previous?.counter ?? 0) + 1,
             body: ownBodies[kind] ?? [], sign: identity.sign)
         store(document)
         let fanout = max(fanout, Self.firstPages / document.stamp.pageCount)
@@ -173,7 +173,7 @@ struct DocumentExchange: Sendable {
 
     private mutating func store(_ document: SignedDocument) {
         let stamp = document.stamp
-        if let former = held.updateValue(document, forKey: stamp.id) { toggle(former.stamp) }
+        if let previous = held.updateValue(document, forKey: stamp.id) { toggle(previous.stamp) }
         toggle(stamp)
         fetcher.cancel { $0.id == stamp.id && !$0.supersedes(stamp) }
     }

@@ -162,7 +162,7 @@ package struct NameDirectory: Sendable {
                     short: position < most && (isLive || liveMachines.isEmpty),
                     full: counts[machine, default: 0] <= most && (isLive || !liveMachines.contains(machine))
                 )
-                guard let former = listings[node]?.answers[place], former != answers else { continue }
+                guard let previous = listings[node]?.answers[place], previous != answers else { continue }
                 listings[node]?.answers[place] = answers
                 changed.insert(node)
             }

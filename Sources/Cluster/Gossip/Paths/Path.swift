@@ -152,11 +152,11 @@ struct Surroundings: Sendable {
         return address.isPrivate ? .privateNetwork : address.family == .v6 ? .ipv6 : .publicIPv4
     }
 
-    /// Notes that a peer sees this node at `endpoint`, and no longer at `former`.
+    /// Notes that a peer sees this node at `endpoint`, and no longer at `previous`.
     /// - Returns: whether no peer saw it there before.
-    mutating func observe(_ endpoint: Endpoint, insteadOf former: Endpoint?) -> Bool {
+    mutating func observe(_ endpoint: Endpoint, insteadOf previous: Endpoint?) -> Bool {
         let isNew = !observed.contains(endpoint)
-        observed = [endpoint] + observed.filter { $0 != endpoint && $0 != former }.prefix(PathProbe.maxCandidates - 1)
+        observed = [endpoint] + observed.filter { $0 != endpoint && $0 != previous }.prefix(PathProbe.maxCandidates - 1)
         return isNew
     }
 }

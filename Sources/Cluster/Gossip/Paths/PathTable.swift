@@ -133,9 +133,9 @@ struct PathTable: Sendable {
             }
         case .avoid(let paths, let node): avoid(paths, to: node, now)
         case .traffic(let node, let isActive):
-            guard let former = peers[node], former.isInUse != isActive else { break }
+            guard let previous = peers[node], previous.isInUse != isActive else { break }
             peers[node]?.isInUse = isActive
-            updateKeepalive(of: node, after: former, now)
+            updateKeepalive(of: node, after: previous, now)
         case .paused(let span):
             checks.delayAll(by: span)
             searches.delayAll(by: span)
@@ -275,10 +275,10 @@ struct PathTable: Sendable {
 
     /// Whether no candidate ranks above the path in use.
     private func isBest(_ peer: PeerPaths) -> Bool {
-        let present = rank(of: peer.path, to: peer)
-        return present <= .translated
+        let current = rank(of: peer.path, to: peer)
+        return current <= .translated
             && !peer.published.endpoints.contains {
-                rank(of: .direct($0), to: peer) < present && surroundings.mayBePeer($0)
+                rank(of: .direct($0), to: peer) < current && surroundings.mayBePeer($0)
             }
     }
 
@@ -303,11 +303,11 @@ struct PathTable: Sendable {
             peers[node] = PeerPaths(record, stored: stored)
             return reviewKeepalive(of: node, now)
         }
-        let (former, published) = (peer.published, PeerPaths.Published(record))
-        guard former != published else { return }
+        let (previous, published) = (peer.published, PeerPaths.Published(record))
+        guard previous != published else { return }
         peer.published = published
         let isWithdrawn = { (endpoint: Endpoint?) in
-            endpoint.map { ($0.port == 0 || former.endpoints.contains($0)) && !published.endpoints.contains($0) }
+            endpoint.map { ($0.port == 0 || previous.endpoints.contains($0)) && !published.endpoints.contains($0) }
                 == true
         }
         if isWithdrawn(peer.lastDirect) { peer.lastDirect = nil }
@@ -316,7 +316,7 @@ struct PathTable: Sendable {
             peer.hasMoved = true
         }
         peers[node] = peer
-        if !peer.worksDirectly || former.relaysPackets != published.relaysPackets { loseRelay(node, now) }
+        if !peer.worksDirectly || previous.relaysPackets != published.relaysPackets { loseRelay(node, now) }
         if peer.worksDirectly { reached.insert(node) }
         effects.append(.changed(node))
         reviewKeepalive(of: node, now)
@@ -326,7 +326,7 @@ struct PathTable: Sendable {
             check(node, now + PathCheck.interval)
             return
         }
-        if former.endpoints != published.endpoints { check(node, now) }
+        if previous.endpoints != published.endpoints { check(node, now) }
         if !isPlain(peer) { search(for: node, now) }
     }
 
@@ -413,15 +413,15 @@ struct PathTable: Sendable {
     }
 
     private mutating func reviewKeepalive(of node: NodeID, _ now: Instant) {
-        guard let former = peers[node] else { return }
-        let keepalivePolicy = keepalivePolicy(of: node, former)
-        guard keepalivePolicy != former.keepalivePolicy else { return }
+        guard let previous = peers[node] else { return }
+        let keepalivePolicy = keepalivePolicy(of: node, previous)
+        guard keepalivePolicy != previous.keepalivePolicy else { return }
         peers[node]?.keepalivePolicy = keepalivePolicy
-        updateKeepalive(of: node, after: former, now)
+        updateKeepalive(of: node, after: previous, now)
     }
 
     /// The pair's upkeep has changed, or its containers have begun or ceased to use the path.
-    private mutating func updateKeepalive(of node: NodeID, after former: PeerPaths, _ now: Instant) {
+    private mutating func updateKeepalive(of node: NodeID, after previous: PeerPaths, _ now: Instant) {
         guard var peer = peers[node] else { return }
         effects.append(.changed(node))
         if let contact = peer.goBetween {
@@ -429,7 +429,7 @@ struct PathTable: Sendable {
             peer.path = .relayed(by: contact)
             peer.evidence = .untested
             if peer.isDormant { findings[node] = nil }
-        } else if peer.path.relay != nil, former.goBetween != nil || peer.keepalivePolicy == .contact {
+        } else if peer.path.relay != nil, previous.goBetween != nil || peer.keepalivePolicy == .contact {
             guard let endpoint = peer.lastDirect ?? peer.published.endpoints.first else { return }
             peer.path = .direct(endpoint)
             peer.evidence = .lost
@@ -502,24 +502,24 @@ struct PathTable: Sendable {
 
     /// The peer has answered on `path`.
     private mutating func prove(_ path: Path, to node: NodeID, _ now: Instant) {
-        guard let former = peers[node], path == former.path || isBetter(path, for: former),
-            mayTry(path, to: former), destination(of: node, on: path) != nil
+        guard let previous = peers[node], path == previous.path || isBetter(path, for: previous),
+            mayTry(path, to: previous), destination(of: node, on: path) != nil
         else { return }
-        var peer = former
+        var peer = previous
         peer.hasMoved = false
-        (peer.path, peer.evidence, peer.lastDirect) = (path, .proven(at: now), path.endpoint ?? former.lastDirect)
+        (peer.path, peer.evidence, peer.lastDirect) = (path, .proven(at: now), path.endpoint ?? previous.lastDirect)
         // The two nodes may no longer share a LAN.
         if peer.keepalivePolicy == .near, path.relay != nil { peer.lastDirect = nil }
         (peers[node], checks[node]) = (peer, nil)
         defer { reviewKeepalive(of: node, now) }
-        guard path != former.path || !former.works else { return }
-        if path != former.path || former.isLost || !isPlain(peer) { effects.append(.changed(node)) }
+        guard path != previous.path || !previous.works else { return }
+        if path != previous.path || previous.isLost || !isPlain(peer) { effects.append(.changed(node)) }
         if carriesPackets(peer) { findings[node]?.relayPort = nil }
         if peer.mayPassFirewall { nextKeepalive = nextKeepalive ?? now + Self.keepaliveInterval }
         if peer.isLive, searches[node] == nil, !isBest(peer) || peer.lacksDetour { search(for: node, now) }
         guard path.endpoint != nil else { return loseRelay(node, now) }
         // The peer may be the relay that other searches have lacked.
-        guard reached.insert(node).inserted, former.isLost || reached.count <= Self.relaysPerRound else { return }
+        guard reached.insert(node).inserted, previous.isLost || reached.count <= Self.relaysPerRound else { return }
         for (other, waiting) in searches where waiting.round == 0 && peers[other]?.needsRelay == true {
             search(for: other, now)
         }
@@ -708,13 +708,13 @@ struct PathTable: Sendable {
             guard case .endpoint(let subject, let relayed) = challenges.close(number, by: node, now),
                 peers[subject] != nil, surroundings.mayBePeer(endpoint)
             else { return }
-            let former = status(of: subject, at: now)?.fallback
+            let previous = status(of: subject, at: now)?.fallback
             if relayed {
                 findings[subject, default: .init()].relayPort = endpoint
             } else {
                 noteReported([endpoint], of: subject, now)
             }
-            if status(of: subject, at: now)?.fallback != former { effects.append(.changed(subject)) }
+            if status(of: subject, at: now)?.fallback != previous { effects.append(.changed(subject)) }
         default: break
         }
     }
@@ -770,26 +770,27 @@ struct PathTable: Sendable {
     /// Other members see the peer at these endpoints.
     private mutating func noteReported(_ endpoints: [Endpoint], of node: NodeID, _ now: Instant) {
         guard let peer = peers[node], !peer.isDormant else { return }
-        let former = findings[node]?.reported ?? []
+        let previous = findings[node]?.reported ?? []
         let usable = endpoints.filter(surroundings.mayBePeer)
         findings[node, default: .init()].reported = usable
         findings[node]?.wasIntroduced = true
         nextKeepalive = nextKeepalive ?? now + Self.keepaliveInterval
-        for endpoint in usable where !former.contains(endpoint) && isBetter(.direct(endpoint), for: peer) {
+        for endpoint in usable where !previous.contains(endpoint) && isBetter(.direct(endpoint), for: peer) {
             probe(node, on: .direct(endpoint), now)
         }
     }
 
     /// The peer sees this node at `endpoint`.
     private mutating func noteSeen(at endpoint: Endpoint, by node: NodeID, _ now: Instant) {
-        let former = findings[node]?.seenAs
+        let previous = findings[node]?.seenAs
         findings[node, default: .init()].seenAs = endpoint
-        if former != endpoint { effects.append(.changed(node)) }
+        if previous != endpoint { effects.append(.changed(node)) }
         guard !surroundings.isOwn(endpoint.address) else { return }
         if !surroundings.isBehindNAT { effects.append(.translated(endpoint)) }
         // A symmetric router shows each peer another port, so a new port alone does not mean that it has changed.
         let isNewAddress = !surroundings.observed.contains { $0.address == endpoint.address }
-        if surroundings.observe(endpoint, insteadOf: former), isNewAddress || former != nil && former != endpoint {
+        if surroundings.observe(endpoint, insteadOf: previous), isNewAddress || previous != nil && previous != endpoint
+        {
             planReview(now)
         }
     }

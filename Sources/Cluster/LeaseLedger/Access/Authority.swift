@@ -88,13 +88,13 @@ extension LeaseLedger {
             remove(node, &effects)
         }
         let void = table.revocations.filter { !authority.accepts($0.value) }.sorted { $0.key < $1.key }
-        for (subject, former) in void {
+        for (subject, previous) in void {
             table.drop(subject)
             // A stolen admin can have forgotten a machine in a way that none of its records ends.
             let mayShutOut = subject.isBan || subject.scope == .node && roster.appointment.generation > 1
             guard roster.admin == own.nodeID, !mayShutOut else { continue }
             let renewed = SignedRevocation(
-                subject, issuerKey: identity.publicKey, reason: former.reason, issuedAt: former.issuedAt,
+                subject, issuerKey: identity.publicKey, reason: previous.reason, issuedAt: previous.issuedAt,
                 sign: identity.sign)
             if table.merge(renewed) { effects.append(.revoke(renewed)) }
         }

@@ -172,10 +172,10 @@ package struct Roster: Hashable, Sendable {
     }
 
     /// The machines that a former roster had removed, and that this one lists because it knows nothing of that.
-    package func undoneRemovals(of former: Roster) -> [NodeID] {
+    package func undoneRemovals(of previous: Roster) -> [NodeID] {
         func count(_ node: NodeID, in roster: Roster) -> Int { roster.removals.count { $0.nodeID == node } }
-        return former.standingRemovals.map(\.nodeID).filter {
-            machines[$0] != nil && count($0, in: self) < count($0, in: former)
+        return previous.standingRemovals.map(\.nodeID).filter {
+            machines[$0] != nil && count($0, in: self) < count($0, in: previous)
         }
     }
 

@@ -43,16 +43,16 @@ package struct RosterDifference {
 
     private var details: [String] {
         new.machines.sorted { $0.key < $1.key }.flatMap { node, machine in
-            let (former, name) = (old.machines[node], name(of: node))
+            let (previous, name) = (old.machines[node], name(of: node))
             var changes: [String] = []
-            if let former, !former.name.isEmpty, former.name != machine.name {
-                changes.append("\(former.name) is now called \(name)")
+            if let previous, !previous.name.isEmpty, previous.name != machine.name {
+                changes.append("\(previous.name) is now called \(name)")
             }
-            if former?.groups ?? [] != machine.groups {
+            if previous?.groups ?? [] != machine.groups {
                 let groups = machine.groups.isEmpty ? "no group" : machine.groups.joined(separator: ",")
                 changes.append("\(name) is in \(groups)")
             }
-            if former?.subnet != machine.subnet || former?.isMoving == true && !machine.isMoving {
+            if previous?.subnet != machine.subnet || previous?.isMoving == true && !machine.isMoving {
                 let verb = machine.isMoving ? "gets" : "has"
                 changes.append("\(name) \(verb) \(machine.subnet?.description ?? "no subnet")")
             }

@@ -43,8 +43,8 @@ extension Roster {
 
 extension Roster.Machine {
     package mutating func rename(to new: String) {
-        let former = (formerNames + [name]).filter { !$0.isEmpty && $0 != new }
-        formerNames = former.prefix(1) + former.dropFirst().suffix(Roster.maxFormerNames - 1)
+        let previous = (formerNames + [name]).filter { !$0.isEmpty && $0 != new }
+        formerNames = previous.prefix(1) + previous.dropFirst().suffix(Roster.maxFormerNames - 1)
         name = new
     }
 }

@@ -243,8 +243,8 @@ struct AccessOperations: Sendable {
         let refusal = await daemon.view.accessStatus?.refusal
         let (own, table) = (await daemon.view.roster, await daemon.gossip.ledger?.table ?? RecordTable())
         let new = try await daemon.changeRoster(dryRun: dryRun == true, make)?.roster
-        let present = await daemon.view.roster
-        var result = AccessResult(dryRun: dryRun == true, changed: new != nil, version: (new ?? present)?.version ?? 0)
+        let current = await daemon.view.roster
+        var result = AccessResult(dryRun: dryRun == true, changed: new != nil, version: (new ?? current)?.version ?? 0)
         if let new, new.version == 1 {
             result.listed = new.machines.map { "\($0.value.name) (\($0.key.short))" }.sorted()
         }

@@ -55,27 +55,27 @@ extension Daemon {
         try? await context.store.commitOwn(own)
     }
 
-    func rosterChanged(from former: Roster?) {
+    func rosterChanged(from previous: Roster?) {
         guard let roster = gossip.access?.roster else { return }
         let admin = name(of: roster.admin)
         let table = gossip.ledger?.table ?? RecordTable()
-        let changes = former.map { RosterDifference(from: $0, to: roster, table: table).changes } ?? []
+        let changes = previous.map { RosterDifference(from: $0, to: roster, table: table).changes } ?? []
         let summary = changes.isEmpty ? "the admin is \(admin)" : changes.prefix(8).joined(separator: "; ")
         let rest = changes.count > 8 ? "; and \(changes.count - 8) more changes" : ""
         let message = "version \(roster.version) of the roster applies: \(summary)\(rest)"
-        let isNewAdmin = former?.appointment != roster.appointment
+        let isNewAdmin = previous?.appointment != roster.appointment
         log.log(isNewAdmin ? .notice : .info, message, id: "roster-changed", [:])
         store(EventInfo(kind: .rosterChanged, node: admin, nodeID: "\(roster.admin)", message: message))
-        guard let former else { return }
-        if former.keyDigests != roster.keyDigests { publish(.keysChanged, message: message) }
-        for removal in roster.standingRemovals where !former.hasRemoved(removal.nodeID) {
+        guard let previous else { return }
+        if previous.keyDigests != roster.keyDigests { publish(.keysChanged, message: message) }
+        for removal in roster.standingRemovals where !previous.hasRemoved(removal.nodeID) {
             let (node, nodeID) = (name(of: removal.nodeID), removal.nodeID.description)
             let message = "\(node) is removed by \(admin): it gets no key and no route"
             record(
                 EventInfo(kind: .memberRemoved, node: node, nodeID: nodeID, message: message), level: .notice,
                 isLeaseHistory: true)
         }
-        for node in roster.undoneRemovals(of: former) {
+        for node in roster.undoneRemovals(of: previous) {
             log.error(
                 "\(name(of: node)) was removed, but the recovery on \(admin) lists it again; if it must stay out, run "
                     + "there: leasectl node remove \(node)", id: "removal-undone")

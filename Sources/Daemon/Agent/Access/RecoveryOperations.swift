@@ -38,11 +38,11 @@ struct RecoveryOperations: Sendable {
             let label = view.label(of: replaced, in: plan.base)
             result.notes.append("it replaces \(label), whose subnet, groups and rules pass on")
         }
-        if case let former = plan.base.admin, ![daemon.nodeID, removed, options.replacing].contains(former) {
+        if case let previous = plan.base.admin, ![daemon.nodeID, removed, options.replacing].contains(previous) {
             result.notes.append(
-                "\(view.label(of: former, in: plan.base)) is still a member; if it is lost or stolen, take over its subnet, "
-                    + "groups and rules with `leasectl access recover --replace \(former.short) -`, or drop them with "
-                    + "`leasectl node remove \(former.short) --force`")
+                "\(view.label(of: previous, in: plan.base)) is still a member; if it is lost or stolen, take over its subnet, "
+                    + "groups and rules with `leasectl access recover --replace \(previous.short) -`, or drop them with "
+                    + "`leasectl node remove \(previous.short) --force`")
         }
         if newCode != nil {
             if !result.dryRun { result.recoveryCode = newCode?.text }
@@ -179,8 +179,8 @@ extension ClusterView {
         if let word = request.replace { return try machine(word, in: plan.base) }
         let isFresh = gossip.access?.isOutside == true && plan.base.machines[gossip.nodeID] == nil
         let candidates = [gossip.access?.formerSelf, isFresh ? plan.base.admin : nil].compactMap(\.self)
-        guard let former = candidates.first(where: { plan.base.machines[$0] != nil }) else { return nil }
-        return hasHeard(former, plan) && request.local != true ? nil : former
+        guard let previous = candidates.first(where: { plan.base.machines[$0] != nil }) else { return nil }
+        return hasHeard(previous, plan) && request.local != true ? nil : previous
     }
 
     private func name(of node: NodeID, in roster: Roster) -> String { roster.machines[node]?.name ?? name(of: node) }

@@ -59,12 +59,12 @@ extension Daemon {
         let own = OwnAddresses(
             addresses.attachment, context.configuration, publicAddress: addresses.publicAddress,
             overlay: gossip.settings?.pool.network)
-        let (former, formerLocal, now) = (addresses.own, addresses.local, clock.now)
+        let (previous, previousLocal, now) = (addresses.own, addresses.local, clock.now)
         addresses.own = own
         context.transport.publish(own.endpoints.map(\.address))
         context.transport.setLANs(own.local.filter { !$0.isTunnel }.compactMap(\.network))
         addresses.unlisted = addresses.unlisted.filter { !own.contains($0.key) && now - $0.value < .seconds(5) }
-        if addresses.local != formerLocal { feedGossip(.addresses(addresses.local)) }
+        if addresses.local != previousLocal { feedGossip(.addresses(addresses.local)) }
         if let record = gossip.ledger?.own, record.endpoints != own.endpoints, let first = own.endpoints.first {
             feedGossip(
                 .ledger(
@@ -78,8 +78,8 @@ extension Daemon {
         if let record = gossip.ledger?.own, record.link != own.link { feedGossip(.ledger(.link(own.link))) }
         if let record = gossip.ledger?.table[nodeID] { feedStoreKeeper(.published(record)) }
         joinGroups()
-        let hasLostOne = (former?.endpoints.first ?? addresses.knownAs).map(own.endpoints.contains) == false
-        let hasChanged = hasLostOne || former != nil && former?.lans != own.lans
+        let hasLostOne = (previous?.endpoints.first ?? addresses.knownAs).map(own.endpoints.contains) == false
+        let hasChanged = hasLostOne || previous != nil && previous?.lans != own.lans
         feedDiscovery(hasChanged ? .addressesChanged(hasLostOne: hasLostOne) : .tick)
     }
 

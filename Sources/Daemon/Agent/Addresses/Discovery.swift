@@ -74,11 +74,11 @@ struct Discovery: Sendable {
             let first = now + jittered(share)
             search = (now, min(first, search?.next ?? first), share)
         }
-        guard let present = search, present.next <= now else { return [] }
-        let isUrgent = isAlone && now - present.since < .seconds(600)
+        guard let current = search, current.next <= now else { return [] }
+        let isUrgent = isAlone && now - current.since < .seconds(600)
         let longest = situation.isMetered ? Self.meteredWait : isUrgent ? .seconds(3) : max(Self.longestWait, share)
-        let wait = min(present.wait, longest)
-        search = (present.since, now + jittered(wait), wait * 2)
+        let wait = min(current.wait, longest)
+        search = (current.since, now + jittered(wait), wait * 2)
         return [.search]
     }
 

@@ -27,7 +27,7 @@ struct Multicast: Sendable {
     /// Joins these groups and leaves all others.
     /// - Returns: the errno of a call that failed. 0 if none did.
     mutating func listen(to wanted: Set<Membership>) -> Int32 {
-        for former in joined.subtracting(wanted) { _ = change(former, joins: false) }
+        for previous in joined.subtracting(wanted) { _ = change(previous, joins: false) }
         joined.formIntersection(wanted)
         var failure: Int32 = 0
         for membership in wanted.subtracting(joined) {

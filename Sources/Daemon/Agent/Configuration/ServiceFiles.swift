@@ -55,9 +55,9 @@ package struct ServiceFiles: Sendable {
         return Dictionary(uniqueKeysWithValues: found)
     }
 
-    package func restore(_ former: [String: [UInt8]]) {
+    package func restore(_ previous: [String: [UInt8]]) {
         for path in [settings, token] {
-            if let bytes = former[path] { try? Files.write(bytes, to: path) } else { unlink(path) }
+            if let bytes = previous[path] { try? Files.write(bytes, to: path) } else { unlink(path) }
         }
     }
 

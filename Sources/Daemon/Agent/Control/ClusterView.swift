@@ -371,8 +371,8 @@ extension ClusterView {
         case .moves(let subnet):
             change.state = .pending
             change.subnet = subnet.description
-            let former = change.formerSubnet ?? "its subnet"
-            change.message = "\(node) claims \(subnet), and gives \(former) back once that is confirmed"
+            let previous = change.formerSubnet ?? "its subnet"
+            change.message = "\(node) claims \(subnet), and gives \(previous) back once that is confirmed"
         case .waits(let subnet, let holder):
             change.state = .waiting
             change.subnet = subnet.description

@@ -16,9 +16,9 @@ struct LeaseOperations: Sendable {
         }
         let (command, target) = try await daemon.view.reservation(of: text, by: request.node ?? "self")
         if case .waits(let subnet, _) = try await outcome(of: command, by: target, dryRun: true),
-            let former = try await daemon.view.claim(of: target)
+            let previous = try await daemon.view.claim(of: target)
         {
-            let (loss, node) = (await loss(of: former, by: target), await daemon.view.label(of: target))
+            let (loss, node) = (await loss(of: previous, by: target), await daemon.view.label(of: target))
             try Consent(request).check(
                 loss
                     ?? "another node holds \(subnet): \(node) would move once it is free, and its containers lose their "
@@ -42,10 +42,10 @@ struct LeaseOperations: Sendable {
     /// Has few parameters on purpose: if one does not fit into the registers, Swift 6.3.1 without optimisation corrupts
     /// the stack after the call.
     private func carryOut(_ command: LeaseCommand, on target: NodeID, _ consent: Consent) async throws -> LeaseChange {
-        let former = try await daemon.view.claim(of: target)
+        let previous = try await daemon.view.claim(of: target)
         var loss: String?
-        if let former { loss = await self.loss(of: former, by: target) }
-        if loss != nil, try await !outcome(of: command, by: target, dryRun: true).takesAway(former?.subnet) {
+        if let previous { loss = await self.loss(of: previous, by: target) }
+        if loss != nil, try await !outcome(of: command, by: target, dryRun: true).takesAway(previous?.subnet) {
             loss = nil
         }
         try consent.check(loss)
@@ -54,7 +54,7 @@ struct LeaseOperations: Sendable {
         let view = await daemon.view
         var change = LeaseChange(
             operation: command.name, node: view.name(of: target), nodeID: target.description, state: .done,
-            formerSubnet: former?.subnet.description, formerEpoch: former?.epoch, dryRun: dryRun, message: "")
+            formerSubnet: previous?.subnet.description, formerEpoch: previous?.epoch, dryRun: dryRun, message: "")
         try view.describe(outcome, of: command, in: &change)
         change.loss = loss
         if let loss { change.message += "; \(loss)" }
@@ -266,11 +266,11 @@ extension ClusterView {
         guard !gossip.isLive(target) else {
             throw ControlError(.conflict, "\(label(of: target)) is alive; stop it first, or `leasectl leave` on it")
         }
-        let former = try claim(of: target)
+        let previous = try claim(of: target)
         let change = LeaseChange(
             operation: "forget", node: name(of: target), nodeID: target.description, state: .done,
-            formerSubnet: former?.subnet.description, formerEpoch: former?.epoch, dryRun: request.dryRun ?? false,
-            message: "forgets \(label(of: target))" + (former.map { " and takes \($0.subnet) back" } ?? "")
+            formerSubnet: previous?.subnet.description, formerEpoch: previous?.epoch, dryRun: request.dryRun ?? false,
+            message: "forgets \(label(of: target))" + (previous.map { " and takes \($0.subnet) back" } ?? "")
                 + "; if it comes back it is a member again")
         return (target, change)
     }

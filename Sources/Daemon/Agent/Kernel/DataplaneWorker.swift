@@ -53,7 +53,7 @@ actor DataplaneWorker {
         let bridge: String?
         /// The network that the subnet file names.
         let former: IPv4Block?
-        let formerIPv6: AnyIPBlock?
+        let previousIPv6: AnyIPBlock?
     }
 
     /// The first resource of this network that another program or the LAN uses already. Nil if there is none, or if
@@ -65,7 +65,7 @@ actor DataplaneWorker {
             if !machine.isMember {
                 try configuration.checkNetwork(over: machine.underlay)
                 try LAN.check(configuration.settings.pool, besides: machine.lease?.address)
-                if configuration.hasIPv6, let pool = configuration.ipv6Pool, pool.network != machine.formerIPv6 {
+                if configuration.hasIPv6, let pool = configuration.ipv6Pool, pool.network != machine.previousIPv6 {
                     try LAN.check(pool)
                 }
             }
@@ -77,7 +77,7 @@ actor DataplaneWorker {
                     subnetFile: machine.subnetFile))
             // After the claim only this daemon uses the subnet file, so the former network was its own.
             if let former, !former.overlaps(network) {
-                try driver.removeFormer(former, ipv6Network: machine.formerIPv6, of: configuration.instance)
+                try driver.removeFormer(former, ipv6Network: machine.previousIPv6, of: configuration.instance)
                 try driver.checkSubnetFile(machine.subnetFile, of: former, written: machine.lease)
             }
             try driver.checkFlannel(configuration, written: machine.lease)

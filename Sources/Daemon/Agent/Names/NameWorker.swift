@@ -131,9 +131,9 @@ final class NameWorker: Sendable {
         }
         guard phase == .running, let situation else { return phase != .stopped }
         if mustCheckRoutes { keeper.keepLastRoute() }
-        let former = keeper.ownList
+        let previous = keeper.ownList
         keeper.keepFiles(situation)
-        if let list = keeper.ownList, list != former {
+        if let list = keeper.ownList, list != previous {
             state.withLock { $0.ownList = list }
             Task { await publish() }
         }

@@ -228,7 +228,7 @@ extension Daemon {
         case .sendAtDoor(let plaintext, let endpoint):
             context.transport.send(plaintext, to: endpoint, key: keyKeeper.state?.sealingID)
         case .saveAccess(let state): save(state)
-        case .rosterChanged(let former): rosterChanged(from: former)
+        case .rosterChanged(let previous): rosterChanged(from: previous)
         case .refused(let reason, let endpoint): refused(reason, by: endpoint)
         case .keepalive(let endpoint, let beacon): context.transport.sendKeepalive(beacon, to: endpoint)
         case .pathChanged: reviewAddresses()

@@ -190,8 +190,8 @@ struct KeyKeeper: Sendable {
             }
         } else {
             // Peers that have left or were banned since the last batch.
-            let present = Set(live.map(\.nodeID))
-            queue.removeAll { !present.contains($0.nodeID) }
+            let current = Set(live.map(\.nodeID))
+            queue.removeAll { !current.contains($0.nodeID) }
         }
         let peers = queue.prefix(Self.batch)
         queue = Array(queue.dropFirst(Self.batch))

@@ -18,7 +18,7 @@ actor StoreWriter {
     /// Nil while the disk does not allow opening it.
     private var store: LeaseStore?
     /// Transactions of the databases that were open before.
-    private var formerWrites: UInt64 = 0
+    private var previousWrites: UInt64 = 0
     private var contents = StoreContents()
     private let progress = Mutex(Progress())
     private let lastGuests = Mutex<(list: Guests, problem: String?)>((Guests(), nil))
@@ -86,15 +86,15 @@ actor StoreWriter {
         dryRun: Bool, _ change: @Sendable (inout Guests) throws -> Result
     ) throws -> Result {
         let file = GuestsFile(besideDatabase: path)
-        let former: Guests
-        do { former = try file.read() } catch {
+        let previous: Guests
+        do { previous = try file.read() } catch {
             lastGuests.withLock { $0.problem = "\(error)" }
             throw error
         }
-        lastGuests.withLock { $0 = (former, nil) }
-        var guests = former
+        lastGuests.withLock { $0 = (previous, nil) }
+        var guests = previous
         let result = try change(&guests)
-        guard !dryRun, guests != former else { return result }
+        guard !dryRun, guests != previous else { return result }
         try file.write(guests)
         lastGuests.withLock { $0 = (guests, nil) }
         return result
@@ -160,7 +160,7 @@ actor StoreWriter {
     private func write(_ body: (LeaseStore) throws -> Void) throws {
         progress.withLock { $0.busySince = .now }
         defer {
-            let writes = formerWrites + (store?.writes ?? 0)
+            let writes = previousWrites + (store?.writes ?? 0)
             progress.withLock { $0 = Progress(writes: writes) }
         }
         do {
@@ -206,7 +206,7 @@ actor StoreWriter {
     }
 
     private func close() {
-        formerWrites += store?.writes ?? 0
+        previousWrites += store?.writes ?? 0
         store = nil
     }
 }

@@ -203,13 +203,13 @@ private struct JSONReader {
     }
 
     /// A string holds 15 bytes in place, and doubles its storage when it grows.
-    /// - Parameter present: the text's bytes so far. They end with an escaped character of up to four bytes.
-    private mutating func allocateText(_ count: Int, after present: Int = 0) throws(JSONError) {
-        guard present + count <= Self.longestText else {
+    /// - Parameter current: the text's bytes so far. They end with an escaped character of up to four bytes.
+    private mutating func allocateText(_ count: Int, after current: Int = 0) throws(JSONError) {
+        guard current + count <= Self.longestText else {
             throw tooLarge("a value is longer than \(Self.longestText >> 20) MiB")
         }
-        guard present + count > 15 else { return }
-        try allocate(next == "\\" || present > 0 ? 2 * (count + 4) + (present < 20 ? 80 : 0) : count + 48)
+        guard current + count > 15 else { return }
+        try allocate(next == "\\" || current > 0 ? 2 * (count + 4) + (current < 20 ? 80 : 0) : count + 48)
     }
 
     /// The next byte. NUL at the end, which no rule accepts.

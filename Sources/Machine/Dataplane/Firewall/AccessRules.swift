@@ -174,7 +174,7 @@ package struct AccessRules: Hashable, Sendable {
                 }
             }
             guard way == .from else { continue }
-            let machines = plan.formerSenders.union(grants.peers.map(\.source))
+            let machines = plan.previousSenders.union(grants.peers.map(\.source))
             let outer = machines.filter { $0.family == network.family && !network.contains($0) }
             let members = ([network] + outer.sorted()).map(\.description).joined(separator: ", ")
             rules += allowed.filter { $0.family == network.family }.map {

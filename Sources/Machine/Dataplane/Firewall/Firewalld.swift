@@ -57,7 +57,7 @@ struct FirewalldZones {
         let source = rules.usesPlainRoutes ? rules.network : rules.ownSubnet
         if let source, !trusted.sources.contains(source) { changes.append("--add-source=\(source)") }
         // Subnets that this node held before.
-        let former = trusted.sources.filter {
+        let previous = trusted.sources.filter {
             rules.network.contains($0) && $0 != source
                 && ($0.family == .v6 || $0.prefixLength == rules.ownSubnet?.prefixLength)
         }
@@ -68,7 +68,7 @@ struct FirewalldZones {
         {
             changes.append("--remove-source=\(rules.network)")
         }
-        changes += former.map { "--remove-source=\($0)" }
+        changes += previous.map { "--remove-source=\($0)" }
         return try portChanges(for: rules, alternatives: alternatives, closed: closed)
             + changes.map { ["--zone=trusted", $0] }
     }

@@ -90,17 +90,17 @@ extension IPTables {
     }
 
     private func changes(in table: String, for wanted: Wanted) -> [String] {
-        let present = Dictionary(grouping: rules.filter { $0.table == table }, by: \.chain)
+        let current = Dictionary(grouping: rules.filter { $0.table == table }, by: \.chain)
         let placed = Dictionary(grouping: wanted.rules.filter { $0.rule.table == table }, by: \.rule.chain)
         let needed = wanted.chains(of: table, from: placed.values.joined().compactMap(\.rule.target).map(String.init))
         // iptables may print a copied rule otherwise than it was given, so only their number is compared.
-        let missing = needed.filter { present[Substring($0.key)]?.count != $0.value.count }.sorted { $0.key < $1.key }
+        let missing = needed.filter { current[Substring($0.key)]?.count != $0.value.count }.sorted { $0.key < $1.key }
         let surplus = ownChains(of: table, wanted).filter { needed[$0] == nil }
 
         var deletions: [String] = []
         var insertions: [String] = []
-        for name in Set(present.keys).union(placed.keys).sorted() where !Self.isFelts(chain: name) {
-            let (chain, ours) = (present[name] ?? [], placed[name] ?? [])
+        for name in Set(current.keys).union(placed.keys).sorted() where !Self.isFelts(chain: name) {
+            let (chain, ours) = (current[name] ?? [], placed[name] ?? [])
             guard !Self.holds(ours, in: chain, mark: wanted.mark) else { continue }
             deletions += chain.filter { $0.text.contains(wanted.mark) }.map { "-D \($0.text)" }
             insertions += Self.insertions(of: ours, into: chain.filter { !$0.text.contains(wanted.mark) })

@@ -11,13 +11,13 @@ package struct IPv6Role: Sendable {
     private let path: String
     /// Nil until it is known, so that the disk is asked only once.
     private var wasHost: Bool?
-    private var former: Forwarding?
+    private var previous: Forwarding?
 
     package init(stateDirectory: String) { path = "\(stateDirectory)/no-ipv6-router" }
 
     /// - Returns: whether the machine must not pass packets between its other networks.
     mutating func follow(_ wanted: Forwarding, in network: AnyIPBlock) -> Bool {
-        let (stored, isChange) = (wasHost ?? Files.exists(path), wanted != former)
+        let (stored, isChange) = (wasHost ?? Files.exists(path), wanted != previous)
         let isHost: Bool
         switch wanted {
         case .on: isHost = false
@@ -29,7 +29,7 @@ package struct IPv6Role: Sendable {
         // If the disk refuses it, this instance still knows.
         if isHost, !stored { try? Files.write([], to: path, mode: 0o600, isDurable: false) }
         if stored, !isHost { unlink(path) }
-        (wasHost, former) = (isHost, wanted)
+        (wasHost, previous) = (isHost, wanted)
         return isHost && wanted == .forContainers
     }
 

@@ -43,7 +43,7 @@ struct TrafficTableKeeper {
         let rules = rules.withMasqueradedNetworks()
         var table = try RulesTable.own(of: instance, in: rules.identity, family)
         let hadDevices = table.listing?.hasDevices == true
-        if let former = placed.removeValue(forKey: family), former != table.listing?.rules { table.listing = nil }
+        if let previous = placed.removeValue(forKey: family), previous != table.listing?.rules { table.listing = nil }
         // Listing the flows walks the kernel's whole table, even if it is empty, as after a boot.
         let hadFlows = KernelSetting(name: "netfilter/nf_conntrack_count").value ?? 0 > 0
         var outcome = try place(rules, in: table)

@@ -67,11 +67,11 @@ final class ClientKeeper {
         try peers.configure(WireGuardOptions(privateKey: gateway.privateKey, port: gateway.port), link, report: &report)
         if !link.isUp { try configure(link, LinkSettings(isUp: true), report: &report) }
         // Queries for names are redirected to the address of the device on which they arrive.
-        let (base, present) = (
+        let (base, current) = (
             AnyIPAddress.v4(guests.subnet.base), addresses.filter { $0.interfaceIndex == link.index }
         )
-        let former = present.filter { $0.address != base }.map(KernelChange.removeAddress)
-        try send(missingAddresses([base], on: link, present) + former, report: &report)
+        let previous = current.filter { $0.address != base }.map(KernelChange.removeAddress)
+        try send(missingAddresses([base], on: link, current) + previous, report: &report)
         try peers.put(wanted, proven: [], on: link.index, report: &report)
         try keepProxies(for: guests, in: network, addresses: addresses, report: &report)
         return link.index
@@ -120,14 +120,14 @@ final class ClientKeeper {
                     interfaceIndex: $0.interfaceIndex, address: client, routeProtocol: DesiredState.routeProtocol)
             }
         }
-        let present = try proxies(in: network)
-        let missing = wanted.filter { !present.contains($0) }
+        let current = try proxies(in: network)
+        let missing = wanted.filter { !current.contains($0) }
         for bridge in Set(missing.map(\.interfaceIndex)) {
             // By default a proxy waits up to 0.8 s for the address's owner to answer first.
             guard let name = try kernel.withSocket({ try $0.link(index: bridge)?.name }) else { continue }
             try? KernelSetting(name: "ipv4/neigh/\(name)/proxy_delay").set(0)
         }
-        let surplus = present.filter { !wanted.contains($0) }
+        let surplus = current.filter { !wanted.contains($0) }
         try send(missing.map { .putProxy($0) } + surplus.map { .removeProxy($0) }, report: &report)
     }
 

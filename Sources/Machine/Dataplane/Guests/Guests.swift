@@ -91,13 +91,13 @@ package struct Guests: Hashable, Sendable {
         after published: UInt64, random: UInt64, _ body: (inout Guests) throws -> Result
     ) rethrows -> Result {
         self = checked(against: published)
-        let former = self
+        let previous = self
         let result = try body(&self)
-        let keepsAll = former.devices.allSatisfy(devices.contains) && former.clients.allSatisfy(clients.contains)
+        let keepsAll = previous.devices.allSatisfy(devices.contains) && previous.clients.allSatisfy(clients.contains)
         if !keepsAll || edition.isOutdated(by: published) { edition = edition.next(after: published, random: random) }
         suspended.formIntersection(names)
         let occupied = Set(hosts)
-        vacancies = (vacancies + zip(former.names, former.hosts).map(Vacancy.init)).filter {
+        vacancies = (vacancies + zip(previous.names, previous.hosts).map(Vacancy.init)).filter {
             !occupied.contains($0.host)
         }
         return result

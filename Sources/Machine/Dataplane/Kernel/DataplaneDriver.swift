@@ -112,7 +112,7 @@ package final class DataplaneDriver {
     /// left to `reconcile`.
     /// - Returns: nil if that is not enough. Then call `reconcile`.
     package func update(_ input: PlanInput) throws(DataplaneError) -> ReconcileReport? {
-        guard let (former, devices, last) = applied.take(), last.plan?.configuration == input.configuration,
+        guard let (previous, devices, last) = applied.take(), last.plan?.configuration == input.configuration,
             last.plan?.underlay == input.underlay, last.plan?.guests == input.guests
         else { return nil }
         let plan = try NetworkPlan(input, try evidence(input, devices))
@@ -122,9 +122,9 @@ package final class DataplaneDriver {
         (report.changesSent, report.hasMovedEndpoints) = (0, false)
         report.describe(plan, desired)
         for (kind, device) in devices { try keepers[kind]?.addPeers(desired, to: device, report: &report) }
-        if desired != former {
+        if desired != previous {
             let held = ObservedState(
-                routes: former.routes, neighbours: former.neighbours, forwarding: former.forwarding)
+                routes: previous.routes, neighbours: previous.neighbours, forwarding: previous.forwarding)
             try kernel.send(
                 difference(desired, held, network: input.configuration.settings.pool.network), report: &report)
         }

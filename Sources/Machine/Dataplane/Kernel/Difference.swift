@@ -144,27 +144,27 @@ package func difference(_ desired: DesiredState, _ observed: ObservedState, netw
         let addresses = observed.addresses.filter { $0.interfaceIndex == device.index }
         return addressChanges(desired.addresses, device, addresses, network: network)
     }
-    var formerNeighbours = Dictionary(grouping: observed.neighbours, by: \.key)
+    var previousNeighbours = Dictionary(grouping: observed.neighbours, by: \.key)
     var altered: [Neighbour] = []
     for wanted in desired.neighbours {
-        let found = formerNeighbours.removeValue(forKey: wanted.key) ?? []
+        let found = previousNeighbours.removeValue(forKey: wanted.key) ?? []
         if found.isEmpty { changes.append(.putNeighbour(wanted)) } else if found != [wanted] { altered.append(wanted) }
     }
-    var formerForwarding = Dictionary(grouping: observed.forwarding, by: \.key)
+    var previousForwarding = Dictionary(grouping: observed.forwarding, by: \.key)
     var (put, removed): ([ForwardingEntry], [ForwardingEntry]) = ([], [])
     for wanted in desired.forwarding {
-        replace(formerForwarding.removeValue(forKey: wanted.key) ?? [], by: wanted, &put, &removed)
+        replace(previousForwarding.removeValue(forKey: wanted.key) ?? [], by: wanted, &put, &removed)
     }
     for neighbour in observed.foreignNeighbours {
         guard let mac = neighbour.mac else { continue }
-        formerForwarding[EntryKey(device: neighbour.interfaceIndex, address: mac)] = nil
+        previousForwarding[EntryKey(device: neighbour.interfaceIndex, address: mac)] = nil
     }
-    removed += observed.forwarding.filter { formerForwarding[$0.key] != nil }
+    removed += observed.forwarding.filter { previousForwarding[$0.key] != nil }
     changes += put.map { .putForwarding($0) }
     changes += altered.map { .putNeighbour($0) }
     changes += routeChanges(desired, observed)
     changes += removed.map { .removeForwarding($0) }
-    changes += observed.neighbours.filter { formerNeighbours[$0.key] != nil }.map { .removeNeighbour($0) }
+    changes += observed.neighbours.filter { previousNeighbours[$0.key] != nil }.map { .removeNeighbour($0) }
     return changes
 }
 

@@ -8,14 +8,14 @@ package struct AccessPlan: Hashable, Sendable {
     /// The machines that may send from each source. Empty while the rules restrict nothing.
     private(set) var senders: [AnyIPBlock: [NodeID]] = [:]
     /// The addresses of machines that have left, or were removed or forgotten. --allow-from does not admit them.
-    private(set) var formerSenders: Set<AnyIPBlock> = []
+    private(set) var previousSenders: Set<AnyIPBlock> = []
 
     init(_ policy: AccessPolicy, own: NodeID, _ input: PlanInput, table: RecordTable = RecordTable()) {
         (self.policy, self.own) = (policy, own)
         guard restricts else { return }
         let gone = policy.lastAddresses.filter { table[$0.key] == nil }.flatMap(\.value)
         let departed = table.all.filter { $0.record.role == .departed }.flatMap(\.record.publicIPs)
-        formerSenders = Set((gone + departed).map { AnyIPBlock(only: $0) })
+        previousSenders = Set((gone + departed).map { AnyIPBlock(only: $0) })
         let (pool, networks) = (input.configuration.settings.pool, input.configuration.networks)
         // Each member writes its own record. No source may lie inside another, or nft would refuse the whole table.
         for peer in input.peers

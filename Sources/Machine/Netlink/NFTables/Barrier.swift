@@ -18,15 +18,15 @@ package struct Barrier {
     /// Adds the rules that the table lacks. It removes none, so there is no open moment.
     package func raise(as name: String) throws {
         let table = FirewallTable(family: FirewallTable.bothFamilies, name: name)
-        let present = Set(try table.rules().compactMap(\.comment))
+        let current = Set(try table.rules().compactMap(\.comment))
         var draft = TableDraft(table, replaces: false)
         // Before connections are tracked and translated.
-        if present.isEmpty { try draft.addChain(Self.chain, hook: "filter hook prerouting priority raw - 10") }
+        if current.isEmpty { try draft.addChain(Self.chain, hook: "filter hook prerouting priority raw - 10") }
         var isComplete = true
         for interface in Set(interfaces).sorted() {
             for network in networks {
                 let comment = "\(network) on \(interface)"
-                guard !present.contains(comment) else { continue }
+                guard !current.contains(comment) else { continue }
                 draft.addRule(drop(network, on: interface), to: Self.chain, comment: comment)
                 isComplete = false
             }

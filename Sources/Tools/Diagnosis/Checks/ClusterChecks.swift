@@ -36,14 +36,14 @@ enum ClusterChecks {
             let numbers = version.split { !$0.isNumber }.compactMap { Int($0) }
             return version.contains("~") ? numbers : numbers + [.max]
         }
-        let present = facts.members.filter { $0.liveness == .alive && !$0.version.isEmpty }
-        let byVersion = Dictionary(grouping: present, by: \.version)
+        let current = facts.members.filter { $0.liveness == .alive && !$0.version.isEmpty }
+        let byVersion = Dictionary(grouping: current, by: \.version)
         guard byVersion.count > 1 else { return nil }
         let words = byVersion.sorted { ($1.value.count, $0.key) < ($0.value.count, $1.key) }.prefix(4).map {
             "\($0) on \($1.map(\.node).sorted().listed(3))"
         }
         let newest = byVersion.keys.max { numbers($0).lexicographicallyPrecedes(numbers($1)) }
-        let older = present.filter { $0.version != newest }.prefix(4)
+        let older = current.filter { $0.version != newest }.prefix(4)
         return Finding(
             "versions-differ", what: "nodes run different releases: \(words.joined(separator: "; "))",
             why: "This is normal during an upgrade, but new features work only once all nodes have them.",
@@ -70,8 +70,8 @@ enum ClusterChecks {
     // MARK: Machines that were copied from one image
 
     static func names(_ facts: Facts) -> [Finding] {
-        let present = facts.members.filter { $0.liveness != .left && $0.liveness != .banned }
-        let shared = Dictionary(grouping: present, by: \.node).filter { $0.value.count > 1 }
+        let current = facts.members.filter { $0.liveness != .left && $0.liveness != .banned }
+        let shared = Dictionary(grouping: current, by: \.node).filter { $0.value.count > 1 }
         return shared.sorted { $0.key < $1.key }.map { name, members in
             let places = members.map { member in
                 "\(member.nodeID.prefix(8)) " + (facts.remote(member).host.map { "at \($0)" } ?? "behind NAT")
@@ -89,9 +89,9 @@ enum ClusterChecks {
             // Only an earlier installation of the live machine will never come back for sure. Machines of two
             // sites may have the same private address.
             let replaced = members.filter { member in
-                guard let present = live.first, member.liveness.isLive != true else { return false }
-                let isLocated = [member, present].allSatisfy { facts.remote($0).host != nil }
-                return isLocated && member.address == present.address
+                guard let current = live.first, member.liveness.isLive != true else { return false }
+                let isLocated = [member, current].allSatisfy { facts.remote($0).host != nil }
+                return isLocated && member.address == current.address
             }
             guard !replaced.isEmpty else {
                 return "leasectl members -o wide   # rename a node, or forget the one that will never return"
@@ -106,8 +106,8 @@ enum ClusterChecks {
 
     static func fingerprints(_ facts: Facts) -> [Finding] {
         let live = Dictionary(facts.members.filter { $0.liveness.isLive == true }.map { ($0.nodeID, $0) }) { $1 }
-        let present = facts.machines.filter { live[$0.nodeID] != nil && $0.fingerprint != 0 }
-        let groups = Dictionary(grouping: present, by: \.fingerprint).values.filter { group in
+        let current = facts.machines.filter { live[$0.nodeID] != nil && $0.fingerprint != 0 }
+        let groups = Dictionary(grouping: current, by: \.fingerprint).values.filter { group in
             // Several daemons on this machine are not copies.
             let isHere = group.contains { $0.nodeID == facts.status?.nodeID } && group.count <= facts.daemonsHere
             return group.count > 1 && !isHere

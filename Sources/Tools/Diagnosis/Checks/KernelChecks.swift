@@ -278,7 +278,7 @@ enum OverlapChecks {
     /// The same settings without blocks in the cluster's network.
     private static func dockerSettings(_ pool: AddressPool, _ network: IPv4Block) -> String {
         var settings = JSONValue.object([:])
-        if let present = pool.settings, case .object = present { settings = present }
+        if let current = pool.settings, case .object = current { settings = current }
         for key in ["bip", "fixed-cidr"] where HostFiles.block(settings[key])?.overlaps(network) == true {
             settings[key] = nil
         }

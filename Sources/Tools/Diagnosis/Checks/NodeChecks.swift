@@ -141,13 +141,13 @@ enum DaemonChecks {
     static func waiting(_ facts: Facts) -> [Finding] {
         (facts.status?.access?.waiting ?? []).compactMap { machine in
             guard let knock = machine.knock else { return nil }
-            let former = knock.claimsToHaveBeen
+            let previous = knock.claimsToHaveBeen
             // Earlier releases make no claim, but a moved disk keeps its name.
             let predecessor = facts.members.first { member in
                 member.liveness.isLive != true
-                    && (former.map { $0.nodeID == member.nodeID } ?? (member.node == machine.node))
+                    && (previous.map { $0.nodeID == member.nodeID } ?? (member.node == machine.node))
             }
-            let claim = former.map { ", and claims to have been \($0.node)" } ?? ""
+            let claim = previous.map { ", and claims to have been \($0.node)" } ?? ""
             return Finding(
                 "machine-waiting", subject: machine.nodeID,
                 what: "a refused machine at \(machine.address ?? "?") calls itself \(quoted(machine.node))\(claim)",

@@ -75,9 +75,9 @@ extension GlobalOptions {
     private func text(waiting machines: [AccessInfo.Machine]) -> String {
         let rows = machines.compactMap { machine in
             machine.knock.map { knock in
-                let former = knock.claimsToHaveBeen.map { "\($0.node) (\($0.nodeID.prefix(8)))" }
+                let previous = knock.claimsToHaveBeen.map { "\($0.node) (\($0.nodeID.prefix(8)))" }
                 return [
-                    machine.nodeID, machine.node, former ?? "-", machine.address ?? "-", knock.reason,
+                    machine.nodeID, machine.node, previous ?? "-", machine.address ?? "-", knock.reason,
                     "\(shortAge(Double(knock.ageSeconds))) ago, by \(knock.heardBy)",
                 ]
             }

@@ -213,8 +213,8 @@ struct NetworkCommand: ParsableCommand {
             }
             try Files.write(Array(text.utf8), to: file.place, mode: file.mode)
             result.state = .changed
-            if let former = try file.otherPools(than: lease) {
-                Console.note("replaced default-address-pools in \(daemonFile), which was \(former)")
+            if let previous = try file.otherPools(than: lease) {
+                Console.note("replaced default-address-pools in \(daemonFile), which was \(previous)")
             }
             Console.note(
                 "wrote \(daemonFile); now `systemctl restart docker`, and `docker compose down && docker compose up -d`"

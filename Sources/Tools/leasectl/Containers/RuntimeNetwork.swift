@@ -311,13 +311,13 @@ struct RuntimeNetwork {
 
     /// Gives a running container its former MAC address, for which `docker network connect` has no option.
     /// - Returns: whether Docker has forgotten that address.
-    func restoreMAC(of former: Container) -> Bool {
+    func restoreMAC(of previous: Container) -> Bool {
         // Before release 28, Docker derives the MAC address from the IP address unless the user chose one.
-        let derived = former.address.flatMap { MACAddress(bits: 0x0242 << 32 | UInt64($0.bits)) }?.description
-        guard runtime == .docker, let mac = former.mac, mac != derived,
-            let present = try? container(former.name), present.mac != mac
+        let derived = previous.address.flatMap { MACAddress(bits: 0x0242 << 32 | UInt64($0.bits)) }?.description
+        guard runtime == .docker, let mac = previous.mac, mac != derived,
+            let current = try? container(previous.name), current.mac != mac
         else { return false }
-        if let address = present.address, link(of: present, "set", "address", mac) != nil {
+        if let address = current.address, link(of: current, "set", "address", mac) != nil {
             _ = try? ChildProcess.run(["ip", "neighbour", "flush", "to", "\(address)"], limit: .seconds(5))
         }
         return true
@@ -394,11 +394,11 @@ struct RuntimeNetwork {
         let program = runtime.program
         guard runtime.isLikeDocker else {
             // IPv6 that the user has added stays.
-            let former = (try? runtime.run(["network", "get", name, "user.\(Self.labelName)"])) ?? ""
-            let losesIPv6 = lease.ipv6Subnet == nil && former.contains(" ipv6 ")
+            let previous = (try? runtime.run(["network", "get", name, "user.\(Self.labelName)"])) ?? ""
+            let losesIPv6 = lease.ipv6Subnet == nil && previous.contains(" ipv6 ")
             let ranges =
                 reservation?.options(besides: leasedAddresses)
-                ?? (former.contains(Self.guestMark) ? [GuestReservation.rangesKey] : [])
+                ?? (previous.contains(Self.guestMark) ? [GuestReservation.rangesKey] : [])
             var steps = [
                 Step(
                     arguments: [program, "network", "set", name] + settings + ranges

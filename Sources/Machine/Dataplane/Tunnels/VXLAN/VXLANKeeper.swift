@@ -91,9 +91,9 @@ final class VXLANKeeper: TunnelKeeper {
         case .configure(let link, let settings):
             refuseRouterAdvertisements(on: name)
             try kernel.send([.configureLink(index: link.index, name: name, settings: settings)], report: &report)
-        case .replace(let former, let wanted):
-            if let former {
-                try kernel.send([.deleteLink(index: former.index, name: former.name)], report: &report)
+        case .replace(let previous, let wanted):
+            if let previous {
+                try kernel.send([.deleteLink(index: previous.index, name: previous.name)], report: &report)
             }
             try create(wanted, report: &report)
         }
@@ -119,8 +119,8 @@ final class VXLANKeeper: TunnelKeeper {
             }
             throw error
         }
-        let former = found.own.filter { $0.index != device?.index }
-        try kernel.send(former.map { .deleteLink(index: $0.index, name: $0.name) }, report: &report)
+        let previous = found.own.filter { $0.index != device?.index }
+        try kernel.send(previous.map { .deleteLink(index: $0.index, name: $0.name) }, report: &report)
         (hasSwept, deviceIndex) = (true, device?.index)
         guard let device, let desired, device.name != desired.name else { return device }
         return try rename(device, to: desired.name, report: &report)

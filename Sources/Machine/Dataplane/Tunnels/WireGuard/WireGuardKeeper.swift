@@ -67,8 +67,8 @@ final class WireGuardKeeper: TunnelKeeper {
     func addPeers(_ desired: DesiredState, to device: Link, report: inout ReconcileReport) throws(DataplaneError) {
         // A peer may send as soon as the device knows it, and the kernel drops what arrives at a device without an
         // address.
-        let present = try kernel.withSocket { try $0.allAddresses(of: device.index) }
-        try kernel.send(missingAddresses(desired.addresses, on: device, present), report: &report)
+        let current = try kernel.withSocket { try $0.allAddresses(of: device.index) }
+        try kernel.send(missingAddresses(desired.addresses, on: device, current), report: &report)
         try peers.put(desired.wireGuardPeers, proven: desired.provenKeys, on: device.index, report: &report)
     }
 

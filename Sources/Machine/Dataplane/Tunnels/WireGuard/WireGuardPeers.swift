@@ -53,23 +53,23 @@ struct WireGuardPeers: ~Copyable {
     ) throws(DataplaneError) {
         let found = Dictionary(device.peers.map { ($0.publicKey, $0) }, uniquingKeysWith: { $1 })
         for peer in peers {
-            var present = found[peer.publicKey]
+            var current = found[peer.publicKey]
             let isProven = proven.contains(peer.publicKey)
             let endpoint =
-                (isProven || !hasSession(present)) && present?.endpoint != peer.endpoint ? peer.endpoint : nil
-            if isProven, endpoint != nil, present != nil { report.hasMovedEndpoints = true }
-            if let present, endpoint == nil, present.subnets == peer.subnets, present.keepalive == peer.keepalive {
+                (isProven || !hasSession(current)) && current?.endpoint != peer.endpoint ? peer.endpoint : nil
+            if isProven, endpoint != nil, current != nil { report.hasMovedEndpoints = true }
+            if let current, endpoint == nil, current.subnets == peer.subnets, current.keepalive == peer.keepalive {
                 continue
             }
             try withSocket { socket throws(NetlinkError) in
                 // On an idle path, the first packet and its handshake are under way through feltd.
-                let isWaking = present?.endpoint?.address.isLoopback == true && peer.keepalive == 0
-                if endpoint != nil, present != nil, present?.lastHandshake == nil, !isWaking {
+                let isWaking = current?.endpoint?.address.isLoopback == true && peer.keepalive == 0
+                if endpoint != nil, current != nil, current?.lastHandshake == nil, !isWaking {
                     // A new peer sends a handshake at once, an existing one only when its repetition is due.
                     try socket.removePeer(peer.publicKey, from: index)
-                    present = nil
+                    current = nil
                 }
-                try socket.put(peer, over: present, endpoint: endpoint, on: index)
+                try socket.put(peer, over: current, endpoint: endpoint, on: index)
             }
             report.changesSent += 1
         }

@@ -8,10 +8,10 @@ import Testing
 
 @Suite struct CheckTests {
     private static func path(
-        _ liveness: Liveness, answers: Bool, gossip: PathReport.Port = .silent
-    ) throws -> PathReport {
+        _ liveness: Liveness, answers: Bool, gossip: PingResults.Port = .silent
+    ) throws -> PingResults {
         let address = try AnyIPAddress(parsing: "192.0.2.2")
-        var path = PathReport(node: "beta", nodeID: "2", address: address, liveness: liveness, gossipAddress: address)
+        var path = PingResults(node: "beta", nodeID: "2", address: address, liveness: liveness, gossipAddress: address)
         (path.answers, path.gossip, path.gossipPort) = (answers, gossip, 8_473)
         return path
     }

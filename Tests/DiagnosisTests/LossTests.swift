@@ -7,9 +7,10 @@ import Testing
 /// Packets that vanish are blamed on the right cause.
 @Suite struct LossTests {
     /// Facts with one peer that answers pings.
-    private func facts(_ liveness: Liveness = .alive, _ change: (inout PathReport) -> Void = { _ in }) throws -> Facts {
+    private func facts(_ liveness: Liveness = .alive, _ change: (inout PingResults) -> Void = { _ in }) throws -> Facts
+    {
         let address = try AnyIPAddress(parsing: "203.0.113.2")
-        var path = PathReport(node: "beta", nodeID: "2", address: address, liveness: liveness, gossipAddress: address)
+        var path = PingResults(node: "beta", nodeID: "2", address: address, liveness: liveness, gossipAddress: address)
         (path.answers, path.gossipPort, path.isBeyondLAN) = (true, 8_473, true)
         change(&path)
         var facts = Facts()
@@ -31,7 +32,7 @@ import Testing
     @Test func `a limit on the rate of pings is no loss, and no success either`() throws {
         let facts = try facts { $0.loss = .init(sent: 25, lost: 20, isConfirmed: false) }
         #expect(ids(facts).isEmpty)
-        #expect(PathChecks.unproven(facts).map(\.what) == ["the loss on the path to beta"])
+        #expect(PeerChecks.unproven(facts).map(\.what) == ["the loss on the path to beta"])
     }
 
     @Test(arguments: [(true, "# let packets within "), (false, "ssh 203.0.113.2 leasectl doctor")])
@@ -51,7 +52,7 @@ import Testing
                 peers: .init(), pool: .init(total: 255, used: 2), dataplane: .init(inSync: true, desired: 0),
                 store: .init(path: "", writes: 0))
             if isManaged { facts.status?.access = AccessStatus(admin: "b", version: 1, refusal: nil) }
-            let finding = try #require(PathChecks.unreachable(facts).first)
+            let finding = try #require(PeerChecks.unreachable(facts).first)
             #expect(finding.fix.hasPrefix("# switch beta on"))
             #expect(!finding.fix.contains("leasectl"))
             let mention = isManaged ? "`leasectl node remove 2` on the admin" : "`leasectl node forget 2`"

@@ -117,7 +117,7 @@ import Testing
                 version: $0 == "1" ? "2" : "1")
         }
         facts.machines = ["1", "2"].map { .init(node: "beta", nodeID: $0, fingerprint: 1) }
-        var report = PathReport(
+        var report = PingResults(
             node: "beta", nodeID: "2", address: published, liveness: liveness, heardSeconds: 100,
             gossipAddress: published)
         (report.verdict, report.answersTunnel, report.losesIPv6) = (verdict, answersTunnel, true)
@@ -163,7 +163,7 @@ import Testing
         var member = MemberInfo(
             node: "beta", nodeID: "2", address: "192.168.1.2:8473", liveness: .alive, incarnation: 1, version: "1")
         member.machineAddress = "10.244.2.0"
-        var report = PathReport(node: "beta", nodeID: "2", address: router, liveness: .alive, gossipAddress: router)
+        var report = PingResults(node: "beta", nodeID: "2", address: router, liveness: .alive, gossipAddress: router)
         report.isIndirect = true
         (facts.members, facts.paths) = ([member], [report])
         #expect(facts.login(to: report).command("true") == "# on beta: true")

@@ -21,8 +21,8 @@ import Testing
     }
 
     /// - Returns: the path probes that the node has sent.
-    private func run(_ node: inout SingleNode, seconds: Int, answering peers: [NodeRecord]) -> [PathProbe] {
-        var probes: [PathProbe] = []
+    private func run(_ node: inout SingleNode, seconds: Int, answering peers: [NodeRecord]) -> [PathChallenge] {
+        var probes: [PathChallenge] = []
         for _ in 0..<seconds * 50 {
             node.run(for: .milliseconds(20))
             let sent = node.sent
@@ -73,7 +73,8 @@ import Testing
         let (peer, own) = (peers[0], NodeRecord.ofTest(99))
         func answers(toBatchOf count: UInt32) -> [Int] {
             let batch = (0..<count).map { number in
-                let probe = PathProbe(number: UInt64(number), target: own.nodeID, sentTo: own.endpoint, candidates: [])
+                let probe = PathChallenge(
+                    number: UInt64(number), target: own.nodeID, sentTo: own.endpoint, candidates: [])
                 return node.datagram(
                     [.pathProbe(probe), .ping(sequence: number, target: own.nodeID, tableHash: 0)], by: peer)
             }
@@ -113,7 +114,7 @@ import Testing
         let (peer, own) = (peers[0], NodeRecord.ofTest(99))
         if isBehind { node.starve(for: .seconds(2)) }
         for number in UInt32(0)..<500 {
-            let probe = PathProbe(number: UInt64(number), target: own.nodeID, sentTo: own.endpoint, candidates: [])
+            let probe = PathChallenge(number: UInt64(number), target: own.nodeID, sentTo: own.endpoint, candidates: [])
             node.hear([.pathProbe(probe), .ping(sequence: number, target: own.nodeID, tableHash: 0)], by: peer)
         }
         let answers = node.takeSent(to: peer.endpoint)

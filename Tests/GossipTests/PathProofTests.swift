@@ -88,7 +88,7 @@ import Testing
 
     @Test func `a member that passes on the probe of a public peer does not get the proof`() throws {
         var node = try node(knowing: peer)
-        let probe = PathProbe(number: 1, target: own.nodeID, sentTo: own.endpoint, candidates: [])
+        let probe = PathChallenge(number: 1, target: own.nodeID, sentTo: own.endpoint, candidates: [])
         node.hear([.pathProbe(probe)], by: peer, from: elsewhere)
         let proofs = node.sent.filter { if case .pathProof = $0.messages.first { true } else { false } }
         #expect(proofs.map(\.destination) == [peer.endpoint])

@@ -1437,7 +1437,7 @@ package struct SettledCluster: Sendable {
     fileprivate var table = RecordTable()
     fileprivate var members = OverlayDictionary<NodeID, Member>()
     fileprivate var live = OverlayDictionary<NodeID, Void>()
-    fileprivate var paths = OverlayDictionary<NodeID, PeerPaths>()
+    fileprivate var paths = OverlayDictionary<NodeID, PathTableRow>()
     fileprivate let order: [NodeID]
 
     /// - Parameter nodes: all nodes, each with the record that it has published.
@@ -1448,7 +1448,7 @@ package struct SettledCluster: Sendable {
             members[nodeID] = Member(
                 endpoint: node.record.record.endpoint, liveness: .alive, incarnation: node.incarnation, since: now)
             live[nodeID] = ()
-            paths[nodeID] = PeerPaths(node.record.record, isLive: true)
+            paths[nodeID] = PathTableRow(node.record.record, isLive: true)
         }
         table.shareRecords()
         members.rebase()

@@ -98,7 +98,7 @@ package struct Collector {
             probePaths(wanted, &facts, progress)
             probeSeeds(&facts, progress)
         }
-        facts.unknown += PathChecks.unproven(facts)
+        facts.unknown += PeerChecks.unproven(facts)
         if let status = facts.status?.names {
             let network = facts.store.isReadable ? MadeNetwork(beside: database) : nil
             facts.names = NameFacts(status, of: instance, files: nameFiles, host: files, network: network) {
@@ -379,15 +379,15 @@ package struct Collector {
     private func probePaths(_ wanted: DataplaneInfo?, _ facts: inout Facts, _ progress: (String) -> Void) {
         let reports = reports(wanted, facts)
         guard !reports.isEmpty else { return }
-        progress("probing \(min(reports.count, PathProber.maxPeers)) peers")
+        progress("probing \(min(reports.count, PeerPinger.maxPeers)) peers")
         do {
-            facts.paths = try PathProber.run(reports).map(\.withVerdict)
+            facts.paths = try PeerPinger.run(reports).map(\.withVerdict)
         } catch {
             facts.unknown.append(.init(what: "the ways to the peers", reason: "\(error); run leasectl as root"))
         }
-        if reports.count > PathProber.maxPeers {
+        if reports.count > PeerPinger.maxPeers {
             facts.unknown.append(
-                .init(what: "\(reports.count - PathProber.maxPeers) peers", reason: "more than are probed at once"))
+                .init(what: "\(reports.count - PeerPinger.maxPeers) peers", reason: "more than are probed at once"))
         }
     }
 
@@ -395,10 +395,10 @@ package struct Collector {
     private func probeSeeds(_ facts: inout Facts, _ progress: (String) -> Void) {
         guard !facts.silentSeeds.isEmpty else { return }
         progress("probing the machines of --join")
-        let reports = facts.silentSeeds.prefix(8).compactMap { seed -> PathReport? in
+        let reports = facts.silentSeeds.prefix(8).compactMap { seed -> PingResults? in
             guard let place = try? HostPort(parsing: seed), let address = Self.resolve(place.host), !address.isPrivate
             else { return nil }
-            var report = PathReport(
+            var report = PingResults(
                 node: seed, nodeID: "", address: address, liveness: .unreachable, gossipAddress: address,
                 gossipPort: place.port ?? facts.gossipPort ?? 0)
             report.isBeyondLAN = !facts.site.isOnLink(address)
@@ -406,7 +406,7 @@ package struct Collector {
         }
         guard !reports.isEmpty else { return }
         do {
-            facts.seedPaths = try PathProber.run(reports)
+            facts.seedPaths = try PeerPinger.run(reports)
         } catch {
             facts.unknown.append(.init(what: "the machines of --join", reason: "\(error); run leasectl as root"))
         }
@@ -422,7 +422,7 @@ package struct Collector {
     }
 
     /// A report for each peer, with its addresses and ports.
-    private func reports(_ wanted: DataplaneInfo?, _ facts: Facts) -> [PathReport] {
+    private func reports(_ wanted: DataplaneInfo?, _ facts: Facts) -> [PingResults] {
         let own = facts.status?.nodeID ?? facts.leases.first(where: \.isSelf)?.nodeID
         let leases = Dictionary(facts.leases.map { ($0.nodeID, $0) }) { first, _ in first }
         let routes = Dictionary((wanted?.routes ?? []).map { ($0.subnet, $0) }) { first, _ in first }
@@ -445,7 +445,7 @@ package struct Collector {
                 let gossip = try? AnyIPAddress(parsing: place.host)
             else { return nil }
             let lease = leases[member.nodeID]
-            var report = PathReport(
+            var report = PingResults(
                 node: member.node, nodeID: member.nodeID,
                 address: lease.flatMap { try? AnyIPAddress(parsing: $0.publicIP) } ?? gossip,
                 liveness: member.liveness, heardSeconds: lease?.lastSeenSeconds, gossipAddress: gossip,

@@ -16,7 +16,7 @@ package enum Diagnosis {
     /// In the order in which a person should read the findings: the ones that explain most come first.
     private static let checks: [Check] = [
         one(DaemonChecks.down), one(DaemonChecks.notReady), one(DaemonChecks.separated), DaemonChecks.waiting,
-        one(PathChecks.udp), one(DaemonChecks.alone),
+        one(PeerChecks.udp), one(DaemonChecks.alone),
         one(MachineChecks.clock), ProgramChecks.versions, ProgramChecks.cni,
         one(StoreChecks.unreadable), one(StoreChecks.damaged), one(StoreChecks.unwritable), one(StoreChecks.slow),
         one(StoreChecks.busy), one(DaemonChecks.unenforced), DaemonChecks.undoneRemovals,
@@ -32,9 +32,9 @@ package enum Diagnosis {
         DaemonChecks.settings,
         one(ManagerChecks.udev), one(ManagerChecks.networkd), one(ManagerChecks.networkdRoutes),
         one(ManagerChecks.networkManager), one(ManagerChecks.dhcpcd),
-        one(PathChecks.ownAddress), PathChecks.loss, PathChecks.unreachable, PathChecks.gossip, PathChecks.stopped,
-        PathChecks.vxlan, PathChecks.wireGuard, PathChecks.oneWay, PathChecks.failed, PathChecks.testPackets,
-        PathChecks.pathMTU,
+        one(PeerChecks.ownAddress), PeerChecks.loss, PeerChecks.unreachable, PeerChecks.gossip, PeerChecks.stopped,
+        PeerChecks.vxlan, PeerChecks.wireGuard, PeerChecks.oneWay, PeerChecks.failed, PeerChecks.testPackets,
+        PeerChecks.pathMTU,
         one(NameChecks.answers), NameChecks.publishing, ContainerChecks.resolvers, ContainerChecks.shadowedServices,
         one(MachineChecks.checksums), one(ClusterChecks.fullPool), one(ClusterChecks.versions),
         one(DaemonChecks.recovery), one(MeteredChecks.contact), MeteredChecks.peers,
@@ -206,9 +206,9 @@ package struct Facts: Sendable {
     /// The network that a flannel has written into feltd's subnet file, and the file in which feltd has recorded that.
     var flannelLease: (network: IPv4Block, record: String)?
     var pools: [AddressPool] = []
-    var paths: [PathReport] = []
+    var paths: [PingResults] = []
     /// The results of probing the public addresses among `silentSeeds`.
-    var seedPaths: [PathReport] = []
+    var seedPaths: [PingResults] = []
     /// Kernel entries that are not as they should be.
     var differences: [RouteRow] = []
     /// net.ipv4.ip_forward, or whether feltd forwards for the containers without it.
@@ -319,7 +319,7 @@ enum Traffic {
 }
 
 /// The results of probing one peer.
-struct PathReport {
+struct PingResults {
     /// The response of a UDP port to an unexpected datagram.
     enum Port {
         /// No response: the datagram was accepted, or lost on the way.

@@ -11,13 +11,13 @@ struct PathAdvice {
     init(_ facts: Facts) { self.facts = facts }
 
     /// The end of a sentence that says whether a rule here drops the packets.
-    func place(_ traffic: Traffic, _ path: PathReport) -> String {
+    func place(_ traffic: Traffic, _ path: PingResults) -> String {
         if let drop = drops(traffic, path).first { return "; here \(drop.chain) drops them: \(drop.words)" }
         return facts.isTraced ? "; no rule here drops them" : ""
     }
 
     /// Accepts the packets in the firewall here that drops them, or continues the search.
-    func remedy(_ traffic: Traffic, _ path: PathReport) -> String {
+    func remedy(_ traffic: Traffic, _ path: PingResults) -> String {
         let drops = drops(traffic, path)
         guard drops.isEmpty else { return FirewallDrop.remedy(for: drops, facts) }
         let cure = traffic == .gossip ? open(path.gossipPort, to: path.node) : openTunnel(path)
@@ -75,7 +75,7 @@ struct PathAdvice {
         return "let packets within \(network) pass \(between(peer)), or run on both: feltd up \(flag)"
     }
 
-    private func openTunnel(_ path: PathReport) -> String {
+    private func openTunnel(_ path: PingResults) -> String {
         if let endpoint = path.silentWireGuard, !path.lacksTunnel {
             return open((try? HostPort(parsing: endpoint))?.port ?? facts.wireGuardPort ?? 0, to: path.node)
         }
@@ -90,7 +90,7 @@ struct PathAdvice {
         "the network between \(facts.status?.node ?? "this machine") and \(peer)".shown
     }
 
-    private func drops(_ traffic: Traffic, _ path: PathReport) -> [FirewallDrop] {
+    private func drops(_ traffic: Traffic, _ path: PingResults) -> [FirewallDrop] {
         facts.drops.filter { $0.traffic == traffic && ($0.machine ?? path.address) == path.address }
     }
 }

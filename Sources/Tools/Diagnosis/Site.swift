@@ -181,7 +181,7 @@ extension Facts {
         return Remote(node: node, host: known ?? paths.first { $0.nodeID == nodeID }?.answeringHost?.description)
     }
 
-    func login(to path: PathReport) -> Remote { login(to: path.node, nodeID: path.nodeID) }
+    func login(to path: PingResults) -> Remote { login(to: path.node, nodeID: path.nodeID) }
 
     /// The command with which another machine looks for rules that drop this one's packets. Beyond a router these do
     /// not come from this machine's private address, so its address in the cluster names it.

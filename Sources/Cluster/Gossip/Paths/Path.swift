@@ -134,7 +134,7 @@ struct Surroundings: Sendable {
         return hasFamily(of: endpoint) && (isOnLoopback || address.isUsableUnicast && !isInOverlay)
     }
 
-    func rank(of endpoint: Endpoint, to peer: PeerPaths.Published) -> PathRank {
+    func rank(of endpoint: Endpoint, to peer: PathTableRow.Published) -> PathRank {
         let (address, published) = (endpoint.address, peer.endpoints)
         guard published.contains(endpoint) else { return .translated }
         if address.family == .v6, let own = endpoints.first?.address.v4, let other = published.first?.address.v4 {
@@ -156,7 +156,8 @@ struct Surroundings: Sendable {
     /// - Returns: whether no peer saw it there before.
     mutating func observe(_ endpoint: Endpoint, insteadOf previous: Endpoint?) -> Bool {
         let isNew = !observed.contains(endpoint)
-        observed = [endpoint] + observed.filter { $0 != endpoint && $0 != previous }.prefix(PathProbe.maxCandidates - 1)
+        observed =
+            [endpoint] + observed.filter { $0 != endpoint && $0 != previous }.prefix(PathChallenge.maxCandidates - 1)
         return isNew
     }
 }

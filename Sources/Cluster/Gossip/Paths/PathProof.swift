@@ -17,7 +17,7 @@ package struct Forwarding: Hashable, Sendable {
 
 /// Asks `target` to prove that it receives datagrams on a path. On a relayed path it also means "probe me at these
 /// candidates", so that both routers see outgoing datagrams at the same time.
-package struct PathProbe: Hashable, Sendable {
+package struct PathChallenge: Hashable, Sendable {
     package var number: UInt64
     package var target: NodeID
     /// Where the datagram was sent: to the target, or to the relay.
@@ -35,7 +35,7 @@ package struct PathProbe: Hashable, Sendable {
     }
 }
 
-/// The answer to a `PathProbe`. The cluster key does not prove who speaks, so the node's identity signs it.
+/// The answer to a `PathChallenge`. The cluster key does not prove who speaks, so the node's identity signs it.
 package struct PathProof: Hashable, Sendable {
     package var number: UInt64
     /// Where the probe came from.

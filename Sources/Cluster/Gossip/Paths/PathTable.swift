@@ -66,16 +66,16 @@ struct PathTable: Sendable {
     private let verify: SignatureCheck
     private var random: SplitMix64
     private var surroundings = Surroundings()
-    private var peers = OverlayDictionary<NodeID, PeerPaths>()
-    private var findings: [NodeID: PeerPaths.Findings] = [:]
+    private var peers = OverlayDictionary<NodeID, PathTableRow>()
+    private var findings: [NodeID: PathTableRow.Findings] = [:]
     /// The peers with a working direct path. Only these are asked to relay.
     private var reached: Set<NodeID> = []
     private var detoured: Set<NodeID> = []
     /// The metered peers whose contact this node is.
     private var beacons: [Beacon: NodeID] = [:]
     private var challenges = Challenges()
-    private var checks: [NodeID: PathCheck] = [:]
-    private var searches: [NodeID: PathSearch] = [:]
+    private var checks: [NodeID: Revalidation] = [:]
+    private var searches: [NodeID: HolePunchSchedule] = [:]
     /// No search is due earlier.
     private var nextSearch: Instant?
     private var rounds = WorkBudget(burst: 16, interval: .microseconds(1_250))
@@ -127,7 +127,7 @@ struct PathTable: Sendable {
         case .doubted(let node): if peers[node]?.isLost == false { check(node, now) }
         case .named(let endpoints, let node):
             guard let peer = peers[node] else { break }
-            for endpoint in endpoints.filter(surroundings.mayBePeer).prefix(PeerPaths.maxCandidates)
+            for endpoint in endpoints.filter(surroundings.mayBePeer).prefix(PathTableRow.maxCandidates)
             where isBetter(.direct(endpoint), for: peer) {
                 probe(node, on: .direct(endpoint), now)
             }
@@ -172,7 +172,7 @@ struct PathTable: Sendable {
     }
 
     /// Takes over the peers of a cluster that has been running for a long time. For simulations.
-    mutating func join(_ peers: OverlayDictionary<NodeID, PeerPaths>) {
+    mutating func join(_ peers: OverlayDictionary<NodeID, PathTableRow>) {
         self.peers = peers
         self.peers[identity.nodeID] = nil
     }
@@ -226,7 +226,7 @@ struct PathTable: Sendable {
         peers[peers[node]?.path.relay ?? node]?.path.endpoint
     }
 
-    private func relayEndpoint(of peer: PeerPaths) -> Endpoint? {
+    private func relayEndpoint(of peer: PathTableRow) -> Endpoint? {
         peer.works || peer.isLive && peer.evidence == .untested && isPlain(peer) ? peer.path.endpoint : nil
     }
 
@@ -259,7 +259,7 @@ struct PathTable: Sendable {
         }
     }
 
-    private func rank(of path: Path, to peer: PeerPaths) -> PathRank {
+    private func rank(of path: Path, to peer: PathTableRow) -> PathRank {
         switch path {
         case .direct(let endpoint): surroundings.rank(of: endpoint, to: peer.published)
         case .relayed(let relay): peers[relay]?.published.relaysPackets == true ? .relayed : .gossipOnly
@@ -267,14 +267,16 @@ struct PathTable: Sendable {
     }
 
     /// Whether a proof of `path` would replace the path in use.
-    private func isBetter(_ path: Path, for peer: PeerPaths) -> Bool {
+    private func isBetter(_ path: Path, for peer: PathTableRow) -> Bool {
         !peer.works || rank(of: path, to: peer) < rank(of: peer.path, to: peer)
     }
 
-    private func carriesPackets(_ peer: PeerPaths) -> Bool { peer.works && rank(of: peer.path, to: peer) <= .relayed }
+    private func carriesPackets(_ peer: PathTableRow) -> Bool {
+        peer.works && rank(of: peer.path, to: peer) <= .relayed
+    }
 
     /// Whether no candidate ranks above the path in use.
-    private func isBest(_ peer: PeerPaths) -> Bool {
+    private func isBest(_ peer: PathTableRow) -> Bool {
         let current = rank(of: peer.path, to: peer)
         return current <= .translated
             && !peer.published.endpoints.contains {
@@ -283,10 +285,10 @@ struct PathTable: Sendable {
     }
 
     /// Whether nothing speaks against the first endpoint in the peer's record, so that no search is needed.
-    private func isPlain(_ peer: PeerPaths) -> Bool { !peer.hasMoved && hasPlainAddress(peer) }
+    private func isPlain(_ peer: PathTableRow) -> Bool { !peer.hasMoved && hasPlainAddress(peer) }
 
     /// Whether the path is the first endpoint in the peer's record, with no NAT before it and no better candidate.
-    private func hasPlainAddress(_ peer: PeerPaths) -> Bool {
+    private func hasPlainAddress(_ peer: PathTableRow) -> Bool {
         guard !surroundings.isBehindNAT, !peer.published.isBehindNAT, let first = peer.published.endpoints.first,
             peer.path == .direct(first), surroundings.hasFamily(of: first)
         else { return false }
@@ -300,10 +302,10 @@ struct PathTable: Sendable {
         if peers[node]?.published.contact == identity.nodeID { forgetBeacon(of: node) }
         if record.contact == identity.nodeID { beacons[Beacon(runNonce: record.version.runNonce)] = node }
         guard var peer = peers[node] else {
-            peers[node] = PeerPaths(record, stored: stored)
+            peers[node] = PathTableRow(record, stored: stored)
             return reviewKeepalive(of: node, now)
         }
-        let (previous, published) = (peer.published, PeerPaths.Published(record))
+        let (previous, published) = (peer.published, PathTableRow.Published(record))
         guard previous != published else { return }
         peer.published = published
         let isWithdrawn = { (endpoint: Endpoint?) in
@@ -323,7 +325,7 @@ struct PathTable: Sendable {
         guard let peer = peers[node], peer.isLive else { return }
         if peer.hasMoved, hasPlainAddress(peer), searches[node] == nil {
             // All nodes get this record at once. They let it spread first, and search only if their pings fail.
-            check(node, now + PathCheck.interval)
+            check(node, now + Revalidation.interval)
             return
         }
         if previous.endpoints != published.endpoints { check(node, now) }
@@ -376,9 +378,9 @@ struct PathTable: Sendable {
 
     // MARK: Metered uplinks
 
-    private func isOnLAN(_ path: Path, to peer: PeerPaths) -> Bool { rank(of: path, to: peer) == .lan }
+    private func isOnLAN(_ path: Path, to peer: PathTableRow) -> Bool { rank(of: path, to: peer) == .lan }
 
-    private func hasMeteredEnd(_ peer: PeerPaths) -> Bool {
+    private func hasMeteredEnd(_ peer: PathTableRow) -> Bool {
         surroundings.contact != nil || peer.published.contact != nil
     }
 
@@ -395,12 +397,12 @@ struct PathTable: Sendable {
     }
 
     /// Whether the pair's upkeep permits a probe on `path`.
-    private func mayTry(_ path: Path, to peer: PeerPaths) -> Bool {
+    private func mayTry(_ path: Path, to peer: PathTableRow) -> Bool {
         if peer.isDormant { return isOnLAN(path, to: peer) }
         return !peer.crossesMeteredUplink || path.relay == nil || path.relay == peer.goBetween
     }
 
-    private func keepalivePolicy(of node: NodeID, _ peer: PeerPaths) -> PeerPaths.KeepalivePolicy {
+    private func keepalivePolicy(of node: NodeID, _ peer: PathTableRow) -> PathTableRow.KeepalivePolicy {
         guard let contact = surroundings.contact ?? peer.published.contact else { return .always }
         if let last = peer.lastDirect, isOnLAN(.direct(last), to: peer) { return .near }
         if contact == node || contact == identity.nodeID { return .contact }
@@ -421,7 +423,7 @@ struct PathTable: Sendable {
     }
 
     /// The pair's upkeep has changed, or its containers have begun or ceased to use the path.
-    private mutating func updateKeepalive(of node: NodeID, after previous: PeerPaths, _ now: Instant) {
+    private mutating func updateKeepalive(of node: NodeID, after previous: PathTableRow, _ now: Instant) {
         guard var peer = peers[node] else { return }
         effects.append(.changed(node))
         if let contact = peer.goBetween {
@@ -447,16 +449,16 @@ struct PathTable: Sendable {
 
     private mutating func pinged(_ node: NodeID, _ sequence: UInt32, _ now: Instant) {
         guard let peer = peers[node], !peer.isDormant else { return }
-        let pings = peer.isLive && !peer.isLost ? PathCheck.pings : 0
-        checks[node, default: PathCheck(pingsLeft: pings, deadline: now + peer.timeout)].add(sequence)
+        let pings = peer.isLive && !peer.isLost ? Revalidation.pings : 0
+        checks[node, default: Revalidation(pingsLeft: pings, deadline: now + peer.timeout)].add(sequence)
     }
 
     private mutating func check(_ node: NodeID, _ start: Instant) {
         guard checks[node] == nil, peers[node]?.isDormant == false else { return }
-        checks[node] = PathCheck(pingsLeft: PathCheck.pings, deadline: start)
+        checks[node] = Revalidation(pingsLeft: Revalidation.pings, deadline: start)
     }
 
-    private mutating func advance(_ check: PathCheck, of node: NodeID, _ now: Instant) {
+    private mutating func advance(_ check: Revalidation, of node: NodeID, _ now: Instant) {
         guard check.pingsLeft > 0, let destination = destination(of: node) else {
             checks[node] = nil
             return lose(node, now)
@@ -464,8 +466,8 @@ struct PathTable: Sendable {
         let sequence = UInt32(truncatingIfNeeded: random.next())
         checks[node]?.add(sequence)
         checks[node]?.pingsLeft -= 1
-        let timeout = peers[node]?.timeout ?? PathCheck.timeout
-        checks[node]?.deadline = now + (check.pingsLeft > 1 ? PathCheck.interval : timeout)
+        let timeout = peers[node]?.timeout ?? Revalidation.timeout
+        checks[node]?.deadline = now + (check.pingsLeft > 1 ? Revalidation.interval : timeout)
         effects.append(.ping(node, sequence: sequence, to: destination))
     }
 
@@ -530,7 +532,7 @@ struct PathTable: Sendable {
         guard let peer = peers[node], case let path = source.path else { return }
         guard path != peer.path || peer.isLost, mayTry(path, to: peer) else { return }
         guard path.endpoint.map(surroundings.mayBePeer) ?? true else { return }
-        let found = findings[node] ?? PeerPaths.Findings()
+        let found = findings[node] ?? PathTableRow.Findings()
         let isPromising = isBetter(path, for: peer) && (peer.isLost || path.endpoint != nil || !isPlain(peer))
         guard isPromising || found.source != path else { return }
         // A direct datagram is not held back by a relayed one that came just before it.
@@ -545,7 +547,7 @@ struct PathTable: Sendable {
     // MARK: Searches
 
     private mutating func search(for node: NodeID, _ now: Instant) {
-        searches[node, default: PathSearch(at: now)].restart(now)
+        searches[node, default: HolePunchSchedule(at: now)].restart(now)
         nextSearch = now
     }
 
@@ -555,7 +557,7 @@ struct PathTable: Sendable {
         nextSearch = searches.earliestDeadline.map { $0 <= now ? now + Self.roundPause : $0 }
     }
 
-    private mutating func advance(_ search: PathSearch, of node: NodeID, _ now: Instant) {
+    private mutating func advance(_ search: HolePunchSchedule, of node: NodeID, _ now: Instant) {
         guard let peer = peers[node] else { return searches[node] = nil }
         guard !peer.isDormant else { return searchLAN(for: node, peer, now) }
         // Only a proof tells this node where the peer sees it.
@@ -563,8 +565,8 @@ struct PathTable: Sendable {
         guard !peer.works || !isBest(peer) || lacksAddress || peer.lacksDetour else { return searches[node] = nil }
         // Endpoints of the peer's record need no help from its side, so one round will do.
         let needsPeer = !peer.works || rank(of: peer.path, to: peer) > .translated
-        let rounds = !needsPeer ? 1 : carriesPackets(peer) && search.isIntroduced ? 3 : PathSearch.maxRounds
-        guard search.round < (peer.lacksDetour ? PathSearch.maxRounds : rounds) else {
+        let rounds = !needsPeer ? 1 : carriesPackets(peer) && search.isIntroduced ? 3 : HolePunchSchedule.maxRounds
+        guard search.round < (peer.lacksDetour ? HolePunchSchedule.maxRounds : rounds) else {
             return finishSearch(for: node, peer, now)
         }
         searches[node]?.finishRound(now)
@@ -584,7 +586,7 @@ struct PathTable: Sendable {
     }
 
     /// A peer whose address fits this machine's LAN may be there, or on another site with the same addresses.
-    private mutating func searchLAN(for node: NodeID, _ peer: PeerPaths, _ now: Instant) {
+    private mutating func searchLAN(for node: NodeID, _ peer: PathTableRow, _ now: Instant) {
         let paths = peer.candidates(nil, in: surroundings).map(Path.direct).filter { isOnLAN($0, to: peer) }
         guard !paths.isEmpty else { return searches[node] = nil }
         for path in paths { probe(node, on: path, now) }
@@ -593,7 +595,7 @@ struct PathTable: Sendable {
         searches[node]?.finish(longestPause: longest, now, using: &random)
     }
 
-    private mutating func finishSearch(for node: NodeID, _ peer: PeerPaths, _ now: Instant) {
+    private mutating func finishSearch(for node: NodeID, _ peer: PathTableRow, _ now: Instant) {
         if !peer.works, peer.evidence != .failed {
             peers[node]?.evidence = .failed
             effects.append(.changed(node))
@@ -617,7 +619,7 @@ struct PathTable: Sendable {
 
     /// The members to try in this round: first those that have worked for this pair, then those with a public address.
     /// Later rounds and searches try all others.
-    private mutating func nextRelays(for node: NodeID, _ peer: PeerPaths) -> [NodeID] {
+    private mutating func nextRelays(for node: NodeID, _ peer: PathTableRow) -> [NodeID] {
         guard !peer.crossesMeteredUplink else { return peer.goBetween.map { [$0] } ?? [] }
         if let contact = surroundings.contact { return [contact] }
         let known = [peer.path.relay, findings[node]?.source?.relay, peer.published.contact]
@@ -656,7 +658,7 @@ struct PathTable: Sendable {
         if peer.published.provesPaths {
             guard let number = challenges.open(.probe(destination), to: node, now, using: &random) else { return }
             let candidates = path.relay == nil ? [] : surroundings.observed
-            let probe = PathProbe(number: number, target: node, sentTo: endpoint, candidates: candidates)
+            let probe = PathChallenge(number: number, target: node, sentTo: endpoint, candidates: candidates)
             effects.append(.send(.pathProbe(probe), to: destination))
         } else if path.relay != nil {
             return
@@ -720,7 +722,8 @@ struct PathTable: Sendable {
     }
 
     private mutating func answer(
-        _ probe: PathProbe, by node: NodeID, _ peer: PeerPaths, from source: Destination, isSeed: Bool, _ now: Instant
+        _ probe: PathChallenge, by node: NodeID, _ peer: PathTableRow, from source: Destination, isSeed: Bool,
+        _ now: Instant
     ) {
         guard challenges.spendSignature(now) else { return }
         let isRelayed = source.forwarding != nil
@@ -745,7 +748,7 @@ struct PathTable: Sendable {
     }
 
     private mutating func accept(
-        _ proof: PathProof, by node: NodeID, _ peer: PeerPaths, from source: Destination, _ now: Instant
+        _ proof: PathProof, by node: NodeID, _ peer: PathTableRow, from source: Destination, _ now: Instant
     ) {
         guard case .probe(let probed) = challenges.close(proof.number, by: node, now) else { return }
         // A machine with several addresses may answer from another one.
@@ -820,7 +823,7 @@ struct PathTable: Sendable {
         for node in open + others { contact(node, now) }
     }
 
-    private func needsKeepalive(_ node: NodeID, _ peer: PeerPaths) -> Bool {
+    private func needsKeepalive(_ node: NodeID, _ peer: PathTableRow) -> Bool {
         // A mobile network may filter a public address, too.
         if peer.keepalivePolicy == .contact { return node == surroundings.contact }
         if peer.isDormant { return false }

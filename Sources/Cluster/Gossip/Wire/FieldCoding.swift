@@ -54,7 +54,7 @@ extension ByteReader {
     /// Count 1 · endpoints.
     mutating func candidates() throws(DecodingFailure) -> [Endpoint] {
         let count = Int(try integer(UInt8.self))
-        guard count <= PathProbe.maxCandidates else { throw .lengthOutOfRange }
+        guard count <= PathChallenge.maxCandidates else { throw .lengthOutOfRange }
         var endpoints: [Endpoint] = []
         while endpoints.count < count { endpoints.append(try endpoint()) }
         return endpoints
@@ -158,7 +158,7 @@ extension SignedRevocation: WireValue {
     func write(to writer: inout ByteWriter) { writer.signed(body, signature) }
 }
 
-extension PathProbe: WireValue {
+extension PathChallenge: WireValue {
     func write(to writer: inout ByteWriter) {
         writer.integer(number)
         writer.nodeID(target)

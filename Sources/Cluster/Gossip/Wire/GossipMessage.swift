@@ -91,7 +91,7 @@ package enum GossipMessage: Hashable, Sendable {
     case pathChallenge(number: UInt64, endpoint: Endpoint)
     /// The signature over the number and the endpoint of a `pathChallenge`.
     case pathResponse(number: UInt64, signature: [UInt8])
-    case pathProbe(PathProbe)
+    case pathProbe(PathChallenge)
     case pathProof(PathProof)
     case forward(Forwarding)
     /// The sender has got a datagram in its own name, and asks that datagram's sender to prove that it runs now.

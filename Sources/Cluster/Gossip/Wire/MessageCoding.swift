@@ -197,7 +197,7 @@ extension GossipMessage {
             return .pathResponse(number: number, signature: Array(try reader.slice(SignedRecord.signatureLength)))
         case .pathProbe:
             return .pathProbe(
-                PathProbe(
+                PathChallenge(
                     number: try reader.integer(), target: try reader.nodeID(), sentTo: try reader.endpoint(),
                     candidates: try reader.candidates()))
         case .pathProof:

@@ -3,7 +3,7 @@ internal import ControlAPI
 internal import Inspection
 internal import Netlink
 
-extension PathReport {
+extension PingResults {
     var isLive: Bool { liveness == .alive }
 
     var isExpected: Bool { liveness != .left && liveness != .banned }
@@ -57,7 +57,7 @@ extension PathReport {
     var isBlocked: Bool { lacksTunnel || verdict?.fault == true && verdict?.cause == .blocked }
 
     /// The report without the results that feltd knows better.
-    var withVerdict: PathReport {
+    var withVerdict: PingResults {
         var report = self
         if verdict?.isProven == true, verdict?.testing == false, tunnelAddress != nil {
             (report.answersTunnel, report.answersLarge) = (true, nil)
@@ -81,7 +81,7 @@ extension Facts {
 }
 
 /// The ways to the peers. Tells faults of the machine, gossip port, VXLAN port and MTU apart.
-enum PathChecks {
+enum PeerChecks {
     private static let maxNamed = 8
 
     /// An absence that is no longer an outage, in seconds.
@@ -158,7 +158,7 @@ enum PathChecks {
     }
 
     /// How to give up a machine, which cannot be undone. Nil unless feltd has missed it for days.
-    private static func farewell(to path: PathReport, _ facts: Facts) -> String? {
+    private static func farewell(to path: PingResults, _ facts: Facts) -> String? {
         guard let seconds = path.heardSeconds, seconds >= longAbsence else { return nil }
         let command =
             facts.status?.access == nil

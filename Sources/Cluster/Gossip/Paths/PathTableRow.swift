@@ -2,7 +2,7 @@ internal import Addressing
 internal import LeaseLedger
 
 /// One peer's row in the `PathTable`: its candidates, the path in use, and the evidence for that path.
-struct PeerPaths: Sendable {
+struct PathTableRow: Sendable {
     /// What the peer's record says.
     struct Published: Equatable, Sendable {
         let publicKey: [UInt8]
@@ -88,7 +88,7 @@ struct PeerPaths: Sendable {
     var isDormant: Bool { goBetween != nil && !isInUse }
     var crossesMeteredUplink: Bool { keepalivePolicy == .contact || goBetween != nil }
     /// How long to wait for the answer to a ping. A modem that has been idle needs a second or two to wake up.
-    var timeout: Duration { crossesMeteredUplink ? .seconds(3) : PathCheck.timeout }
+    var timeout: Duration { crossesMeteredUplink ? .seconds(3) : Revalidation.timeout }
     var worksDirectly: Bool { works && path.endpoint != nil }
     var lacksDetour: Bool { detour == nil && avoids(path) }
     /// Whether the containers' packets have no path until a relay is found.
@@ -120,7 +120,7 @@ struct PeerPaths: Sendable {
 }
 
 /// The test of the path in use: pings until one is answered.
-struct PathCheck: Sendable, Expiring {
+struct Revalidation: Sendable, Expiring {
     /// The sequence numbers of the latest pings.
     var sequences: [UInt32] = []
     var pingsLeft: Int
@@ -139,7 +139,7 @@ struct PathCheck: Sendable, Expiring {
 }
 
 /// The schedule of the searches for one peer. A search has several rounds, and the pause between searches doubles.
-struct PathSearch: Sendable, Expiring {
+struct HolePunchSchedule: Sendable, Expiring {
     var deadline: Instant
     /// How many rounds of the present search were sent. 0 between two searches.
     private(set) var round = 0

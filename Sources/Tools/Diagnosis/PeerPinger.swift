@@ -5,7 +5,7 @@ internal import POSIX
 
 /// Probes the ways to all peers at once: with small and large pings, pings through the tunnel, and a datagram to each
 /// port. Then it measures how many pings are lost.
-struct PathProber: ~Copyable {
+struct PeerPinger: ~Copyable {
     /// More peers are not probed.
     static let maxPeers = 256
     /// The time for all probes, and then for the search of the MTU.
@@ -43,7 +43,7 @@ struct PathProber: ~Copyable {
         var hops: Int32 = 64
     }
 
-    private var reports: [PathReport]
+    private var reports: [PingResults]
     private let raw: Descriptor
     /// Not open on a kernel without IPv6.
     private let rawIPv6: Descriptor
@@ -59,17 +59,17 @@ struct PathProber: ~Copyable {
     private var closedPorts: Set<Endpoint> = []
 
     /// - Throws: if no packet can be sent.
-    static func run(_ reports: [PathReport]) throws(DoctorFailure) -> [PathReport] {
+    static func run(_ reports: [PingResults]) throws(DoctorFailure) -> [PingResults] {
         let number = ICMPPacket.openSocket(.v4)
         guard number >= 0 else { throw DoctorFailure("no ping can be sent: \(errorText(errno))") }
-        var prober = PathProber(reports, socket: number)
+        var prober = PeerPinger(reports, socket: number)
         prober.probe()
         prober.searchMTU()
         prober.measureLoss()
         return prober.reports
     }
 
-    private init(_ reports: [PathReport], socket number: Int32) {
+    private init(_ reports: [PingResults], socket number: Int32) {
         // Sets DF, and ignores path MTUs that the kernel remembers: a packet leaves whole or not at all.
         Socket.set(number, IPPROTO_IP, IP_MTU_DISCOVER, IP_PMTUDISC_PROBE)
         let other = ICMPPacket.openSocket(.v6)
@@ -156,7 +156,7 @@ struct PathProber: ~Copyable {
     }
 
     /// A firewall that rejects a datagram usually says "port unreachable", too, but from its own address.
-    private func answer(of port: PortProbe) -> PathReport.Port {
+    private func answer(of port: PortProbe) -> PingResults.Port {
         if closedPorts.contains(port.target) { return .closed }
         return port.answer == .closed && refusedOnTheWay.contains(port.target.address) ? .forbidden : port.answer
     }
@@ -311,7 +311,7 @@ private final class PortProbe {
         if Glibc.send(socket.number, nil, 0, 0) < 0, errno == ECONNREFUSED { code = ECONNREFUSED }
     }
 
-    var answer: PathReport.Port {
+    var answer: PingResults.Port {
         var length = socklen_t(MemoryLayout<Int32>.size)
         if code == 0 { getsockopt(socket.number, SOL_SOCKET, SO_ERROR, &code, &length) }
         guard code != 0 else { return .silent }

@@ -41,7 +41,7 @@ let package = Package(
         .package(url: "https://github.com/apple/swift-log", exact: "1.16.2"),
     ] + (isDemo || isCrossBuild ? [] : webServer + [.package(path: "Packaging/Pins")]),
     // Each folder of Sources is a layer. A target depends on its own layer and on those above it in this list; Proof is
-    // for tests, and depends on pure code alone.
+    // for tests. It links Dataplane, Netlink and ControlAPI for their plans and values, but opens no socket.
     targets: [
         // System: C headers and system libraries, and files and processes in Swift.
         .target(name: "CLinux", path: "Sources/System/CLinux"),

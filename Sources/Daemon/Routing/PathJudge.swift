@@ -7,7 +7,7 @@ internal import LeaseLedger
 ///
 /// A path that carries nothing is avoided, so gossip looks for a relay. A direct path that misses a probe is measured
 /// with a series. If it loses much, a relay is measured the same way, and kept only if it is clearly better. The peer is
-/// told, because WireGuard answers where a packet came from. An avoided path gets another chance after a hold, which
+/// told, because WireGuard answers where a packet came from. An avoided path gets another chance after a hold-down, which
 /// grows each time. An avoided relay gets one sooner, because it also fails while the peer answers on the direct path.
 struct PathJudge: Sendable {
     /// A live peer whose packets can take a relay.
@@ -101,7 +101,7 @@ struct PathJudge: Sendable {
     private static let maxAvoided = 3
     private static let length = 64
     private static let pause = Duration.milliseconds(50)
-    /// A series ends early if its first probes are all answered, or on probation if so many get no answer at all.
+    /// A series ends early if its first probes are all answered, or after a hold-down if so many get no answer at all.
     private static let cleanStart: UInt64 = 0xFF
     private static let silentProbes = 20
     /// A fifth of a series.
@@ -189,7 +189,7 @@ struct PathJudge: Sendable {
         series = Series(node: node, firstNumber: random.next(), due: now)
     }
 
-    /// Measures a relay on trial, or a direct path on probation.
+    /// Measures a relay on trial, or a direct path that is back from a hold-down.
     private mutating func measureWaiting(_ now: Instant) {
         let waiting = peers.filter { _, peer in
             peer.target.path.relay == nil ? peer.isBackFromHoldDown && peer.asked == nil : peer.directLoss != nil
@@ -268,7 +268,7 @@ struct PathJudge: Sendable {
         return true
     }
 
-    /// - Returns: the hold that begins now.
+    /// - Returns: the hold-down that begins now.
     private mutating func lengthenHoldDown(of node: NodeID) -> Duration {
         let holdDown = peers[node]?.holdDown ?? Self.flapDamping.first
         peers[node]?.holdDown = Self.flapDamping.next(after: holdDown)

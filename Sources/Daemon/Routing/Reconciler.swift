@@ -188,6 +188,7 @@ package struct Reconciler: Sendable {
     /// A single change is applied at once. The changes of a burst share a few reconciliations.
     private static let shortestRest = Duration.milliseconds(10)
     private static let longestRest = Duration.milliseconds(50)
+    /// Debounces the members' changes.
     private static let memberBatch = Duration.seconds(1)
     private static let retries = Backoff(first: .milliseconds(250), doublings: 7)
     private static let handshakePolls = Backoff(first: .milliseconds(20), doublings: 10)

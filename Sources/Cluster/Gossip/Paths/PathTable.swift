@@ -396,7 +396,7 @@ struct PathTable: Sendable {
         if !peer.works, peer.path == .direct(source) { probe(node, on: peer.path, now) }
     }
 
-    /// Whether the pair's upkeep permits a probe on `path`.
+    /// Whether the pair's keepalive policy permits a probe on `path`.
     private func mayTry(_ path: Path, to peer: PathTableRow) -> Bool {
         if peer.isDormant { return isOnLAN(path, to: peer) }
         return !peer.crossesMeteredUplink || path.relay == nil || path.relay == peer.goBetween
@@ -422,7 +422,7 @@ struct PathTable: Sendable {
         updateKeepalive(of: node, after: previous, now)
     }
 
-    /// The pair's upkeep has changed, or its containers have begun or ceased to use the path.
+    /// The pair's keepalive policy has changed, or its containers have begun or ceased to use the path.
     private mutating func updateKeepalive(of node: NodeID, after previous: PathTableRow, _ now: Instant) {
         guard var peer = peers[node] else { return }
         effects.append(.changed(node))

@@ -55,8 +55,13 @@ extension Integration {
             try await resolvers.expect("db.felt.internal", [db], in: pod)
             try near.leasectl.must("cleanup")
             #expect(try near.namespace.run("nft", "list", "tables").lines == [])
-            #expect(
-                try ask(["db.felt.internal"], at: near.address, 8453, from: lab.fabric) != [db] && next.status == nil)
+            // A dnsmasq before 2.89 takes a moment to read the folder again.
+            try await waitUntil(
+                "the names are gone", ask(["db.felt.internal"], at: near.address, 8453, from: lab.fabric)
+            ) {
+                $0 != [db]
+            }
+            #expect(next.status == nil)
         }
 
         /// Sends queries from one socket, and returns the last four bytes of each answer.

@@ -121,7 +121,9 @@ FORMER_FOLDERS = $(or $(FELT_FORMER_BIN_DIR),$(FORMER:%=.build/former/%/.build/r
 EACH_FORMER = for former in $(abspath $(FORMER_FOLDERS)); do echo "With $$former" && $(1) || failed="$$failed $$former"; \
     done; [ -z "$$failed" ] || { echo "Failed with:$$failed" >&2; exit 1; }
 # Three tests are about what d6ac7d0 lacks: auto, names and access. A release with `leasectl access` has all three, and
-# only such a release can take part in a managed cluster.
+# only such a release can take part in a managed cluster. Two more are about what came with `leasectl device`: metered
+# machines, and the recovery of an admin.
+SINCE_GUESTS = (?!.*(beside.a.metered|prepares.the.admin))
 SINCE_ACCESS = (?!.*(a.cluster.with.auto|ignores.names|access.waits))
 BEFORE_ACCESS = (?!.*managed.shops)
 FORMER_TESTS = ^IntegrationTests[\w./]*Former'"$$except"'
@@ -130,6 +132,7 @@ former-release-test: JOBS ?= 2
 former-release-test: test-deps build build-tests $(FORMER_FOLDERS:%=%/feltd)
 	$(call EACH_FORMER,except=$$($$former/leasectl --help | grep -q '^  access ' && echo '$(SINCE_ACCESS)' || \
 	    echo '$(BEFORE_ACCESS)'); \
+	    if $$former/leasectl --help | grep -q '^  device '; then except=$$except'$(SINCE_GUESTS)'; fi; \
 	    FELT_FORMER_BIN_DIR=$$former Integration/with-wireguard $(call TESTS,$(FORMER_TESTS)))
 
 # Real daemons in many topologies, through many outages. ROWS selects topologies.

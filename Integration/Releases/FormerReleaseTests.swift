@@ -12,6 +12,11 @@ extension Binaries {
         }
         return "\(String(cString: folder))/\(name)"
     }
+
+    /// Whether the former release is fe849b05 or later, which has reports and prepares an admin's recovery.
+    static func formerHasGuests() throws -> Bool {
+        try Command.run([former("leasectl"), "--help"]).lines.contains { $0.hasPrefix("  device ") }
+    }
 }
 
 /// Real programs of a former release in one cluster with the new ones.
@@ -69,13 +74,15 @@ extension Binaries {
         try await upgrade(lab) { for node in lab.nodes where node.program == nil { try await node.expectNames("db") } }
     }
 
-    @Test func `the former release is not asked for a report, and has a name`() async throws {
+    @Test func `the former release is asked for a report only if it can give one, and has a name`() async throws {
         let lab = try await mixedCluster(Backend.vxlan.rawValue)
         try await lab.waitConverged()
         let (old, new) = (lab.nodes[0], lab.nodes[1])
         let all = try new.leasectl.must("status", "--all")
-        #expect(all.lines.count { $0.hasSuffix("unknown (its release cannot report)") } == 2, "\(all)")
-        #expect(try old.leasectl.run("status", "--all").errors.contains("too old"))
+        let canReport = try Binaries.formerHasGuests()
+        #expect(all.lines.count { $0.contains("unknown") } == (canReport ? 0 : 2), "\(all)")
+        #expect(all.output.contains("its release cannot report") != canReport, "\(all)")
+        #expect(try old.leasectl.run("status", "--all").errors.contains("too old") != canReport)
         let (dns, server) = (try lab.startDNS(), try new.serveNames())
         try await Resolvers(in: lab).expect("n1.felt.internal", ["\(old.subnetEnv().subnet.base)"], in: new.namespace)
         withExtendedLifetime((dns, server)) {}
@@ -128,7 +135,8 @@ extension Binaries {
         try await lab.expectMail(to: shops[1], from: [admin, shops[0]], arrives: [admin])
         try admin.leasectl.must("node", "approve", id, "--undo-removal")
         try await lab.expectMail(to: shops[1], from: [admin, shops[0]], arrives: [admin, shops[0]])
-        #expect(try admin.doctor().finding("recovery-unprepared") != nil)
+        let isPrepared = try admin.doctor().finding("recovery-unprepared") == nil
+        #expect(try isPrepared == Binaries.formerHasGuests())
         let result: AccessResult = try admin.leasectl.decode(
             admin.leasectl.run("-o", "json", "access", "recover", "--new-code", "--wait", "-", input: code))
         try await lab.waitRoster()

@@ -147,6 +147,7 @@ former-paths: test-deps build $(FORMER_FOLDERS:%=%/feltd)
 	$(call EACH_FORMER,Integration/with-wireguard $(MATRIX) ^former --former $$former --outages $(OUTAGES))
 
 # Compares a busy machine before feltd, with it, and after `leasectl cleanup`: once for each of SEEDS seeds from SEED on.
+# The test kernel is several times slower here, so it plays only a few, with WireGuard.
 BUSY_MACHINE = Integration/BusyMachine/compare.py --programs $(RELEASE)
 SEEDS = 300
 .PHONY: busy-machine busy-machine-quick busy-machine-deps
@@ -156,7 +157,8 @@ busy-machine-deps: test-deps
 	@.build/pycares/bin/pip install --quiet --disable-pip-version-check pycares==5.2.1
 
 busy-machine: busy-machine-deps build
-	Integration/with-wireguard $(BUSY_MACHINE) --seed $(SEED) --seeds $(SEEDS) --jobs 4
+	$(BUSY_MACHINE) --seed $(SEED) --seeds $(SEEDS) --jobs 4
+	Integration/with-wireguard $(BUSY_MACHINE) --backends wireguard --seed $(SEED) --seeds $$(($(SEEDS) / 25 + 1)) --jobs 4
 
 busy-machine-quick: busy-machine-deps build
 	$(BUSY_MACHINE) --seed 1 --seeds 8 --jobs 2

@@ -99,7 +99,9 @@ struct FleetStatus {
     private func ask(_ client: ControlClient, _ request: FleetRequest) throws -> [MachineReport] {
         do throws(ControlClientError) {
             return try client.call(ControlMethods.fleet, request)
-        } catch .refused(let refusal) where refusal.code == .unknownMethod {
+        } catch {
+            // Swift 6.2 crashes on a `catch` with this pattern.
+            guard case .refused(let refusal) = error, refusal.code == .unknownMethod else { throw error }
             throw ControlError(
                 .unknownMethod, "the running feltd is too old to ask other machines; restart it after the upgrade")
         }

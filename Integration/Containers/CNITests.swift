@@ -192,10 +192,12 @@ extension Integration {
             #expect(throws: LabError.self) { try plugins.add(container) }
             try await administrator.cure("cni-version")
 
-            try machine.mustRun(["mount", "--bind", "/dev/null", "/usr/sbin/iptables"])
+            // FELT_RUNTIMES may have another one.
+            let programs = try machine.run(["sh", "-c", "readlink -f $(which -a iptables) | sort -u"]).lines
+            for program in programs { try machine.mustRun(["mount", "--bind", "/dev/null", program]) }
             try await administrator.cure("cni-no-iptables") { _, _ in
                 #expect(administrator.calls.last == "apt-get install iptables")
-                try machine.mustRun(["umount", "/usr/sbin/iptables"])
+                try machine.mustRun(["umount"] + programs)
             }
             #expect(try lab.nodes[1].addPod().ping(plugins.add(container)).succeeded)
         }

@@ -110,9 +110,7 @@ import Testing
 
     @Test func `in the raw table Docker's drops are skipped, and the owner's are not`() throws {
         let rules = ["PREROUTING -d 10.244.7.2/32 ! -i br-1 -j DROP", "PREROUTING -d 10.244.7.3/32 -j DROP"]
-        let withDocker = tables(rules + ["DOCKER -j RETURN"], policy: "ACCEPT", table: "raw")
-        #expect(try copied(withDocker) == ["-d 10.244.7.3/32 -j DROP"])
-        #expect(try places(tables(rules, policy: "ACCEPT", table: "raw")) == [])
+        #expect(try copied(tables(rules, policy: "ACCEPT", table: "raw")) == ["-d 10.244.7.3/32 -j DROP"])
     }
 
     @Test(arguments: ["DOCKER-BLOCK", "KUBE-MINE", "CNI-BANS"])

@@ -18,7 +18,6 @@ struct RuleAuthors {
     private let chains: [String: String]
     /// Docker before 28 writes the rules for these into FORWARD itself.
     private let dockerBridges: Set<Substring>
-    private let hasDocker: Bool
     private var policyRules: [Substring: Int?] = [:]
     private var summaries: [Substring: Summary] = [:]
 
@@ -41,7 +40,6 @@ struct RuleAuthors {
     init(of table: String, _ tables: IPTables) {
         rules = Dictionary(grouping: tables.rules.filter { $0.table == table && !$0.isFelts }, by: \.chain)
         chains = tables.chains[table] ?? [:]
-        hasDocker = tables.chains.values.contains { $0["DOCKER"] != nil || $0["DOCKER-USER"] != nil }
         dockerBridges = Set((rules["FORWARD"] ?? []).filter { $0.target == "DOCKER" }.compactMap { $0.value(of: "-o") })
     }
 
@@ -136,7 +134,7 @@ struct RuleAuthors {
             ].contains(words.joined(separator: " "))
         case "PREROUTING":
             // -d CONTAINER ! -i BRIDGE -j DROP. Docker 28.0 also names a port.
-            guard hasDocker, words.count >= 7, words[0] == "-d", words[2...3] == ["!", "-i"], rule.target == "DROP",
+            guard words.count >= 7, words[0] == "-d", words[2...3] == ["!", "-i"], rule.target == "DROP",
                 rule.comment == nil, let block = try? AnyIPBlock(parsing: words[1])
             else { return false }
             return block.prefixLength == block.family.bitWidth

@@ -28,6 +28,13 @@ extension Integration {
                 ["allowed"]
             ),
             ("\(docker); -A DOCKER-USER -o eth1 -j DROP; -I FORWARD -s 10.0.0.0/8 -d 10.0.0.0/8 -j DROP", ["LAN"]),
+            // `ufw route deny` wins between members, although Docker accepts the container's packets before it.
+            (
+                "\(docker); -N ufw-before-forward; -N ufw-user-forward; -A FORWARD -j ufw-before-forward; "
+                    + "-A ufw-before-forward -j ufw-user-forward; -A ufw-user-forward -i cni0 -d 10.0.0.0/8 -j DROP; "
+                    + "-A FORWARD -p tcp -d 10.244.0.0/16 -j DROP",
+                ["out"]
+            ),
         ]
 
         @Test(arguments: [(Backend.vxlan, "nft"), (.hostGateway, "legacy")])

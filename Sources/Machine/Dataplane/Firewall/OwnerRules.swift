@@ -43,6 +43,10 @@ struct OwnerRules {
     private let network: AnyIPBlock
     private let tunnels: [String]
     private var authors: RuleAuthors
+    /// The winning chains that are called after a runtime's first rule.
+    private var winnersBehindRuntimes: [Substring] = []
+    /// Whether another refusal of the owner's stands there. If not, no copy needs the runtimes' rules.
+    private var hasRefusalBehindRuntimes = false
     private var copiedChains: [Selection: [Substring: Copy?]] = [:]
 
     /// The comment of a copy's first rule. The name of the original follows.
@@ -55,6 +59,17 @@ struct OwnerRules {
         self.tunnels = tunnels
         dropsByDefault = tables.chains[table]?[base] == "DROP"
         authors = RuleAuthors(of: table, tables)
+        var isBehindRuntimes = false
+        for rule in rules {
+            let summary = authors.summary(of: rule)
+            if summary.isGenerated { isBehindRuntimes = true }
+            guard isBehindRuntimes else { continue }
+            if let target = rule.target, RuleAuthors.winningChains.contains(target) {
+                winnersBehindRuntimes.append(target)
+            } else if summary.hasOwnersRefusal, summary.hasWrittenRule {
+                hasRefusalBehindRuntimes = true
+            }
+        }
     }
 
     private var rules: [IPTables.Rule] { authors[Substring(base)] }
@@ -174,7 +189,7 @@ struct OwnerRules {
         let selection = isNamed ? .all : selection
         let words = rule.words.dropFirst()
         guard let callee = authors.callee(of: rule) else {
-            if authors.isGenerated(rule), !authors.mayShadowOwnersRules(rule) { return nil }
+            if authors.isGenerated(rule) { return copy(generated: rule, &wanted) }
             if rule.refuses && selection != .all || words.isEmpty { return nil }
             return Copy(text: words.joined(separator: " "), mayRefuse: rule.refuses)
         }
@@ -188,6 +203,18 @@ struct OwnerRules {
             return Copy(text: (words.dropLast(2) + ["-j", "RETURN"]).joined(separator: " "), mayRefuse: false)
         }
         return Copy(text: words.dropLast().joined(separator: " ") + " " + chain.text, mayRefuse: chain.mayRefuse)
+    }
+
+    /// A packet that a runtime accepts still has to pass the winning chains behind that runtime's rules.
+    private mutating func copy(generated rule: IPTables.Rule, _ wanted: inout IPTables.Wanted) -> Copy? {
+        guard hasRefusalBehindRuntimes, authors.mayShadowOwnersRules(rule) else { return nil }
+        var words = rule.words.dropFirst().map(String.init)
+        guard rule.target == "ACCEPT", !winnersBehindRuntimes.isEmpty else {
+            return Copy(text: words.joined(separator: " "), mayRefuse: false)
+        }
+        let calls = (winnersBehindRuntimes + ["ACCEPT"]).map { [mark = wanted.mark] in "\(mark) -j \($0)" }
+        words[words.count - 1] = wanted.chain(calls, of: table)
+        return Copy(text: words.joined(separator: " "), mayRefuse: false)
     }
 
     /// - Returns: the name of the copy as its text. Nil if it would be empty.

@@ -15,7 +15,7 @@ extension Binaries {
 
     /// Whether the former release is fe849b05 or later, which has reports and prepares an admin's recovery.
     static func formerHasGuests() throws -> Bool {
-        try Command.run([former("leasectl"), "--help"]).lines.contains { $0.hasPrefix("  device ") }
+        try Command.run([former("leasectl"), "--help"]).output.contains("\n  device ")
     }
 }
 

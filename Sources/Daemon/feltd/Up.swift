@@ -182,9 +182,15 @@ struct Newcomer {
 
     /// Why the cluster does not let this machine in. The first answer may come from a member that is behind.
     func refusal() -> String? {
-        guard access?.refusal != nil else { return nil }
+        guard access?.refusal != nil, !awaitsRecovery(access) else { return nil }
         sleep(2)
         return access?.refusal
+    }
+
+    /// Whether the machine has come with a recovery line. The members refuse it until it has been made the admin.
+    private func awaitsRecovery(_ access: AccessStatus?) -> Bool {
+        guard let access else { return false }
+        return isJoining && settings.token?.isRecoveryLine == true && access.version == nil
     }
 
     /// - Parameter failure: why feltd cannot start. Nil if it runs or may still start.
@@ -211,9 +217,7 @@ struct Newcomer {
         do throws(ControlClientError) {
             let client = try connect()
             let status = try client.call(ControlMethods.status)
-            if isJoining, settings.token?.isRecoveryLine == true, status.access != nil, status.access?.version == nil,
-                status.access?.refusal != nil || !awaitsTests
-            {
+            if awaitsRecovery(status.access), status.access?.refusal != nil || !awaitsTests {
                 return .success(
                     "feltd runs, and is no member yet. To make this machine the admin, run:\n  sudo leasectl access recover -"
                 )

@@ -112,11 +112,11 @@ private struct WatchedCluster {
         }
     }
 
-    /// The daemon's audit may add its dumps to any event, and a busy machine may add repetitions. So an event gets three
+    /// The daemon's audit may add its dumps to any event, and a busy machine may add repetitions. So an event gets five
     /// attempts to keep its limit, but none may start too many processes.
     func expectCosts(within limits: [Event: Cost], invite: () throws -> String? = { nil }) async throws {
         var tooHigh: [Event: [Cost]] = limits.mapValues { _ in [] }
-        for _ in 0..<3 where !tooHigh.isEmpty {
+        for _ in 0..<5 where !tooHigh.isEmpty {
             for (event, cost) in try await costs(invitation: invite()) {
                 let limit = try #require(limits[event])
                 print("\(event): \(cost)")

@@ -56,7 +56,12 @@ let package = Package(
         // Cluster: what all machines agree on. Pure: no socket, clock or file.
         .target(name: "Addressing", path: "Sources/Cluster/Addressing"),
         .target(name: "LeaseLedger", dependencies: ["Addressing"], path: "Sources/Cluster/LeaseLedger"),
-        .target(name: "Gossip", dependencies: ["Addressing", "LeaseLedger"], path: "Sources/Cluster/Gossip"),
+        .target(name: "Access", dependencies: ["Addressing", "LeaseLedger"], path: "Sources/Cluster/Access"),
+        .target(name: "Paths", dependencies: ["Addressing", "LeaseLedger"], path: "Sources/Cluster/Paths"),
+        .target(
+            name: "Gossip", dependencies: ["Addressing", "LeaseLedger", "Access", "Paths"],
+            path: "Sources/Cluster/Gossip"),
+        .target(name: "Names", dependencies: ["Addressing", "LeaseLedger", "Gossip"], path: "Sources/Cluster/Names"),
         .target(name: "DataPath", dependencies: ["Addressing", "LeaseLedger"], path: "Sources/Cluster/DataPath"),
 
         // Machine: this machine's disk and kernel.
@@ -81,13 +86,16 @@ let package = Package(
             path: "Sources/Daemon/Inspection"),
         .target(
             name: "Routing",
-            dependencies: ["Addressing", "LeaseLedger", "Gossip", "DataPath", "Dataplane", "Netlink", "ControlAPI"],
+            dependencies: [
+                "Addressing", "LeaseLedger", "Gossip", "Access", "Paths", "DataPath", "Dataplane", "Netlink",
+                "ControlAPI",
+            ],
             path: "Sources/Daemon/Routing"),
         .target(
             name: "Agent",
             dependencies: [
-                "Addressing", "LeaseLedger", "Gossip", "LeaseStore", "Dataplane", "Netlink", "ControlAPI", "Inspection",
-                "DataPath", "Routing", "POSIX", "CLinux", crypto, logging,
+                "Addressing", "LeaseLedger", "Gossip", "Access", "Paths", "Names", "LeaseStore", "Dataplane", "Netlink",
+                "ControlAPI", "Inspection", "DataPath", "Routing", "POSIX", "CLinux", crypto, logging,
             ], path: "Sources/Daemon/Agent"),
         .executableTarget(
             name: "feltd",
@@ -125,16 +133,16 @@ let package = Package(
 
         // Proof: what tests the cluster on virtual time.
         .target(
-            name: "Simulation", dependencies: ["Addressing", "LeaseLedger", "Gossip"],
+            name: "Simulation", dependencies: ["Addressing", "LeaseLedger", "Gossip", "Access", "Paths"],
             path: "Sources/Proof/Simulation"),
         .target(
             name: "PathSimulation",
             dependencies: [
-                "Addressing", "LeaseLedger", "Gossip", "DataPath", "Dataplane", "Netlink", "ControlAPI", "Routing",
-                "Simulation",
+                "Addressing", "LeaseLedger", "Gossip", "Access", "Paths", "DataPath", "Dataplane", "Netlink",
+                "ControlAPI", "Routing", "Simulation",
             ], path: "Sources/Proof/PathSimulation"),
         .executableTarget(
-            name: "Exploration", dependencies: ["Addressing", "LeaseLedger", "Gossip", "Simulation"],
+            name: "Exploration", dependencies: ["Addressing", "LeaseLedger", "Gossip", "Access", "Simulation"],
             path: "Sources/Proof/Exploration"),
         .executableTarget(
             name: "felt-sim", dependencies: ["Simulation", "PathSimulation", "LeaseLedger", argumentParser],
@@ -149,7 +157,9 @@ let package = Package(
         .testTarget(name: "AddressingTests", dependencies: ["Addressing", "NetworkTestSupport"]),
         .testTarget(name: "LeaseLedgerTests", dependencies: ["LeaseLedger", "Addressing"]),
         .testTarget(name: "DataPathTests", dependencies: ["DataPath", "LeaseLedger", "Addressing"]),
-        .testTarget(name: "GossipTests", dependencies: ["Gossip", "Simulation", "LeaseLedger", "Addressing"]),
+        .testTarget(
+            name: "GossipTests",
+            dependencies: ["Gossip", "Access", "Paths", "Names", "Simulation", "LeaseLedger", "Addressing"]),
         .testTarget(
             name: "LeaseStoreTests",
             dependencies: [
@@ -169,12 +179,14 @@ let package = Package(
         .testTarget(name: "WebViewTests", dependencies: ["WebView", "ControlAPI", "Addressing", "TestSupport"]),
         .testTarget(
             name: "RoutingTests",
-            dependencies: ["Routing", "Gossip", "DataPath", "Dataplane", "LeaseLedger", "Addressing", "ControlAPI"]),
+            dependencies: [
+                "Routing", "Gossip", "Paths", "DataPath", "Dataplane", "LeaseLedger", "Addressing", "ControlAPI",
+            ]),
         .testTarget(
             name: "AgentTests",
             dependencies: [
-                "Agent", "Routing", "Gossip", "LeaseLedger", "LeaseStore", "Dataplane", "Addressing", "ControlAPI",
-                "POSIX",
+                "Agent", "Routing", "Gossip", "Paths", "LeaseLedger", "LeaseStore", "Dataplane", "Addressing",
+                "ControlAPI", "POSIX",
                 logging, crypto,
             ]),
         .testTarget(name: "DiagnosisTests", dependencies: ["Diagnosis", "Addressing", "ControlAPI", "POSIX"]),
@@ -201,8 +213,8 @@ let package = Package(
 )
 
 let fuzzed: [Target.Dependency] = [
-    "Agent", "Addressing", "ControlAPI", "Documents", "Gossip", "LeaseLedger", "LeaseStore", "Netlink", "CSQLite",
-    "Routing",
+    "Agent", "Addressing", "ControlAPI", "Documents", "Gossip", "Access", "Paths", "Names", "LeaseLedger", "LeaseStore",
+    "Netlink", "CSQLite", "Routing",
 ]
 
 // libFuzzer's driver is linked, and the code instrumented, only for `make fuzz`. Without the address sanitizer it
@@ -241,7 +253,8 @@ if isDemo || isCrossBuild {
 for target in package.targets where target.type != .system && target.name != "CLinux" {
     target.swiftSettings = settingsOfAll
     // Without optimisation the tests would need ten times as long for the clusters that they simulate.
-    if !isDemo, ["Addressing", "LeaseLedger", "Gossip", "Simulation"].contains(target.name) {
+    let optimised = ["Addressing", "LeaseLedger", "Access", "Paths", "Gossip", "Names", "Simulation"]
+    if !isDemo, optimised.contains(target.name) {
         target.swiftSettings?.append(.unsafeFlags(["-O"], .when(configuration: .debug)))
     }
     if let crossIndex, target.type == .test {

@@ -1,3 +1,4 @@
+internal import Access
 internal import ControlAPI
 internal import Gossip
 internal import LeaseLedger

@@ -1,6 +1,7 @@
 internal import Addressing
 internal import Gossip
 internal import LeaseLedger
+internal import Names
 
 /// Reads the bytes as a file in names.d, as a peer's list, and as a saved document.
 enum NameDriver {

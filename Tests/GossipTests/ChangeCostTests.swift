@@ -3,6 +3,7 @@ import LeaseLedger
 import Testing
 
 @testable import Gossip
+@testable import Paths
 
 /// Every node learns of a peer's change, so whatever one node sends in return, the peer gets from all.
 @Suite struct ChangeCostTests {

@@ -5,6 +5,7 @@ import TestSeed
 import Testing
 
 @testable import Gossip
+@testable import Names
 
 /// A simulated cluster whose nodes publish documents.
 private struct Publishers {

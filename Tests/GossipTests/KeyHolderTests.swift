@@ -4,6 +4,7 @@ import Synchronization
 import Testing
 
 @testable import Gossip
+@testable import Paths
 
 /// What an attacker with the cluster's key can do to one node: it speaks the protocol, and lies.
 @Suite struct KeyHolderTests {

@@ -1,6 +1,7 @@
 import Addressing
 import Gossip
 import LeaseLedger
+import Names
 import TestSeed
 import Testing
 

@@ -3,6 +3,7 @@ import LeaseLedger
 import Testing
 
 @testable import Gossip
+@testable import Paths
 
 /// What it takes to change a path. Here a signature is a hash of the signed bytes.
 @Suite struct PathProofTests {

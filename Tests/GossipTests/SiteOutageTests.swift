@@ -4,6 +4,7 @@ import Simulation
 import Testing
 
 @testable import Gossip
+@testable import Paths
 
 /// Outages at sites behind routers. The simulated routers decide whether a packet arrives on the chosen path.
 @Suite struct SiteOutageTests {

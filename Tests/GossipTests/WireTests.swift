@@ -4,6 +4,7 @@ import TestSeed
 import Testing
 
 @testable import Gossip
+@testable import Paths
 
 @Suite struct WireTests {
     private func anyRecord(_ random: inout SplitMix64) throws -> SignedRecord {

@@ -1,6 +1,7 @@
 import Addressing
 import Gossip
 import LeaseLedger
+import Paths
 import Testing
 
 @testable import DataPath

@@ -5,6 +5,7 @@ import LeaseLedger
 import Testing
 
 @testable import Gossip
+@testable import Paths
 @testable import Routing
 
 @Suite struct StatusReportTests {

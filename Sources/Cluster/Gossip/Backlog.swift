@@ -1,4 +1,5 @@
 internal import LeaseLedger
+internal import Paths
 
 /// Notices that datagrams arrive faster than this node handles them, and then skips most requests that cost work.
 ///

@@ -1,5 +1,6 @@
 package import Addressing
 package import LeaseLedger
+internal import Paths
 
 /// Knows the members and which of them are alive: SWIM's failure detector (Das, Gupta and Motivala, 2002) with
 /// Lifeguard (arXiv 1707.00788).

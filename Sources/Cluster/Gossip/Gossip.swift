@@ -1,5 +1,7 @@
+package import Access
 package import Addressing
 package import LeaseLedger
+package import Paths
 
 /// One node of the cluster as a pure state machine: `handle(_:at:)` takes what has happened and returns what to do. It
 /// uses no socket, clock or disk, and encrypts nothing.
@@ -393,11 +395,12 @@ package struct Gossip: Sendable {
     private mutating func carryOut(_ wanted: [PathTable.Effect], _ now: Instant) {
         for effect in wanted {
             switch effect {
-            case .send(let message, let destination): send([message], to: destination, piggyback: false)
+            case .send(let message, let destination): send([GossipMessage(message)], to: destination, piggyback: false)
             case .ping(let target, let sequence, let destination):
                 let ping = GossipMessage.ping(sequence: sequence, target: target, tableHash: tableHash)
                 send([ping], to: destination, piggyback: false)
-            case .ask(let member, let request, let number): carryOut([.send(request, number: number, to: member)])
+            case .ask(let member, let peer, let relayed, let number):
+                carryOut([.send(.path(to: peer, relayed: relayed), number: number, to: member)])
             case .keepalive(let endpoint, let beacon): effects.append(.keepalive(to: endpoint, beacon))
             case .failed(let node):
                 detect(.unanswered(node), now)
@@ -915,7 +918,7 @@ package struct Gossip: Sendable {
             compare(theirHash, with: sender, now)
             detect(.acknowledgement(sequence: sequence, by: sender), now)
             outboxes.acknowledged(sequence, by: sender)
-            route(.message(message, by: sender, from: source, isSeed: false), now)
+            route(.acknowledged(sequence: sequence, by: sender, from: source), now)
         case .indirectPing(let sequence, let target, _):
             detect(.indirectPing(sequence: sequence, target: target, origin: source), now)
         case .negativeAcknowledgement(let sequence): detect(.negativeAcknowledgement(sequence: sequence), now)
@@ -956,11 +959,14 @@ package struct Gossip: Sendable {
             send([.absenceReport(ledger.absence(of: owner, at: now))], to: source, piggyback: false)
         case .absenceReport(let report): feed(.absence(report, by: sender), now)
         case .keyRing(let bytes): if members[sender] != nil { effects.append(.keyRing(bytes, from: sender)) }
-        case .pathProbe, .pathProof, .pathChallenge, .pathResponse, .answer(.path, _):
+        case .pathProbe, .pathProof, .pathChallenge, .pathResponse:
+            guard let message = message.pathMessage else { break }
             route(.message(message, by: sender, from: source, isSeed: joiner.isSeed(source.endpoint)), now)
+        case .answer(.path(let endpoint), let number): route(.answered(endpoint, number: number, by: sender), now)
         case .request(.command, _, _) where isManaged: break
         case .signedCommand(let signed):
-            guard access?.isFromAdmin(signed, sender: sender) == true else { break }
+            let bytes = signed.signedBytes(for: nodeID)
+            guard access?.isFromAdmin(bytes, signature: signed.signature, sender: sender) == true else { break }
             let request = PeerRequest.command(signed.command, dryRun: signed.dryRun)
             receive(request, number: signed.number, instance: signed.instance, from: sender, now)
         case .knockReport(let report): keep(.report(report, by: sender), now)

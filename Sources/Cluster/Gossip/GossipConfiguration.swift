@@ -1,3 +1,4 @@
+package import Access
 package import Addressing
 package import LeaseLedger
 

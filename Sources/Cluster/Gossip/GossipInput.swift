@@ -1,5 +1,7 @@
+package import Access
 package import Addressing
 package import LeaseLedger
+package import Paths
 
 /// What can happen to a node.
 package enum GossipInput: Sendable {

@@ -1,6 +1,7 @@
 package import Addressing
 internal import Gossip
 package import LeaseLedger
+internal import Paths
 
 /// Decides where the WireGuard packets go that pass through feltd. Pure: `FrameRelay` has the sockets.
 ///

@@ -1,3 +1,4 @@
+internal import Access
 internal import Addressing
 package import Dataplane
 internal import Gossip

@@ -2,6 +2,7 @@ internal import Addressing
 internal import DataPath
 internal import Gossip
 internal import LeaseLedger
+internal import Paths
 
 /// Gives up a path that answers gossip, but does not carry the containers' encrypted packets.
 ///

@@ -1,6 +1,7 @@
 package import Addressing
 internal import Gossip
 package import LeaseLedger
+internal import Paths
 
 /// What the next instance starts with.
 package struct StoredPaths: Equatable, Sendable {

@@ -3,6 +3,7 @@ internal import DataPath
 internal import Dataplane
 internal import Gossip
 internal import LeaseLedger
+internal import Paths
 
 /// Everything that this node knows of the way to one peer. The tunnel's endpoint, the frames' route, the admitted sources,
 /// the probes' targets and the reported path all come from this value.

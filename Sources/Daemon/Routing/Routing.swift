@@ -3,6 +3,7 @@ internal import DataPath
 package import Dataplane
 package import Gossip
 package import LeaseLedger
+internal import Paths
 
 /// Chooses the path to each peer and what may come in, and decides when the kernel has to follow.
 ///

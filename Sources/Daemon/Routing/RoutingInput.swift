@@ -3,6 +3,7 @@ package import DataPath
 package import Dataplane
 package import Gossip
 package import LeaseLedger
+package import Paths
 
 extension Routing {
     /// What the operator has configured.

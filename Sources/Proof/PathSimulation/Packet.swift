@@ -1,6 +1,7 @@
 internal import Addressing
 internal import DataPath
 internal import Gossip
+internal import Paths
 internal import Routing
 
 /// An IPv4 packet in the simulated network.

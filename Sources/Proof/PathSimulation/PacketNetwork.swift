@@ -1,9 +1,11 @@
+internal import Access
 internal import Addressing
 internal import DataPath
 internal import Dataplane
 internal import Gossip
 internal import LeaseLedger
 internal import Netlink
+internal import Paths
 internal import Routing
 internal import Simulation
 

@@ -4,6 +4,7 @@ internal import Dataplane
 internal import Gossip
 internal import LeaseLedger
 internal import Netlink
+internal import Paths
 internal import Routing
 internal import Simulation
 internal import Synchronization

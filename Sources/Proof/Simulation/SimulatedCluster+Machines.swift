@@ -1,3 +1,4 @@
+internal import Access
 package import Addressing
 internal import Gossip
 package import LeaseLedger

@@ -1,6 +1,7 @@
 internal import Addressing
 internal import Gossip
 internal import LeaseLedger
+internal import Paths
 
 /// Sites behind routers, and the paths between them.
 extension SimulatedCluster {

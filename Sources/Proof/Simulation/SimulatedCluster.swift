@@ -1,6 +1,8 @@
+internal import Access
 internal import Addressing
 package import Gossip
 package import LeaseLedger
+internal import Paths
 
 /// Any number of nodes on virtual time, each running the code of the daemon. The same seed gives the same run.
 package struct SimulatedCluster {

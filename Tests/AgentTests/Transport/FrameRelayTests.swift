@@ -3,6 +3,7 @@ import ControlAPI
 import Gossip
 import LeaseLedger
 import Logging
+import Paths
 import Testing
 
 @testable import Agent

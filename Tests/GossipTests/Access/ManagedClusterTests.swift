@@ -4,6 +4,7 @@ import Simulation
 import TestSeed
 import Testing
 
+@testable import Access
 @testable import Gossip
 
 extension SimulatedCluster {

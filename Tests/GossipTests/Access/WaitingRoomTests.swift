@@ -2,6 +2,7 @@ import Addressing
 import LeaseLedger
 import Testing
 
+@testable import Access
 @testable import Gossip
 
 @Suite struct WaitingRoomTests {

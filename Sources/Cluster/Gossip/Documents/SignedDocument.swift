@@ -5,10 +5,12 @@ package enum DocumentKind: UInt8, CaseIterable, Sendable {
     /// A node's `NameList`.
     case names = 1
 
+    private static let longestNameList = 16 << 10
+
     /// The longest body in bytes. At most 64 pages, because a request has one bit for each.
-    var longestBody: Int {
+    package var longestBody: Int {
         switch self {
-        case .names: NameList.longest
+        case .names: Self.longestNameList
         }
     }
 }

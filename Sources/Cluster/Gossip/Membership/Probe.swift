@@ -1,5 +1,6 @@
 internal import Addressing
 internal import LeaseLedger
+internal import Paths
 
 /// A ping that waits for an answer.
 struct OutstandingPing: Sendable, Expiring {
@@ -130,21 +131,4 @@ struct Suspicion: Hashable, Sendable, Expiring {
         }
         return true
     }
-}
-
-/// Something that waits until a deadline.
-protocol Expiring {
-    var deadline: Instant { get }
-    mutating func delay(by span: Duration)
-}
-
-extension Dictionary where Key: Comparable, Value: Expiring {
-    var earliestDeadline: Instant? { values.lazy.map { $0.deadline }.min() }
-
-    /// The entries whose deadlines have passed, sorted by key.
-    func due(_ now: Instant) -> [(key: Key, value: Value)] {
-        lazy.filter { $0.value.deadline <= now }.sorted { $0.key < $1.key }
-    }
-
-    mutating func delayAll(by span: Duration) { for key in keys { self[key]?.delay(by: span) } }
 }

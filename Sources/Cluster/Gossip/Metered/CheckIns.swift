@@ -1,5 +1,6 @@
 internal import Addressing
 internal import LeaseLedger
+internal import Paths
 
 /// Keeps a metered node in touch with its *contact*: the member that vouches for it, passes it the cluster's updates,
 /// and relays the first packets of each call.

@@ -1,4 +1,5 @@
 package import LeaseLedger
+internal import Paths
 
 /// The header of every decrypted datagram, 50 bytes, big-endian:
 ///

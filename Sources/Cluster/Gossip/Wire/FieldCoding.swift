@@ -1,5 +1,7 @@
+internal import Access
 internal import Addressing
 internal import LeaseLedger
+internal import Paths
 
 /// Fields that several messages share.
 extension ByteReader {
@@ -121,6 +123,8 @@ extension Bool: WireValue { func write(to writer: inout ByteWriter) { writer.int
 extension NodeID: WireValue { func write(to writer: inout ByteWriter) { writer.nodeID(self) } }
 extension Endpoint: WireValue { func write(to writer: inout ByteWriter) { writer.endpoint(self) } }
 extension IPv4Block: WireValue { func write(to writer: inout ByteWriter) { writer.block(self) } }
+extension DoorMessage: WireValue {}
+extension KnockReport: WireValue {}
 
 extension RecordVersion: WireValue {
     func write(to writer: inout ByteWriter) {

@@ -1,5 +1,7 @@
+package import Access
 package import Addressing
 package import LeaseLedger
+package import Paths
 
 /// The liveness of a member, in SWIM's order of precedence at equal incarnations (SWIM §4.2). `left` was announced by
 /// the member itself.
@@ -121,6 +123,28 @@ extension GossipMessage {
             .pathProbe, .pathProof, .document, .signedCommand, .knockReport, .roll, .inquiry:
             true
         default: false
+        }
+    }
+}
+
+extension GossipMessage {
+    init(_ message: PathMessage) {
+        switch message {
+        case .probe(let probe): self = .pathProbe(probe)
+        case .proof(let proof): self = .pathProof(proof)
+        case .challenge(let number, let endpoint): self = .pathChallenge(number: number, endpoint: endpoint)
+        case .response(let number, let signature): self = .pathResponse(number: number, signature: signature)
+        }
+    }
+
+    /// Nil for messages of other kinds.
+    var pathMessage: PathMessage? {
+        switch self {
+        case .pathProbe(let probe): .probe(probe)
+        case .pathProof(let proof): .proof(proof)
+        case .pathChallenge(let number, let endpoint): .challenge(number: number, endpoint: endpoint)
+        case .pathResponse(let number, let signature): .response(number: number, signature: signature)
+        default: nil
         }
     }
 }

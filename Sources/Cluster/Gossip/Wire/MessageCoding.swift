@@ -1,5 +1,7 @@
+internal import Access
 internal import Addressing
 internal import LeaseLedger
+internal import Paths
 
 /// The encoded messages, as fields: type 1 · length 2 · payload. A later release can add types, and append to payloads
 /// that do not end with a list.

@@ -1,7 +1,9 @@
+internal import Access
 internal import Addressing
 internal import ControlAPI
 internal import Gossip
 internal import LeaseLedger
+internal import Paths
 
 /// What an operator's request about the roster means, whether it is safe, and what else it affects.
 extension ClusterView {

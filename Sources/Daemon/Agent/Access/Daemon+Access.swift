@@ -1,3 +1,4 @@
+internal import Access
 internal import Addressing
 internal import ControlAPI
 internal import Gossip

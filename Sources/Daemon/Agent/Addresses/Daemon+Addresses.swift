@@ -4,6 +4,7 @@ internal import Gossip
 internal import LeaseLedger
 internal import Logging
 internal import POSIX
+internal import Paths
 internal import Routing
 
 /// The parts that follow this machine's addresses.

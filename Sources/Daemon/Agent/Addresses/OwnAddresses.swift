@@ -3,6 +3,7 @@ internal import Dataplane
 internal import Gossip
 internal import LeaseLedger
 internal import Netlink
+internal import Paths
 
 /// What a node uses each address of its machine for.
 struct OwnAddresses: Equatable, Sendable {

@@ -5,6 +5,7 @@ internal import Gossip
 internal import Inspection
 internal import LeaseLedger
 internal import LeaseStore
+internal import Names
 internal import Netlink
 internal import Routing
 

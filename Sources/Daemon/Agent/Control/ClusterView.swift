@@ -1,3 +1,4 @@
+internal import Access
 internal import Addressing
 internal import ControlAPI
 internal import Dataplane
@@ -7,6 +8,7 @@ internal import LeaseLedger
 internal import LeaseStore
 internal import Logging
 internal import Netlink
+internal import Paths
 internal import Routing
 
 /// What a node knows at one moment: copies of the daemon's state machines. It answers questions without the daemon, in

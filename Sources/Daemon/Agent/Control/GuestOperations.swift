@@ -6,6 +6,7 @@ internal import Inspection
 internal import LeaseLedger
 internal import LeaseStore
 internal import Logging
+internal import Names
 internal import Netlink
 internal import Routing
 

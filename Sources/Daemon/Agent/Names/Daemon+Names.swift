@@ -1,7 +1,9 @@
+internal import Access
 internal import Addressing
 internal import Dataplane
 internal import Gossip
 internal import LeaseLedger
+internal import Names
 internal import Routing
 
 /// Connects gossip's documents with the `NameWorker`.

@@ -5,6 +5,7 @@ internal import Glibc
 internal import Gossip
 internal import LeaseLedger
 internal import Logging
+internal import Names
 internal import POSIX
 
 /// Keeps this machine's list equal to names.d, the hosts files equal to all lists, and the diversion in place.

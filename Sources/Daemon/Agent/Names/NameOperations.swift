@@ -2,6 +2,7 @@ internal import Addressing
 internal import ControlAPI
 internal import Gossip
 internal import LeaseLedger
+internal import Names
 internal import Routing
 
 /// Answers clients' requests about names.

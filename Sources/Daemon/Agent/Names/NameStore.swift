@@ -3,6 +3,7 @@ internal import ControlAPI
 internal import Glibc
 internal import Gossip
 internal import LeaseLedger
+internal import Names
 internal import POSIX
 
 /// Reads and writes feltd's files for names. Nothing is synced: they are in the run directory, and end with a reboot.

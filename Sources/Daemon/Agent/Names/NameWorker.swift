@@ -6,6 +6,7 @@ internal import Glibc
 internal import Gossip
 internal import LeaseLedger
 internal import Logging
+internal import Names
 internal import POSIX
 internal import Synchronization
 

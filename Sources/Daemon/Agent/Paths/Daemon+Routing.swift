@@ -7,6 +7,7 @@ internal import LeaseLedger
 internal import LeaseStore
 internal import Logging
 internal import Netlink
+internal import Paths
 internal import Routing
 
 /// Carries out the effects of `Routing`.

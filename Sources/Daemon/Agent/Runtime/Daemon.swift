@@ -1,3 +1,4 @@
+internal import Access
 internal import Addressing
 internal import ControlAPI
 internal import Dataplane
@@ -6,6 +7,7 @@ internal import Inspection
 internal import LeaseLedger
 internal import LeaseStore
 internal import Logging
+internal import Paths
 internal import Routing
 
 /// The daemon's actor. It owns all state and runs on the thread that receives datagrams. Disk and netlink work runs on

@@ -5,6 +5,7 @@ internal import Gossip
 internal import LeaseLedger
 internal import Logging
 internal import POSIX
+internal import Paths
 internal import Routing
 internal import Synchronization
 

@@ -3,6 +3,7 @@ package import ControlAPI
 internal import Dataplane
 package import Gossip
 package import LeaseLedger
+internal import Paths
 
 /// Describes this node's paths, and the paths in its peers' reports, for the operator.
 package struct PathReporter {

@@ -4,6 +4,7 @@ internal import DataPath
 internal import Dataplane
 internal import Gossip
 internal import LeaseLedger
+internal import Paths
 
 /// Says whether containers' packets reach a peer, and if not, why. The prober's result decides; gossip's path and the
 /// plan explain it.

@@ -1,5 +1,6 @@
+package import Access
 internal import Addressing
-package import Gossip
+internal import Gossip
 package import LeaseLedger
 
 /// Managed clusters: the operator's changes, and what a thief can do to one machine.

@@ -1,5 +1,6 @@
+package import Access
 package import Addressing
-package import Gossip
+internal import Gossip
 package import LeaseLedger
 
 /// A stolen machine. It keeps its identity, its invitation and every key that it ever saw, takes a second identity,

@@ -1,4 +1,5 @@
 package import Addressing
+package import Gossip
 package import LeaseLedger
 
 /// Decides with which addresses this machine answers each name, from the lists of all machines.

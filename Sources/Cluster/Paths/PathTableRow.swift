@@ -1,8 +1,8 @@
-internal import Addressing
-internal import LeaseLedger
+package import Addressing
+package import LeaseLedger
 
 /// One peer's row in the `PathTable`: its candidates, the path in use, and the evidence for that path.
-struct PathTableRow: Sendable {
+package struct PathTableRow: Sendable {
     /// What the peer's record says.
     struct Published: Equatable, Sendable {
         let publicKey: [UInt8]
@@ -74,7 +74,7 @@ struct PathTableRow: Sendable {
     static let maxCandidates = 8
 
     /// - Parameter stored: the endpoint that an earlier instance has proven.
-    init(_ record: NodeRecord, stored: Endpoint? = nil, isLive: Bool = false) {
+    package init(_ record: NodeRecord, stored: Endpoint? = nil, isLive: Bool = false) {
         published = Published(record)
         path = .direct(stored ?? record.endpoint)
         lastDirect = stored

@@ -86,17 +86,17 @@ package struct LocalAddress: Hashable, Sendable {
 }
 
 /// Where a datagram is sent, or where the answer to one goes.
-struct Destination: Hashable, Sendable {
+package struct Destination: Hashable, Sendable {
     /// The receiver's endpoint, or the relay's.
-    var endpoint: Endpoint
-    var forwarding: Forwarding?
+    package var endpoint: Endpoint
+    package var forwarding: Forwarding?
 
-    init(_ endpoint: Endpoint, _ forwarding: Forwarding? = nil) {
+    package init(_ endpoint: Endpoint, _ forwarding: Forwarding? = nil) {
         self.endpoint = endpoint
         self.forwarding = forwarding
     }
 
-    var path: Path { forwarding.map { .relayed(by: $0.relay) } ?? .direct(endpoint) }
+    package var path: Path { forwarding.map { .relayed(by: $0.relay) } ?? .direct(endpoint) }
 }
 
 /// This node's place in the network: its own addresses, and those at which peers see it. Ranks the peers' endpoints.

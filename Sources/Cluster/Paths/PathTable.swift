@@ -1,5 +1,5 @@
-internal import Addressing
-internal import LeaseLedger
+package import Addressing
+package import LeaseLedger
 
 /// Finds a path to each peer, and knows whether it works. Gossip sends on these paths, and the data plane follows them.
 ///
@@ -18,8 +18,8 @@ internal import LeaseLedger
 ///
 /// A path across a metered uplink is *dormant* while no container uses it: it leads through the metered node's contact,
 /// and has no checks, searches or keepalives. Traffic starts a search.
-struct PathTable: Sendable {
-    enum Input {
+package struct PathTable: Sendable {
+    package enum Input {
         /// A peer's record is new or has changed. `stored`: the endpoint that an earlier instance has proven.
         case record(NodeRecord, stored: Endpoint? = nil)
         /// This node's record has changed.
@@ -33,8 +33,12 @@ struct PathTable: Sendable {
         /// A datagram of the peer has arrived.
         case heard(NodeID, from: Destination)
         case beacon(Beacon, from: Endpoint)
-        /// An acknowledgement, or a message about paths. `isSeed`: the operator has named its source.
-        case message(GossipMessage, by: NodeID, from: Destination, isSeed: Bool)
+        /// The peer has answered a ping.
+        case acknowledged(sequence: UInt32, by: NodeID, from: Destination)
+        /// A member answers `Effect.ask`.
+        case answered(Endpoint, number: UInt64, by: NodeID)
+        /// `isSeed`: the operator has named the source.
+        case message(PathMessage, by: NodeID, from: Destination, isSeed: Bool)
         /// The containers' packets do not arrive.
         case doubted(NodeID)
         /// The peer's public name leads to these endpoints.
@@ -49,10 +53,11 @@ struct PathTable: Sendable {
         case tick
     }
 
-    enum Effect: Equatable {
-        case send(GossipMessage, to: Destination)
+    package enum Effect: Equatable {
+        case send(PathMessage, to: Destination)
         case ping(NodeID, sequence: UInt32, to: Destination)
-        case ask(NodeID, PeerRequest, number: UInt64)
+        /// Ask a member where it sees a peer, or at which port it relays the packets for that peer.
+        case ask(NodeID, about: NodeID, relayed: Bool, number: UInt64)
         case keepalive(Endpoint, Beacon? = nil)
         /// A search across a metered uplink has found no path.
         case failed(NodeID)
@@ -97,13 +102,13 @@ struct PathTable: Sendable {
     /// Anybody on the way can repeat a beacon, and the probes cost the metered node.
     private static let beaconPause = Duration.seconds(10)
 
-    init(identity: LeaseLedger.Identity, verify: @escaping SignatureCheck, seed: UInt64) {
+    package init(identity: LeaseLedger.Identity, verify: @escaping SignatureCheck, seed: UInt64) {
         self.identity = identity
         self.verify = verify
         random = SplitMix64(seed: seed)
     }
 
-    mutating func handle(_ input: Input, at now: Instant) -> [Effect] {
+    package mutating func handle(_ input: Input, at now: Instant) -> [Effect] {
         switch input {
         case .record(let record, let stored): follow(record, stored: stored, now)
         case .own(let record, let overlay): followOwn(record, overlay: overlay, now)
@@ -122,6 +127,8 @@ struct PathTable: Sendable {
         case .contacted(let node): contact(node, now)
         case .heard(let node, let source): heard(node, from: source, now)
         case .beacon(let beacon, let source): if let node = beacons[beacon] { heardBeacon(of: node, at: source, now) }
+        case .acknowledged(let sequence, let node, let source): acknowledged(sequence, by: node, from: source, now)
+        case .answered(let endpoint, let number, let node): answered(endpoint, number: number, by: node, now)
         case .message(let message, let node, let source, let isSeed):
             receive(message, by: node, from: source, isSeed: isSeed, now)
         case .doubted(let node): if peers[node]?.isLost == false { check(node, now) }
@@ -157,12 +164,12 @@ struct PathTable: Sendable {
     }
 
     /// The latest time for the next `handle(.tick)`. Nil if only another input can change anything.
-    var nextDeadline: Instant? {
+    package var nextDeadline: Instant? {
         [checks.earliestDeadline, nextSearch, nextKeepalive, nextReconnect, nextReview].lazy.compactMap { $0 }.min()
     }
 
     /// Removes all state of a peer. The paths through it are lost.
-    mutating func remove(_ node: NodeID, at now: Instant) -> [Effect] {
+    package mutating func remove(_ node: NodeID, at now: Instant) -> [Effect] {
         (peers[node], findings[node], checks[node], searches[node]) = (nil, nil, nil, nil)
         detoured.remove(node)
         loseRelay(node, now)
@@ -172,7 +179,7 @@ struct PathTable: Sendable {
     }
 
     /// Takes over the peers of a cluster that has been running for a long time. For simulations.
-    mutating func join(_ peers: OverlayDictionary<NodeID, PathTableRow>) {
+    package mutating func join(_ peers: OverlayDictionary<NodeID, PathTableRow>) {
         self.peers = peers
         self.peers[identity.nodeID] = nil
     }
@@ -180,30 +187,30 @@ struct PathTable: Sendable {
     // MARK: Queries
 
     /// The translated endpoints at which peers see this node, the latest first.
-    var observedEndpoints: [Endpoint] { surroundings.observed }
+    package var observedEndpoints: [Endpoint] { surroundings.observed }
 
     /// The proven endpoints that differ from the first one in the peer's record, or that put a metered pair on one LAN.
-    var foundEndpoints: [NodeID: Endpoint] {
+    package var foundEndpoints: [NodeID: Endpoint] {
         peers.all.compactMapValues { peer in
             peer.lastDirect == peer.published.endpoints.first && peer.keepalivePolicy != .near ? nil : peer.lastDirect
         }
     }
 
     /// Whether one of the two nodes is metered, and they share a LAN.
-    func isNear(_ node: NodeID) -> Bool { peers[node]?.keepalivePolicy == .near }
+    package func isNear(_ node: NodeID) -> Bool { peers[node]?.keepalivePolicy == .near }
 
     /// Where a metered node calls a member beyond its LAN without its contact. Nil if no such endpoint is known.
-    func directEndpoint(of node: NodeID) -> Endpoint? {
+    package func directEndpoint(of node: NodeID) -> Endpoint? {
         guard let peer = peers[node] else { return nil }
         let published = peer.published.isBehindNAT ? [] : peer.published.endpoints
         let endpoint = peer.lastDirect ?? published.first(where: surroundings.mayBePeer)
         return endpoint.flatMap { isOnLAN(.direct($0), to: peer) ? nil : $0 }
     }
 
-    func works(_ node: NodeID) -> Bool { peers[node]?.works == true }
+    package func works(_ node: NodeID) -> Bool { peers[node]?.works == true }
 
     /// Where datagrams for a peer are sent. Nil if it is unknown.
-    func destination(of node: NodeID) -> Destination? {
+    package func destination(of node: NodeID) -> Destination? {
         guard let peer = peers[node] else { return nil }
         return destination(of: node, on: peer.path)
             ?? (peer.lastDirect ?? peer.published.endpoints.first).map { Destination($0) }
@@ -211,7 +218,7 @@ struct PathTable: Sendable {
 
     /// Where to pass on a datagram that `sender` has sent for `target`. Nil unless both are reached directly, or through
     /// their contacts if they are metered.
-    func nextHop(to target: NodeID, for sender: NodeID, at source: Endpoint) -> Endpoint? {
+    package func nextHop(to target: NodeID, for sender: NodeID, at source: Endpoint) -> Endpoint? {
         guard sender != target, let origin = peers[sender], let peer = peers[target] else { return nil }
         let gate = peer.published.contact ?? target
         let onward = relayEndpoint(of: peer) ?? peers[gate].flatMap(relayEndpoint)
@@ -230,7 +237,7 @@ struct PathTable: Sendable {
         peer.works || peer.isLive && peer.evidence == .untested && isPlain(peer) ? peer.path.endpoint : nil
     }
 
-    func status(of node: NodeID, at now: Instant) -> PathStatus? {
+    package func status(of node: NodeID, at now: Instant) -> PathStatus? {
         guard let peer = peers[node] else { return nil }
         let (found, rank) = (findings[node], rank(of: peer.path, to: peer))
         var evidence = peer.evidence
@@ -659,7 +666,7 @@ struct PathTable: Sendable {
             guard let number = challenges.open(.probe(destination), to: node, now, using: &random) else { return }
             let candidates = path.relay == nil ? [] : surroundings.observed
             let probe = PathChallenge(number: number, target: node, sentTo: endpoint, candidates: candidates)
-            effects.append(.send(.pathProbe(probe), to: destination))
+            effects.append(.send(.probe(probe), to: destination))
         } else if path.relay != nil {
             return
         } else if (peer.published.endpoints + (findings[node]?.reported ?? [])).contains(endpoint)
@@ -669,56 +676,60 @@ struct PathTable: Sendable {
             guard let number = challenges.open(.ping(endpoint), to: node, now, using: &random) else { return }
             effects.append(.ping(node, sequence: UInt32(truncatingIfNeeded: number), to: destination))
         } else if let number = challenges.open(.challenge(endpoint), to: node, now, using: &random) {
-            effects.append(.send(.pathChallenge(number: number, endpoint: endpoint), to: destination))
+            effects.append(.send(.challenge(number: number, endpoint: endpoint), to: destination))
         }
     }
 
     private mutating func ask(_ member: NodeID, about node: NodeID, relayed: Bool, _ now: Instant) {
         guard let number = challenges.open(.endpoint(of: node, relayed: relayed), to: member, now, using: &random)
         else { return }
-        effects.append(.ask(member, .path(to: node, relayed: relayed), number: number))
+        effects.append(.ask(member, about: node, relayed: relayed, number: number))
     }
 
     // MARK: Messages
 
     private mutating func receive(
-        _ message: GossipMessage, by node: NodeID, from source: Destination, isSeed: Bool, _ now: Instant
+        _ message: PathMessage, by node: NodeID, from source: Destination, isSeed: Bool, _ now: Instant
     ) {
         guard let peer = peers[node] else { return }
         switch message {
-        case .acknowledgement(let sequence, _):
-            if checks[node]?.sequences.contains(sequence) == true, source.path.relay == peer.path.relay {
-                prove(peer.path, to: node, now)
-            } else if challenges.close(UInt64(sequence), by: node, now) == .ping(source.endpoint) {
-                prove(source.path, to: node, now)
-            }
-        case .pathProbe(let probe):
+        case .probe(let probe):
             if probe.target == identity.nodeID { answer(probe, by: node, peer, from: source, isSeed: isSeed, now) }
-        case .pathProof(let proof): accept(proof, by: node, peer, from: source, now)
-        case .pathChallenge(let number, let endpoint):
+        case .proof(let proof): accept(proof, by: node, peer, from: source, now)
+        case .challenge(let number, let endpoint):
             noteSeen(at: endpoint, by: node, now)
             guard let target = isSeed ? source : destination(of: node), challenges.spendSignature(now) else { return }
             let signature = identity.sign(PathProof.responseBytes(number: number, endpoint: endpoint))
-            effects.append(.send(.pathResponse(number: number, signature: signature), to: target))
-        case .pathResponse(let number, let signature):
+            effects.append(.send(.response(number: number, signature: signature), to: target))
+        case .response(let number, let signature):
             let signed = PathProof.responseBytes(number: number, endpoint: source.endpoint)
             guard challenges.close(number, by: node, now) == .challenge(source.endpoint),
                 verify(signature, signed, peer.published.publicKey)
             else { return }
             prove(.direct(source.endpoint), to: node, now)
-        case .answer(.path(let endpoint), let number):
-            guard case .endpoint(let subject, let relayed) = challenges.close(number, by: node, now),
-                peers[subject] != nil, surroundings.mayBePeer(endpoint)
-            else { return }
-            let previous = status(of: subject, at: now)?.fallback
-            if relayed {
-                findings[subject, default: .init()].relayPort = endpoint
-            } else {
-                noteReported([endpoint], of: subject, now)
-            }
-            if status(of: subject, at: now)?.fallback != previous { effects.append(.changed(subject)) }
-        default: break
         }
+    }
+
+    private mutating func acknowledged(_ sequence: UInt32, by node: NodeID, from source: Destination, _ now: Instant) {
+        guard let peer = peers[node] else { return }
+        if checks[node]?.sequences.contains(sequence) == true, source.path.relay == peer.path.relay {
+            prove(peer.path, to: node, now)
+        } else if challenges.close(UInt64(sequence), by: node, now) == .ping(source.endpoint) {
+            prove(source.path, to: node, now)
+        }
+    }
+
+    private mutating func answered(_ endpoint: Endpoint, number: UInt64, by node: NodeID, _ now: Instant) {
+        guard peers[node] != nil, case .endpoint(let subject, let relayed) = challenges.close(number, by: node, now),
+            peers[subject] != nil, surroundings.mayBePeer(endpoint)
+        else { return }
+        let previous = status(of: subject, at: now)?.fallback
+        if relayed {
+            findings[subject, default: .init()].relayPort = endpoint
+        } else {
+            noteReported([endpoint], of: subject, now)
+        }
+        if status(of: subject, at: now)?.fallback != previous { effects.append(.changed(subject)) }
     }
 
     private mutating func answer(
@@ -744,7 +755,7 @@ struct PathTable: Sendable {
             number: probe.number, seenAt: source.endpoint, candidates: isRelayed ? surroundings.observed : [])
         proof.signature = identity.sign(
             proof.signedBytes(prover: identity.nodeID, challenger: node, sentTo: probe.sentTo))
-        effects.append(.send(.pathProof(proof), to: target))
+        effects.append(.send(.proof(proof), to: target))
     }
 
     private mutating func accept(

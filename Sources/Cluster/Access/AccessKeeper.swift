@@ -165,9 +165,9 @@ package struct AccessKeeper: Sendable {
     /// A member that has lately offered an unrelated roster, because access was enabled twice.
     package func rival(at now: Instant) -> NodeID? { lastRival.flatMap { now - $0.at < .seconds(300) ? $0.node : nil } }
 
-    func isFromAdmin(_ command: SignedCommand, sender: NodeID) -> Bool {
+    package func isFromAdmin(_ bytes: [UInt8], signature: [UInt8], sender: NodeID) -> Bool {
         guard let appointment = roster?.appointment, appointment.admin == sender else { return false }
-        return crypto.verify(command.signature, command.signedBytes(for: identity.nodeID), appointment.adminKey)
+        return crypto.verify(signature, bytes, appointment.adminKey)
     }
 
     private var edition: Edition? { keys.isEmpty ? nil : signed.map { Edition($0, keys: keys) } }

@@ -1,4 +1,5 @@
 package import Addressing
+internal import Gossip
 internal import LeaseLedger
 
 /// One label of a domain name: 1 to 63 of `a-z0-9_-`. It is safe in a hosts file, a terminal and a web page.
@@ -62,7 +63,7 @@ package struct NameList: Sendable {
     }
 
     /// Bytes of an encoded list.
-    package static let longest = 16 << 10
+    package static let longest = DocumentKind.names.longestBody
     /// The most bad lines that are reported for one source.
     private static let maxProblems = 5
 

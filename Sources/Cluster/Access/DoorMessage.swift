@@ -75,9 +75,11 @@ package struct KnockReport: Hashable, Sendable {
     let knock: Knock
 }
 
-extension KnockReport: WireValue {
-    func write(to writer: inout ByteWriter) {
-        for value in [source, isAddressProven, ageSeconds] as [any WireValue] { value.write(to: &writer) }
+extension KnockReport {
+    package func write(to writer: inout ByteWriter) {
+        writer.endpoint(source)
+        writer.integer(UInt8(isAddressProven ? 1 : 0))
+        writer.integer(ageSeconds)
         knock.write(to: &writer)
     }
 }
@@ -120,36 +122,8 @@ package struct Refusal: Hashable, Sendable {
     }
 }
 
-/// An operator's command for another node of a managed cluster.
-package struct SignedCommand: Hashable, Sendable {
-    let command: LeaseCommand
-    let dryRun: Bool
-    let number: UInt64
-    /// The run nonce of the receiver.
-    let instance: UInt64
-    var signature: [UInt8] = []
-
-    func signedBytes(for target: NodeID) -> [UInt8] {
-        AccessPurpose.command.message {
-            $0.nodeID(target)
-            writeFields(to: &$0)
-        }
-    }
-
-    private func writeFields(to writer: inout ByteWriter) {
-        for value in [command, dryRun, number, instance] as [any WireValue] { value.write(to: &writer) }
-    }
-}
-
-extension SignedCommand: WireValue {
-    func write(to writer: inout ByteWriter) {
-        writeFields(to: &writer)
-        writer.raw(signature)
-    }
-}
-
-extension DoorMessage: WireValue {
-    func write(to writer: inout ByteWriter) {
+extension DoorMessage {
+    package func write(to writer: inout ByteWriter) {
         switch self {
         case .offer(let stamp):
             writer.integer(UInt8(1))
@@ -182,7 +156,7 @@ extension DoorMessage: WireValue {
 }
 
 extension ByteReader {
-    mutating func doorMessage() throws(DecodingFailure) -> DoorMessage {
+    package mutating func doorMessage() throws(DecodingFailure) -> DoorMessage {
         switch try integer(UInt8.self) {
         case 1: return .offer(try stamp())
         case 2: return .knock(try knock())
@@ -219,15 +193,9 @@ extension ByteReader {
         return knock
     }
 
-    mutating func knockReport() throws(DecodingFailure) -> KnockReport {
+    package mutating func knockReport() throws(DecodingFailure) -> KnockReport {
         KnockReport(
             source: try endpoint(), isAddressProven: try integer(UInt8.self) == 1, ageSeconds: try integer(),
             knock: try knock())
-    }
-
-    mutating func signedCommand() throws(DecodingFailure) -> SignedCommand {
-        SignedCommand(
-            command: try leaseCommand(), dryRun: try integer(UInt8.self) == 1, number: try integer(),
-            instance: try integer(), signature: try signature())
     }
 }

@@ -7,7 +7,7 @@ package struct Forwarding: Hashable, Sendable {
     package var target: NodeID
 
     /// The length of the encoded message.
-    static let length = 35
+    package static let length = 35
 
     package init(relay: NodeID, target: NodeID) {
         self.relay = relay
@@ -25,7 +25,7 @@ package struct PathChallenge: Hashable, Sendable {
     /// Where other members see the sender.
     package var candidates: [Endpoint]
 
-    static let maxCandidates = 3
+    package static let maxCandidates = 3
 
     package init(number: UInt64, target: NodeID, sentTo: Endpoint, candidates: [Endpoint]) {
         self.number = number
@@ -70,6 +70,15 @@ package struct PathProof: Hashable, Sendable {
         writer.endpoint(endpoint)
         return writer.bytes
     }
+}
+
+/// A message with which two nodes prove a path.
+package enum PathMessage: Hashable, Sendable {
+    case probe(PathChallenge)
+    case proof(PathProof)
+    /// The probe for a peer that does not know `probe`: "sign that you receive datagrams at this endpoint".
+    case challenge(number: UInt64, endpoint: Endpoint)
+    case response(number: UInt64, signature: [UInt8])
 }
 
 /// The questions about paths that wait for an answer. Limits how many a node asks, and how many answers it signs.

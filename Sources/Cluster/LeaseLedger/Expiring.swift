@@ -1,0 +1,16 @@
+/// Something that waits until a deadline.
+package protocol Expiring {
+    var deadline: Instant { get }
+    mutating func delay(by span: Duration)
+}
+
+extension Dictionary where Key: Comparable, Value: Expiring {
+    package var earliestDeadline: Instant? { values.lazy.map { $0.deadline }.min() }
+
+    /// The entries whose deadlines have passed, sorted by key.
+    package func due(_ now: Instant) -> [(key: Key, value: Value)] {
+        lazy.filter { $0.value.deadline <= now }.sorted { $0.key < $1.key }
+    }
+
+    package mutating func delayAll(by span: Duration) { for key in keys { self[key]?.delay(by: span) } }
+}

@@ -114,7 +114,7 @@ extension ClusterView {
             case .removed:
                 "the admin has removed it; to take that back, run on the admin: \(approval) --undo-removal; "
                     + "if the admin is stolen, see `leasectl access recover --help`"
-            case .notInvited where context.configuration.token?.isRecoveryLine == true:
+            case .notInvited where setup.configuration.token?.isRecoveryLine == true:
                 "it has no invitation; to replace a lost admin, run here: leasectl access recover -; otherwise \(cure)"
             case .notInvited:
                 "the cluster admits only invited machines, and no longer takes keys or felt1 tokens; \(cure)"

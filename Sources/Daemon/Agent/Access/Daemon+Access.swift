@@ -101,37 +101,4 @@ extension Daemon {
             EventInfo(kind: .machineWaiting, nodeID: "\(machine.nodeID)", message: message), level: .notice,
             isLeaseHistory: false)
     }
-
-    /// Drafts a change on the present roster, and unless it is a dry run, saves and publishes it.
-    /// - Returns: nil if it changes nothing.
-    func changeRoster(
-        dryRun: Bool, _ makeChange: @Sendable (ClusterView) throws -> AccessChange
-    ) async throws -> SignedRoster? {
-        try await awaitRosterWrite()
-        let draft: Edition?
-        do {
-            draft = try gossip.access?.draft(makeChange(view), gossip.ledger?.table ?? RecordTable())
-        } catch let error as AccessError {
-            throw view.describe(error)
-        }
-        guard let draft, !dryRun else { return draft?.signed }
-        let isSaved = await withCheckedContinuation { waiting in
-            rosterProposal = waiting
-            feedGossip(.access(.propose(draft)))
-        }
-        guard isSaved else {
-            throw ControlError(.failed, "nothing has changed: \(storeKeeper.problem ?? "the disk refuses the roster")")
-        }
-        return draft.signed
-    }
-
-    private func awaitRosterWrite() async throws {
-        let deadline = clock.now + .seconds(3)
-        while gossip.access?.isSaving == true {
-            guard clock.now < deadline else {
-                throw ControlError(.timedOut, "the disk has not finished the last change of the roster; try again")
-            }
-            try await Task.sleep(for: .milliseconds(5))
-        }
-    }
 }

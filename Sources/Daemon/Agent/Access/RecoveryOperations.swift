@@ -6,94 +6,82 @@ internal import LeaseLedger
 
 /// Makes this machine the admin with the recovery code, on a member or on a machine that replaces a lost admin.
 struct RecoveryOperations: Sendable {
-    let daemon: Daemon
+    let view: ClusterView
 
-    /// Members call a silent admin about every five seconds.
-    private static let callingPeriod = Duration.seconds(8)
-    private static let longestSurvey = Duration.seconds(14)
-
-    func recover(_ request: RecoveryRequest, removing removed: NodeID? = nil) async throws -> AccessResult {
-        let access = AccessOperations(daemon: daemon)
+    func recover(_ request: RecoveryRequest, removing removed: NodeID? = nil) throws -> Decision<AccessResult> {
+        let access = AccessOperations(view: view)
         let seed = try access.seed(of: RecoveryCode(foundIn: request.recoveryCode ?? ""))
         let newCode = try request.newRecoveryCode.map { text throws(ControlError) in try RecoveryCode(foundIn: text) }
-        let plan = try await survey(seed, usesLocalCopy: request.local == true)
-        let (local, doubt) = (await daemon.view.roster, await daemon.view.doubt(about: plan, request))
-        try await daemon.view.checkRecovery(plan, request)
+        let plan = try plan(seed, usesLocalCopy: request.local == true)
+        let (local, doubt) = (view.roster, view.doubt(about: plan, request)?.text)
+        try view.checkRecovery(plan, request)
+        let replaced = try view.machineToReplace(in: plan, request)
         var options = RecoveryOptions()
-        options.replacing = try await daemon.view.machineToReplace(in: plan, request)
+        options.replacing = replaced
         options.usesLocalCopy = request.local == true
         options.newSeed = try newCode.map(access.seed)
         let change = AccessChange.recover(recoverySeed: seed, removing: removed, options: options)
-        var result = try await access.change(dryRun: request.dryRun, from: plan.newest) { _ in change }
-
-        let view = await daemon.view
-        result.message =
-            "\(view.label(of: daemon.nodeID)) becomes the admin, with a new key; all invitations are closed"
-        if let local, case let since = RosterDifference(from: local, to: plan.newest, table: RecordTable()).changes,
-            !since.isEmpty
-        {
-            result.changesSinceLocalCopy = since
-        }
-        if let doubt { result.notes.append(doubt.text) }
-        if let replaced = options.replacing {
-            let label = view.label(of: replaced, in: plan.base)
-            result.notes.append("it replaces \(label), whose subnet, groups and rules pass on")
-        }
-        if case let previous = plan.base.admin, ![daemon.nodeID, removed, options.replacing].contains(previous) {
-            result.notes.append(
-                "\(view.label(of: previous, in: plan.base)) is still a member; if it is lost or stolen, take over its subnet, "
-                    + "groups and rules with `leasectl access recover --replace \(previous.short) -`, or drop them with "
-                    + "`leasectl node remove \(previous.short) --force`")
-        }
-        if newCode != nil {
-            if !result.dryRun { result.recoveryCode = newCode?.text }
-            let older = view.membersWithoutRecovery.map(view.name).sorted()
-            if !older.isEmpty {
-                result.notes.append("\(older.listed(8)) will accept the former code too, until upgraded")
+        return try access.change(change, dryRun: request.dryRun, from: plan.newest).amended { result, view in
+            result.message =
+                "\(view.label(of: view.nodeID)) becomes the admin, with a new key; all invitations are closed"
+            if let local, case let since = RosterDifference(from: local, to: plan.newest, table: RecordTable()).changes,
+                !since.isEmpty
+            {
+                result.changesSinceLocalCopy = since
             }
+            if let doubt { result.notes.append(doubt) }
+            if let replaced {
+                let label = view.label(of: replaced, in: plan.base)
+                result.notes.append("it replaces \(label), whose subnet, groups and rules pass on")
+            }
+            if case let previous = plan.base.admin, ![view.nodeID, removed, replaced].contains(previous) {
+                result.notes.append(
+                    "\(view.label(of: previous, in: plan.base)) is still a member; if it is lost or stolen, take over its subnet, "
+                        + "groups and rules with `leasectl access recover --replace \(previous.short) -`, or drop them with "
+                        + "`leasectl node remove \(previous.short) --force`")
+            }
+            if newCode != nil {
+                if !result.dryRun { result.recoveryCode = newCode?.text }
+                let older = view.membersWithoutRecovery.map(view.name).sorted()
+                if !older.isEmpty {
+                    result.notes.append("\(older.listed(8)) will accept the former code too, until upgraded")
+                }
+            }
+            result.notes.append(
+                "check the machines, groups and rules with `leasectl access`: a thief may have changed them")
         }
-        result.notes.append(
-            "check the machines, groups and rules with `leasectl access`: a thief may have changed them")
-        return result
     }
 
-    /// Fetches the members' rosters, unless this node hears them and so has the newest.
-    private func survey(_ seed: [UInt8], usesLocalCopy: Bool) async throws -> RecoveryPlan {
-        let isInTouch = await daemon.view.isInTouch
-        // A wrong code is reported first.
-        if isInTouch { return try await daemon.view.recoveryPlan(seed, usesLocalCopy: usesLocalCopy) }
-        guard await daemon.gossip.isManaged else { throw await daemon.view.describe(AccessError.notManaged) }
-        await daemon.feedGossip(.access(.survey(seed)))
-        let start = ContinuousClock.now
-        while ContinuousClock.now < start + Self.longestSurvey {
-            try await Task.sleep(for: .milliseconds(200))
-            // A member that this machine's copy does not list may have yet to call.
-            guard ContinuousClock.now >= start + Self.callingPeriod else { continue }
-            let view = await daemon.view
-            if let plan = try? view.recoveryPlan(seed, usesLocalCopy: usesLocalCopy),
-                view.doubt(about: plan) == nil
-            {
-                return plan
-            }
+    /// Fetches the members' rosters first, unless this node hears them and so has the newest.
+    private func plan(_ seed: [UInt8], usesLocalCopy: Bool) throws -> RecoveryPlan {
+        if !view.isInTouch, !view.answers.hasSurveyed {
+            guard view.gossip.isManaged else { throw view.describe(AccessError.notManaged) }
+            throw Question.survey(seed: seed, usesLocalCopy: usesLocalCopy)
         }
-        return try await daemon.view.recoveryPlan(seed, usesLocalCopy: usesLocalCopy)
+        return try view.recoveryPlan(seed, usesLocalCopy: usesLocalCopy)
     }
 
     /// The line with which a fresh machine reaches the members. On the admin, doctor stops asking for it.
-    func showLine(_ request: RecoveryRequest) async throws -> AccessResult {
-        guard let roster = await daemon.view.roster else { throw await daemon.view.describe(AccessError.notManaged) }
-        var result = AccessResult(dryRun: request.dryRun == true, changed: false, version: roster.version)
-        if roster.admin == daemon.nodeID {
-            result = try await AccessOperations(daemon: daemon).change(dryRun: request.dryRun) { _ in .showRecoveryLine
-            }
+    func showLine(_ request: RecoveryRequest) throws -> Decision<AccessResult> {
+        guard let roster = view.roster else { throw view.describe(AccessError.notManaged) }
+        let decision =
+            roster.admin == view.nodeID
+            ? try AccessOperations(view: view).change(.showRecoveryLine, dryRun: request.dryRun)
+            : Decision(AccessResult(dryRun: request.dryRun == true, changed: false, version: roster.version))
+        return decision.amended { result, view in
+            result.message = "the line admits no machine, and stays valid when the admin or the key changes"
+            if !result.dryRun { result.recoveryLine = view.recoveryLine }
         }
-        result.message = "the line admits no machine, and stays valid when the admin or the key changes"
-        if !result.dryRun { result.recoveryLine = await daemon.view.recoveryLine }
-        return result
     }
 }
 
 extension ClusterView {
+    /// Whether every member has answered the survey.
+    func isSurveyComplete(_ seed: [UInt8], usesLocalCopy: Bool) -> Bool {
+        guard let plan = try? recoveryPlan(seed, usesLocalCopy: usesLocalCopy) else { return false }
+        return doubt(about: plan) == nil
+    }
+
     /// Whether this node gossips with the cluster as a member, or is all of it.
     fileprivate var isInTouch: Bool {
         guard let roster, accessStatus?.refusal == nil, gossip.access?.isOutside == false else { return false }

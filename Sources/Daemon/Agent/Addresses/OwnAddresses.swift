@@ -85,13 +85,13 @@ extension ClusterView {
     /// A token that leads a new machine to the cluster.
     func token(with key: ClusterKey) -> JoinToken {
         let peers = gossip.ledger?.table.all.map(\.record).sorted { $0.nodeID < $1.nodeID } ?? []
-        let named = ([context.firstRecord] + peers.filter { gossip.isLive($0.nodeID) }).first { $0.publicName != nil }
+        let named = ([setup.firstRecord] + peers.filter { gossip.isLive($0.nodeID) }).first { $0.publicName != nil }
         let name = named.flatMap { try? HostPort(parsing: "\($0.publicName ?? ""):\($0.endpoint.port)") }
-        return JoinToken(key: key, clusterID: context.clusterID, seeds: tokenSeeds, name: name)
+        return JoinToken(key: key, clusterID: setup.clusterID, seeds: tokenSeeds, name: name)
     }
 
     private var tokenSeeds: [Endpoint] {
-        let own = (gossip.ledger?.own ?? context.firstRecord).endpoints
+        let own = (gossip.ledger?.own ?? setup.firstRecord).endpoints
         let peers = (gossip.ledger?.table.all.map(\.record) ?? [])
             .filter { $0.nodeID != gossip.nodeID && gossip.isLive($0.nodeID) }
             .sorted { ($0.isBehindNAT ? 1 : 0, $0.nodeID) < ($1.isBehindNAT ? 1 : 0, $1.nodeID) }

@@ -35,7 +35,7 @@ extension ClusterView {
         if case .unfiltered = reconciler.rulesProblem { kernelProblem = reconciler.rulesProblem?.description }
         let clientProblem = reconciler.report?.clientProblem.map { "clients cannot connect: \($0)" }
         let isWaiting = !info.inEffect && !(info.isEmpty && (reconciler.report == nil || subnet == nil))
-        info.problem = context.store.guests.problem ?? (isWaiting ? kernelProblem : info.isEmpty ? nil : clientProblem)
+        info.problem = readings.guestsProblem ?? (isWaiting ? kernelProblem : info.isEmpty ? nil : clientProblem)
         return info
     }
 
@@ -54,7 +54,7 @@ extension ClusterView {
 
     func change(of name: String, _ state: String, dryRun: Bool?) -> GuestChange {
         var change = GuestChange(state: state, dryRun: dryRun == true, node: self.name(of: gossip.nodeID))
-        change.suffix = context.names.status?.suffix
+        change.suffix = readings.names?.suffix
         let labels = [name, NameLabel(machine: change.node)?.description].compactMap(\.self)
         change.fullName = change.suffix.map { (labels + [$0]).joined(separator: ".") }
         return change
@@ -63,7 +63,7 @@ extension ClusterView {
     /// Where a client connects to.
     /// - Parameter text: --endpoint.
     func clientEndpoint(_ text: String?) throws(ControlError) -> HostPort {
-        let (own, configuration) = (try ledger.own, context.configuration)
+        let (own, configuration) = (try ledger.own, setup.configuration)
         guard text != nil || !own.isBehindNAT || configuration.publicIP != nil || configuration.publicName != nil else {
             throw ControlError(
                 .badRequest,

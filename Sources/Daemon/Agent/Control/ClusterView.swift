@@ -17,24 +17,63 @@ internal import Routing
 /// Drop it before the next wait: it is outdated by then, and the daemon has to copy each table that it changes while an
 /// older copy exists.
 struct ClusterView: Sendable {
-    let context: DaemonContext
+    /// What is fixed from the daemon's start on.
+    struct Setup: Sendable {
+        var configuration: FeltdConfiguration
+        var clusterID: UInt64
+        /// The node's record until the ledger starts.
+        var firstRecord: NodeRecord
+        var seeds: [HostPort] = []
+        /// Whether the disk belonged to another identity at the start.
+        var hasNewIdentity = false
+        var storePath = ""
+        var clientGateway = ClientGateway()
+        /// Nil for an insecure cluster.
+        var cryptography: (any AccessCryptography)?
+    }
+
+    /// What the sockets and the workers report.
+    struct Readings: Sendable {
+        var counters: [String: UInt64] = [:]
+        var incompatiblePeers: [StatusInfo.IncompatiblePeer]?
+        var uplinkUsage: UplinkInfo.Usage?
+        var storeWrites: UInt64 = 0
+        /// How long the current write has taken. Nil if there is none.
+        var storeWritingSeconds: Double?
+        /// Why the file of guests cannot be read.
+        var guestsProblem: String?
+        var firewallNote: String?
+        /// Nil if names are off.
+        var names: NamesStatus?
+    }
+
+    let setup: Setup
     let gossip: Gossip
     let keyKeeper: KeyKeeper
     let storeKeeper: StoreKeeper
     let routing: Routing
-    let frames: FrameRelay
+    let readings: Readings
     /// When this node first saw each peer's present claim, with the claim's epoch.
     let claimsKnown: [NodeID: (epoch: UInt64, since: Instant)]
     let now: Instant
+    /// Empty unless an operator's command runs on this view.
+    var answers = Answers()
 
+    func adding(_ answers: Answers) -> ClusterView {
+        var view = self
+        view.answers = answers
+        return view
+    }
+
+    var nodeID: NodeID { gossip.nodeID }
     var flannel: FlannelPeers { routing.flannel }
     private var reconciler: Reconciler { routing.reconciler }
 
-    var ipv6Pool: IPv6Pool? { gossip.settings.map { IPv6Pool($0, clusterID: context.clusterID) } }
+    var ipv6Pool: IPv6Pool? { gossip.settings.map { IPv6Pool($0, clusterID: setup.clusterID) } }
 
     /// Nil unless this machine's containers can use IPv6 now.
     var usableIPv6Pool: IPv6Pool? {
-        reconciler.report?.plan?.configuration.hasIPv6 ?? context.firstRecord.hasIPv6 ? ipv6Pool : nil
+        reconciler.report?.plan?.configuration.hasIPv6 ?? setup.firstRecord.hasIPv6 ? ipv6Pool : nil
     }
 
     var paths: PathReporter { PathReporter(routing, gossip, at: now, name: name) }
@@ -67,7 +106,7 @@ struct ClusterView: Sendable {
 
     func name(of nodeID: NodeID) -> String {
         if let name = gossip.ledger?.table.banned[nodeID], !name.isEmpty { return name }
-        let record = gossip.ledger?.table[nodeID]?.record ?? context.firstRecord
+        let record = gossip.ledger?.table[nodeID]?.record ?? setup.firstRecord
         if record.nodeID == nodeID { return record.name }
         if let name = rosterName(of: nodeID) { return name }
         return flannel.leases.first { $0.nodeID == nodeID }.map { "\($0.publicIP)" } ?? nodeID.short
@@ -187,7 +226,7 @@ struct ClusterView: Sendable {
     func explain(_ selection: LeaseSelection) throws -> Explanation {
         let ledger = try ledger
         return try Explanation(
-            selection, in: ledger.table, pool: ledger.pool, ipv6Pool: ipv6Pool, clusterID: context.clusterID,
+            selection, in: ledger.table, pool: ledger.pool, ipv6Pool: ipv6Pool, clusterID: setup.clusterID,
             node: { try node($0, prefersLive: true) }, party: party,
             liveness: { $0 == gossip.nodeID ? .alive : Self.liveness(gossip.members[$0]) })
     }
@@ -224,7 +263,7 @@ struct ClusterView: Sendable {
                 }.map(\.node))
         }
         return KeyRingInfo(
-            cluster: context.clusterID.hexadecimal, sealing: "\(state.sealingID)", keys: keys, nodes: nodes)
+            cluster: setup.clusterID.hexadecimal, sealing: "\(state.sealingID)", keys: keys, nodes: nodes)
     }
 
     // MARK: Status
@@ -249,11 +288,10 @@ struct ClusterView: Sendable {
         }
         var counters = Dictionary(
             uniqueKeysWithValues: GossipCounter.allCases.map { ($0.rawValue, gossip.counters[$0] ?? 0) })
-        counters.merge(context.transport.counters) { $1 }
-        counters.merge(frames.counters) { $1 }
+        counters.merge(readings.counters) { $1 }
         counters["datagramsOutdatedStranger"] = keyKeeper.outdatedUnknown
         var status = StatusInfo(
-            cluster: context.clusterID.hexadecimal, node: name(of: gossip.nodeID), nodeID: gossip.nodeID.description,
+            cluster: setup.clusterID.hexadecimal, node: name(of: gossip.nodeID), nodeID: gossip.nodeID.description,
             ready: routing.isReady(gossip) && ledger?.isBanned != true,
             lease: ledger?.heldClaim?.subnet.description,
             backend: gossip.settings?.backend.label ?? "unsettled", state: state, peers: peers,
@@ -266,15 +304,15 @@ struct ClusterView: Sendable {
                 ipv6Subnet: ledger?.heldClaim.flatMap { usableIPv6Pool?.subnet(beside: $0.subnet)?.description }),
             dataplane: dataplane,
             store: StatusInfo.Store(
-                path: context.storePath, writes: context.store.writes, problem: storeKeeper.problem,
-                writingSeconds: context.store.writingSeconds),
-            gossip: counters, keys: keyRing, seeds: context.seeds.map { "\($0)" },
+                path: setup.storePath, writes: readings.storeWrites, problem: storeKeeper.problem,
+                writingSeconds: readings.storeWritingSeconds),
+            gossip: counters, keys: keyRing, seeds: setup.seeds.map { "\($0)" },
             banned: ledger?.table.banned.keys.map { name(of: $0) }.sorted(),
-            incompatiblePeers: context.transport.incompatiblePeers.recent(at: now),
-            settingWarnings: context.configuration.warnings.map { .init(subject: $0.input, message: $0.problem) },
-            names: context.names.status)
+            incompatiblePeers: readings.incompatiblePeers,
+            settingWarnings: setup.configuration.warnings.map { .init(subject: $0.input, message: $0.problem) },
+            names: readings.names)
         status.access = accessStatus
-        status.uplink = UplinkInfo(usage: context.transport.uplinkUsage, gossip, name: name)
+        status.uplink = UplinkInfo(usage: readings.uplinkUsage, gossip, name: name)
         if case let guests = guests(), !guests.isEmpty || guests.problem != nil { status.guests = guests }
         if isAlone { status.alone = true }
         if status.access?.refusal != nil { (status.ready, status.state) = (false, "refused") }
@@ -286,7 +324,7 @@ struct ClusterView: Sendable {
         guard let ledger = gossip.ledger, let claim = ledger.heldClaim else { return false }
         let isUnconfirmed = claim.claimClass == .isolated
         let hearsNobody = gossip.members.all.values.allSatisfy { $0.lastHeard == nil }
-        guard context.hasNewIdentity ? isUnconfirmed || hearsNobody : isUnconfirmed && hearsNobody else { return false }
+        guard setup.hasNewIdentity ? isUnconfirmed || hearsNobody : isUnconfirmed && hearsNobody else { return false }
         // A record with this node's name is that of its former identity.
         return ledger.table.all.contains {
             $0.record.name != ledger.own.name && ledger.table.standingClaim(of: $0.nodeID) != nil
@@ -325,10 +363,10 @@ struct ClusterView: Sendable {
             notes: (report?.notes ?? []).map { StatusInfo.Note(subject: $0.subject, message: $0.message) },
             unencrypted: report?.plan?.unencryptedCount)
         info.waitingSeconds = routing.outdatedSince.map { (now - $0).inSeconds }
-        if let note = context.firewall.note {
+        if let note = readings.firewallNote {
             info.notes?.append(StatusInfo.Note(subject: "filter", message: note))
         }
-        if routing.isNameUnresolved, let name = context.configuration.publicName {
+        if routing.isNameUnresolved, let name = setup.configuration.publicName {
             info.notes = (info.notes ?? []) + [StatusInfo.Note(subject: "--public-ip", message: Self.unresolved(name))]
         }
         (info.encryption, info.automatic) = (report?.plan?.encryption, report?.plan?.configuration.isAutomatic)
@@ -423,7 +461,7 @@ extension ClusterView {
         let message =
             nodeID == gossip.nodeID
             ? "this node is banned from the cluster\(by); all others ignore it. If that was a mistake, remove "
-                + "\(context.configuration.stateDirectory)/identity and start again with a token: it returns as a new node"
+                + "\(setup.configuration.stateDirectory)/identity and start again with a token: it returns as a new node"
             : "\(name(of: nodeID)) is banned\(by): its identity is refused and its claim revoked"
         return EventInfo(
             kind: .memberBanned, node: name(of: nodeID), nodeID: nodeID.description, message: message,

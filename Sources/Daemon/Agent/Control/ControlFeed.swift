@@ -16,7 +16,6 @@ struct ControlHandlers: Sendable {
     let daemon: Daemon
 
     var registry: ControlRegistry {
-        let (leases, keys) = (LeaseOperations(daemon: daemon), KeyOperations(daemon: daemon))
         var registry = ControlRegistry()
         registry.on(ControlMethods.list) { await self.leases() }
         registry.on(ControlMethods.get) { selection in try selection.pick(from: await self.leases()) }
@@ -28,40 +27,56 @@ struct ControlHandlers: Sendable {
         registry.on(ControlMethods.dataplane) { try await dataplane($0) }
         registry.on(ControlMethods.testPackets) { try await sendTestPackets($0) }
         registry.on(ControlMethods.testPaths) { await testPaths() }
-        registry.on(ControlMethods.reserve) { try await leases.reserve($0) }
-        registry.on(ControlMethods.release) { try await leases.carryOut(.release, $0) }
-        registry.on(ControlMethods.drain) { try await leases.carryOut(.move, $0) }
-        registry.on(ControlMethods.leave) { try await leases.carryOut(.leave, $0) }
-        registry.on(ControlMethods.revoke) { try await leases.revoke($0) }
-        registry.on(ControlMethods.forgetNode) { try await leases.forget($0) }
-        registry.on(ControlMethods.replaceNode) { try await leases.replace($0) }
-        registry.on(ControlMethods.token) { try await keys.token() }
-        registry.on(ControlMethods.keyList) { try await keys.list() }
-        registry.on(ControlMethods.keyAdd) { try await keys.add($0) }
-        registry.on(ControlMethods.keyUse) { try await keys.use($0) }
-        registry.on(ControlMethods.keyRemove) { try await keys.remove($0) }
-        registry.on(ControlMethods.nodeBan) { try await keys.ban($0) }
-        let access = AccessOperations(daemon: daemon)
+        registry.on(ControlMethods.keyList) { try await KeyOperations(view: daemon.view).list() }
         registry.on(ControlMethods.access) { await daemon.view.accessInfo }
-        registry.on(ControlMethods.accessEnable) { try await access.enable($0) }
-        registry.on(ControlMethods.accessRecover) { try await RecoveryOperations(daemon: daemon).recover($0) }
-        registry.on(ControlMethods.recoveryLine) { try await RecoveryOperations(daemon: daemon).showLine($0) }
-        registry.on(ControlMethods.invite) { try await access.invite($0) }
-        registry.on(ControlMethods.inviteCancel) { try await access.cancel($0) }
-        registry.on(ControlMethods.nodeApprove) { try await access.approve($0) }
-        registry.on(ControlMethods.nodeRemove) { try await access.remove($0) }
-        registry.on(ControlMethods.nodeGroups) { try await access.setGroups($0) }
-        registry.on(ControlMethods.allow) { try await access.allow($0) }
         registry.on(ControlMethods.names) { try await NameOperations(daemon: daemon).list($0) }
         registry.on(ControlMethods.serveNames) { try await NameOperations(daemon: daemon).serve() }
-        let guests = GuestOperations(daemon: daemon)
-        registry.on(ControlMethods.guests) { await guests.list() }
-        registry.on(ControlMethods.deviceAdd) { try await guests.add($0) }
-        registry.on(ControlMethods.deviceRemove) { try await guests.removeDevice($0) }
-        registry.on(ControlMethods.clientAdd) { try await guests.add($0) }
-        registry.on(ControlMethods.clientRemove) { try await guests.removeClient($0) }
-        registry.on(ControlMethods.guestResume) { try await guests.resume($0) }
+        registry.on(ControlMethods.guests) { await guests() }
+        addCommands(to: &registry)
         return registry
+    }
+
+    /// The commands are pure, so their random secrets are made here.
+    private func addCommands(to registry: inout ControlRegistry) {
+        func on<Request: Sendable, Reply: Sendable>(
+            _ method: ControlMethod<Request, Reply>,
+            _ decide: @escaping @Sendable (ClusterView, Request) throws -> Decision<Reply>
+        ) {
+            registry.on(method) { request in try await daemon.run { try decide($0, request) } }
+        }
+        on(ControlMethods.reserve) { try LeaseOperations(view: $0).reserve($1) }
+        on(ControlMethods.release) { try LeaseOperations(view: $0).carryOut(.release, $1) }
+        on(ControlMethods.drain) { try LeaseOperations(view: $0).carryOut(.move, $1) }
+        on(ControlMethods.leave) { try LeaseOperations(view: $0).carryOut(.leave, $1) }
+        on(ControlMethods.revoke) { try LeaseOperations(view: $0).revoke($1) }
+        on(ControlMethods.forgetNode) { try LeaseOperations(view: $0).forget($1) }
+        on(ControlMethods.replaceNode) { try LeaseOperations(view: $0).replace($1) }
+        on(ControlMethods.token) { view, _ in try KeyOperations(view: view).token(seed: ClusterKey().bytes) }
+        on(ControlMethods.keyAdd) { try KeyOperations(view: $0).add($1, generated: ClusterKey()) }
+        on(ControlMethods.keyUse) { try KeyOperations(view: $0).use($1) }
+        on(ControlMethods.keyRemove) { try KeyOperations(view: $0).remove($1) }
+        on(ControlMethods.nodeBan) { try KeyOperations(view: $0).ban($1) }
+        on(ControlMethods.accessEnable) { try AccessOperations(view: $0).enable($1, generated: RecoveryCode()) }
+        on(ControlMethods.accessRecover) { try RecoveryOperations(view: $0).recover($1) }
+        on(ControlMethods.recoveryLine) { try RecoveryOperations(view: $0).showLine($1) }
+        on(ControlMethods.invite) { try AccessOperations(view: $0).invite($1, seed: ClusterKey().bytes) }
+        on(ControlMethods.inviteCancel) { try AccessOperations(view: $0).cancel($1) }
+        on(ControlMethods.nodeApprove) { try AccessOperations(view: $0).approve($1) }
+        on(ControlMethods.nodeRemove) { try AccessOperations(view: $0).remove($1) }
+        on(ControlMethods.nodeGroups) { try AccessOperations(view: $0).setGroups($1) }
+        on(ControlMethods.allow) { try AccessOperations(view: $0).allow($1) }
+        on(ControlMethods.deviceAdd) { try GuestOperations(view: $0).add($1) }
+        on(ControlMethods.deviceRemove) { try GuestOperations(view: $0).removeDevice($1) }
+        on(ControlMethods.clientAdd) { try GuestOperations(view: $0).add($1) }
+        on(ControlMethods.clientRemove) { try GuestOperations(view: $0).removeClient($1) }
+        on(ControlMethods.guestResume) { try GuestOperations(view: $0).resume($1) }
+    }
+
+    private func guests() async -> GuestsInfo {
+        let context = daemon.context
+        let hasClients = await !daemon.routing.guests.clients.isEmpty
+        let peers = hasClients ? await context.dataplane.clientPeers(of: context.configuration.instance) : []
+        return await daemon.view.guests(peers)
     }
 
     private func leases() async -> [LeaseInfo] {

@@ -5,14 +5,13 @@ internal import Gossip
 internal import Inspection
 internal import LeaseLedger
 internal import LeaseStore
-internal import Logging
 internal import Names
 internal import Netlink
 internal import Routing
 
 /// Operator commands for this machine's devices and clients. Each returns once the change is on the disk.
 struct GuestOperations: Sendable {
-    let daemon: Daemon
+    let view: ClusterView
 
     /// Where a new guest can go.
     private struct Place: Sendable {
@@ -36,64 +35,63 @@ struct GuestOperations: Sendable {
         }
     }
 
-    private var context: DaemonContext { daemon.context }
-
-    func list() async -> GuestsInfo {
-        let hasClients = await !daemon.routing.guests.clients.isEmpty
-        let peers = hasClients ? await context.dataplane.clientPeers(of: context.configuration.instance) : []
-        return await daemon.view.guests(peers)
-    }
-
     // MARK: Devices
 
-    func add(_ request: DeviceRequest) async throws -> DeviceChange {
+    func add(_ request: DeviceRequest) throws -> Decision<DeviceChange> {
         let (name, services) = (try Self.name(request.name), try Self.services(request.services))
         let target = try Self.address(request.target)
-        let place = try await place()
-        let link: DeviceLink
-        do { link = try await context.dataplane.link(to: target, outside: place.network) } catch let refusal
-            as DeviceLink.Refusal
-        {
-            throw ControlError(.badRequest, "\(target) \(refusal)")
-        }
-        let (device, former, state, isFirst) = try await change(dryRun: request.dryRun) { guests in
+        let place = try place()
+        let link = try link(to: target, outside: place.network)
+        return change(dryRun: request.dryRun) { guests in
             guard !guests.clients.contains(where: { $0.name == name }) else {
                 throw ControlError(.conflict, "a client is called \(name); choose another name")
             }
-            let (former, isFirst) = (guests.devices.first { $0.name == name }, guests.isEmpty)
-            if former == nil { try place.checkNoMachine(isCalled: name) }
-            let host = try former?.host ?? place.freeHost(for: name, among: guests)
+            let previous = guests.devices.first { $0.name == name }
+            if previous == nil { try place.checkNoMachine(isCalled: name) }
+            let host = try previous?.host ?? place.freeHost(for: name, among: guests)
             let device = Guests.Device(
                 name: name, host: host, link: link, services: services, calls: request.calls == true)
             guests.devices = (guests.devices.filter { $0.name != name } + [device]).sorted { $0.host < $1.host }
-            let wasSuspended = guests.suspended.remove(name) != nil
-            let state = former == nil ? "added" : former != device ? "changed" : wasSuspended ? "resumed" : "unchanged"
-            return (device, former, state, isFirst)
+            guests.suspended.remove(name)
+        } then: { before, after, view in
+            let (previous, device) = (try? before.device(name), try after.device(name))
+            let wasSuspended = before.suspended.contains(name)
+            let state =
+                previous == nil ? "added" : previous != device ? "changed" : wasSuspended ? "resumed" : "unchanged"
+            var change = view.change(of: name, state, dryRun: request.dryRun)
+            if before.isEmpty { change.reserved = place.subnet.guestBlock?.description }
+            let reply = DeviceChange(
+                device: DeviceInfo(device, in: place.subnet), change: change,
+                former: previous.flatMap { $0 == device ? nil : DeviceInfo($0, in: place.subnet) })
+            return Decision(reply, effects: Self.log(change, of: "device \(name)"))
         }
-        var change = await daemon.view.change(of: name, state, dryRun: request.dryRun)
-        if isFirst { change.reserved = place.subnet.guestBlock?.description }
-        return DeviceChange(
-            device: DeviceInfo(device, in: place.subnet), change: logged(change, "device \(name)"),
-            former: former.flatMap { $0 == device ? nil : DeviceInfo($0, in: place.subnet) })
     }
 
-    func removeDevice(_ choice: GuestChoice) async throws -> DeviceChange {
-        let device = try await change(dryRun: choice.dryRun) { guests in
-            guard let index = guests.devices.firstIndex(where: { $0.name == Guests.name(choice.name) }) else {
-                throw ControlError(
-                    .notFound, "this machine has no device \(quoted(choice.name)); see `leasectl device`")
-            }
-            return guests.devices.remove(at: index)
+    private func link(to target: IPv4Address, outside network: IPv4Block) throws -> DeviceLink {
+        switch view.answers.deviceLink {
+        case nil: throw Question.deviceLink(to: target, outside: network)
+        case .failure(let refusal): throw ControlError(.badRequest, "\(target) \(refusal)")
+        case .success(let link): return link
         }
-        let change = await daemon.view.change(of: device.name, "removed", dryRun: choice.dryRun)
-        let subnet = await daemon.gossip.ledger?.heldClaim?.subnet
-        return DeviceChange(device: DeviceInfo(device, in: subnet), change: logged(change, "device \(device.name)"))
+    }
+
+    func removeDevice(_ choice: GuestChoice) throws -> Decision<DeviceChange> {
+        change(dryRun: choice.dryRun) { guests in
+            let device = try guests.device(choice.name)
+            guests.devices.removeAll { $0.name == device.name }
+        } then: { before, _, view in
+            let device = try before.device(choice.name)
+            let change = view.change(of: device.name, "removed", dryRun: choice.dryRun)
+            let info = DeviceInfo(device, in: view.gossip.ledger?.heldClaim?.subnet)
+            return Decision(
+                DeviceChange(device: info, change: change), effects: Self.log(change, of: "device \(device.name)"))
+        }
     }
 
     // MARK: Clients
 
-    func add(_ request: ClientRequest) async throws -> ClientChange {
-        let (name, gateway) = (try Self.name(request.name), context.clientGateway)
+    func add(_ request: ClientRequest) throws -> Decision<ClientChange> {
+        let (name, gateway) = (try Self.name(request.name), view.setup.clientGateway)
         guard let key = ClientKey.bytes(ofPublic: request.publicKey.trimmed) else {
             // The text may be a private key.
             throw ControlError(.badRequest, "--public-key is not a client's key; give the 44 characters of `wg pubkey`")
@@ -102,97 +100,91 @@ struct GuestOperations: Sendable {
             throw ControlError(.badRequest, "--public-key is this machine's key; give the client's own")
         }
         let resolver = try request.dns.map(Self.address)
-        let endpoint = try await daemon.view.clientEndpoint(request.endpoint)
-        let place = try await place()
+        let endpoint = try view.clientEndpoint(request.endpoint)
+        let place = try place()
         if let resolver, !resolver.isUsableUnicast || resolver.isLinkLocal || resolver == place.subnet.base {
             throw ControlError(
                 .badRequest, "--dns \(resolver) cannot answer all of a client's queries; give a DNS server")
         }
-        do { try await context.dataplane.checkClientGateway(gateway, network: place.network) } catch {
-            throw ControlError(.conflict, "\(error)")
-        }
-        let (client, isFirst) = try await change(dryRun: request.dryRun) { guests in
+        guard let check = view.answers.clientGateway else { throw Question.clientGateway(network: place.network) }
+        if case .failure(let problem) = check { throw ControlError(.conflict, "\(problem)") }
+        let others = resolver.flatMap { place.network.contains($0) ? nil : ["\($0)/32"] } ?? []
+        let end = ClientChange.Gateway(
+            publicKey: ClientKey.text(ofPublic: gateway.publicKey), endpoint: "\(endpoint)", port: gateway.port,
+            mtu: ClientGateway.mtu, allowedIPs: ["\(place.network)"] + others, nameServer: "\(place.subnet.base)")
+        return change(dryRun: request.dryRun) { guests in
             try guests.checkNew(name: name, key: key)
             try place.checkNoMachine(isCalled: name)
             let client = Guests.Client(
                 name: name, host: try place.freeHost(for: name, among: guests), publicKey: key, resolver: resolver,
                 subnet: place.subnet, machineKey: gateway.publicKey,
                 port: endpoint.port == gateway.port ? gateway.port : nil)
-            defer { guests.clients.append(client) }
-            return (client, guests.isEmpty)
+            guests.clients.append(client)
+        } then: { before, after, view in
+            var change = view.change(of: name, "added", dryRun: request.dryRun)
+            if before.isEmpty { change.reserved = place.subnet.guestBlock?.description }
+            // The subnet is a part of the client's configuration.
+            let claim = view.gossip.ledger?.heldClaim
+            let needsPin = !change.dryRun && claim?.subnet == place.subnet && claim?.claimClass != .pinned
+            let pin: [CommandEffect] = needsPin ? [.ledger(.command(.pin(place.subnet)))] : []
+            return Decision(
+                ClientChange(client: ClientInfo(try after.client(name)), change: change, gateway: end),
+                effects: pin + Self.log(change, of: "client \(name)"))
         }
-        // The subnet is a part of the client's configuration.
-        if request.dryRun != true { await daemon.pin(place.subnet) }
-        var change = await daemon.view.change(of: name, "added", dryRun: request.dryRun)
-        if isFirst { change.reserved = place.subnet.guestBlock?.description }
-        let others = resolver.flatMap { place.network.contains($0) ? nil : ["\($0)/32"] } ?? []
-        let end = ClientChange.Gateway(
-            publicKey: ClientKey.text(ofPublic: gateway.publicKey), endpoint: "\(endpoint)", port: gateway.port,
-            mtu: ClientGateway.mtu, allowedIPs: ["\(place.network)"] + others, nameServer: "\(place.subnet.base)")
-        return ClientChange(client: ClientInfo(client), change: logged(change, "client \(name)"), gateway: end)
     }
 
-    func removeClient(_ choice: GuestChoice) async throws -> ClientChange {
-        let client = try await change(dryRun: choice.dryRun) { guests in
-            guard let index = guests.clients.firstIndex(where: { $0.name == Guests.name(choice.name) }) else {
-                throw ControlError(
-                    .notFound, "this machine has no client \(quoted(choice.name)); see `leasectl client`")
-            }
-            return guests.clients.remove(at: index)
+    func removeClient(_ choice: GuestChoice) throws -> Decision<ClientChange> {
+        change(dryRun: choice.dryRun) { guests in
+            let client = try guests.client(choice.name)
+            guests.clients.removeAll { $0.name == client.name }
+        } then: { before, _, view in
+            let client = try before.client(choice.name)
+            let change = view.change(of: client.name, "removed", dryRun: choice.dryRun)
+            return Decision(
+                ClientChange(client: ClientInfo(client), change: change),
+                effects: Self.log(change, of: "client \(client.name)"))
         }
-        let change = await daemon.view.change(of: client.name, "removed", dryRun: choice.dryRun)
-        return ClientChange(client: ClientInfo(client), change: logged(change, "client \(client.name)"))
     }
 
     // MARK: Both
 
-    func resume(_ choice: GuestChoice) async throws -> GuestChange {
-        let (name, wasSuspended) = try await change(dryRun: choice.dryRun) { guests in
-            guard let name = Guests.name(choice.name), guests.names.contains(name) else {
+    func resume(_ choice: GuestChoice) throws -> Decision<GuestChange> {
+        let name = Guests.name(choice.name) ?? ""
+        return change(dryRun: choice.dryRun) { guests in
+            guard guests.names.contains(name) else {
                 throw ControlError(
                     .notFound,
                     "this machine has no guest \(quoted(choice.name)); see `leasectl device` and `leasectl client`")
             }
-            return (name, guests.suspended.remove(name) != nil)
-        }
-        let change = await daemon.view.change(of: name, wasSuspended ? "resumed" : "unchanged", dryRun: choice.dryRun)
-        return logged(change, "guest \(name)")
-    }
-
-    private func change<Result: Sendable>(
-        dryRun: Bool?, _ body: @escaping @Sendable (inout Guests) throws -> Result
-    ) async throws -> Result {
-        let published = await daemon.guestMark
-        do {
-            let result = try await context.store.changeGuests(dryRun: dryRun == true) {
-                try $0.change(after: published, random: .random(in: .min ... .max), body)
-            }
-            await daemon.followGuests()
-            return result
-        } catch {
-            // The operator may have restored the file since it was last read.
-            await daemon.followGuests()
-            throw error
+            guests.suspended.remove(name)
+        } then: { before, _, view in
+            let state = before.suspended.contains(name) ? "resumed" : "unchanged"
+            let change = view.change(of: name, state, dryRun: choice.dryRun)
+            return Decision(change, effects: Self.log(change, of: "guest \(name)"))
         }
     }
 
-    private func logged(_ change: GuestChange, _ guest: String) -> GuestChange {
-        if !change.dryRun, change.state != "unchanged" {
-            daemon.log.notice("operator command: the \(guest) is \(change.state)", id: "ordered")
+    /// Edits the guests as the file has them, then answers from the result.
+    private func change<Reply>(
+        dryRun: Bool?, _ edit: @escaping @Sendable (inout Guests) throws -> Void,
+        then answer: @escaping @Sendable (_ before: Guests, _ after: Guests, ClusterView) throws -> Decision<Reply>
+    ) -> Decision<Reply> {
+        Decision(effects: [.changeGuests(dryRun: dryRun == true, edit)]) { view in
+            try answer(view.answers.guests.before, view.answers.guests.after, view)
         }
-        return change
     }
 
-    private func place() async throws -> Place {
-        let (network, subnet) = try await daemon.view.subnetForGuests
-        let named = context.names.directory?.listings[daemon.nodeID]?.entries.filter { $0.guest == nil } ?? []
-        let taken = try await context.dataplane.takenGuestAddresses(in: subnet)
-        let machines = await daemon.gossip.ledger?.table.all.filter { $0.record.role != .departed }.compactMap {
+    private static func log(_ change: GuestChange, of guest: String) -> [CommandEffect] {
+        change.dryRun || change.state == "unchanged" ? [] : [.log("the \(guest) is \(change.state)")]
+    }
+
+    private func place() throws -> Place {
+        let (network, subnet) = try view.subnetForGuests
+        guard let taken = view.answers.takenAddresses[subnet] else { throw Question.takenAddresses(in: subnet) }
+        let machines = try view.ledger.table.all.filter { $0.record.role != .departed }.compactMap {
             NameLabel(machine: $0.record.name)?.description
         }
-        return Place(
-            network: network, subnet: subnet, taken: taken.union(named.compactMap(\.address.v4)),
-            machines: Set(machines ?? []))
+        return Place(network: network, subnet: subnet, taken: taken, machines: Set(machines))
     }
 
     private static func name(_ text: String) throws(ControlError) -> String {
@@ -226,6 +218,16 @@ struct GuestOperations: Sendable {
 }
 
 extension Guests {
+    fileprivate func device(_ text: String) throws(ControlError) -> Device {
+        if let device = devices.first(where: { $0.name == Guests.name(text) }) { return device }
+        throw ControlError(.notFound, "this machine has no device \(quoted(text)); see `leasectl device`")
+    }
+
+    fileprivate func client(_ text: String) throws(ControlError) -> Client {
+        if let client = clients.first(where: { $0.name == Guests.name(text) }) { return client }
+        throw ControlError(.notFound, "this machine has no client \(quoted(text)); see `leasectl client`")
+    }
+
     fileprivate func checkNew(name: String, key: [UInt8]) throws(ControlError) {
         if devices.contains(where: { $0.name == name }) {
             throw ControlError(.conflict, "a device is called \(name); choose another name")
@@ -235,31 +237,5 @@ extension Guests {
             throw ControlError(
                 .conflict, "\(problem); for a new configuration, first run: leasectl client remove \(other.name)")
         }
-    }
-}
-
-extension Daemon {
-    fileprivate var guestMark: UInt64 { (gossip.ledger?.own ?? context.firstRecord).guestMark }
-
-    /// Call this when the file of guests or the own record may have changed.
-    func followGuests() {
-        let guests = context.store.guests.list.checked(against: guestMark)
-        if guests.edition.mark > 0 { feedGossip(.ledger(.guests(guests.edition))) }
-        guard guests != routing.guests else { return }
-        if !guests.suspended.isSubset(of: routing.guests.suspended) { warn(ofSuspended: guests.suspended) }
-        feedRouting(.guests(guests))
-        if context.names.isRunning { updateNames() }
-    }
-
-    func warn(ofSuspended names: Set<String>) {
-        guard !names.isEmpty else { return }
-        log.warning(
-            "the guests come from a backup that is older than a removal, so these are suspended: "
-                + "\(names.sorted().listed(8)); see `leasectl doctor`", id: "guests-suspended")
-    }
-
-    fileprivate func pin(_ subnet: IPv4Block) {
-        guard let claim = gossip.ledger?.heldClaim, claim.subnet == subnet, claim.claimClass != .pinned else { return }
-        feedGossip(.ledger(.command(.pin(subnet))))
     }
 }

@@ -6,96 +6,104 @@ internal import LeaseStore
 
 /// Operator commands for the cluster's keys, and for nodes that must not use them any more.
 struct KeyOperations: Sendable {
-    let daemon: Daemon
+    let view: ClusterView
 
-    func token() async throws -> TokenInfo {
-        if await daemon.gossip.isManaged {
-            return TokenInfo(token: try await AccessOperations(daemon: daemon).invite(InvitationRequest()).token ?? "")
+    /// - Parameter seed: random, for a managed cluster's invitation.
+    func token(seed: [UInt8]) throws -> Decision<TokenInfo> {
+        if view.gossip.isManaged {
+            return try AccessOperations(view: view).invite(InvitationRequest(), seed: seed).map { result, _ in
+                TokenInfo(token: result.token ?? "")
+            }
         }
-        let view = await daemon.view
         guard let key = view.keyKeeper.state?.ring.sealing else {
             throw ControlError(.conflict, "the cluster is not encrypted (--insecure): there is no key to pass on")
         }
-        return TokenInfo(token: view.token(with: key).text)
+        return Decision(TokenInfo(token: view.token(with: key).text))
     }
 
-    func list() async throws -> KeyRingInfo {
-        guard let ring = await daemon.view.keyRing else {
+    func list() throws -> KeyRingInfo {
+        guard let ring = view.keyRing else {
             throw ControlError(.conflict, "the cluster is not encrypted (--insecure): it has no keys")
         }
         return ring
     }
 
-    func add(_ addition: KeyAddition) async throws -> KeyAddedInfo {
-        let key: ClusterKey
-        if let text = addition.key {
-            guard await !daemon.gossip.isManaged else {
-                throw ControlError(
-                    .conflict, "a removed machine may know a key from elsewhere; use: leasectl key add --generate")
-            }
-            // The message must not contain the key.
-            guard let given = ClusterKey(base64: text.trimmed) else {
-                throw ControlError(
-                    .badRequest,
-                    "the key is not \(ClusterKey.length) bytes in base64; make one with: leasectl key add --generate")
-            }
-            key = given
-        } else {
-            key = ClusterKey()
-        }
-        let ring = try await change(dryRun: addition.dryRun) { try $0.add(key) }
+    /// - Parameter generated: the key to add if the request has none.
+    func add(_ addition: KeyAddition, generated: ClusterKey) throws -> Decision<KeyAddedInfo> {
+        let key = try addition.key.map(parse) ?? generated
         // A managed cluster's key travels only with the roster. From a key file it would let a machine run without one.
-        let isShown = await !daemon.gossip.isManaged && addition.key == nil
-        return KeyAddedInfo(id: "\(key.id)", key: isShown ? key.base64 : nil, ring: ring)
+        let isShown = !view.gossip.isManaged && addition.key == nil
+        return try change(dryRun: addition.dryRun) { try $0.add(key) }.map { ring, _ in
+            KeyAddedInfo(id: "\(key.id)", key: isShown ? key.base64 : nil, ring: ring)
+        }
     }
 
-    func use(_ choice: KeyChoice) async throws -> KeyRingInfo {
-        let id = try KeyID(choice)
-        if choice.force != true { try await list().checkSealing(with: id) }
-        return try await change(dryRun: choice.dryRun) { try $0.use(id) }
+    private func parse(key text: String) throws -> ClusterKey {
+        guard !view.gossip.isManaged else {
+            throw ControlError(
+                .conflict, "a removed machine may know a key from elsewhere; use: leasectl key add --generate")
+        }
+        // The message must not contain the key.
+        guard let key = ClusterKey(base64: text.trimmed) else {
+            throw ControlError(
+                .badRequest,
+                "the key is not \(ClusterKey.length) bytes in base64; make one with: leasectl key add --generate")
+        }
+        return key
     }
 
-    func remove(_ choice: KeyChoice) async throws -> KeyRingInfo {
+    func use(_ choice: KeyChoice) throws -> Decision<KeyRingInfo> {
         let id = try KeyID(choice)
-        if choice.force != true { try await list().checkRemoval(of: id) }
-        return try await change(dryRun: choice.dryRun) { try $0.remove(id) }
+        if choice.force != true { try list().checkSealing(with: id) }
+        return try change(dryRun: choice.dryRun) { try $0.use(id) }
+    }
+
+    func remove(_ choice: KeyChoice) throws -> Decision<KeyRingInfo> {
+        let id = try KeyID(choice)
+        if choice.force != true { try list().checkRemoval(of: id) }
+        return try change(dryRun: choice.dryRun) { try $0.remove(id) }
     }
 
     /// A dry run changes a copy of the ring, so it fails where the change would.
-    private func change(dryRun: Bool?, _ change: @Sendable (inout KeyRingState) throws -> Void) async throws
-        -> KeyRingInfo
-    {
-        do {
-            if await daemon.gossip.isManaged {
-                try await AccessOperations(daemon: daemon).changeKeys(dryRun: dryRun, change)
-            } else if dryRun != true {
-                try await daemon.changeKeys(change)
-            } else if var copy = await daemon.view.keyKeeper.state {
-                try change(&copy)
+    private func change(
+        dryRun: Bool?, _ body: @escaping @Sendable (inout KeyRingState) throws -> Void
+    ) throws -> Decision<KeyRingInfo> {
+        let edit: @Sendable (inout KeyRingState) throws -> Void = { ring in
+            do {
+                try body(&ring)
+            } catch let error as KeyRingError {
+                if case .unknown = error { throw ControlError(.notFound, error.description) }
+                throw ControlError(.conflict, error.description)
             }
-        } catch let error as KeyRingError {
-            if case .unknown = error { throw ControlError(.notFound, error.description) }
-            throw ControlError(.conflict, error.description)
         }
-        return try await list()
+        if view.gossip.isManaged {
+            return try AccessOperations(view: view).changeKeys(dryRun: dryRun, edit).map { _, view in
+                try KeyOperations(view: view).list()
+            }
+        }
+        if dryRun == true, var copy = view.keyKeeper.state { try edit(&copy) }
+        return Decision(effects: dryRun == true ? [] : [.changeKeys(edit)]) {
+            Decision(try KeyOperations(view: $0).list())
+        }
     }
 
-    func ban(_ request: LeaseRequest) async throws -> BanInfo {
-        if await daemon.gossip.isManaged { return try await AccessOperations(daemon: daemon).ban(request) }
-        var (nodeID, claim, info) = try await daemon.view.ban(request)
-        if let claim, let loss = await LeaseOperations(daemon: daemon).loss(of: claim, by: nodeID) {
+    func ban(_ request: LeaseRequest) throws -> Decision<BanInfo> {
+        if view.gossip.isManaged { return try AccessOperations(view: view).ban(request) }
+        let (nodeID, claim, plain) = try view.ban(request)
+        var info = plain
+        if let claim, let loss = try view.loss(of: claim, by: nodeID) {
             try Consent(request).check(loss)
             info.advice = "\(loss); \(info.advice)"
         }
-        guard !info.alreadyBanned, !info.dryRun else { return info }
-        await daemon.feedGossip(.ledger(.ban(nodeID)))
-        guard let ban = await daemon.view.gossip.ledger?.table.revocations[Revocation(banning: nodeID)] else {
-            throw ControlError(
-                .unavailable, "this node does not know the cluster's settings yet; try again, or on another node")
+        guard !info.alreadyBanned, !info.dryRun else { return Decision(info) }
+        return Decision(effects: [.ledger(.ban(nodeID))]) { [info] view in
+            guard let ban = view.gossip.ledger?.table.revocations[Revocation(banning: nodeID)] else {
+                throw ControlError(
+                    .unavailable, "this node does not know the cluster's settings yet; try again, or on another node")
+            }
+            // The ban must be on this node's disk before the operator gets the answer.
+            return Decision(info, effects: [.storeRevocation(ban)])
         }
-        // The ban must be on this node's disk before the operator gets the answer.
-        try await daemon.context.store.writeRevocations([StoredRevocation(ban)], removing: [])
-        return info
     }
 }
 

@@ -4,208 +4,173 @@ internal import ControlAPI
 internal import Gossip
 internal import LeaseLedger
 internal import LeaseStore
-internal import Logging
 internal import Routing
 
 /// Operator commands for leases. Each one first determines its effect; a dry run stops there.
 struct LeaseOperations: Sendable {
-    let daemon: Daemon
+    let view: ClusterView
 
-    func reserve(_ request: LeaseRequest) async throws -> LeaseChange {
+    func reserve(_ request: LeaseRequest) throws -> Decision<LeaseChange> {
         guard let text = request.subnet else {
             throw ControlError(.badRequest, "name the subnet to reserve, or any")
         }
-        let (command, target) = try await daemon.view.reservation(of: text, by: request.node ?? "self")
-        if case .waits(let subnet, _) = try await outcome(of: command, by: target, dryRun: true),
-            let previous = try await daemon.view.claim(of: target)
+        let (command, target) = try view.reservation(of: text, by: request.node ?? "self")
+        if case .waits(let subnet, _) = try outcome(of: command, on: target), let previous = try view.claim(of: target)
         {
-            let (loss, node) = (await loss(of: previous, by: target), await daemon.view.label(of: target))
-            try Consent(request).check(
-                loss
-                    ?? "another node holds \(subnet): \(node) would move once it is free, and its containers lose their "
-                    + "network then")
+            let laterLoss =
+                "another node holds \(subnet): \(view.label(of: target)) would move once it is free, and its containers "
+                + "lose their network then"
+            try Consent(request).check(try view.loss(of: previous, by: target) ?? laterLoss)
         }
-        return try await carryOut(command, on: target, Consent(request))
+        return try carryOut(command, on: target, Consent(request))
     }
 
     /// Runs a command on this node or on another.
-    func carryOut(_ command: LeaseCommand, _ request: LeaseRequest) async throws -> LeaseChange {
-        let target = try await daemon.view.node(request.node ?? "self", prefersLive: true)
-        if command == .leave, request.force != true, await daemon.view.roster?.admin == target,
-            await daemon.view.memberIDs.count > 1
-        {
+    func carryOut(_ command: LeaseCommand, _ request: LeaseRequest) throws -> Decision<LeaseChange> {
+        let target = try view.node(request.node ?? "self", prefersLive: true)
+        if command == .leave, request.force != true, view.roster?.admin == target, view.memberIDs.count > 1 {
             throw ControlError(
                 .conflict, "this is the admin: first run `leasectl access recover -` on another member, or add --force")
         }
-        return try await carryOut(command, on: target, Consent(request))
+        return try carryOut(command, on: target, Consent(request))
     }
 
-    /// Has few parameters on purpose: if one does not fit into the registers, Swift 6.3.1 without optimisation corrupts
-    /// the stack after the call.
-    private func carryOut(_ command: LeaseCommand, on target: NodeID, _ consent: Consent) async throws -> LeaseChange {
-        let previous = try await daemon.view.claim(of: target)
-        var loss: String?
-        if let previous { loss = await self.loss(of: previous, by: target) }
-        if loss != nil, try await !outcome(of: command, by: target, dryRun: true).takesAway(previous?.subnet) {
-            loss = nil
-        }
+    private func carryOut(
+        _ command: LeaseCommand, on target: NodeID, _ consent: Consent
+    ) throws -> Decision<LeaseChange> {
+        let previous = try view.claim(of: target)
+        var loss = try previous.flatMap { try view.loss(of: $0, by: target) }
+        if loss != nil, try !outcome(of: command, on: target).takesAway(previous?.subnet) { loss = nil }
         try consent.check(loss)
         let dryRun = consent == .dryRun
-        let outcome = try await outcome(of: command, by: target, dryRun: dryRun)
-        let view = await daemon.view
-        var change = LeaseChange(
-            operation: command.name, node: view.name(of: target), nodeID: target.description, state: .done,
-            formerSubnet: previous?.subnet.description, formerEpoch: previous?.epoch, dryRun: dryRun, message: "")
-        try view.describe(outcome, of: command, in: &change)
-        change.loss = loss
-        if let loss { change.message += "; \(loss)" }
-        return change
-    }
-
-    private func outcome(of command: LeaseCommand, by target: NodeID, dryRun: Bool) async throws -> CommandOutcome {
-        if target == daemon.nodeID { return try await carryOut(command, dryRun: dryRun, on: daemon) }
-        try await daemon.view.checkAuthority()
-        let reply = await daemon.ask(.command(command, dryRun: dryRun), of: target)
-        if case .answered(.outcome(let outcome)) = reply { return outcome }
-        let node = await daemon.view.label(of: target)
-        switch reply {
-        case .unknown: throw ControlError(.notFound, "\(node) is no longer a member")
-        case .absent:
-            throw ControlError(
-                .unhealthy,
-                "\(node) is not reachable, and only it changes its own claim: try again when it is back, or take its claim "
-                    + "back with `leasectl revoke \(target.short)`")
-        case .unanswered, .answered:
-            throw ControlError(.timedOut, "\(node) counts as alive and has not answered; try again")
+        return try give(command, to: target, dryRun: dryRun).map { [loss] outcome, view in
+            var change = LeaseChange(
+                operation: command.name, node: view.name(of: target), nodeID: target.description, state: .done,
+                formerSubnet: previous?.subnet.description, formerEpoch: previous?.epoch, dryRun: dryRun, message: "")
+            try view.describe(outcome, of: command, in: &change)
+            change.loss = loss
+            if let loss { change.message += "; \(loss)" }
+            return change
         }
     }
 
-    /// Runs in one step on the daemon, so that nothing changes between the outcome and the command.
-    private func carryOut(
-        _ command: LeaseCommand, dryRun: Bool, on daemon: isolated Daemon
-    ) throws -> CommandOutcome {
-        let outcome = try daemon.view.ledger.outcome(of: command)
-        if !dryRun, !outcome.isRefusal {
-            daemon.log.notice("operator command: \(command.words)", id: "ordered")
-            daemon.feedGossip(.ledger(.command(command)))
+    private func give(_ command: LeaseCommand, to target: NodeID, dryRun: Bool) throws -> Decision<CommandOutcome> {
+        if dryRun { return Decision(try outcome(of: command, on: target)) }
+        if target == view.nodeID {
+            let outcome = try view.ledger.outcome(of: command)
+            return Decision(
+                outcome, effects: outcome.isRefusal ? [] : [.log(command.words), .ledger(.command(command))])
         }
-        return outcome
+        try view.checkAuthority()
+        return Decision(effects: [.command(command, to: target)]) { view in
+            Decision(try view.outcome(in: view.answers.commandReply, from: target))
+        }
     }
 
-    /// Describes what running containers lose if the node loses this claim. Nil if there are none, or if the node is
-    /// absent and its containers are unknown.
-    func loss(of claim: Claim, by nodeID: NodeID) async -> String? {
-        // Read before the request: a node that hangs counts as absent before its request times out.
-        let (isLive, node) = await daemon.view.presence(of: nodeID)
-        let count: Int
-        if nodeID == daemon.nodeID {
-            count = await daemon.countEndpoints(in: claim.subnet)
-        } else if case .answered(.count(let containers)) = await daemon.ask(.countContainers(claim.subnet), of: nodeID)
-        {
-            count = Int(containers)
-        } else {
-            // The peer hangs or runs an older release. Its claim shows whether a container was ever attached.
-            guard isLive, claim.claimClass >= .used else { return nil }
-            return "containers on \(node) may use \(claim.subnet), and lose their network until restarted"
-        }
-        guard count > 0 else { return nil }
-        let containers = count == 1 ? "1 running container loses its" : "\(count) running containers lose their"
-        let place = nodeID == daemon.nodeID ? "" : " on \(node)"
-        return "\(containers) network until restarted: \(claim.subnet)\(place) is in use"
+    /// What the command would lead to.
+    private func outcome(of command: LeaseCommand, on target: NodeID) throws -> CommandOutcome {
+        if target == view.nodeID { return try view.ledger.outcome(of: command) }
+        try view.checkAuthority()
+        guard let reply = view.answers.outcomes[target] else { throw Question.outcome(command, on: target) }
+        return try view.outcome(in: reply, from: target)
     }
 
     // MARK: Without the node's consent
 
-    func revoke(_ request: LeaseRequest) async throws -> LeaseChange {
-        try await daemon.view.checkAuthority()
-        let claimant = try await daemon.view.claimant(request)
+    func revoke(_ request: LeaseRequest) throws -> Decision<LeaseChange> {
+        try view.checkAuthority()
+        let claimant = try view.claimant(request)
         let (nodeID, claim) = (claimant.nodeID, claimant.claim)
-        let loss = await loss(of: claim, by: nodeID)
+        let loss = try view.loss(of: claim, by: nodeID)
         try Consent(request).check(loss)
         let dryRun = request.dryRun ?? false
-        if !dryRun { await daemon.feedGossip(.ledger(.revoke(nodeID, forget: false))) }
-        let view = await daemon.view
         let isLive = view.gossip.isLive(nodeID)
-        return LeaseChange(
+        let change = LeaseChange(
             operation: "revoke", node: view.name(of: nodeID), nodeID: nodeID.description, state: .done,
             formerSubnet: claim.subnet.description, formerEpoch: claim.epoch, dryRun: dryRun,
             message: "takes \(claim.subnet) back from \(view.label(of: nodeID)), which "
                 + (isLive ? "claims another and whose containers keep the old addresses" : "finds out when it is back")
                 + (loss.map { "; \($0)" } ?? (isLive ? "" : "; containers that still run there lose their network")))
+        return Decision(change, effects: dryRun ? [] : [.ledger(.revoke(nodeID, forget: false))])
     }
 
-    func forget(_ request: LeaseRequest) async throws -> LeaseChange {
-        let word = request.node ?? ""
-        if await daemon.view.roster != nil, await daemon.view.flannel.lease(of: word) == nil {
-            try await daemon.view.checkAdmin()
-            let node = try await daemon.view.machineToShutOut(word, prefersLive: false)
-            let (isRemoved, label) = (
-                await daemon.view.roster?.hasRemoved(node) == true, await daemon.view.label(of: node)
-            )
-            if isRemoved { return try await forgetAddresses(of: node, request) }
-            if await daemon.view.roster?.machines[node] != nil, await daemon.gossip.ledger?.table[node] == nil {
-                throw ControlError(
-                    .notFound,
-                    "\(label) has no record to forget; to free its subnet, run: leasectl node remove \(node.short)")
-            }
-            _ = try await daemon.view.departure(request)
-            _ = try await daemon.changeRoster(dryRun: request.dryRun == true) { _ in .listAddresses }
-        }
-        return try await forget(request, on: daemon)
-    }
-
-    private func forgetAddresses(of removed: NodeID, _ request: LeaseRequest) async throws -> LeaseChange {
-        let dryRun = request.dryRun ?? false
-        let new = try await daemon.changeRoster(dryRun: dryRun) { _ in .forgetAddresses(removed) }
-        let view = await daemon.view
-        return LeaseChange(
-            operation: "forget", node: view.name(of: removed), nodeID: "\(removed)",
-            state: new == nil ? .unchanged : .done,
-            dryRun: dryRun,
-            message: "forgets the last addresses of \(view.label(of: removed)), so --allow-from admits them like any "
-                + "other; it stays removed")
-    }
-
-    /// Runs in one step on the daemon, so that the node cannot return between the check and the command.
-    private func forget(_ request: LeaseRequest, on daemon: isolated Daemon) throws -> LeaseChange {
-        let dryRun = request.dryRun ?? false
-        if let lease = daemon.routing.flannel.lease(of: request.node ?? "") {
-            if !dryRun { daemon.feedRouting(.endLease(lease)) }
-            return LeaseChange(
+    func forget(_ request: LeaseRequest) throws -> Decision<LeaseChange> {
+        let (word, dryRun) = (request.node ?? "", request.dryRun ?? false)
+        if let lease = view.flannel.lease(of: word) {
+            let change = LeaseChange(
                 operation: "forget", node: "\(lease.publicIP)", nodeID: "\(lease.nodeID)", state: .done,
                 formerSubnet: "\(lease.subnet)", dryRun: dryRun,
                 message: "forgets flannel's machine \(lease.publicIP) with \(lease.subnet); run this on each node that "
                     + "has imported its lease")
+            return Decision(change, effects: dryRun ? [] : [.endFlannelLease(lease)])
         }
-        try daemon.view.checkAuthority()
-        let (target, change) = try daemon.view.departure(request)
-        if !dryRun { daemon.feedGossip(.ledger(.revoke(target, forget: true))) }
-        return change
+        guard let roster = view.roster else { return try forgetRecord(request) }
+        try view.checkAdmin()
+        let node = try view.machineToShutOut(word, prefersLive: false)
+        if roster.hasRemoved(node) { return try forgetAddresses(of: node, dryRun: dryRun) }
+        if roster.machines[node] != nil, view.gossip.ledger?.table[node] == nil {
+            throw ControlError(
+                .notFound,
+                "\(view.label(of: node)) has no record to forget; to free its subnet, run: leasectl node remove \(node.short)"
+            )
+        }
+        _ = try view.departure(request)
+        let edition = try view.draft(.listAddresses)
+        // The node may return while the roster is saved, so the check is repeated.
+        return Decision(effects: Self.publish(edition, dryRun: dryRun)) {
+            try LeaseOperations(view: $0).forgetRecord(request)
+        }
+    }
+
+    private func forgetAddresses(of removed: NodeID, dryRun: Bool) throws -> Decision<LeaseChange> {
+        let edition = try view.draft(.forgetAddresses(removed))
+        let change = LeaseChange(
+            operation: "forget", node: view.name(of: removed), nodeID: "\(removed)",
+            state: edition == nil ? .unchanged : .done, dryRun: dryRun,
+            message: "forgets the last addresses of \(view.label(of: removed)), so --allow-from admits them like any "
+                + "other; it stays removed")
+        return Decision(change, effects: Self.publish(edition, dryRun: dryRun))
+    }
+
+    private static func publish(_ edition: Edition?, dryRun: Bool) -> [CommandEffect] {
+        guard let edition, !dryRun else { return [] }
+        return [.publishRoster(edition)]
+    }
+
+    private func forgetRecord(_ request: LeaseRequest) throws -> Decision<LeaseChange> {
+        try view.checkAuthority()
+        let (target, change) = try view.departure(request)
+        return Decision(change, effects: change.dryRun ? [] : [.ledger(.revoke(target, forget: true))])
     }
 
     /// Pins the successor to the subnet before the predecessor loses it, so that no node that is free to choose takes
     /// it.
-    func replace(_ request: LeaseRequest) async throws -> LeaseChange {
-        try await daemon.view.checkAuthority()
-        let (old, subnet, new) = try await daemon.view.succession(request)
-        let consent = Consent(request)
-        var change = try await carryOut(.pin(subnet), on: new, consent)
-        change.operation = "replace"
-        let isManaged = await daemon.gossip.isManaged
-        var traffic: [String] = []
-        if isManaged {
-            let access = AccessOperations(daemon: daemon)
-            traffic = try await access.change(dryRun: request.dryRun) { _ in .replace(old, with: new) }.traffic ?? []
+    func replace(_ request: LeaseRequest) throws -> Decision<LeaseChange> {
+        try view.checkAuthority()
+        let (old, subnet, new) = try view.succession(request)
+        return try carryOut(.pin(subnet), on: new, Consent(request)).then { pinned, view in
+            var change = pinned
+            change.operation = "replace"
+            change.state = change.state == .unchanged ? .unchanged : .pending
+            change.heldBy = nil
+            change.message =
+                "\(view.label(of: new)) takes \(subnet) over from \(view.label(of: old)), which is forgotten"
+            return try LeaseOperations(view: view).passRules(from: old, to: new, dryRun: change.dryRun).then {
+                [change] remarks, _ in
+                var change = change
+                change.message += (remarks + [change.loss].compactMap(\.self)).map { "; \($0)" }.joined()
+                return Decision(change, effects: change.dryRun ? [] : [.ledger(.revoke(old, forget: true))])
+            }
         }
-        if consent != .dryRun { await daemon.feedGossip(.ledger(.revoke(old, forget: true))) }
-        change.state = change.state == .unchanged ? .unchanged : .pending
-        change.heldBy = nil
-        let view = await daemon.view
-        change.message = "\(view.label(of: new)) takes \(subnet) over from \(view.label(of: old)), which is forgotten"
-        if consent == .dryRun { change.message += traffic.prefix(8).map { "; \($0)" }.joined() }
-        if isManaged { change.message += "; groups and rules pass on too. Next: leasectl node remove \(old.short)" }
-        if let loss = change.loss { change.message += "; \(loss)" }
-        return change
+    }
+
+    /// The reply has what the operator should know of it.
+    private func passRules(from old: NodeID, to new: NodeID, dryRun: Bool) throws -> Decision<[String]> {
+        guard view.gossip.isManaged else { return Decision([]) }
+        return try AccessOperations(view: view).change(.replace(old, with: new), dryRun: dryRun).map { result, _ in
+            let traffic = dryRun ? Array((result.traffic ?? []).prefix(8)) : []
+            return traffic + ["groups and rules pass on too. Next: leasectl node remove \(old.short)"]
+        }
     }
 }
 
@@ -229,8 +194,37 @@ enum Consent {
 // MARK: What a request means
 
 extension ClusterView {
-    fileprivate func presence(of nodeID: NodeID) -> (isLive: Bool, label: String) {
-        (gossip.isLive(nodeID), label(of: nodeID))
+    /// Describes what running containers lose if the node loses this claim. Nil if there are none, or if the node is
+    /// absent and its containers are unknown.
+    func loss(of claim: Claim, by node: NodeID) throws -> String? {
+        let place = NodeSubnet(node: node, subnet: claim.subnet)
+        switch answers.containers[place] {
+        case nil: throw Question.containers([place])
+        case .unknown(let wasLive):
+            // The claim shows whether a container was ever attached.
+            guard wasLive, claim.claimClass >= .used else { return nil }
+            return "containers on \(label(of: node)) may use \(claim.subnet), and lose their network until restarted"
+        case .counted(let count):
+            guard count > 0 else { return nil }
+            let containers = count == 1 ? "1 running container loses its" : "\(count) running containers lose their"
+            let machine = node == nodeID ? "" : " on \(label(of: node))"
+            return "\(containers) network until restarted: \(claim.subnet)\(machine) is in use"
+        }
+    }
+
+    fileprivate func outcome(in reply: PeerReply, from peer: NodeID) throws(ControlError) -> CommandOutcome {
+        let node = label(of: peer)
+        switch reply {
+        case .answered(.outcome(let outcome)): return outcome
+        case .unknown: throw ControlError(.notFound, "\(node) is no longer a member")
+        case .absent:
+            throw ControlError(
+                .unhealthy,
+                "\(node) is not reachable, and only it changes its own claim: try again when it is back, or take its claim "
+                    + "back with `leasectl revoke \(peer.short)`")
+        case .unanswered, .answered:
+            throw ControlError(.timedOut, "\(node) counts as alive and has not answered; try again")
+        }
     }
 
     /// - Parameter subnet: ADDRESS/LENGTH, or "any".

@@ -14,6 +14,7 @@ internal import Routing
 /// other threads, and the results come back as inputs. When idle, the actor sleeps until the next deadline.
 actor Daemon {
     let context: DaemonContext
+    private let setup: ClusterView.Setup
     let nodeID: NodeID
     let log: Logger
     let clock = BootClock()
@@ -63,6 +64,7 @@ actor Daemon {
         writeFailure: StoreError? = nil
     ) {
         self.context = context
+        setup = ClusterView.Setup(context)
         self.writeFailure = writeFailure
         self.gossip = gossip
         nodeID = gossip.nodeID
@@ -80,9 +82,16 @@ actor Daemon {
 
     /// What this node knows now.
     var view: ClusterView {
-        ClusterView(
-            context: context, gossip: gossip, keyKeeper: keyKeeper, storeKeeper: storeKeeper,
-            routing: routing, frames: frames, claimsKnown: claimsKnown, now: clock.now)
+        let now = clock.now
+        let readings = ClusterView.Readings(
+            counters: context.transport.counters.merging(frames.counters) { $1 },
+            incompatiblePeers: context.transport.incompatiblePeers.recent(at: now),
+            uplinkUsage: context.transport.uplinkUsage, storeWrites: context.store.writes,
+            storeWritingSeconds: context.store.writingSeconds, guestsProblem: context.store.guests.problem,
+            firewallNote: context.firewall.note, names: context.names.status)
+        return ClusterView(
+            setup: setup, gossip: gossip, keyKeeper: keyKeeper, storeKeeper: storeKeeper, routing: routing,
+            readings: readings, claimsKnown: claimsKnown, now: now)
     }
 
     func run() async -> DaemonEnd {

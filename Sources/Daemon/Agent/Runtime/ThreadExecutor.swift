@@ -65,7 +65,7 @@ package enum Threads {
         pthread_attr_init(&attributes)
         pthread_attr_setdetachstate(&attributes, Int32(PTHREAD_CREATE_DETACHED))
         // Debug builds copy a `ClusterView` into their frames many times over.
-        pthread_attr_setstacksize(&attributes, 1 << 20)
+        pthread_attr_setstacksize(&attributes, 4 << 20)
         var thread = pthread_t()
         let failed = pthread_create(
             &thread, &attributes,

@@ -1,0 +1,105 @@
+internal import Access
+internal import Addressing
+internal import Dataplane
+internal import Gossip
+internal import LeaseLedger
+
+/// What an operator's command does and answers. The `…Operations` derive it from a `ClusterView` and a request, and
+/// `Daemon.run` carries it out.
+///
+/// A command that needs a fact from the kernel or from a peer throws a `Question`. It then runs again, on a fresh view
+/// that holds the answer. So its checks and its first effect always see the same state.
+struct Decision<Reply: Sendable>: Sendable {
+    typealias Step = @Sendable (ClusterView) throws -> Decision
+
+    enum Next: Sendable {
+        case reply(Reply)
+        /// The rest depends on what the effects have led to.
+        case resume(Step)
+    }
+
+    /// In this order. A failure ends the command.
+    let effects: [CommandEffect]
+    let next: Next
+
+    init(_ reply: Reply, effects: [CommandEffect] = []) {
+        self.effects = effects
+        next = .reply(reply)
+    }
+
+    init(effects: [CommandEffect], then step: @escaping Step) {
+        self.effects = effects
+        next = .resume(step)
+    }
+
+    /// Goes on with this decision's reply, once its effects have happened.
+    func then<Later>(_ step: @escaping @Sendable (Reply, ClusterView) throws -> Decision<Later>) -> Decision<Later> {
+        Decision<Later>(effects: effects) { [next] view in
+            switch next {
+            case .reply(let reply): try step(reply, view)
+            case .resume(let rest): try rest(view).then(step)
+            }
+        }
+    }
+
+    func map<Other>(_ transform: @escaping @Sendable (Reply, ClusterView) throws -> Other) -> Decision<Other> {
+        then { reply, view in Decision<Other>(try transform(reply, view)) }
+    }
+}
+
+enum CommandEffect: Sendable {
+    case ledger(LedgerInput)
+    /// Send a command to a peer. Its reply goes into `Answers.commandReply`.
+    case command(LeaseCommand, to: NodeID)
+    case endFlannelLease(FlannelLease)
+    case storeRevocation(SignedRevocation)
+    /// Save a version of the roster, then publish it.
+    case publishRoster(Edition)
+    /// Give this node's kernel and the live members a moment to apply that version.
+    case awaitRoster(version: UInt64)
+    /// Edit the key ring of an open cluster, and save it.
+    case changeKeys(@Sendable (inout KeyRingState) throws -> Void)
+    /// Read, edit and write the file of guests in one step. The result goes into `Answers.guests`.
+    case changeGuests(dryRun: Bool, @Sendable (inout Guests) throws -> Void)
+    case log(String)
+}
+
+/// A fact that only the kernel, the disk or a peer knows. Asking changes nothing.
+enum Question: Error, Sendable {
+    /// How many containers run in each of these subnets.
+    case containers([NodeSubnet])
+    /// What a command would lead to on a peer.
+    case outcome(LeaseCommand, on: NodeID)
+    /// Wait until the disk has the last version of the roster.
+    case rosterSaved
+    /// Fetch the members' rosters for a recovery.
+    case survey(seed: [UInt8], usesLocalCopy: Bool)
+    case deviceLink(to: IPv4Address, outside: IPv4Block)
+    /// Which of the guests' addresses in this subnet belong to containers.
+    case takenAddresses(in: IPv4Block)
+    /// Whether anything keeps this machine from serving clients.
+    case clientGateway(network: IPv4Block)
+}
+
+struct NodeSubnet: Hashable, Sendable {
+    let node: NodeID
+    let subnet: IPv4Block
+}
+
+/// The answers to one command's questions, and the results of its effects.
+struct Answers: Sendable {
+    enum Containers: Hashable, Sendable {
+        case counted(Int)
+        /// The peer is absent, hangs or runs an older release.
+        case unknown(wasLive: Bool)
+    }
+
+    var containers: [NodeSubnet: Containers] = [:]
+    var outcomes: [NodeID: PeerReply] = [:]
+    var commandReply = PeerReply.unanswered
+    var hasSurveyed = false
+    var deviceLink: Result<DeviceLink, DeviceLink.Refusal>?
+    var takenAddresses: [IPv4Block: Set<IPv4Address>] = [:]
+    var clientGateway: Result<Void, any Error>?
+    var guests = (before: Guests(), after: Guests())
+}

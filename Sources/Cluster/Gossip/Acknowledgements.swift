@@ -42,6 +42,16 @@ struct Acknowledgements: Sendable {
         return true
     }
 
+    /// A datagram that contains only the sender's known record repeats a claim, because the acknowledgement was lost.
+    /// - Returns: the version to acknowledge again.
+    static func repeatedClaim(in datagram: Datagram, _ ledger: LeaseLedger?) -> RecordVersion? {
+        guard datagram.messages.count == 1, case .record(let record, _, _, _) = datagram.messages[0],
+            record.nodeID == datagram.header.sender, ledger?.table[record.nodeID]?.version == record.version,
+            ledger?.agrees(to: record) == true
+        else { return nil }
+        return record.version
+    }
+
     /// Removes all state of a node.
     mutating func remove(_ node: NodeID) { early[node] = nil }
 }

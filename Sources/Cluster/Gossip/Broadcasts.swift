@@ -11,6 +11,13 @@ struct Broadcasts: Sendable {
         case record(NodeID)
         case liveness(NodeID)
         case revocation(Revocation)
+
+        init(_ entry: TableEntry) {
+            switch entry {
+            case .record(let node, _): self = .record(node)
+            case .revocation(let revocation): self = .revocation(revocation)
+            }
+        }
     }
 
     private let timing: GossipTiming
@@ -64,8 +71,20 @@ struct Broadcasts: Sendable {
 
     // MARK: Sending
 
-    /// Updates for the free space of a datagram, the least sent first. `countSent` must be called for those that fit.
-    func forFreeSpace() -> [Update] { queue.leastSent(Self.piggybacked) }
+    /// Fills the free space of a datagram with updates, the least sent first.
+    mutating func fill(_ body: inout ByteWriter, members: Int, _ ledger: LeaseLedger?, _ detector: FailureDetector) {
+        for update in queue.leastSent(Self.piggybacked) {
+            let length = body.count
+            guard DatagramWriter.hasRoom(body) else { return }
+            guard let message = GossipMessage(update, ledger, detector) else { continue }
+            message.append(to: &body)
+            if body.count <= DatagramHeader.messageCapacity {
+                countSent(update, members: members)
+            } else {
+                body.truncate(to: length)
+            }
+        }
+    }
 
     mutating func countSent(_ update: Update, members: Int) {
         queue.countSent(update, limit: transmissions(of: update, members: members))
@@ -128,6 +147,34 @@ struct Broadcasts: Sendable {
         let bits = Int.bitWidth - (members + 1).leadingZeroBitCount
         // ln 2 is nearly 7/10.
         return max(timing.fanout, 1 + (7 * bits + 9) / 10)
+    }
+}
+
+extension GossipMessage {
+    /// The message that carries the current state of an update. Nil if its subject is unknown.
+    init?(_ update: Broadcasts.Update, _ ledger: LeaseLedger?, _ detector: FailureDetector) {
+        let message: GossipMessage? =
+            switch update {
+            case .record(let node): ledger?.table[node].map { GossipMessage($0, ledger, detector) }
+            case .liveness(let node): detector.update(of: node).map { .liveness($0) }
+            case .revocation(let revocation): ledger?.table.revocations[revocation].map { .revocation($0) }
+            }
+        guard let message else { return nil }
+        self = message
+    }
+
+    /// A record, with this node's view of its owner. For a peer that is down, it says when that was last heard.
+    init(_ record: SignedRecord, _ ledger: LeaseLedger?, _ detector: FailureDetector) {
+        let lastHeard = ledger?.lastHeard(record.nodeID)?.seconds ?? 0
+        if record.nodeID == detector.nodeID {
+            self = .record(record, liveness: .alive, incarnation: detector.incarnation)
+        } else if let member = detector.members[record.nodeID] {
+            self = .record(
+                record, liveness: member.isAssumed ? .alive : member.liveness,
+                incarnation: member.isAssumed ? 0 : member.incarnation, lastHeard: lastHeard)
+        } else {
+            self = .record(record, liveness: .unreachable, incarnation: 0, lastHeard: lastHeard)
+        }
     }
 }
 

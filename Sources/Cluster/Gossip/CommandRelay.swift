@@ -49,6 +49,10 @@ struct CommandRelay: Sendable {
     enum Effect {
         case send(PeerRequest, number: UInt64, to: NodeID)
         case ended(UInt64, PeerReply)
+        case obey(LeaseCommand, by: NodeID)
+        case answer(PeerAnswer, number: UInt64, to: NodeID)
+        /// Only the daemon knows the answer.
+        case askDaemon(PeerRequest, number: UInt64, by: NodeID)
     }
 
     private struct Pending {
@@ -102,6 +106,19 @@ struct CommandRelay: Sendable {
         return effects
     }
 
+    /// - Parameter signer: this node's identity in a managed cluster, where commands are signed.
+    static func message(
+        _ request: PeerRequest, number: UInt64, to target: SignedRecord, signedBy signer: LeaseLedger.Identity?
+    ) -> GossipMessage {
+        let instance = target.version.runNonce
+        guard let signer, case .command(let command, let dryRun) = request else {
+            return .request(request, number: number, instance: instance)
+        }
+        var signed = SignedCommand(command: command, dryRun: dryRun, number: number, instance: instance)
+        signed.signature = signer.sign(signed.signedBytes(for: target.nodeID))
+        return .signedCommand(signed)
+    }
+
     /// The peers whose requests `advance` is about to give up.
     func failingTargets(_ now: Instant) -> [NodeID] {
         pending.values.filter { $0.nextAttempt <= now && $0.attempts >= Self.maxAttempts }.map(\.target).sorted()
@@ -124,21 +141,35 @@ struct CommandRelay: Sendable {
         return lost.map { .ended($0, .unknown) }
     }
 
-    // MARK: Commands of peers
+    // MARK: Requests of peers
 
-    /// A peer's command. If it arrives again, it gets the same answer but is not carried out again.
-    /// - Parameter outcome: what the command would lead to now.
-    /// - Returns: the outcome to answer with, and whether to carry the command out.
     mutating func receive(
-        number: UInt64, from sender: NodeID, dryRun: Bool, outcome: @autoclosure () -> CommandOutcome
-    ) -> (outcome: CommandOutcome, isDue: Bool) {
-        if let known = carriedOut.first(where: { $0.number == number && $0.sender == sender }) {
-            return (known.outcome, false)
+        _ request: PeerRequest, number: UInt64, from sender: NodeID, _ ledger: LeaseLedger?
+    ) -> [Effect] {
+        guard let ledger else { return [] }
+        switch request {
+        case .command(let command, let dryRun):
+            return receive(command, dryRun: dryRun, number: number, from: sender, ledger)
+        case .countContainers, .reportPathEnd, .avoidPath, .reportStatus: break
+        case .path(let node, _):
+            guard ledger.table[node] != nil, node != ledger.own.nodeID, node != sender else { return [] }
+        case .sendPacket(let address):
+            // Only to an address in the sender's own subnet, so that no member can make this node send to others.
+            guard ledger.table.standingClaim(of: sender)?.claim.subnet.contains(address) == true else { return [] }
         }
-        let outcome = outcome()
-        guard !dryRun else { return (outcome, false) }
+        return [.askDaemon(request, number: number, by: sender)]
+    }
+
+    /// A command that arrives again gets the same answer, but is not carried out again.
+    private mutating func receive(
+        _ command: LeaseCommand, dryRun: Bool, number: UInt64, from sender: NodeID, _ ledger: LeaseLedger
+    ) -> [Effect] {
+        let known = carriedOut.first { $0.number == number && $0.sender == sender }
+        let outcome = known?.outcome ?? ledger.outcome(of: command)
+        let answer = Effect.answer(.outcome(outcome), number: number, to: sender)
+        guard known == nil, !dryRun else { return [answer] }
         carriedOut.append(CarriedOut(number: number, sender: sender, outcome: outcome))
         if carriedOut.count > Self.maxCarriedOut { carriedOut.removeFirst() }
-        return (outcome, !outcome.isRefusal)
+        return outcome.isRefusal ? [answer] : [.obey(command, by: sender), answer]
     }
 }

@@ -104,7 +104,7 @@ struct FailureDetector: Sendable {
         case outdated(UInt64)
     }
 
-    private let nodeID: NodeID
+    let nodeID: NodeID
     private let timing: GossipTiming
     private(set) var incarnation: UInt64
     private(set) var members = OverlayDictionary<NodeID, Member>()

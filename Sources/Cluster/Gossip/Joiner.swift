@@ -33,6 +33,13 @@ struct Joiner: Sendable {
         case contradicts([String])
     }
 
+    /// Shows that a peer remembers this node, which has lost its database.
+    enum SignOfFormerLife {
+        case pinged
+        /// The peer has seen this incarnation. `signed`: the sequence number of the record that proves it.
+        case incarnation(UInt64, signed: UInt64)
+    }
+
     /// The member that was last seen at a seed's address.
     private struct SeedMember {
         let nodeID: NodeID
@@ -48,7 +55,12 @@ struct Joiner: Sendable {
         var attempts = 0
     }
 
+    private let nodeID: NodeID
     private let own: Endpoint
+    private let timeout: Duration
+    private let verifyRecord: @Sendable (SignedRecord) -> Bool
+    /// When the join times out.
+    private var deadline = Instant.zero
     private let hasSeeds: Bool
     private let founding: Founding
     /// Whether the last instance was metered and had a contact. Then `CheckIns` looks for the cluster, too.
@@ -73,7 +85,10 @@ struct Joiner: Sendable {
     private static let seedAnswered = Duration.seconds(60)
 
     init(_ configuration: GossipConfiguration) {
+        nodeID = configuration.identity.nodeID
         own = configuration.own.endpoint
+        timeout = configuration.joinTimeout
+        verifyRecord = configuration.verifyRecord
         hasSeeds = configuration.hasSeeds
         isSparing = configuration.own.contact != nil
         timing = configuration.timing
@@ -91,8 +106,12 @@ struct Joiner: Sendable {
 
     // MARK: Start and end
 
+    mutating func restartTimeout(_ now: Instant) { deadline = now + timeout }
+
+    func timeLeft(at now: Instant) -> Duration { max(deadline - now, .zero) }
+
     /// - Parameter isAlone: the node has neither seeds nor stored members.
-    mutating func start(isAlone: Bool, until deadline: Instant, _ now: Instant) -> [Effect] {
+    mutating func start(isAlone: Bool, _ now: Instant) -> [Effect] {
         if !isAlone { search = Search(nextAttempt: now, until: isSettled ? nil : deadline) }
         return hasSeeds ? [.resolveSeeds] : []
     }
@@ -200,10 +219,12 @@ struct Joiner: Sendable {
 
     /// Decides between the offers of two nodes. Settings in use win; otherwise those with more explicitly chosen
     /// values, then those of the lower nodeID.
-    mutating func agree(on theirs: SettingsOffer, from sender: NodeID, nodeID: NodeID) -> Agreement {
+    mutating func agree(on theirs: SettingsOffer, from sender: NodeID, _ now: Instant) -> Agreement {
         if awaitsMember {
             guard theirs.agreed else { return .lead }
             hasUsedToken = true
+            // However late the member answers, the node reads its table before it claims a subnet.
+            restartTimeout(now)
             return follow(theirs)
         }
         if theirs.settings.agrees(with: offer.settings) {
@@ -222,6 +243,24 @@ struct Joiner: Sendable {
         var settings = theirs.settings
         if offer.settings.isAutomatic { settings.isAutomatic = true }
         return differences.isEmpty ? .follow(settings) : .contradicts(differences)
+    }
+
+    /// A node that lost its database asks a peer that remembers it for the settings. The peer takes the request for a
+    /// replay until it carries a higher incarnation.
+    func signsOfFormerLife(in messages: [GossipMessage]) -> [SignOfFormerLife] {
+        guard awaitsMember else { return [] }
+        var signs: [SignOfFormerLife] = []
+        var signed: UInt64?
+        for message in messages {
+            switch message {
+            case .ping(_, nodeID, _): signs.append(.pinged)
+            case .record(let record, _, _, _) where record.nodeID == nodeID && verifyRecord(record):
+                signed = record.version.sequence
+            case .stale(let seen): if let signed { signs.append(.incarnation(seen, signed: signed)) }
+            default: break
+            }
+        }
+        return signs
     }
 
     /// A peer answers a join request, from the seed's address or from another one.

@@ -42,13 +42,20 @@ struct MassStart: Sendable {
     /// Whether this node is one of many that have just started.
     func isUnderWay(_ now: Instant) -> Bool { hasJustStarted(now) && hasManyNewcomers }
 
-    /// Whether more nodes will probably join. The more there are, the longer the last ones take.
-    func expectsMore(_ now: Instant, members: Int) -> Bool { isUnderWay(now) && now < end(members: members) }
-
-    /// When all nodes have probably joined.
-    func end(members: Int) -> Instant {
-        lastArrival + .milliseconds(100) + .microseconds(2_500) * min(members, LeaseLedger.maxAcknowledgers)
+    func state(_ now: Instant, members: Int) -> TableSync.MassStartState {
+        // The more nodes there are, the longer the last ones take.
+        let end = lastArrival + .milliseconds(100) + .microseconds(2_500) * min(members, LeaseLedger.maxAcknowledgers)
+        return TableSync.MassStartState(
+            isMassStart: isUnderWay(now), expectsMore: isUnderWay(now) && now < end, end: end)
     }
+
+    /// Whether this node sends its record to all others itself, in place of a broadcast.
+    func announcesToAll(_ now: Instant, members: Int) -> Bool {
+        isUnderWay(now) && members <= LeaseLedger.maxAcknowledgers
+    }
+
+    /// How much longer the first acknowledgements of a claim may take.
+    func slack(_ now: Instant, members: Int) -> Duration { isUnderWay(now) ? .milliseconds(5) * members : .zero }
 
     /// Whether a record reaches the nodes that need it without being passed on by this one.
     func spreadsWithoutThisNode(_ node: NodeID, isNew: Bool, members: Int, _ now: Instant) -> Bool {

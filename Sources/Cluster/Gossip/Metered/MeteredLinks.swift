@@ -1,0 +1,174 @@
+internal import Addressing
+internal import LeaseLedger
+internal import Paths
+
+/// Decides what crosses a metered uplink, at either end: on the metered node, and on its contact.
+struct MeteredLinks: Sendable {
+    /// A ping to the contact, or to a member that may take its place.
+    struct Call {
+        let node: NodeID
+        let destination: Destination
+        let sequence: UInt32
+        let isToContact: Bool
+        /// Whether the member may be silent because it has another roster.
+        let offersRoster: Bool
+    }
+
+    enum Effect {
+        case call(Call)
+        case send(Outboxes.Parcel)
+        /// Publish this contact, or none.
+        case adopt(NodeID?)
+        /// What the contact says of the members.
+        case roll([(node: NodeID, state: Roll.State)])
+        /// No candidate answers, so the members beyond the LAN are out of reach.
+        case cutOff
+        case askSeeds
+    }
+
+    private let nodeID: NodeID
+    /// Nil unless this node is metered.
+    private var checkIns: CheckIns?
+    private var outboxes = Outboxes()
+
+    init(nodeID: NodeID) { self.nodeID = nodeID }
+
+    var contact: NodeID? { checkIns?.contact }
+    var nextDeadline: Instant? { [checkIns?.nextDeadline, outboxes.nextDeadline].lazy.compactMap(\.self).min() }
+
+    /// This node's contact, or the nodes whose contact it is.
+    func partners(_ detector: FailureDetector) -> [NodeID] { contact.map { [$0] } ?? detector.clients }
+
+    mutating func configure(for own: NodeRecord) {
+        if own.isMetered, own.pausesPaths { checkIns = CheckIns(contact: own.contact) }
+    }
+
+    mutating func start(_ now: Instant) { checkIns?.start(now) }
+
+    mutating func remove(_ node: NodeID, _ now: Instant) {
+        outboxes.remove(node)
+        if node == contact { checkIns?.callCandidates(now) }
+    }
+
+    // MARK: The contact
+
+    /// Containers or a search need the contact now.
+    mutating func needContact(_ now: Instant) { checkIns?.reschedule(now) }
+
+    /// A member's datagram has arrived, and the failure detector does not know that yet.
+    mutating func heard(_ node: NodeID, _ detector: FailureDetector, _ now: Instant) {
+        if node == contact, detector.members[node]?.liveness.isLive != true { checkIns?.callNow(now) }
+    }
+
+    /// A record may make a member a candidate, or end the contact's service.
+    mutating func noteRecord(_ record: NodeRecord, after previous: NodeRecord?, _ now: Instant) {
+        let isNewCandidate = contact == nil && record.canBeContact && previous?.canBeContact != true
+        if isNewCandidate || record.nodeID == contact && !record.canBeContact { checkIns?.callCandidates(now) }
+    }
+
+    mutating func noteLiveness(of node: NodeID, from previous: Liveness, to liveness: Liveness, _ now: Instant) {
+        if node == contact, liveness == .left { checkIns?.callCandidates(now) }
+        if liveness.isLive, !previous.isLive { outboxes.expectDifferences(with: node) }
+    }
+
+    func isCheckInDue(_ now: Instant) -> Bool { checkIns?.nextDeadline.map { $0 <= now } ?? false }
+
+    mutating func checkIn(
+        _ table: RecordTable, _ detector: FailureDetector, _ paths: PathTable, _ now: Instant,
+        using random: inout SplitMix64
+    ) -> [Effect] {
+        let hasMissed = checkIns?.hasMissed == true
+        var effects: [Effect] = []
+        for effect in checkIns?.advance(CheckIns.Situation(of: nodeID, table, detector, paths), now) ?? [] {
+            switch effect {
+            case .call(let node):
+                guard let destination = destination(of: node, paths, now) else { continue }
+                let call = Call(
+                    node: node, destination: destination, sequence: UInt32(truncatingIfNeeded: random.next()),
+                    isToContact: node == contact, offersRoster: hasMissed || node != contact)
+                effects.append(.call(call))
+            case .adopt(let contact): effects.append(.adopt(contact))
+            case .cutOff: effects.append(.cutOff)
+            case .askSeeds: effects.append(.askSeeds)
+            }
+        }
+        return effects
+    }
+
+    /// A member that is called in place of the contact must not be reached through it.
+    func destination(of node: NodeID, _ paths: PathTable, _ now: Instant) -> Destination? {
+        guard node != contact, checkIns?.isCalling(node, at: now) == true, let endpoint = paths.directEndpoint(of: node)
+        else { return paths.destination(of: node) }
+        return Destination(endpoint)
+    }
+
+    /// The roll that answers a ping. Nil unless a metered node calls, and this node can be its contact.
+    static func roll(
+        for sender: NodeID, at source: Destination, _ ledger: LeaseLedger?, _ detector: FailureDetector,
+        _ paths: PathTable
+    ) -> Roll? {
+        let isCaller = ledger?.table[sender]?.record.isMetered == true && source.forwarding == nil
+        guard isCaller, let ledger, ledger.own.canBeContact, !paths.isNear(sender) else { return nil }
+        return Roll(ledger.table, liveCount: ledger.live.count) { $0 == sender ? .live : detector.state(of: $0) }
+    }
+
+    mutating func receive(
+        _ roll: Roll, from sender: NodeID, _ ledger: LeaseLedger?, _ detector: FailureDetector, _ now: Instant
+    ) -> [Effect] {
+        guard checkIns != nil, let table = ledger?.table, table[sender]?.record.canBeContact == true else { return [] }
+        let wasDown = detector.members[sender]?.liveness.isLive != true
+        var effects: [Effect] = checkIns?.adopts(sender, roll, wasDown: wasDown, now) == true ? [.adopt(sender)] : []
+        guard sender == contact else { return [] }
+        let states = roll.states(in: table)
+        if let states { effects.append(.roll(states)) }
+        let isComplete = states?.allSatisfy { $0.state != .unknown } ?? false
+        checkIns?.answered(roll, isComplete: isComplete, members: detector.members.count, now)
+        return effects
+    }
+
+    // MARK: Updates
+
+    /// Passes an update on across metered uplinks. A metered node passes on only its own.
+    mutating func post(_ item: Outboxes.Item, from source: NodeID, _ detector: FailureDetector, _ now: Instant) {
+        guard contact == nil || source == nodeID else { return }
+        if contact != nil, case .document(let id) = item, id.author != nodeID { return }
+        let receivers = partners(detector).filter { $0 != source }
+        if !receivers.isEmpty { outboxes.add(item, for: receivers, now) }
+    }
+
+    /// A metered node must refute rumours about itself, and it is the first to miss a neighbour. It gets the liveness
+    /// of all other members with the roll.
+    mutating func postLiveness(of node: NodeID, _ detector: FailureDetector, _ now: Instant) {
+        guard contact != nil || detector.members[node]?.contact == nodeID, let update = detector.update(of: node) else {
+            return
+        }
+        let isOwnVerdict = update.liveness == .unreachable && update.accuser == nodeID
+        if contact != nil {
+            let isNeighbour = detector.members[node]?.isWatched == true
+            guard node == nodeID || isOwnVerdict && isNeighbour else { return }
+            post(.update(.liveness(node)), from: nodeID, detector, now)
+        } else if update.liveness == .suspect || update.liveness == .unreachable && !isOwnVerdict {
+            outboxes.add(.update(.liveness(node)), for: [node], now)
+        }
+    }
+
+    mutating func sendUpdates(_ now: Instant, using random: inout SplitMix64) -> [Effect] {
+        outboxes.takeDue(now, using: &random).map(Effect.send)
+    }
+
+    mutating func acknowledged(_ sequence: UInt32, by node: NodeID) { outboxes.acknowledged(sequence, by: node) }
+
+    /// Across a metered uplink, only the metered node begins an exchange of tables, and only when it has called.
+    func mayCompare(with peer: NodeID, _ member: Member, _ now: Instant) -> Bool {
+        member.isWatched || checkIns?.isCalling(peer, at: now) == true
+    }
+
+    /// Across a metered uplink, only a node and its contact compare their documents, and they do so rarely.
+    mutating func admit(
+        _ message: DocumentMessage, from sender: NodeID, _ detector: FailureDetector, _ now: Instant
+    ) -> Bool {
+        guard case .digest = message, let member = detector.members[sender], !member.isWatched else { return true }
+        let isPartner = sender == contact || member.contact == nodeID
+        return isPartner && outboxes.admitDigest(of: sender, now)
+    }
+}

@@ -54,7 +54,7 @@ import Testing
                     if case .reconcile = effect { finish(after: .zero) }
                     guard case .keepRules(let rules) = effect else { continue }
                     checked.append(rules)
-                    give(.rulesKept(outcome, rules))
+                    give(.rulesKept(FirewallReport(rules, outcome)))
                 }
                 run(for: .milliseconds(10))
             }
@@ -276,7 +276,7 @@ import Testing
         bench.situation.firewall = plan
         for _ in 0..<2 { bench.give(.planChanged) }
         #expect(bench.reconciliations() == 0)
-        bench.give(.rulesKept(areKept ? .success(true) : .failure(.refused("nft", "no")), plan))
+        bench.give(.rulesKept(FirewallReport(plan, areKept ? .success(true) : .failure(.refused("nft", "no")))))
         #expect(bench.reconciliations() == 1)
     }
 
@@ -289,7 +289,7 @@ import Testing
         #expect(bench.reconciliations() == 1)
         for attempt in 0...6 {
             #expect(bench.count { if case .keepRules = $0 { true } else { false } } == (attempt < 6 ? 1 : 0))
-            bench.give(.rulesKept(.failure(.refused("firewall-cmd", "not running")), plan))
+            bench.give(.rulesKept(FirewallReport(plan, .failure(.refused("firewall-cmd", "not running")))))
             bench.run(for: .seconds(16))
         }
     }
@@ -307,7 +307,7 @@ import Testing
             bench.run(for: .milliseconds(100))
             guard bench.count({ if case .keepRules = $0 { true } else { false } }) > 0 else { continue }
             kept += 1
-            bench.give(.rulesKept(.success(true), plan))
+            bench.give(.rulesKept(FirewallReport(plan, .success(true))))
         }
         #expect((60...110).contains(kept), "\(kept)")
     }
@@ -340,7 +340,7 @@ import Testing
         let (applied, waiting) = (try bench.firewall(peers: 2), try bench.firewall(peers: 3))
         bench.give(.rulesChanged)
         #expect(bench.count { if case .keepRules(applied) = $0 { true } else { false } } == 1)
-        bench.give(.rulesKept(.success(true), applied))
+        bench.give(.rulesKept(FirewallReport(applied, .success(true))))
         #expect(bench.change(to: waiting) == [])
         #expect(Set((0..<10).flatMap { _ in bench.change(to: waiting) }) == [waiting])
     }
@@ -354,6 +354,27 @@ import Testing
         for _ in 0..<100 { #expect(bench.change(to: plan, outcome: failure) == []) }
         plan.masquerades = true
         #expect(bench.change(to: plan) == [plan])
+    }
+
+    @Test func `queries for names are diverted while no route can be set, and their failure fails nothing else`() throws
+    {
+        var bench = try Bench()
+        var plan = try bench.firewall(peers: 1)
+        _ = bench.change(to: plan)
+        let pool = try SubnetPool(network: IPv4Block(parsing: "10.244.0.0/16"))
+        let configuration = DataplaneConfiguration(
+            settings: NetworkSettings(pool: pool), vtepMAC: MACAddress(locallyAdministered: 1))
+        plan.names = NameDiversion(
+            configuration, suffix: "felt.internal", port: 8453, underlay: bench.reconciler.underlay)
+        bench.situation.firewall = plan
+        bench.give(.planChanged)
+        bench.give(.reconciled(.failure(.notPermitted), mayHaveMissed: false))
+        #expect(bench.count { if case .keepRules(plan) = $0 { true } else { false } } == 1)
+        var report = FirewallReport(plan, .success(false))
+        report.namesProblem = "the kernel lacks nft_redir"
+        bench.give(.rulesKept(report))
+        #expect(bench.count { if case .notify(.namesNotDiverted) = $0 { true } else { false } } == 1)
+        #expect(bench.reconciler.rulesProblem == nil)
     }
 
     @Test func `the kernel is read after its notifications and at an audit, and not for a changed plan`() throws {

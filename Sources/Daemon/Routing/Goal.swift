@@ -1,53 +1,101 @@
 internal import Access
 internal import Addressing
+internal import ControlAPI
+internal import DataPath
 package import Dataplane
 internal import Gossip
 internal import LeaseLedger
 
-/// Everything that this machine's kernel should hold: the routes, the tunnels and the firewall. Whatever changes it
-/// starts a reconciliation, so nothing else has to.
+/// Everything that this machine's kernel should hold: the routes, the tunnels, the firewall and the diversion of queries
+/// for names. Whatever changes it starts a reconciliation, so nothing else has to.
 package struct Goal: Equatable, Sendable {
+    /// All that a goal depends on and that can change. A goal takes work for each peer, so `Routing` compares these
+    /// after each input, and derives a new one only if they differ.
+    struct Sources: Equatable {
+        /// These count the changes of gossip's tables and of `LinkProofs`, which are too large to compare.
+        let gossipRevision: UInt64
+        let linkRevision: UInt64
+        let underlay: Underlay
+        /// Where WireGuard sends the packets that travel in frames.
+        let framePort: UInt16?
+        /// Where this machine answers for containers' names.
+        let namePort: UInt16?
+        let guests: Guests
+        /// The guests for which the firewall has rules. Only they get routes.
+        let guardedGuests: GuestPlan?
+        let flannelLeases: [FlannelLease]
+        let flannelGateways: [IPv4Block: IPv4Address]
+        let plainRoutes: [IPv4Block: PlainRouteState]
+        let routeMTUs: [IPv4Block: UInt32]
+        let hasSeenNarrowPath: Bool
+        let isStopping: Bool
+    }
+
     package let input: PlanInput
     package let holding: Reconciler.Situation.Holding
     /// Fail static: until a peer has sent its state, routes that an earlier instance left may be right.
     package let keepsUnknown: Bool
-    /// Nil while the holding is undecided, and if the backend does not change the kernel.
+    /// Nil while the holding is undecided.
     package let firewall: FirewallPlan?
 
-    /// - Parameters:
-    ///   - clampsSegments: whether some path is narrower than the containers' MTU, or has been.
-    ///   - namePort: where this machine answers for containers' names.
-    ///   - guests: all of them. The input has only those whose rules are in place.
+    /// - Parameter evidence: what is known of the path to a peer.
     init(
-        _ input: PlanInput, _ gossip: Gossip, _ options: Routing.Options, clampsSegments: Bool, namePort: UInt16?,
-        guests: GuestPlan? = nil
+        _ sources: Sources, _ settings: NetworkSettings, _ gossip: Gossip, _ options: Routing.Options,
+        evidence: (NodeRecord) -> PeerEvidence
     ) {
+        let (own, table) = (gossip.ledger?.own ?? options.firstRecord, gossip.ledger?.table ?? RecordTable())
+        let subnet = gossip.ledger?.heldClaim?.subnet
+        // The VXLAN device has the address from the start, unless another node turned out to have the same one.
+        var configuration = options.dataplane(settings, gossip.ledger?.own.backend.vtepMAC ?? options.vtepMAC, subnet)
+        configuration.forwardsContainers = options.forwardsContainers
+        configuration.followIPv6(of: own, among: table, clusterID: options.clusterID)
+        configuration.flannelGateways = sources.flannelGateways
+        if sources.isStopping, own.isBehindNAT { configuration.wireGuard?.isAttended = false }
+        // A router forgets an address that it translates after a while without packets.
+        if gossip.ledger?.own.isBehindNAT == true { configuration.wireGuard?.keepalive = 25 }
+
+        let guests = GuestPlan(sources.guests, in: subnet, gateway: options.clientGateway)
+        var input = PlanInput(
+            configuration, underlay: sources.underlay, table: table, own: own.nodeID,
+            flannel: sources.flannelLeases.map { PeerLease($0, settings) }, plainRoutes: sources.plainRoutes,
+            evidence: evidence)
+        input.routeMTUs = sources.routeMTUs
+        input.guests = guests?.guarded(by: sources.guardedGuests)
         self.input = input
         holding = gossip.holding
         keepsUnknown = gossip.mayLackPeers
+        firewall = holding == .undecided ? nil : Self.firewall(input, guests, sources, gossip, options)
+    }
+
+    private static func firewall(
+        _ input: PlanInput, _ guests: GuestPlan?, _ sources: Sources, _ gossip: Gossip, _ options: Routing.Options
+    ) -> FirewallPlan {
         let configuration = input.configuration
-        guard holding != .undecided, configuration.changesKernel else {
-            firewall = nil
-            return
+        let names = sources.namePort.map {
+            NameDiversion(configuration, suffix: configuration.instance.nameSuffix, port: $0, underlay: input.underlay)
+        }
+        guard configuration.changesKernel else {
+            return FirewallPlan(onlyNames: names, in: configuration.settings.pool.network)
         }
         var runtimes = Self.runtimeRules(input, options)
         runtimes.pathAddresses = gossip.ledger?.own.endpoints.map(\.address) ?? []
-        runtimes.namePort = namePort
+        runtimes.namePort = sources.namePort
         var plan = FirewallPlan(
             masquerades: options.masquerades, runtimes: runtimes, keepsRuntimes: options.keepsRuntimeRules,
             sharedPort: configuration.wireGuard?.sharing)
+        plan.names = names
         plan.ipv6 = FirewallPlan.IPv6(configuration, underlay: input.underlay)
         plan.forwardsContainers = configuration.forwardsContainers
         plan.untracked = options.tracksTunnel ? nil : input.underlay.address
         plan.filter = PacketFilter(
             configuration, admitsOnlyMembers: options.filtersTunnels, allowed: options.allowedSources)
-        plan.filter?.clampsSegments = clampsSegments
+        plan.filter?.clampsSegments = sources.hasSeenNarrowPath || !sources.routeMTUs.isEmpty
         plan.filter?.hasIPv6Gateways = input.underlay.address.family == .v6 || configuration.secondAddress != nil
         if let access = input.access {
             plan.enforce(AccessRules(access, configuration, probePort: options.port, allowed: options.allowedSources))
         }
         if let guests { plan.admit(guests) }
-        firewall = plan
+        return plan
     }
 
     private static func runtimeRules(_ input: PlanInput, _ options: Routing.Options) -> RuntimeRules {

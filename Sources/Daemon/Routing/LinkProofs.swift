@@ -47,6 +47,8 @@ struct LinkProofs: Sendable {
     private(set) var nextDeadline: Instant?
     /// The candidates' addresses.
     private(set) var watched: Set<AnyIPAddress> = []
+    /// Grows whenever a proof may have begun or ended.
+    private(set) var revision: UInt64 = 0
 
     private var learned: [NodeID: MACAddress]
     /// The subnets to which an earlier instance has left an unencrypted route.
@@ -109,6 +111,7 @@ struct LinkProofs: Sendable {
             mayDiffer = mayDiffer || wholeLink != nil || !sightings.isEmpty
             forgetLink()
         }
+        if mayDiffer { revision += 1 }
         return mayDiffer
     }
 
@@ -147,6 +150,7 @@ struct LinkProofs: Sendable {
             let isUpgrade = wasTrusted && learned[node] == nil && (candidate.published == nil || wholeLink != nil)
             if let seen, hasAnswered || isUpgrade {
                 learned[node] = seen.address
+                revision += 1
                 effects.append(.learned)
             } else if candidate.isGossipThere || seen == nil && !candidate.isElsewhere {
                 var attempt = Attempt(candidate: candidate, sighting: seen, due: now)

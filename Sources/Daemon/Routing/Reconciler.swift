@@ -1,14 +1,13 @@
 package import Addressing
 package import Dataplane
 package import LeaseLedger
-internal import Netlink
 
-/// Decides when to reconcile this machine's kernel with the plan.
+/// Brings this machine's kernel to the goal. `RouteScheduler` and `FirewallScheduler` decide when each part is compared.
+/// This type orders the two, and says when container runtimes may use the subnet.
 ///
 /// It is level-triggered: whatever has happened to the kernel, one reconciliation compares the whole desired state with
-/// the whole actual state. A changed plan alone is compared with the last one. Changes that arrive together share one
-/// reconciliation, and `RepairBudget` limits the time spent on a program that keeps changing the kernel. Pure: the daemon
-/// carries out the effects and returns their results as inputs.
+/// the whole actual state. A changed plan alone is compared with the last one. Pure: the daemon carries out the effects
+/// and returns their results as inputs.
 package struct Reconciler: Sendable {
     /// What `Routing` knows at an input.
     package struct Situation {
@@ -31,8 +30,7 @@ package struct Reconciler: Sendable {
         /// Whether the network's settings are known and conflict with nothing on this machine.
         var mayBegin: Bool
         var holding: Holding
-        /// The rules that the machine's firewalls should have. Nil while the node holds no subnet, or if its backend
-        /// does not change the kernel.
+        /// The rules that the machine's firewalls should have. Nil while the holding is undecided.
         var firewall: FirewallPlan?
         /// Whether the node still has to learn if containers are attached to the subnet.
         var awaitsContainers = false
@@ -56,7 +54,7 @@ package struct Reconciler: Sendable {
         case underlaySelected(Result<Underlay, UnderlaySelectionError>)
         /// Another program has changed the firewall.
         case rulesChanged
-        case rulesKept(Result<Bool, FirewallError>, FirewallPlan)
+        case rulesKept(FirewallReport)
         case containersSearched
         /// Periodic check for changes without a notification. `includingRules`: the firewall's rules may have changed
         /// that way, too.
@@ -100,136 +98,57 @@ package struct Reconciler: Sendable {
         case note(DataplaneNote)
         case rulesPlaced
         case rulesFailed(String)
+        case namesNotDiverted(String)
         case leaseNotPublished(String)
     }
 
-    private enum Work {
-        case idle
-        /// The next reconciliation is delayed.
-        case resting(until: Instant)
-        case running(since: Instant, isRepair: Bool, depth: Depth)
-    }
-
-    /// Work that runs once at a time. All requests during a run share the next one.
-    private enum Job {
-        case idle, busy, busyAndRequested
-
-        /// - Returns: whether the work may begin now.
-        mutating func request() -> Bool {
-            let mayBegin = self == .idle
-            self = mayBegin ? .busy : .busyAndRequested
-            return mayBegin
-        }
-
-        /// - Returns: whether it has been requested again.
-        mutating func finish() -> Bool {
-            defer { self = .idle }
-            return self == .busyAndRequested
-        }
-    }
-
     package private(set) var underlay: Underlay
-    package private(set) var report: ReconcileReport?
-    /// Why the kernel could not be changed at all.
-    package private(set) var problem: String?
-    /// Why the firewall's rules are not in place.
-    package private(set) var rulesProblem: FirewallError?
-    package private(set) var lastRepair: Instant?
     private(set) var isReady = false
-    /// It stays set, so that a path which comes and goes does not keep changing the firewall.
-    private(set) var hasSeenNarrowPath = false
 
-    private var work = Work.idle
-    /// Whether something has changed since the last reconciliation began.
-    package private(set) var isOutdated = false
-    /// When the pause after the last reconciliation ends. It is twice as long as the reconciliation took, within 10 to
-    /// 50 ms, so that in a burst each reconciliation covers many changes.
-    private var restsUntil = Instant.zero
-    private var failures = 0
-    /// How often the kernel was asked for the first handshake on a pending path without finding one. It sends no notification.
-    private var handshakeChecks = 0
-    private var retryAt: Instant?
-    /// Of the next reconciliation.
-    private var depth = Depth.allRoutes
-    /// The next reconciliation repairs what another program changed.
-    private var isRepair = false
-    private var repairBudget = RepairBudget()
-    /// When a repair that the budget delayed is due.
-    private var repairAt: Instant?
-    private var warnedOfSlowingAt: Instant?
-    /// When a repair last found something to restore.
-    private var restoredAt: Instant?
-    private var unreportedRepairs = 0
-    private var notifiesRepairsAt: Instant?
+    private var routes = RouteScheduler()
+    private var rules = FirewallScheduler()
     private var publishedSubnet: IPv4Block?
     /// Why the files for container runtimes could not be written.
     private var publishingProblem: String?
     private var selection = Job.idle
     private var isSearching = false
-
-    /// It is also busy while it waits for `keepsRulesAt`.
-    private var ruleKeeping = Job.idle
-    /// Whether the firewall has changed since the last check began.
-    private var mayRulesBeDamaged = false
-    private var keepsRulesAt: Instant?
-    private var ruleFailures = 0
-    private var retriesRulesAt: Instant?
-    /// When the rules were last checked.
-    private var ruleChecks: [Instant] = []
-    /// When the table of allow rules may follow the members' addresses and subnets again.
-    private var followsMembersAt = Instant.zero
-    /// The rules that were last found in place.
-    private var keptRules: FirewallPlan?
-    /// The rules of the last check, even if it failed. Nil while a check with other allow rules runs.
-    private var checkedRules: FirewallPlan?
-
     private var effects: [Effect] = []
-
-    /// A single change is applied at once. The changes of a burst share a few reconciliations.
-    private static let shortestRest = Duration.milliseconds(10)
-    private static let longestRest = Duration.milliseconds(50)
-    /// Debounces the members' changes.
-    private static let memberBatch = Duration.seconds(1)
-    private static let retries = Backoff(first: .milliseconds(250), doublings: 7)
-    private static let handshakePolls = Backoff(first: .milliseconds(20), doublings: 10)
 
     init(underlay: Underlay) { self.underlay = underlay }
 
-    /// Whether a reconciliation is about to begin. It covers all changes until then.
-    var isPending: Bool {
-        switch work {
-        case .idle: false
-        case .resting: true
-        case .running: isOutdated
-        }
-    }
-
-    /// Whether a reconciliation runs that reads the kernel's entries.
-    var isReadingKernel: Bool { if case .running(_, _, let depth) = work { depth > .changes } else { false } }
-
+    /// Of the last reconciliation that has succeeded.
+    package var report: ReconcileReport? { routes.report }
+    /// Why the kernel could not be changed at all.
+    package var problem: String? { routes.problem }
+    package var lastRepair: Instant? { routes.lastRepair }
+    /// Whether something has changed since the last reconciliation began.
+    package var isOutdated: Bool { routes.isOutdated }
+    /// Of the last check of the firewall.
+    package var firewall: FirewallReport? { rules.report }
+    /// Why the firewall's rules are not in place.
+    package var rulesProblem: FirewallError? { rules.report?.problem }
     /// Whether the firewall can neither enforce the allow rules nor drop the peers' packets.
     package var mustDisconnect: Bool { if case .unenforced(_, isBarred: false) = rulesProblem { true } else { false } }
 
+    var hasSeenNarrowPath: Bool { routes.hasSeenNarrowPath }
+    var isPending: Bool { routes.isPending }
+    var isReadingKernel: Bool { routes.isReadingKernel }
+
     /// Whether the kernel has the present routes and allow rules, or has refused them.
     func hasCaughtUp(with situation: Situation) -> Bool {
-        guard case .idle = work, !isOutdated else { return false }
-        return ruleKeeping == .idle || checkedRules != nil && checkedRules?.access == situation.firewall?.access
+        guard routes.isIdle, !routes.isOutdated else { return false }
+        return rules.isIdle || rules.checked.map { $0.access == situation.firewall?.access } ?? false
     }
 
     /// When `handle(.tick)` is due. Nil if nothing is pending.
-    var nextDeadline: Instant? {
-        var resting: Instant?
-        if case .resting(let until) = work { resting = until }
-        return [resting, retryAt, repairAt, notifiesRepairsAt, keepsRulesAt, retriesRulesAt].lazy.compactMap(\.self)
-            .min()
-    }
+    var nextDeadline: Instant? { [routes.nextDeadline, rules.nextDeadline].lazy.compactMap(\.self).min() }
 
     mutating func handle(_ input: Input, _ situation: Situation, at now: Instant) -> [Effect] {
         switch input {
         case .planChanged: reconcile(situation, now)
         case .kernelChanged(let mayBeInFront):
-            if mayBeInFront { depth = .allRoutes }
-            repair(situation, now)
+            if mayBeInFront { routes.readAllRoutesNext() }
+            if routes.requestRepair(at: now) { reconcile(situation, now) }
         case .reconciled(let outcome, let mayHaveMissed): reconciled(outcome, mayHaveMissed, situation, now)
         case .leasePublished(let subnet, let problem):
             publishedSubnet = subnet
@@ -242,180 +161,111 @@ package struct Reconciler: Sendable {
         case .underlayInvalidated: selectUnderlay()
         case .underlaySelected(let outcome): selected(outcome, situation, now)
         case .rulesChanged:
-            mayRulesBeDamaged = true
+            rules.noteChange()
             keepRules(situation, now)
-        case .rulesKept(let outcome, let wanted): rulesKept(outcome, wanted, situation, now)
+        case .rulesKept(let report): rulesKept(report, situation, now)
         case .containersSearched: isSearching = false
         case .audit(let includingRules):
-            depth = .allRoutes
+            routes.readAllRoutesNext()
             reconcile(situation, now)
             searchContainers(situation)
             if includingRules { keepRules(situation, now) }
-        case .tick: advance(situation, now)
+        case .tick:
+            if routes.advance(to: now) { reconcile(situation, now) }
+            if let plan = rules.advance(situation.firewall, to: now) { effects.append(.keepRules(plan)) }
         }
         becomeReady(situation)
         defer { effects = [] }
-        return effects
+        return routes.takeNotices().map(Effect.notify) + effects
     }
 
-    private mutating func advance(_ situation: Situation, _ now: Instant) {
-        if case .resting(let until) = work, until <= now {
-            work = .idle
-            reconcile(situation, now)
-        }
-        if let due = retryAt, due <= now {
-            retryAt = nil
-            reconcile(situation, now)
-        }
-        if let due = repairAt, due <= now {
-            repairAt = nil
-            isRepair = true
-            reconcile(situation, now)
-        }
-        if let due = notifiesRepairsAt, due <= now {
-            notifiesRepairsAt = nil
-            if unreportedRepairs > 0 { notifyRepairs(0, now) }
-        }
-        if let due = retriesRulesAt, due <= now {
-            retriesRulesAt = nil
-            keepRules(situation, now)
-        }
-        if let due = keepsRulesAt, due <= now {
-            keepsRulesAt = nil
-            if let plan = situation.firewall { checkRules(plan, now) } else { ruleKeeping = .idle }
-        }
-    }
-
-    // MARK: Reconciling
+    // MARK: Routes
 
     private mutating func reconcile(_ situation: Situation, _ now: Instant) {
-        guard case .idle = work else { return isOutdated = true }
+        guard routes.isIdle else { return routes.invalidate() }
         // Until the node knows the cluster's state, the kernel's entries stay, so a restart removes no route.
         guard situation.mayBegin, report != nil || situation.holding != .undecided else { return }
-        if awaitsRules(situation) {
-            isOutdated = true
-            if ruleKeeping == .idle { keepRules(situation, now) }
+        let (wanted, hasTriedRules) = (situation.firewall, rules.report != nil)
+        if report == nil, wanted?.comesFirst == true, !hasTriedRules {
+            routes.invalidate()
+            if rules.isIdle { keepRules(situation, now) }
             return
         }
-        guard now >= restsUntil else { return work = .resting(until: restsUntil) }
-        if isRepair { depth = max(depth, .ownEntries) }
-        work = .running(since: now, isRepair: isRepair, depth: depth)
+        guard let depth = routes.begin(at: now) else { return }
         effects.append(.reconcile(depth))
-        (isOutdated, depth, isRepair) = (false, .changes, false)
-        // Allow rules change even if the reconciliation fails.
-        if situation.firewall?.access != checkedRules?.access { keepRules(situation, now) }
-        // At the start nft runs beside the first reconciliation, unless the rules depend on the new devices.
-        if !hasTriedRules, ruleKeeping == .idle, situation.firewall?.forwardsContainers == false {
+        // Allow rules and names change even if the reconciliation fails.
+        if wanted?.access != rules.checked?.access || wanted?.names != rules.checked?.names {
             keepRules(situation, now)
         }
-    }
-
-    /// Whether the firewall's rules have to be tried first.
-    private func awaitsRules(_ situation: Situation) -> Bool {
-        report == nil && situation.firewall?.comesFirst == true && !hasTriedRules
-    }
-
-    private var hasTriedRules: Bool { keptRules != nil || rulesProblem != nil }
-
-    /// Repairs other programs' changes: at once while the budget lasts, later when it is spent.
-    private mutating func repair(_ situation: Situation, _ now: Instant) {
-        guard repairAt == nil else { return }
-        let wait = repairBudget.wait(at: now)
-        guard wait > .zero else {
-            isRepair = true
-            return reconcile(situation, now)
-        }
-        repairAt = now + wait
-        // On a slow machine, checks that find nothing use up the budget too.
-        guard let restoredAt, now - restoredAt < .seconds(60) else { return }
-        if let warnedOfSlowingAt, now - warnedOfSlowingAt < .seconds(60) { return }
-        warnedOfSlowingAt = now
-        effects.append(.notify(.repairsSlowed))
+        // At the start nft runs beside the first reconciliation, unless the rules depend on the new devices.
+        if !hasTriedRules, rules.isIdle, wanted?.forwardsContainers == false { keepRules(situation, now) }
     }
 
     private mutating func reconciled(
         _ outcome: Result<ReconcileReport, DataplaneError>, _ mayHaveMissed: Bool, _ situation: Situation,
         _ now: Instant
     ) {
-        guard case .running(let start, let wasRepair, let previousDepth) = work else { return }
-        work = .idle
-        let hadNoWork = previousDepth == .changes && (try? outcome.get())?.changesSent == 0
-        restsUntil = now + min(max((now - start) * 2, hadNoWork ? .zero : Self.shortestRest), Self.longestRest)
-        if wasRepair { repairBudget.spend(now - start, at: now) }
-        if mayHaveMissed { (isOutdated, depth) = (true, max(depth, .ownEntries)) }
-        switch outcome {
-        case .success(let new): succeeded(new, previousDepth, wasRepair: wasRepair, situation, now)
-        case .failure(let error):
-            if case .underlayGone = error { selectUnderlay() }
-            if problem != "\(error)" { effects.append(.notify(.failed("\(error)"))) }
-            problem = "\(error)"
-            depth = .allRoutes
-            failures += 1
+        if case .failure(.underlayGone) = outcome { selectUnderlay() }
+        if let success = routes.finish(outcome, mayHaveMissed: mayHaveMissed, at: now) {
+            publishLease(after: success, situation)
+            // A peer's change is no reason to try rules again that have failed.
+            let compared = success.depth == .allRoutes ? rules.kept : rules.checked
+            if compared != situation.firewall { keepRules(situation, now) }
         }
-        if isOutdated {
-            reconcile(situation, now)
-        } else if failures > 0 {
-            retryAt = now + Self.retries.delay(after: failures - 1)
-        } else if let report, report.pendingPaths > 0 || report.hasMovedEndpoints {
-            retryAt = now + Self.handshakePolls.delay(after: handshakeChecks)
-            handshakeChecks += 1
-        }
+        if routes.isOutdated { reconcile(situation, now) }
     }
 
-    private mutating func succeeded(
-        _ new: ReconcileReport, _ previousDepth: Depth, wasRepair: Bool, _ situation: Situation, _ now: Instant
-    ) {
-        if report != nil, new.changesSent > 0 {
-            if wasRepair { notifyRepairs(new.changesSent, now) }
-            lastRepair = now
-            effects.append(.notify(.changed(new.changesSent)))
+    // MARK: The firewall
+
+    private mutating func keepRules(_ situation: Situation, _ now: Instant) {
+        if let plan = rules.request(situation.firewall, at: now) { effects.append(.keepRules(plan)) }
+    }
+
+    private mutating func rulesKept(_ new: FirewallReport, _ situation: Situation, _ now: Instant) {
+        if new.outcome == .success(true) { effects.append(.notify(.rulesPlaced)) }
+        if let problem = new.problem, problem != rulesProblem { effects.append(.notify(.rulesFailed("\(problem)"))) }
+        if let problem = new.namesProblem, problem != firewall?.namesProblem {
+            effects.append(.notify(.namesNotDiverted(problem)))
         }
-        if new.pendingPaths != report?.pendingPaths || new.hasMovedEndpoints && report?.hasMovedEndpoints != true {
-            handshakeChecks = 0
+        let wasDisconnected = mustDisconnect
+        let isRequested = rules.finish(new, at: now)
+        if mustDisconnect != wasDisconnected {
+            routes.invalidate()
+            routes.readAllRoutesNext()
         }
-        let refused = Set(report?.failures.map(\.description) ?? [])
-        let skipped = Set(report?.skipped ?? [])
-        let notes = Set(report?.notes ?? [])
-        effects += new.failures.filter { !refused.contains($0.description) }.map { .notify(.refused("\($0)")) }
-        effects += new.skipped.filter { !skipped.contains($0) }.map { .notify(.skipped($0)) }
-        effects += new.notes.filter { !notes.contains($0) }.map { .notify(.note($0)) }
-        let isPublished =
-            previousDepth == .changes && new.effectiveMTU == report?.effectiveMTU && publishingProblem == nil
-        report = new
-        if new.plan?.hasNarrowPaths == true { hasSeenNarrowPath = true }
-        problem = nil
-        failures = new.failures.isEmpty ? 0 : failures + 1
-        if !new.failures.isEmpty { depth = .allRoutes }
+        if routes.isOutdated { reconcile(situation, now) }
+        // The plan may have changed meanwhile, even back to that of the check before.
+        if rules.isIdle, isRequested || new.plan != situation.firewall { keepRules(situation, now) }
+    }
+
+    // MARK: Container runtimes
+
+    private mutating func publishLease(after success: RouteScheduler.Success, _ situation: Situation) {
+        guard let report else { return }
+        let isPublished = success.depth == .changes && !success.hasNewMTU && publishingProblem == nil
         switch situation.holding {
         case .undecided: break
         case .subnet(let subnet) where isPublished && subnet == publishedSubnet: break
-        case .subnet(let subnet): effects.append(.publishLease(subnet, mtu: new.effectiveMTU))
+        case .subnet(let subnet): effects.append(.publishLease(subnet, mtu: report.effectiveMTU))
         case .none: effects.append(.withdrawLease)
         }
-        // A peer's change is no reason to try rules again that have failed.
-        let compared = previousDepth == .allRoutes ? keptRules : checkedRules
-        if compared != situation.firewall { keepRules(situation, now) }
-    }
-
-    /// Reports the first repair at once, and those of the following second together at its end.
-    private mutating func notifyRepairs(_ changes: Int, _ now: Instant) {
-        restoredAt = now
-        unreportedRepairs += changes
-        guard notifiesRepairsAt == nil else { return }
-        notifiesRepairsAt = now + .seconds(1)
-        effects.append(.notify(.repaired(changes: unreportedRepairs)))
-        unreportedRepairs = 0
     }
 
     private mutating func becomeReady(_ situation: Situation) {
         guard !isReady, report?.failures.isEmpty == true else { return }
-        guard situation.holding.isSettled, situation.firewall == nil || hasTriedRules else { return }
+        guard situation.holding.isSettled, situation.firewall == nil || rules.report != nil else { return }
         if case .subnet(let subnet) = situation.holding, subnet != publishedSubnet { return }
         isReady = true
         effects.append(.ready)
     }
 
-    // MARK: The underlay, and containers
+    private mutating func searchContainers(_ situation: Situation) {
+        guard !isSearching, situation.awaitsContainers else { return }
+        isSearching = true
+        effects.append(.searchContainers)
+    }
+
+    // MARK: The underlay
 
     private mutating func selectUnderlay() {
         if selection.request() { effects.append(.selectUnderlay) }
@@ -433,83 +283,22 @@ package struct Reconciler: Sendable {
         }
         if isRequested { selectUnderlay() }
     }
-
-    private mutating func searchContainers(_ situation: Situation) {
-        guard !isSearching, situation.awaitsContainers else { return }
-        isSearching = true
-        effects.append(.searchContainers)
-    }
-
-    // MARK: The firewall's rules
-
-    /// Runs one check at a time. Every change of the rules triggers one, our own changes included.
-    private mutating func keepRules(_ situation: Situation, _ now: Instant) {
-        // The admin's changes do not wait.
-        let isUrgent = checkedRules.map { situation.firewall?.keepsPolicy(of: $0) != true } ?? false
-        // A check may start several processes. After ten checks within ten seconds, they run once a second.
-        ruleChecks.removeAll { now - $0 > .seconds(10) }
-        let mayRepair = mayRulesBeDamaged && ruleChecks.count < 10
-        if isUrgent || mayRepair, keepsRulesAt.take() != nil { ruleKeeping = .idle }
-        guard ruleKeeping.request() else { return }
-        guard let plan = situation.firewall else {
-            ruleKeeping = .idle
-            return
-        }
-        if !isUrgent, now < followsMembersAt, differsInMembers(plan) {
-            // A repair does not wait for the batch. It restores the last plan.
-            if mayRepair, let checkedRules { checkRules(checkedRules, now) } else { keepsRulesAt = followsMembersAt }
-        } else if ruleChecks.count < 10 || isUrgent {
-            checkRules(plan, now)
-        } else {
-            keepsRulesAt = now + .seconds(1)
-        }
-    }
-
-    /// Whether the same allow rules now apply to other members or addresses. The first such change is applied at once, and those
-    /// that follow it share one check in each `memberBatch`.
-    private func differsInMembers(_ plan: FirewallPlan) -> Bool {
-        checkedRules.map { plan.keepsPolicy(of: $0) && plan.access != $0.access } ?? false
-    }
-
-    private mutating func checkRules(_ plan: FirewallPlan, _ now: Instant) {
-        if differsInMembers(plan) { followsMembersAt = now + Self.memberBatch }
-        if checkedRules?.access != plan.access { checkedRules = nil }
-        // This check covers the requests that came while it waited.
-        ruleKeeping = .busy
-        mayRulesBeDamaged = false
-        ruleChecks.append(now)
-        effects.append(.keepRules(plan))
-    }
-
-    private mutating func rulesKept(
-        _ outcome: Result<Bool, FirewallError>, _ plan: FirewallPlan, _ situation: Situation, _ now: Instant
-    ) {
-        let isRequested = ruleKeeping.finish()
-        (keptRules, checkedRules) = (nil, plan)
-        let wasDisconnected = mustDisconnect
-        switch outcome {
-        case .success(let isChanged):
-            keptRules = plan
-            if isChanged { effects.append(.notify(.rulesPlaced)) }
-            (rulesProblem, ruleFailures, retriesRulesAt) = (nil, 0, nil)
-        case .failure(let error):
-            if rulesProblem != error { effects.append(.notify(.rulesFailed("\(error)"))) }
-            rulesProblem = error
-            // A firewall that is starting refuses changes for a moment. Lasting failures are left to the audit.
-            retriesRulesAt = ruleFailures < 5 ? now + .seconds(1 << ruleFailures) : nil
-            ruleFailures += 1
-        }
-        if mustDisconnect != wasDisconnected { (isOutdated, depth) = (true, .allRoutes) }
-        if isOutdated { reconcile(situation, now) }
-        // The plan may have changed meanwhile, even back to that of the check before.
-        if ruleKeeping == .idle, isRequested || plan != situation.firewall { keepRules(situation, now) }
-    }
 }
 
-extension FirewallPlan {
-    /// Whether the allow rules are the same, and every machine has kept its groups. A newcomer may bring its own.
-    fileprivate func keepsPolicy(of previous: FirewallPlan) -> Bool {
-        guard let policy, let old = previous.policy else { return policy == previous.policy }
-        return policy.rules == old.rules && old.groups.allSatisfy { policy.groups[$0.key] == $0.value }
+/// Work that runs once at a time. All requests during a run share the next one.
+enum Job {
+    case idle, busy, busyAndRequested
+
+    /// - Returns: whether the work may begin now.
+    mutating func request() -> Bool {
+        let mayBegin = self == .idle
+        self = mayBegin ? .busy : .busyAndRequested
+        return mayBegin
+    }
+
+    /// - Returns: whether it has been requested again.
+    mutating func finish() -> Bool {
+        defer { self = .idle }
+        return self == .busyAndRequested
     }
 }

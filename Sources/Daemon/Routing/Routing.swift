@@ -1,3 +1,4 @@
+internal import Access
 package import Addressing
 internal import DataPath
 package import Dataplane
@@ -24,7 +25,6 @@ package struct Routing: Sendable {
     package private(set) var isNameUnresolved = false
     /// Since when a change has waited for its reconciliation. Nil if none waits.
     package private(set) var outdatedSince: Instant?
-    package private(set) var guests: Guests
 
     private let options: Options
     private var random: SplitMix64
@@ -41,10 +41,12 @@ package struct Routing: Sendable {
     private var framePort: UInt16?
     private var awaitsFrameSocket = false
     private var namePort: UInt16?
-    private var guardedGuests: GuestPlan?
+    private var guestKeeper: GuestKeeper
     /// Whether no other network or program uses what this network needs.
     private var isKernelFree = false
-    private var mayGoalDiffer = true
+    /// What `goal` was derived from. Nil if it has to be derived again.
+    private var goalSources: Goal.Sources?
+    private var gossipRevision: UInt64 = 0
     /// Of this node's record. It can change without any effect but datagrams.
     private var ownVersion: RecordVersion?
     private var hasChoiceOfUnderlay: Bool
@@ -77,7 +79,7 @@ package struct Routing: Sendable {
         pathMemory = PathMemory(stored: left.paths)
         frames = FrameRouter(nodeID: nodeID, relays: false)
         namePort = left.namePort
-        guests = left.guests
+        guestKeeper = GuestKeeper(left.guests, mark: options.firstRecord.guestMark)
         hasChoiceOfUnderlay = attachment.hasChoice && !options.isBound
         names.set(options.firstRecord.publicName, of: nodeID, at: now)
     }
@@ -91,6 +93,9 @@ package struct Routing: Sendable {
             endFlannelLeases(moment)
             feedReconciler(.planChanged, moment)
         case .kernel(.reconciled(let outcome, let mayHaveMissed)): reconciled(outcome, mayHaveMissed, moment)
+        case .kernel(.rulesKept(let report)):
+            guestKeeper.noteRules(report)
+            feedReconciler(.rulesKept(report), moment)
         case .kernel(let input): feedReconciler(input, moment)
         case .attachment(let outcome, let destinations):
             if !isStopping, case .success(let attachment) = outcome { survey(attachment, destinations, moment) }
@@ -99,7 +104,6 @@ package struct Routing: Sendable {
         case .link(let changes):
             for change in changes where change.interfaceIndex == reconciler.underlay.interfaceIndex {
                 guard links.note(change, at: now) else { continue }
-                mayGoalDiffer = true
                 // The kernel keeps a bridge's entries when a port loses its carrier.
                 if case .port = change { effects.append(.forgetNeighbours(links.watched, on: reconciler.underlay)) }
             }
@@ -107,7 +111,6 @@ package struct Routing: Sendable {
         case .frameSocket(let port):
             framePort = port
             awaitsFrameSocket = false
-            mayGoalDiffer = true
         case .packet(let node): carryOut(traffic.notePacket(of: node, at: now), moment)
         case .counters(let counters):
             func countersOf(_ node: NodeID) -> TrafficCounters? {
@@ -120,15 +123,8 @@ package struct Routing: Sendable {
         case .resolved(let node, let addresses): resolved(node, addresses, moment)
         case .namePort(let port):
             namePort = port
-            mayGoalDiffer = true
-        case .guests(let new):
-            guests = new
-            mayGoalDiffer = true
-            // Only a full reconciliation writes the files for container runtimes.
-            feedReconciler(.audit(includingRules: false), moment)
-        case .guarded(let kept):
-            if kept != guardedGuests { mayGoalDiffer = true }
-            guardedGuests = kept
+            feedReconciler(.rulesChanged, moment)
+        case .guests(let file): carryOut(guestKeeper.read(file, mark: guestMark(gossip)), moment)
         case .endLease(let lease):
             flannel.end([lease])
             flannelLeasesChanged()
@@ -142,13 +138,15 @@ package struct Routing: Sendable {
         case .audit(let hasSilentFirewall): audit(hasSilentFirewall, moment)
         case .stop:
             isStopping = true
-            mayGoalDiffer = true
             updateGoal(moment)
             storePaths(moment)
         case .tick: advance(moment)
         }
         // A reconciliation that is about to begin takes the goal of that moment.
         if !reconciler.isPending { updateGoal(moment) }
+        if gossip.access?.awaitsKernel == true, reconciler.hasCaughtUp(with: situation(gossip)) {
+            effects.append(.rosterInForce)
+        }
         outdatedSince = reconciler.isOutdated ? outdatedSince ?? now : nil
         defer { effects = [] }
         return effects
@@ -192,8 +190,18 @@ package struct Routing: Sendable {
 
     package func isReady(_ gossip: Gossip) -> Bool { reconciler.isReady && gossip.holding.isSettled }
 
-    /// Whether the kernel has the present routes and allow rules, or has refused them.
-    package func hasCaughtUp(with gossip: Gossip) -> Bool { reconciler.hasCaughtUp(with: situation(gossip)) }
+    /// Nil unless this machine's containers can use IPv6 now.
+    package func usableIPv6Pool(_ gossip: Gossip) -> IPv6Pool? {
+        guard reconciler.report?.plan?.configuration.hasIPv6 ?? options.firstRecord.hasIPv6 else { return nil }
+        return gossip.settings.map { IPv6Pool($0, clusterID: options.clusterID) }
+    }
+
+    package var guests: Guests { guestKeeper.current }
+    /// Why the file of guests cannot be read.
+    package var guestProblem: String? { guestKeeper.problem }
+
+    /// The mark of the guests' edition that this machine has published.
+    package func guestMark(_ gossip: Gossip) -> UInt64 { gossip.ledger?.own.guestMark ?? options.firstRecord.guestMark }
 
     /// Nil without guests, and while the node holds no subnet.
     package func guestPlan(_ gossip: Gossip) -> GuestPlan? {
@@ -204,7 +212,7 @@ package struct Routing: Sendable {
     package func servesGuests(_ gossip: Gossip) -> Bool {
         // Until then, the kernel keeps the rules of an earlier instance.
         guard gossip.holding != .undecided else { return false }
-        return guestPlan(gossip) == guardedGuests && guardedGuests == reconciler.report?.guests
+        return guestPlan(gossip) == guestKeeper.guarded && guestKeeper.guarded == reconciler.report?.guests
     }
 
     /// Whether containers' packets reach a peer. Nil if none travel between the two nodes.
@@ -258,38 +266,31 @@ package struct Routing: Sendable {
 
     // MARK: The goal
 
+    private var currentSources: Goal.Sources {
+        Goal.Sources(
+            gossipRevision: gossipRevision, linkRevision: links.revision, underlay: reconciler.underlay,
+            framePort: framePort, namePort: namePort, guests: guests, guardedGuests: guestKeeper.guarded,
+            flannelLeases: flannel.leases, flannelGateways: flannel.gateways, plainRoutes: lanes.states,
+            routeMTUs: prober.routeMTUs, hasSeenNarrowPath: reconciler.hasSeenNarrowPath, isStopping: isStopping)
+    }
+
+    /// Whether `goal` lags on purpose. It is derived again before the kernel changes.
+    package var isGoalDeferred: Bool { awaitsFrameSocket || reconciler.isPending && goalSources != currentSources }
+
+    /// Derives the goal anew. Unless `isGoalDeferred`, the result equals `goal`.
+    package func freshGoal(_ gossip: Gossip, at now: Instant) -> Goal? {
+        let moment = Moment(gossip: gossip, now: now)
+        return gossip.settings.map { Goal(currentSources, $0, gossip, options) { peerPath(to: $0, moment).evidence } }
+    }
+
     private mutating func updateGoal(_ moment: Moment) {
-        guard mayGoalDiffer, !awaitsFrameSocket, let settings = moment.gossip.settings else { return }
+        guard !awaitsFrameSocket, goalSources != currentSources, let settings = moment.gossip.settings else { return }
         if options.dataplane(settings, options.vtepMAC, nil).isAutomatic { reviewLinks(moment) }
-        mayGoalDiffer = false
-        let new = Goal(
-            planInput(settings, moment), moment.gossip, options,
-            clampsSegments: reconciler.hasSeenNarrowPath || !prober.routeMTUs.isEmpty, namePort: namePort,
-            guests: guestPlan(moment.gossip))
+        goalSources = currentSources
+        let new = freshGoal(moment.gossip, at: moment.now)
         guard new != goal else { return }
         goal = new
         feedReconciler(.planChanged, moment)
-    }
-
-    private func planInput(_ settings: NetworkSettings, _ moment: Moment) -> PlanInput {
-        let ledger = moment.gossip.ledger
-        let (own, table) = (ledger?.own ?? options.firstRecord, ledger?.table ?? RecordTable())
-        // The VXLAN device has the address from the start, unless another node turned out to have the same one.
-        let vtepMAC = ledger?.own.backend.vtepMAC ?? options.vtepMAC
-        var configuration = options.dataplane(settings, vtepMAC, ledger?.heldClaim?.subnet)
-        configuration.forwardsContainers = options.forwardsContainers
-        configuration.followIPv6(of: own, among: table, clusterID: options.clusterID)
-        configuration.flannelGateways = flannel.gateways
-        if isStopping, own.isBehindNAT { configuration.wireGuard?.isAttended = false }
-        // A router forgets an address that it translates after a while without packets.
-        if ledger?.own.isBehindNAT == true { configuration.wireGuard?.keepalive = 25 }
-        var input = PlanInput(
-            configuration, underlay: reconciler.underlay, table: table, own: own.nodeID,
-            flannel: flannel.leases.map { PeerLease($0, settings) }, plainRoutes: lanes.states,
-            evidence: { peerPath(to: $0, moment).evidence })
-        input.routeMTUs = prober.routeMTUs
-        input.guests = guestPlan(moment.gossip)?.guarded(by: guardedGuests)
-        return input
     }
 
     private mutating func reviewLinks(_ moment: Moment) {
@@ -303,9 +304,7 @@ package struct Routing: Sendable {
             case .solicit(let node, let endpoint): ping(node, at: endpoint, moment)
             case .check(let node): effects.append(.gossip(.invalidatePath(node)))
             case .confirm(let addresses): effects.append(.confirmNeighbours(addresses, on: reconciler.underlay))
-            case .learned:
-                pathMemory.planWrite(at: moment.now)
-                mayGoalDiffer = true
+            case .learned: pathMemory.planWrite(at: moment.now)
             }
         }
     }
@@ -319,6 +318,7 @@ package struct Routing: Sendable {
     // MARK: Gossip
 
     private mutating func follow(_ batch: [GossipEffect], _ moment: Moment) {
+        var mayHaveNewMark = false
         for effect in batch {
             switch effect {
             case .pathChanged(let node): pathChanged(to: node, moment)
@@ -330,7 +330,10 @@ package struct Routing: Sendable {
                     if status?.isOnDemand == true, status?.isIdle == false { feedProber(.retest(node), moment) }
                 }
                 feedProber(.targetsMayDiffer, moment)
-            case .settled: for node in moment.gossip.members.all.keys.sorted() { routeFrames(to: node, moment) }
+            case .settled:
+                for node in moment.gossip.members.all.keys.sorted() { routeFrames(to: node, moment) }
+                mayHaveNewMark = true
+            case .event(.lease(.adopted)): mayHaveNewMark = true
             case .translated: names.reschedule(moment.gossip.nodeID, at: moment.now)
             case .event(.liveness(let node, _)):
                 reviewPath(to: node, moment)
@@ -349,11 +352,12 @@ package struct Routing: Sendable {
             default: break
             }
         }
+        if mayHaveNewMark { carryOut(guestKeeper.review(mark: guestMark(moment.gossip)), moment) }
         let version = moment.gossip.ledger?.own.version
         let hasChangedQuietly = version != ownVersion || goal?.keepsUnknown != moment.gossip.mayLackPeers
         guard hasChangedQuietly || batch.contains(where: \.mayConcernGoal) else { return }
         ownVersion = version
-        mayGoalDiffer = true
+        gossipRevision += 1
         endFlannelLeases(moment)
     }
 
@@ -406,7 +410,21 @@ package struct Routing: Sendable {
 
     private mutating func flannelLeasesChanged() {
         effects.append(.gossip(.ledger(.heldOutside(flannel.subnets))))
-        mayGoalDiffer = true
+    }
+
+    // MARK: Guests
+
+    private mutating func carryOut(_ wanted: [GuestKeeper.Effect], _ moment: Moment) {
+        for effect in wanted {
+            switch effect {
+            case .publish(let edition): effects.append(.gossip(.ledger(.guests(edition))))
+            case .warn(let suspended): effects.append(.notify(.guestsSuspended(suspended)))
+            case .changed:
+                effects.append(.guestsChanged)
+                // Only a full reconciliation writes the files for container runtimes.
+                feedReconciler(.audit(includingRules: false), moment)
+            }
+        }
     }
 
     // MARK: Paths on demand
@@ -465,7 +483,6 @@ package struct Routing: Sendable {
             case .useUnderlay(let underlay):
                 effects.append(.notify(.underlayMoved(underlay)))
                 feedJudge(.moved, moment)
-                mayGoalDiffer = true
                 updateGoal(moment)
             default: effects.append(.kernel(effect))
             }
@@ -484,19 +501,18 @@ package struct Routing: Sendable {
             // Not earlier: the reconciliation recognises flannel's routes by the leases.
             if let leases = flannel.takeUnsaved() { effects.append(.storeFlannelLeases(leases)) }
         }
-        let wasNarrow = reconciler.hasSeenNarrowPath
         feedReconciler(.reconciled(outcome, mayHaveMissed: mayHaveMissed), moment)
-        if reconciler.hasSeenNarrowPath != wasNarrow { mayGoalDiffer = true }
         effects.append(.placeProbeSocket)
         feedProber(.targetsMayDiffer, moment)
         for peer in reconciler.report?.skipped ?? [] { reviewPath(to: peer.nodeID, moment) }
     }
 
     private mutating func audit(_ hasSilentFirewall: Bool, _ moment: Moment) {
-        mayGoalDiffer = true
+        goalSources = nil
         endFlannelLeases(moment)
         feedReconciler(.underlayInvalidated, moment)
-        feedReconciler(.audit(includingRules: hasSilentFirewall || reconciler.rulesProblem != nil), moment)
+        let hasFailed = reconciler.rulesProblem != nil || reconciler.firewall?.namesProblem != nil
+        feedReconciler(.audit(includingRules: hasSilentFirewall || hasFailed), moment)
     }
 
     // MARK: The underlay
@@ -582,9 +598,7 @@ package struct Routing: Sendable {
                 // Without a third member there is no relay.
                 if moment.gossip.aliveCount > 1 { feedJudge(.blocked(node), moment) }
             case .missed(let node): if moment.gossip.aliveCount > 1 { feedJudge(.missed(node), moment) }
-            case .resized(let node, let mtu):
-                effects.append(.notify(.resized(node, mtu: mtu)))
-                mayGoalDiffer = true
+            case .resized(let node, let mtu): effects.append(.notify(.resized(node, mtu: mtu)))
             }
         }
     }
@@ -637,7 +651,6 @@ package struct Routing: Sendable {
             case .sendToKernel(let probe): send(probe)
             case .changed(let node, let previous, let state):
                 if !state.isInUse || !previous.isInUse { effects.append(.notify(.laneChanged(node, state))) }
-                mayGoalDiffer = true
             }
         }
     }

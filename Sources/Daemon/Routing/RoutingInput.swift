@@ -51,7 +51,7 @@ extension Routing {
         package var routeMTUs: [IPv4Block: UInt32] = [:]
         package var plainRoutes: [IPv4Block: PlainRouteState] = [:]
         package var namePort: UInt16?
-        package var guests = Guests()
+        package var guests = GuestReading()
 
         package init() {}
     }
@@ -83,10 +83,8 @@ extension Routing {
         case resolved(NodeID, [AnyIPAddress])
         /// This machine answers for containers' names at this port from now on.
         case namePort(UInt16)
-        /// The operator has changed the guests, and they are on the disk.
-        case guests(Guests)
-        /// A check of the firewall has ended with rules for these guests.
-        case guarded(GuestPlan?)
+        /// The file of guests has been read or written.
+        case guests(GuestReading)
         /// The operator ends the lease of a machine that runs flannel and will not join.
         case endLease(FlannelLease)
         /// The operator wants all paths tested.
@@ -128,6 +126,10 @@ extension Routing {
         case resolve(String, of: NodeID)
         /// This node's public name leads to another address.
         case publishAddress(AnyIPAddress)
+        /// `guests` has changed.
+        case guestsChanged
+        /// The kernel has the routes and allow rules of the saved roster, or has refused them.
+        case rosterInForce
         case storePaths(StoredPaths)
         case storeFlannelLeases([FlannelLease])
         case notify(Notice)
@@ -147,6 +149,7 @@ extension Routing {
         case gaveUp(NodeID, loss: Int)
         /// This node's public name has no usable address.
         case nameUnresolved(String)
+        case guestsSuspended(Set<String>)
         case laneChanged(NodeID, PlainRouteState)
         case flannelLeaseEnded(FlannelLease, by: NodeRecord, isCutOff: Bool)
     }

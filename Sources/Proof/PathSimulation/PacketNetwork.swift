@@ -156,7 +156,7 @@ final class PacketNetwork {
         if reached != nil { violate("a stranger at \(stranger.address) has reached a container of \(machine.name)") }
     }
 
-    private func violate(_ text: String) {
+    func violate(_ text: String) {
         if violations.count < 8 { violations.append("\(now - .zero): \(text)") }
     }
 

@@ -206,6 +206,7 @@ final class World {
         charge(Cost.input, to: machine)
         let effects = process.gossip.handle(input, at: now)
         let routed = process.routing.handle(.gossip(effects), process.gossip, at: now)
+        checkGoal(of: machine, process)
         for effect in effects { carryOut(effect, on: machine, process) }
         for effect in routed { carryOut(effect, on: machine, process) }
     }
@@ -213,7 +214,16 @@ final class World {
     private func feed(_ input: Routing.Input, to machine: Machine, _ process: Machine.Process) {
         if mutant == .keepsLinkProofs, case .link = input, now >= .zero + .seconds(20) { return }
         charge(Cost.input, to: machine)
-        for effect in process.routing.handle(input, process.gossip, at: now) { carryOut(effect, on: machine, process) }
+        let effects = process.routing.handle(input, process.gossip, at: now)
+        checkGoal(of: machine, process)
+        for effect in effects { carryOut(effect, on: machine, process) }
+    }
+
+    /// Finds a change that `Routing` has overlooked. The daemon would apply it only at its next audit.
+    private func checkGoal(of machine: Machine, _ process: Machine.Process) {
+        guard !process.routing.isGoalDeferred else { return }
+        guard process.routing.goal != process.routing.freshGoal(process.gossip, at: now) else { return }
+        network.violate("the goal of \(machine.name) differs from a fresh one")
     }
 
     private func carryOut(_ effect: GossipEffect, on machine: Machine, _ process: Machine.Process) {
@@ -280,7 +290,7 @@ final class World {
             publishAddresses(of: machine, process)
         case .storePaths(let paths): machine.disk.paths = paths
         case .checkInterfaces, .forgetNeighbours, .confirmNeighbours, .placeProbeSocket, .forgetSource,
-            .storeFlannelLeases, .notify:
+            .guestsChanged, .rosterInForce, .storeFlannelLeases, .notify:
             break
         }
     }
@@ -307,7 +317,7 @@ final class World {
         case .keepRules(let plan):
             charge(Cost.process, to: machine)
             machine.kernel.firewall = plan
-            answer(.rulesKept(.success(true), plan))
+            answer(.rulesKept(FirewallReport(plan, .success(true))))
         case .searchContainers: answer(.containersSearched)
         case .publishLease(let subnet, _): answer(.leasePublished(subnet, problem: nil))
         case .withdrawLease: answer(.leasePublished(nil, problem: nil))

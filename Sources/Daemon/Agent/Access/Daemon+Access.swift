@@ -37,13 +37,6 @@ extension Daemon {
         if let problem { return feedStoreKeeper(.failed(problem: problem)) }
         feedStoreKeeper(.keysWritten)
         showKeys()
-        showRosterIfInForce()
-    }
-
-    func showRosterIfInForce() {
-        guard gossip.access?.awaitsKernel == true, routing.hasCaughtUp(with: gossip) else { return }
-        feedGossip(.access(.inForce))
-        if let record = gossip.ledger?.table[nodeID] { feedStoreKeeper(.published(record)) }
     }
 
     /// At a stop, so that an invitation that has expired stays expired.

@@ -78,7 +78,9 @@ struct Discovery: Sendable {
         let isUrgent = isAlone && now - current.since < .seconds(600)
         let longest = situation.isMetered ? Self.meteredWait : isUrgent ? .seconds(3) : max(Self.longestWait, share)
         let wait = min(current.wait, longest)
-        search = (current.since, now + jittered(wait), wait * 2)
+        // The next search may have a higher limit.
+        let backoff = Backoff(first: wait, doublings: 1)
+        search = (current.since, now + jittered(wait), backoff.next(after: wait))
         return [.search]
     }
 

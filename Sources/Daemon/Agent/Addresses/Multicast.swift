@@ -12,6 +12,7 @@ struct Multicast: Sendable {
 
     private let socket: UDPSocket
     private var joined: Set<Membership> = []
+    private var lastFailure: Int32 = 0
 
     init(_ socket: UDPSocket) {
         self.socket = socket
@@ -25,8 +26,8 @@ struct Multicast: Sendable {
     }
 
     /// Joins these groups and leaves all others.
-    /// - Returns: the errno of a call that failed. 0 if none did.
-    mutating func listen(to wanted: Set<Membership>) -> Int32 {
+    /// - Returns: the errno of a call that failed, or 0 if none did. Nil if that is the same as the last time.
+    mutating func listen(to wanted: Set<Membership>) -> Int32? {
         for previous in joined.subtracting(wanted) { _ = change(previous, joins: false) }
         joined.formIntersection(wanted)
         var failure: Int32 = 0
@@ -34,7 +35,8 @@ struct Multicast: Sendable {
             let code = change(membership, joins: true)
             if code == 0 || code == EADDRINUSE { joined.insert(membership) } else { failure = code }
         }
-        return failure
+        defer { lastFailure = failure }
+        return failure == lastFailure ? nil : failure
     }
 
     /// Makes the next datagrams for a group leave into this LAN. False if the interface is gone.

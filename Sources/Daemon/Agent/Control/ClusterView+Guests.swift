@@ -35,7 +35,7 @@ extension ClusterView {
         if case .unfiltered = reconciler.rulesProblem { kernelProblem = reconciler.rulesProblem?.description }
         let clientProblem = reconciler.report?.clientProblem.map { "clients cannot connect: \($0)" }
         let isWaiting = !info.inEffect && !(info.isEmpty && (reconciler.report == nil || subnet == nil))
-        info.problem = readings.guestsProblem ?? (isWaiting ? kernelProblem : info.isEmpty ? nil : clientProblem)
+        info.problem = routing.guestProblem ?? (isWaiting ? kernelProblem : info.isEmpty ? nil : clientProblem)
         return info
     }
 

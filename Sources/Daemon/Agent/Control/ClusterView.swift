@@ -40,9 +40,6 @@ struct ClusterView: Sendable {
         var storeWrites: UInt64 = 0
         /// How long the current write has taken. Nil if there is none.
         var storeWritingSeconds: Double?
-        /// Why the file of guests cannot be read.
-        var guestsProblem: String?
-        var firewallNote: String?
         /// Nil if names are off.
         var names: NamesStatus?
     }
@@ -53,8 +50,7 @@ struct ClusterView: Sendable {
     let storeKeeper: StoreKeeper
     let routing: Routing
     let readings: Readings
-    /// When this node first saw each peer's present claim, with the claim's epoch.
-    let claimsKnown: [NodeID: (epoch: UInt64, since: Instant)]
+    var claimAges = ClaimAges()
     let now: Instant
     /// Empty unless an operator's command runs on this view.
     var answers = Answers()
@@ -72,9 +68,7 @@ struct ClusterView: Sendable {
     var ipv6Pool: IPv6Pool? { gossip.settings.map { IPv6Pool($0, clusterID: setup.clusterID) } }
 
     /// Nil unless this machine's containers can use IPv6 now.
-    var usableIPv6Pool: IPv6Pool? {
-        reconciler.report?.plan?.configuration.hasIPv6 ?? setup.firstRecord.hasIPv6 ? ipv6Pool : nil
-    }
+    var usableIPv6Pool: IPv6Pool? { routing.usableIPv6Pool(gossip) }
 
     var paths: PathReporter { PathReporter(routing, gossip, at: now, name: name) }
 
@@ -218,8 +212,8 @@ struct ClusterView: Sendable {
 
     private func knownSeconds(_ claimant: Claimant) -> Int {
         let published = claimant.claim.tenure == 0 ? 0 : 1 << min(Int(claimant.claim.tenure), 62)
-        guard let known = claimsKnown[claimant.nodeID], known.epoch == claimant.claim.epoch else { return published }
-        return max(published, Int((now - known.since).inSeconds))
+        guard let since = claimAges.firstSeen(claimant) else { return published }
+        return max(published, Int((now - since).inSeconds))
     }
 
     /// Explains why a node holds its subnet.
@@ -310,7 +304,7 @@ struct ClusterView: Sendable {
             banned: ledger?.table.banned.keys.map { name(of: $0) }.sorted(),
             incompatiblePeers: readings.incompatiblePeers,
             settingWarnings: setup.configuration.warnings.map { .init(subject: $0.input, message: $0.problem) },
-            names: readings.names)
+            names: readings.names?.with(reconciler.firewall))
         status.access = accessStatus
         status.uplink = UplinkInfo(usage: readings.uplinkUsage, gossip, name: name)
         if case let guests = guests(), !guests.isEmpty || guests.problem != nil { status.guests = guests }
@@ -363,7 +357,7 @@ struct ClusterView: Sendable {
             notes: (report?.notes ?? []).map { StatusInfo.Note(subject: $0.subject, message: $0.message) },
             unencrypted: report?.plan?.unencryptedCount)
         info.waitingSeconds = routing.outdatedSince.map { (now - $0).inSeconds }
-        if let note = readings.firewallNote {
+        if let note = reconciler.firewall?.note {
             info.notes?.append(StatusInfo.Note(subject: "filter", message: note))
         }
         if routing.isNameUnresolved, let name = setup.configuration.publicName {

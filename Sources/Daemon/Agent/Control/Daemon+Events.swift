@@ -17,7 +17,7 @@ extension Daemon {
         case .lease(let event): notify(event)
         case .liveness(let nodeID, let liveness):
             notify(nodeID, liveness)
-            reviewAddresses()
+            feedAddresses(.tick)
         case .clusterSilent:
             guard gossip.access?.refusal(at: clock.now) == nil else { break }
             log.warning(
@@ -76,7 +76,6 @@ extension Daemon {
     private func notify(_ event: LeaseEvent) {
         let (info, level) = view.describe(event)
         record(info, level: level, isLeaseHistory: true)
-        if case .adopted = event { followGuests() }
     }
 
     func record(_ info: EventInfo, level: Logger.Level, isLeaseHistory: Bool) {

@@ -22,11 +22,7 @@ extension Daemon {
             if routing.reconciler.report == nil, let input = routing.goal?.input {
                 worker.members.begin(with: input.ingress)
             }
-            Task { [weak self] in
-                let outcome = await worker.keep(plan)
-                await self?.feedRouting(.guarded(await worker.guardedGuests))
-                await self?.feedReconciler(.rulesKept(outcome, plan))
-            }
+            Task { [weak self] in await self?.feedReconciler(.rulesKept(await worker.keep(plan))) }
         case .searchContainers: searchContainers()
         case .publishLease(let subnet, let mtu): publishLease(subnet, mtu: mtu)
         case .withdrawLease: withdrawLease()
@@ -108,12 +104,8 @@ extension Daemon {
     // MARK: Files for container runtimes
 
     private func publishLease(_ subnet: IPv4Block, mtu: UInt32) {
-        guard let network = gossip.settings?.pool.network else { return }
-        var lease = LeaseForRuntimes(network: network, subnet: subnet, mtu: mtu, masquerades: context.masquerades)
-        // Guests whose file is damaged come back when it is restored.
-        if !routing.guests.isEmpty || context.store.guests.problem != nil { lease.guests = subnet.guestBlock }
-        if let pool = view.usableIPv6Pool {
-            (lease.ipv6Network, lease.ipv6Subnet) = (pool.network, pool.subnet(beside: subnet))
+        guard let lease = LeaseForRuntimes(subnet, mtu: mtu, masquerades: context.masquerades, routing, gossip) else {
+            return
         }
         var published: IPv4Block?
         do {
@@ -142,7 +134,7 @@ extension Daemon {
     // MARK: Messages for the operator
 
     private func ready() {
-        startNames()
+        feedNames(.start)
         guard let subnet = gossip.ledger?.heldClaim?.subnet else {
             log.notice("ready: this node routes and holds no subnet", id: "ready")
             context.services.notify("READY=1\nSTATUS=holds no subnet")
@@ -174,6 +166,9 @@ extension Daemon {
         case .rulesFailed(let problem):
             log.error("the firewall: \(problem); trying again", id: "traffic-rules-failed")
             publish(.dataplaneFailed, message: "the firewall: \(problem)")
+        case .namesNotDiverted(let problem):
+            let suffix = context.configuration.instance.nameSuffix
+            log.error("queries for \(suffix) cannot be diverted: \(problem)", id: "names-not-diverted")
         case .leaseNotPublished(let problem): log.error("\(problem); trying again", id: "subnet-file-failed")
         }
     }

@@ -1,5 +1,7 @@
 internal import Addressing
+internal import ControlAPI
 internal import Dataplane
+internal import Glibc
 internal import Logging
 internal import Netlink
 internal import Synchronization
@@ -11,16 +13,18 @@ actor FirewallWorker {
     private var role: IPv6Role
     nonisolated let members: MemberSets
     private let isCheckQueued = Atomic(false)
-    private let lastNote = Mutex<String?>(nil)
-
-    /// What is weaker than planned although the last check succeeded.
-    nonisolated var note: String? { lastNote.withLock { $0 } }
+    private let instance: Instance
+    private let nameFiles: NameFiles
+    /// Whether queries for names are diverted.
+    private var diverts = false
 
     nonisolated var unownedExecutor: UnownedSerialExecutor { executor.asUnownedSerialExecutor() }
 
-    init(instance: Instance, stateDirectory: String) {
-        let members = MemberSets()
+    init(_ configuration: FeltdConfiguration) {
+        let (members, stateDirectory) = (MemberSets(), configuration.stateDirectory)
         self.members = members
+        instance = configuration.instance
+        nameFiles = NameFiles(runDirectory: configuration.runDirectory)
         role = IPv6Role(stateDirectory: stateDirectory)
         keeper = FirewallKeeper(
             instance: instance, members: members, bootRules: BootRules(stateDirectory: stateDirectory))
@@ -33,17 +37,36 @@ actor FirewallWorker {
 
     private func checkInterfaces() -> Bool {
         isCheckQueued.store(false, ordering: .releasing)
+        // The default route may have gone.
+        if diverts { LastQueryRoute.keep(onlyIfNeeded: true) }
         return keeper.isOutdated
     }
 
-    var guardedGuests: GuestPlan? { keeper.guardedGuests }
+    func keep(_ plan: FirewallPlan) -> FirewallReport {
+        var withRole = plan
+        withRole.ipv6?.follow(&role)
+        let outcome = Result { () throws(FirewallError) in plan.hasOnlyNames ? false : try keeper.keep(withRole) }
+        var report = FirewallReport(plan, outcome)
+        report.guardedGuests = keeper.guardedGuests
+        report.note = keeper.note
+        do { try keepNames(of: plan) } catch { report.namesProblem = "\(error)" }
+        return report
+    }
 
-    /// - Returns: whether anything was changed.
-    func keep(_ plan: FirewallPlan) -> Result<Bool, FirewallError> {
-        var plan = plan
-        plan.ipv6?.follow(&role)
-        defer { lastNote.withLock { [note = keeper.note] in $0 = note } }
-        return Result { () throws(FirewallError) in try keeper.keep(plan) }
+    /// The file tells `leasectl names serve` and the next instance that queries are diverted.
+    private func keepNames(of plan: FirewallPlan) throws {
+        diverts = false
+        guard let names = plan.names else {
+            // An earlier instance ran without --no-names.
+            guard nameFiles.diverted != nil, (try? NameDiversion.remove(nil, of: instance)) != nil else { return }
+            unlink(nameFiles.server)
+            return
+        }
+        try names.keep()
+        // With --backend alloc, nothing watches the machine's routes.
+        LastQueryRoute.keep(onlyIfNeeded: !plan.hasOnlyNames)
+        try NameFiles.replace(nameFiles.server, with: Array("\(names.suffix) \(names.port)\n".utf8))
+        diverts = true
     }
 }
 

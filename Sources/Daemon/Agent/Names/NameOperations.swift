@@ -42,9 +42,8 @@ struct NameOperations: Sendable {
     /// Starts to divert queries. The status shows when that is done.
     func serve() async throws -> NamesStatus {
         let status = try status()
-        daemon.context.names.serve()
         await daemon.feedRouting(.namePort(status.port))
-        return status
+        return await status.with(daemon.routing.reconciler.firewall)
     }
 
     private func status() throws(ControlError) -> NamesStatus {

@@ -1,3 +1,4 @@
+internal import Access
 internal import Addressing
 internal import ControlAPI
 internal import DataPath
@@ -19,7 +20,6 @@ extension Daemon {
 
     func carryOut(_ effects: [Routing.Effect]) {
         for effect in effects { carryOut(effect) }
-        showRosterIfInForce()
     }
 
     private func carryOut(_ effect: Routing.Effect) {
@@ -46,9 +46,11 @@ extension Daemon {
         case .readCounters: readCounters()
         case .forgetSource(let endpoint): context.transport.forgetSource(for: endpoint)
         case .resolve(let name, let node): resolve(name, of: node)
-        case .publishAddress(let address):
-            addresses.publicAddress = address
-            publishAddresses()
+        case .publishAddress(let address): feedAddresses(.resolved(address))
+        case .guestsChanged: feedNames(.changed)
+        case .rosterInForce:
+            feedGossip(.access(.inForce))
+            storeOwnRecord()
         case .storePaths(let paths): storingPaths = Task { [store = context.store] in await store.save(paths) }
         case .storeFlannelLeases(let leases): save(leases)
         case .notify(let notice): notify(notice)
@@ -173,6 +175,10 @@ extension Daemon {
                     + "another one is preferred for a while", id: "path-given-up")
         case .nameUnresolved(let name):
             log.warning("--public-ip: \(ClusterView.unresolved(name))", id: "public-name-unresolved", ["name": name])
+        case .guestsSuspended(let names):
+            log.warning(
+                "the guests come from a backup that is older than a removal, so these are suspended: "
+                    + "\(names.sorted().listed(8)); see `leasectl doctor`", id: "guests-suspended")
         case .laneChanged(let node, let state) where state.isInUse:
             log.info("packets for \(name(of: node)) take a plain route", id: "plain-route-works")
         case .laneChanged(let node, let state):

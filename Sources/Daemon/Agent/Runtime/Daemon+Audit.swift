@@ -11,7 +11,7 @@ extension Daemon {
         feedRouting(.audit(hasSilentFirewall: OtherFirewalls.hasLegacyTables))
         guard let ledger = gossip.ledger else { return }
         // For a node that does not become ready.
-        startNames()
+        feedNames(.start)
         let absent = ledger.table.all.map(\.nodeID).filter { ledger.lastHeard($0) != nil }
         feedStoreKeeper(.audit(absent: absent, time: ledger.time(at: clock.now)))
     }

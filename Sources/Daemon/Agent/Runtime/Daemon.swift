@@ -24,8 +24,7 @@ actor Daemon {
 
     // Store
     var storeKeeper: StoreKeeper
-    /// When this node first saw each peer's present claim, with the claim's epoch.
-    private var claimsKnown: [NodeID: (epoch: UInt64, since: Instant)] = [:]
+    private var claimAges = ClaimAges()
     /// Requests to other nodes that have not been answered yet.
     private var requests: [UInt64: CheckedContinuation<PeerReply, Never>] = [:]
     /// Why the node sends nothing: its sequence numbers cannot be made durable.
@@ -35,12 +34,15 @@ actor Daemon {
     var keyKeeper: KeyKeeper
     /// The operator's change of the roster that waits for the disk.
     var rosterProposal: CheckedContinuation<Bool, Never>?
-    /// Seeds whose names did not resolve at the last attempt.
-    private var unresolvedSeeds: Set<HostPort> = []
+
+    // Addresses and names
+    var addresses: AddressKeeper
+    var multicast: Multicast
+    private var seeds = Seeds()
+    var namePlanner: NamePlanner
 
     // Data plane
     var routing: Routing
-    var addresses: AddressState
     let frames: FrameRelay
     var probeSocket: ProbeSocket?
     /// The latest write of the file of paths.
@@ -61,7 +63,7 @@ actor Daemon {
 
     init(
         context: DaemonContext, gossip: Gossip, own: OwnState, attachment: NetworkAttachment,
-        writeFailure: StoreError? = nil
+        guests: GuestReading, writeFailure: StoreError? = nil
     ) {
         self.context = context
         setup = ClusterView.Setup(context)
@@ -70,9 +72,14 @@ actor Daemon {
         nodeID = gossip.nodeID
         storeKeeper = StoreKeeper(own: own, revocations: context.storedRevocations, absent: context.storedAbsences)
         routing = Routing(
-            context.routingOptions, attachment: attachment, inheriting: context.inheritance(over: attachment.underlay),
+            context.routingOptions, attachment: attachment,
+            inheriting: context.inheritance(over: attachment.underlay, guests: guests),
             seed: .random(in: .min ... .max), at: clock.now)
-        addresses = AddressState(attachment, context, knownAs: own.record?.record.endpoint)
+        addresses = AddressKeeper(
+            attachment, context.configuration, clusterID: context.clusterID, publicAddress: context.publicAddress,
+            knownAs: own.record?.record.endpoint, seed: .random(in: .min ... .max))
+        multicast = Multicast(context.transport.socket)
+        namePlanner = NamePlanner(storedAbsences: context.storedAbsences, at: clock.now)
         frames = FrameRelay(
             transport: context.transport, nodeID: gossip.nodeID, relays: context.firstRecord.relaysPackets)
         log = context.log
@@ -87,11 +94,10 @@ actor Daemon {
             counters: context.transport.counters.merging(frames.counters) { $1 },
             incompatiblePeers: context.transport.incompatiblePeers.recent(at: now),
             uplinkUsage: context.transport.uplinkUsage, storeWrites: context.store.writes,
-            storeWritingSeconds: context.store.writingSeconds, guestsProblem: context.store.guests.problem,
-            firewallNote: context.firewall.note, names: context.names.status)
+            storeWritingSeconds: context.store.writingSeconds, names: context.names.status)
         return ClusterView(
             setup: setup, gossip: gossip, keyKeeper: keyKeeper, storeKeeper: storeKeeper, routing: routing,
-            readings: readings, claimsKnown: claimsKnown, now: now)
+            readings: readings, claimAges: claimAges, now: now)
     }
 
     func run() async -> DaemonEnd {
@@ -100,11 +106,10 @@ actor Daemon {
         } else {
             context.transport.publish(context.firstRecord.endpoints.map(\.address))
             feedGossip(.start)
-            publishAddresses()
+            feedAddresses(.publish)
             startAudits()
         }
         startWatchdog()
-        warn(ofSuspended: routing.guests.suspended)
         // Covers changes between the first read of the network and the start of the watch.
         feedReconciler(.networkChanged)
         var reason = DaemonEnd.stopped
@@ -140,15 +145,11 @@ actor Daemon {
             requester: requester, log: log,
             isEcho: { [worker = context.dataplane] in await worker.isConfirmed(by: $0) },
             linkChanged: { [weak self] in await self?.followLink() },
-            underlayMayMove: { [weak self] in
-                self?.context.names.invalidateRoutes()
-                await self?.feedReconciler(.networkChanged)
-            },
+            underlayMayMove: { [weak self] in await self?.feedReconciler(.networkChanged) },
             entriesMayDiffer: { [weak self] mayBeInFront in
                 await self?.feedReconciler(.kernelChanged(mayBeInFront: mayBeInFront))
             })
         firewallWatch.start(table: context.configuration.instance.table, log: log) { [weak self] in
-            self?.context.names.invalidateRules()
             await self?.feedReconciler(.rulesChanged)
         }
     }
@@ -189,9 +190,10 @@ actor Daemon {
 
     private func tick() {
         if let due = routing.nextDeadline, due <= clock.now { feedRouting(.tick) }
-        if let due = keyKeeper.nextDeadline, due <= clock.now { feedKeyKeeper(.tick(live: liveKeyPeers)) }
+        if let due = keyKeeper.nextDeadline, due <= clock.now { feedKeyKeeper(.tick(live: gossip.liveKeyPeers)) }
         if let due = storeKeeper.nextDeadline, due <= clock.now { feedStoreKeeper(.tick) }
-        if let due = addresses.nextDeadline, due <= clock.now { reviewAddresses() }
+        if let due = addresses.nextDeadline, due <= clock.now { feedAddresses(.tick) }
+        if let due = namePlanner.nextDeadline, due <= clock.now { feedNames(.tick) }
         feedGossip(.tick)
     }
 
@@ -213,7 +215,7 @@ actor Daemon {
         let routed = routing.handle(.gossip(effects), gossip, at: clock.now)
         for effect in effects { carryOut(effect) }
         carryOut(routed)
-        reviewNames(after: effects)
+        if effects.contains(where: \.mayChangeNames) { feedNames(.changed) }
     }
 
     func finish(_ reason: DaemonEnd) {
@@ -225,7 +227,7 @@ actor Daemon {
     func arm() {
         let next = [
             gossip.nextDeadline, routing.nextDeadline, keyKeeper.nextDeadline, storeKeeper.nextDeadline,
-            addresses.nextDeadline,
+            addresses.nextDeadline, namePlanner.nextDeadline,
         ].lazy.compactMap(\.self).min()
         context.transport.loop.wake(at: isStopping ? nil : next)
     }
@@ -242,7 +244,7 @@ extension Daemon {
         case .rosterChanged(let previous): rosterChanged(from: previous)
         case .refused(let reason, let endpoint): refused(reason, by: endpoint)
         case .keepalive(let endpoint, let beacon): context.transport.sendKeepalive(beacon, to: endpoint)
-        case .pathChanged: reviewAddresses()
+        case .pathChanged: feedAddresses(.tick)
         case .resolveSeeds: resolveSeeds()
         case .commit(let commit):
             // An earlier effect of the same input may have led to a later commit already.
@@ -251,14 +253,13 @@ extension Daemon {
                 .commit(commit, tenureSeconds: ledger.tenureSeconds(at: clock.now), time: ledger.time(at: clock.now)))
         case .peersChanged(let peers):
             peers.forEach(noteClaim)
-            feedKeyKeeper(.peersChanged(peers.compactMap { keyPeer($0) }))
+            feedKeyKeeper(.peersChanged(peers.compactMap { gossip.keyPeer($0) }))
             feedStoreKeeper(.peersChanged(peers))
         case .revocationsChanged: feedStoreKeeper(.revocationsChanged(gossip.ledger?.table.revocations ?? [:]))
         case .settled(let settings):
             settled(settings)
             showKeys()
-            publishAddresses()
-            followGuests()
+            feedAddresses(.publish)
         case .contradicted(let differences):
             finish(.failed(StartFailure.contradiction(differences)))
         case .takeNewIdentity:
@@ -278,56 +279,32 @@ extension Daemon {
         log.info("peers see this node at \(endpoint): it is behind NAT", id: "behind-nat", ["endpoint": "\(endpoint)"])
     }
 
-    /// A young claim's tenure is not published. How long this node has known the claim is more exact then.
-    private func noteClaim(of nodeID: NodeID) {
-        guard let claim = gossip.ledger?.table[nodeID]?.claim else {
-            claimsKnown[nodeID] = nil
-            return
-        }
-        if claimsKnown[nodeID]?.epoch != claim.epoch { claimsKnown[nodeID] = (claim.epoch, clock.now) }
+    private func noteClaim(of node: NodeID) {
+        claimAges.note(gossip.ledger?.table[node]?.claim, of: node, at: clock.now)
     }
 
     private func resolveSeeds() {
         let (seeds, port) = (context.seeds, context.bindPort)
         Task { [weak self] in
-            var endpoints: [Endpoint] = []
-            var unresolved: Set<HostPort> = []
-            for seed in seeds {
-                let found = await Resolver.resolve(seed, defaultPort: port)
-                if found.isEmpty { unresolved.insert(seed) }
-                endpoints += found
-            }
-            await self?.resolved(seeds: endpoints, unresolved: unresolved)
+            var results: [(seed: HostPort, found: [Endpoint])] = []
+            for seed in seeds { results.append((seed, await Resolver.resolve(seed, defaultPort: port))) }
+            await self?.resolved(results)
         }
     }
 
-    private func resolved(seeds endpoints: [Endpoint], unresolved: Set<HostPort>) {
-        for seed in unresolved.subtracting(unresolvedSeeds) {
+    private func resolved(_ results: [(seed: HostPort, found: [Endpoint])]) {
+        let (endpoints, lost) = seeds.accept(results, own: (gossip.ledger?.own ?? context.firstRecord).endpoints)
+        for seed in lost {
             log.warning(
-                "no address is found for \(seed), given with --join", id: "seed-unresolved",
-                ["seed": "\(seed)"])
+                "no address is found for \(seed), given with --join", id: "seed-unresolved", ["seed": "\(seed)"])
         }
-        unresolvedSeeds = unresolved
-        let families = Set((gossip.ledger?.own ?? context.firstRecord).endpoints.map(\.address.family))
-        let reachable = endpoints.filter { families.contains($0.address.family) }
-        feedGossip(.seeds(reachable.isEmpty ? endpoints : reachable))
+        feedGossip(.seeds(endpoints))
     }
 
     private func settled(_ settings: NetworkSettings) {
         // Records restored from the store are in the table by now, and are not new.
         gossip.ledger?.table.all.forEach { noteClaim(of: $0.nodeID) }
-        guard settings.backend.isKnown else {
-            return finish(
-                .failed(
-                    StartFailure(
-                        "the cluster's backend (\(settings.backend)) is of a newer release; install that release here, too",
-                        status: StartFailure.usage)))
-        }
-        do {
-            try context.configuration.checkPinnedSubnet(in: settings)
-        } catch {
-            return finish(.failed(StartFailure("\(error)", status: StartFailure.usage)))
-        }
+        if let failure = context.configuration.objection(to: settings) { return finish(.failed(failure)) }
         let (context, underlay) = (context, routing.reconciler.underlay)
         Task { [weak self] in
             if let conflict = await context.conflict(of: settings, isMember: false, underlay: underlay) {

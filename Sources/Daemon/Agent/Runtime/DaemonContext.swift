@@ -87,7 +87,7 @@ struct DaemonContext: Sendable {
     }
 
     /// Reads the kernel's routes and neighbours.
-    func inheritance(over underlay: Underlay) -> Routing.Inheritance {
+    func inheritance(over underlay: Underlay, guests: GuestReading) -> Routing.Inheritance {
         var left = Routing.Inheritance()
         left.paths = storedPaths
         left.cleartextSubnets = PathEnd.cleartextSubnets()
@@ -95,8 +95,8 @@ struct DaemonContext: Sendable {
         left.flannelLeases = flannelLeases
         left.routeMTUs = PathEnd.routeMTUs()
         left.plainRoutes = PathEnd.plainRoutes()
-        left.namePort = names.servedPort
-        left.guests = store.guests.list.checked(against: firstRecord.guestMark)
+        left.namePort = names.inheritedPort
+        left.guests = guests
         return left
     }
 
@@ -154,6 +154,17 @@ struct DaemonContext: Sendable {
 }
 
 extension FeltdConfiguration {
+    /// Why this machine cannot run in a cluster with these settings. Nil if it can.
+    func objection(to settings: NetworkSettings) -> StartFailure? {
+        guard settings.backend.isKnown else {
+            return StartFailure(
+                "the cluster's backend (\(settings.backend)) is of a newer release; install that release here, too",
+                status: StartFailure.usage)
+        }
+        do { try checkPinnedSubnet(in: settings) } catch { return StartFailure("\(error)", status: StartFailure.usage) }
+        return nil
+    }
+
     var choosesInterface: Bool {
         !interfaces.isEmpty || !interfaceExpressions.isEmpty || canReach != nil || publicIP != nil
     }

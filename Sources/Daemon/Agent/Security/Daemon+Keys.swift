@@ -79,7 +79,7 @@ extension Daemon {
     // MARK: From peers
 
     func admits(_ datagram: OpenedDatagram) -> Bool {
-        let isAdmitted = keyKeeper.admits(datagram.key, isKnown: isFromKnownNode(datagram))
+        let isAdmitted = keyKeeper.admits(datagram.key, isKnown: gossip.knowsSender(of: datagram))
         if !isAdmitted {
             log.warning(
                 "\(datagram.source) is unknown and encrypts with key \(datagram.key), which is being retired: ignored. "
@@ -88,17 +88,10 @@ extension Daemon {
         return isAdmitted
     }
 
-    private func isFromKnownNode(_ datagram: OpenedDatagram) -> Bool {
-        guard let sender = DatagramHeader.sender(of: datagram.bytes), let table = gossip.ledger?.table else {
-            return false
-        }
-        return table[sender] != nil || table.isBanned(sender)
-    }
-
     /// Sends the ring to a peer that seals with an outdated key.
     func noteKey(of datagram: OpenedDatagram) {
         guard keyKeeper.state?.isOutdated(datagram.key) == true, let sender = DatagramHeader.sender(of: datagram.bytes),
-            !DatagramHeader.isForwarded(datagram.bytes), let peer = keyPeer(sender, at: datagram.source)
+            !DatagramHeader.isForwarded(datagram.bytes), let peer = gossip.keyPeer(sender, at: datagram.source)
         else { return }
         feedKeyKeeper(.heard(peer, key: datagram.key))
     }
@@ -114,21 +107,6 @@ extension Daemon {
         feedKeyKeeper(.received(theirs, from: sender))
     }
 
-    /// Nil for this node, for a banned node, and for a node whose release publishes no keys.
-    func keyPeer(_ nodeID: NodeID, at endpoint: Endpoint? = nil) -> KeyKeeper.Peer? {
-        guard nodeID != gossip.nodeID, let table = gossip.ledger?.table, !table.isBanned(nodeID),
-            let security = table[nodeID]?.record.security,
-            let endpoint = endpoint ?? gossip.members[nodeID]?.endpoint
-        else { return nil }
-        var peer = KeyKeeper.Peer(nodeID: nodeID, endpoint: endpoint, security: security)
-        if let member = gossip.members[nodeID], !member.isWatched {
-            peer.link = gossip.contact == nodeID || member.contact == gossip.nodeID ? .contact : .metered
-        }
-        return peer
-    }
-
-    var liveKeyPeers: [KeyKeeper.Peer] { gossip.ledger?.live.all.keys.compactMap { keyPeer($0) } ?? [] }
-
     // MARK: From the operator
 
     /// Changes the ring, and gives the peers a moment to receive it.
@@ -136,7 +114,7 @@ extension Daemon {
         guard let ring = try keyKeeper.change({ try change(&$0.state) }) else { return }
         try await saveChange(ring)
         let deadline = clock.now + .seconds(3)
-        while liveKeyPeers.contains(where: keyKeeper.lacksKeys), clock.now < deadline {
+        while gossip.liveKeyPeers.contains(where: keyKeeper.lacksKeys), clock.now < deadline {
             try? await Task.sleep(for: .milliseconds(50))
         }
     }

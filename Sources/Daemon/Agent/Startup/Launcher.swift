@@ -58,7 +58,7 @@ package struct Launcher: Sendable {
         if let socketFailure { throw socketFailure }
         var session = Session(
             keys: keys, keyFileCluster: keyFileCluster, store: store.writer, worker: worker,
-            firewall: FirewallWorker(instance: configuration.instance, stateDirectory: configuration.stateDirectory),
+            firewall: FirewallWorker(configuration),
             relay: configuration.relayPorts.map { PacketRelay(ports: $0) }, attachment: attachment, state: store.state,
             writeFailure: store.problem)
         let socket = try bind(over: attachment.underlay)

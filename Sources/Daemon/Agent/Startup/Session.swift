@@ -104,14 +104,11 @@ extension Launcher {
         var options = configuration.dataplaneOptions
         if configuration.choosesInterface { options.interface = session.attachment.underlay.name }
         await session.store.save(options)
-        do {
-            try await session.store.changeGuests(dryRun: true) { _ in }
-        } catch {
-            log.error("\(error)", id: "guests-unreadable")
-        }
+        let guests = await session.store.readGuests()
+        if let problem = guests.problem { log.error(problem, id: "guests-unreadable") }
         let gossip = makeGossip(context, session, identity, settings, reserved: reserved, earlier: earlier)
         let daemon = Daemon(
-            context: context, gossip: gossip, own: own, attachment: session.attachment,
+            context: context, gossip: gossip, own: own, attachment: session.attachment, guests: guests,
             writeFailure: session.writeFailure)
         if keyRing?.access != nil { await daemon.useRosterKeys() }
         control.serve(daemon)

@@ -1,9 +1,11 @@
 internal import ControlAPI
+internal import Dataplane
 internal import Gossip
 internal import Inspection
 internal import LeaseLedger
 internal import LeaseStore
 internal import Logging
+internal import Routing
 
 /// Carries out the effects of the `StoreKeeper`.
 extension Daemon {
@@ -33,18 +35,27 @@ extension Daemon {
         }
     }
 
-    func write(_ batch: StoreKeeper.Batch) async {
-        let table = gossip.ledger?.table
-        let peers = batch.peers.sorted().filter { $0 != gossip.nodeID }
-        let rows = peers.compactMap { nodeID in
-            (table?[nodeID] ?? table?.bannedRecords[nodeID]).map { record in
-                StoredPeer(
-                    record: record, incarnation: gossip.members[nodeID]?.incarnation ?? 0,
-                    lastHeard: gossip.ledger?.lastHeard(nodeID))
-            }
+    /// For the changes of the node's record that are published without a commit.
+    func storeOwnRecord() {
+        if let record = gossip.ledger?.table[nodeID] { feedStoreKeeper(.published(record)) }
+    }
+
+    /// Returns once the change is on the disk.
+    func changeGuests(
+        dryRun: Bool, _ edit: @escaping @Sendable (inout Guests) throws -> Void
+    ) async throws -> (before: Guests, after: Guests) {
+        let mark = routing.guestMark(gossip)
+        let (file, result) = await context.store.changeGuests(dryRun: dryRun) { guests in
+            let before = guests.checked(against: mark)
+            try guests.change(after: mark, random: .random(in: .min ... .max), edit)
+            return (before, guests)
         }
-        // Evicted members. Banned ones stay, for their names.
-        let gone = peers.filter { table?[$0] == nil && table?.isBanned($0) != true }
+        feedRouting(.guests(file))
+        return try result.get()
+    }
+
+    func write(_ batch: StoreKeeper.Batch) async {
+        let (rows, gone) = batch.rows(in: gossip)
         do {
             let wasBehind = try await context.store.catchUp()
             try await context.store.writePeers(rows, removing: gone)

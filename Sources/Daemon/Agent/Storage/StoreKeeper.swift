@@ -1,4 +1,5 @@
 internal import Addressing
+internal import Gossip
 internal import LeaseLedger
 internal import LeaseStore
 
@@ -232,5 +233,21 @@ struct StoreKeeper: Sendable {
         guard problem != nil else { return }
         problem = nil
         effects.append(.recovered)
+    }
+}
+
+extension StoreKeeper.Batch {
+    /// The peers' rows as they are now, and the members that were evicted. Banned ones stay, for their names.
+    func rows(in gossip: Gossip) -> (rows: [StoredPeer], gone: [NodeID]) {
+        let table = gossip.ledger?.table
+        let others = peers.sorted().filter { $0 != gossip.nodeID }
+        let rows = others.compactMap { nodeID in
+            (table?[nodeID] ?? table?.bannedRecords[nodeID]).map { record in
+                StoredPeer(
+                    record: record, incarnation: gossip.members[nodeID]?.incarnation ?? 0,
+                    lastHeard: gossip.ledger?.lastHeard(nodeID))
+            }
+        }
+        return (rows, others.filter { table?[$0] == nil && table?.isBanned($0) != true })
     }
 }

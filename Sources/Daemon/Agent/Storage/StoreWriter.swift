@@ -21,7 +21,7 @@ actor StoreWriter {
     private var previousWrites: UInt64 = 0
     private var contents = StoreContents()
     private let progress = Mutex(Progress())
-    private let lastGuests = Mutex<(list: Guests, problem: String?)>((Guests(), nil))
+    private var guestReads: UInt64 = 0
 
     /// What `status` reports about the disk without waiting for it.
     private struct Progress {
@@ -78,26 +78,29 @@ actor StoreWriter {
     /// Only commands read the options. If the disk refuses them, commands infer them from the kernel.
     func save(_ options: DataplaneOptions) { try? OptionsFile(besideDatabase: path).write(options) }
 
-    /// The guests as they were last read or written, and why their file cannot be read.
-    nonisolated var guests: (list: Guests, problem: String?) { lastGuests.withLock { $0 } }
+    func readGuests() -> GuestReading { changeGuests(dryRun: true) { _ in }.file }
 
     /// Reads the file of guests, and writes it durably if `change` changes them.
-    @discardableResult func changeGuests<Result: Sendable>(
-        dryRun: Bool, _ change: @Sendable (inout Guests) throws -> Result
-    ) throws -> Result {
+    /// - Returns: also what the file holds afterwards, because the operator may have restored it since the last read.
+    func changeGuests<Value: Sendable>(dryRun: Bool, _ change: @Sendable (inout Guests) throws -> Value) -> (
+        file: GuestReading, result: Result<Value, any Error>
+    ) {
         let file = GuestsFile(besideDatabase: path)
-        let previous: Guests
-        do { previous = try file.read() } catch {
-            lastGuests.withLock { $0.problem = "\(error)" }
-            throw error
+        guestReads += 1
+        var reading = GuestReading(number: guestReads)
+        do { reading.list = try file.read() } catch {
+            reading.problem = "\(error)"
+            return (reading, .failure(error))
         }
-        lastGuests.withLock { $0 = (previous, nil) }
-        var guests = previous
-        let result = try change(&guests)
-        guard !dryRun, guests != previous else { return result }
-        try file.write(guests)
-        lastGuests.withLock { $0 = (guests, nil) }
-        return result
+        let result = Result {
+            var guests = reading.list
+            let value = try change(&guests)
+            guard !dryRun, guests != reading.list else { return value }
+            try file.write(guests)
+            reading.list = guests
+            return value
+        }
+        return (reading, result)
     }
 
     /// If the disk refuses the paths, the next instance searches for them.

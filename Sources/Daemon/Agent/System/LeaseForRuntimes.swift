@@ -1,7 +1,11 @@
 package import Addressing
 internal import ControlAPI
+internal import Dataplane
 internal import Glibc
+internal import Gossip
+internal import LeaseLedger
 package import POSIX
+internal import Routing
 
 /// The part of this node's lease that container runtimes need.
 struct LeaseForRuntimes: Hashable, Sendable {
@@ -16,6 +20,19 @@ struct LeaseForRuntimes: Hashable, Sendable {
     var guests: IPv4Block?
 
     fileprivate var subnets: [AnyIPBlock] { [AnyIPBlock(subnet), ipv6Subnet].compactMap(\.self) }
+}
+
+extension LeaseForRuntimes {
+    /// Nil until the cluster's settings are known.
+    init?(_ subnet: IPv4Block, mtu: UInt32, masquerades: Bool, _ routing: Routing, _ gossip: Gossip) {
+        guard let network = gossip.settings?.pool.network else { return nil }
+        self.init(network: network, subnet: subnet, mtu: mtu, masquerades: masquerades)
+        // Guests whose file is damaged come back when it is restored.
+        if !routing.guests.isEmpty || routing.guestProblem != nil { guests = subnet.guestBlock }
+        let pool = routing.usableIPv6Pool(gossip)
+        ipv6Network = pool?.network
+        ipv6Subnet = pool?.subnet(beside: subnet)
+    }
 }
 
 /// subnet.env in flannel's format, from which container runtimes configure their bridge.

@@ -1,12 +1,13 @@
 package import Addressing
+internal import LeaseLedger
 internal import Netlink
 
 /// The nftables table that sends DNS queries for Felt's suffix and for the cluster's reverse zones to this machine's
 /// dnsmasq, whichever server they were meant for. Other queries pass unchanged, so they work whether or not Felt does.
 package struct NameDiversion: Hashable, Sendable {
     private let table: String
-    private let suffix: String
-    private let port: UInt16
+    package let suffix: String
+    package let port: UInt16
     private let network: IPv4Block
     private let ipv6Network: AnyIPBlock?
     private let ownSubnets: [AnyIPBlock]
@@ -15,13 +16,14 @@ package struct NameDiversion: Hashable, Sendable {
     /// A runtime may forward a container's query through the bridge of another of its networks.
     private static let bridges = ["br-*", "docker0", "podman*", "cni-podman*"]
 
-    package init(
-        instance: Instance, suffix: String, port: UInt16, network: IPv4Block, ipv6Network: AnyIPBlock?,
-        ownSubnets: [AnyIPBlock], underlay: String
-    ) {
-        (table, self.suffix, self.port) = (Self.table(of: instance), suffix, port)
-        (self.network, self.ownSubnets, self.underlay) = (network, ownSubnets, underlay)
-        self.ipv6Network = ipv6Network
+    package init(_ configuration: DataplaneConfiguration, suffix: String, port: UInt16, underlay: Underlay) {
+        table = Self.table(of: configuration.instance)
+        self.suffix = suffix
+        self.port = port
+        network = configuration.settings.pool.network
+        ipv6Network = configuration.hasIPv6 ? configuration.ipv6Pool?.network : nil
+        ownSubnets = IPFamily.allCases.compactMap { configuration.ownPrefixes[$0] }
+        self.underlay = underlay.name
     }
 
     /// Loads the table unless it is in place. Blocks until nft has ended.

@@ -1,0 +1,144 @@
+internal import Access
+internal import Addressing
+internal import ControlAPI
+internal import Dataplane
+internal import Gossip
+internal import LeaseLedger
+internal import Names
+internal import Routing
+
+/// Decides whose names count, at which addresses, and when the `NameKeeper` has to hear of that. Pure.
+struct NamePlanner: Sendable {
+    enum Input {
+        /// The routes are in place, or will not be soon. Until then names would delay them.
+        case start
+        /// Gossip has the saved lists again.
+        case restored(hasLists: Bool)
+        /// Lists, records, owners, the roster or the guests have changed.
+        case changed
+        case tick
+    }
+
+    enum Effect {
+        /// Read the saved lists, pass them to gossip, and then give `restored`.
+        case restore
+        case update(NameKeeper.Situation)
+    }
+
+    private enum Phase { case new, restoring, running }
+
+    private(set) var nextDeadline: Instant?
+
+    private var phase = Phase.new
+    /// Until then, a peer that has not been heard since the start counts as live if it was before.
+    private let graceEnd: Instant
+    private let storedAbsences: Set<NodeID>
+
+    init(storedAbsences: Set<NodeID>, at now: Instant) {
+        self.storedAbsences = storedAbsences
+        graceEnd = now + .seconds(5)
+    }
+
+    mutating func handle(_ input: Input, _ gossip: Gossip, _ routing: Routing, at now: Instant) -> Effect? {
+        switch input {
+        case .start:
+            guard phase == .new, gossip.ledger != nil else { return nil }
+            phase = .restoring
+            return .restore
+        case .restored(let hasLists):
+            phase = .running
+            if hasLists, now < graceEnd { nextDeadline = graceEnd }
+        case .changed: break
+        case .tick: nextDeadline = nil
+        }
+        guard phase == .running, let ledger = gossip.ledger else { return nil }
+        func isLive(_ node: NodeID) -> Bool {
+            gossip.isAssumed(node) && now < graceEnd ? !storedAbsences.contains(node) : gossip.isLive(node)
+        }
+        // A machine without IPv6 must not answer with addresses that its containers cannot reach.
+        let pool = routing.usableIPv6Pool(gossip)
+        return .update(
+            NameKeeper.Situation(
+                ownName: ledger.own.name, ownSubnets: ledger.own.subnets(beside: ledger.heldClaim?.subnet, in: pool),
+                guests: routing.guestPlan(gossip)?.nameEntries ?? [],
+                machines: Self.machines(with: gossip.documents(of: .names), ledger, pool, isLive),
+                machineNames: Self.machineNames(gossip, ledger, isLive)))
+    }
+
+    /// A list counts only for a subnet that its author owns, and not once a later installation has the author's name.
+    private static func machines(
+        with lists: [SignedDocument], _ ledger: LeaseLedger, _ pool: IPv6Pool?, _ isLive: (NodeID) -> Bool
+    ) -> [NodeID: NameDirectory.Machine] {
+        func installation(_ record: NodeRecord) -> Installation {
+            Installation(name: record.name, isLive: isLive(record.nodeID), lastHeard: ledger.lastHeard(record.nodeID))
+        }
+        // This runs at each change of a peer, so the table is searched only while a machine with names is down.
+        let down = Set(lists.map(\.stamp.id.author).filter { !isLive($0) }.compactMap { ledger.table[$0]?.record.name })
+        let namesakes = down.isEmpty ? [] : ledger.table.all.filter { down.contains($0.record.name) }.map(\.record)
+        let latest = LatestInstallations(namesakes.filter { $0.role != .departed }.map(installation))
+        var machines: [NodeID: NameDirectory.Machine] = [:]
+        for list in lists {
+            let node = list.stamp.id.author
+            guard let record = ledger.table[node]?.record else { continue }
+            let subnet = ledger.table.standingClaim(of: node)?.claim.subnet
+            let isOwner = subnet.flatMap { ledger.table.destination(of: $0) }?.nodeID == node
+            let counts = isOwner && !latest.replace(installation(record))
+            machines[node] = NameDirectory.Machine(
+                list: list, name: record.name, subnets: record.subnets(beside: counts ? subnet : nil, in: pool),
+                isLive: isLive(node))
+        }
+        return machines
+    }
+
+    private static func machineNames(_ gossip: Gossip, _ ledger: LeaseLedger, _ isLive: (NodeID) -> Bool)
+        -> MachineNames
+    {
+        var names = MachineNames()
+        let listed = gossip.access?.roster?.machines
+        for signed in ledger.table.all {
+            guard let address = gossip.machineAddress(of: signed.nodeID) else { continue }
+            // In a managed cluster, no machine gets another's connections by taking its name.
+            guard let name = listed == nil ? signed.record.name : listed?[signed.nodeID]?.name else { continue }
+            let isUp = isLive(signed.nodeID)
+            let lastHeard = isUp ? nil : ledger.lastHeard(signed.nodeID)
+            names.add(Installation(name: name, isLive: isUp, lastHeard: lastHeard), at: address)
+        }
+        return names
+    }
+}
+
+extension NamesStatus {
+    /// Adds what the last check of the firewall has found about the diversion of queries.
+    func with(_ report: FirewallReport?) -> NamesStatus {
+        var status = self
+        status.diversionProblem = report?.namesProblem
+        status.divertedPort = report?.namesProblem == nil ? report?.plan.names?.port : nil
+        return status
+    }
+}
+
+extension GossipEffect {
+    var mayChangeNames: Bool {
+        switch self {
+        case .documentsChanged, .peersChanged, .ownersChanged, .commit, .rosterChanged: true
+        default: false
+        }
+    }
+}
+
+extension NodeRecord {
+    /// The subnet, and its IPv6 counterpart if the node has one.
+    fileprivate func subnets(beside subnet: IPv4Block?, in pool: IPv6Pool?) -> [AnyIPBlock] {
+        subnet.map { [AnyIPBlock($0), hasIPv6 ? pool?.subnet(beside: $0) : nil].compactMap(\.self) } ?? []
+    }
+}
+
+extension GuestPlan {
+    fileprivate var nameEntries: [NameList.Entry] {
+        func entry(_ name: String, _ address: IPv4Address, _ kind: NameList.GuestKind) -> NameList.Entry? {
+            NameLabel(name).map { NameList.Entry(label: $0, address: .v4(address), guest: kind) }
+        }
+        return devices.compactMap { entry($0.name, address(of: $0), .device) }
+            + clients.compactMap { entry($0.name, address(of: $0), .client) }
+    }
+}

@@ -1,0 +1,25 @@
+internal import Addressing
+internal import Gossip
+internal import LeaseLedger
+
+/// What the `KeyKeeper` needs to know of the members.
+extension Gossip {
+    /// Nil for this node, for a banned node, and for a node whose release publishes no keys.
+    func keyPeer(_ node: NodeID, at endpoint: Endpoint? = nil) -> KeyKeeper.Peer? {
+        guard node != nodeID, let table = ledger?.table, !table.isBanned(node),
+            let security = table[node]?.record.security, let endpoint = endpoint ?? members[node]?.endpoint
+        else { return nil }
+        var peer = KeyKeeper.Peer(nodeID: node, endpoint: endpoint, security: security)
+        if let member = members[node], !member.isWatched {
+            peer.link = contact == node || member.contact == nodeID ? .contact : .metered
+        }
+        return peer
+    }
+
+    var liveKeyPeers: [KeyKeeper.Peer] { ledger?.live.all.keys.compactMap { keyPeer($0) } ?? [] }
+
+    func knowsSender(of datagram: OpenedDatagram) -> Bool {
+        guard let sender = DatagramHeader.sender(of: datagram.bytes), let table = ledger?.table else { return false }
+        return table[sender] != nil || table.isBanned(sender)
+    }
+}

@@ -1,0 +1,63 @@
+package import Dataplane
+internal import LeaseLedger
+
+/// The file of guests, as one read or write has left it.
+package struct GuestReading: Sendable {
+    /// Counts the reads, whose results may arrive in another order.
+    package var number: UInt64
+    package var list = Guests()
+    /// Why the file cannot be read. Then the list says nothing.
+    package var problem: String?
+
+    package init(number: UInt64 = 0) { self.number = number }
+}
+
+/// Owns this machine's guests: which ones the file lists, which of them are suspended, and which have their rules.
+struct GuestKeeper: Sendable {
+    enum Effect: Equatable {
+        /// Show this edition in the node's record, so that an older copy of the file is recognised.
+        case publish(GuestEdition)
+        /// These come from a backup that is older than a removal.
+        case warn(suspended: Set<String>)
+        /// `current` has changed.
+        case changed
+    }
+
+    private(set) var current: Guests
+    /// The guests for which the firewall has rules.
+    private(set) var guarded: GuestPlan?
+
+    /// It keeps the last list that could be read.
+    private var file: GuestReading
+    private var warnedOf: Set<String> = []
+
+    /// - Parameter mark: the one in this machine's record, here and below.
+    init(_ file: GuestReading, mark: UInt64) {
+        self.file = file
+        current = file.list.checked(against: mark)
+    }
+
+    /// Why the file cannot be read.
+    var problem: String? { file.problem }
+
+    mutating func read(_ new: GuestReading, mark: UInt64) -> [Effect] {
+        guard new.number > file.number else { return [] }
+        file.number = new.number
+        file.problem = new.problem
+        if new.problem == nil { file.list = new.list }
+        return review(mark: mark)
+    }
+
+    /// Call this when the mark may have changed.
+    mutating func review(mark: UInt64) -> [Effect] {
+        let guests = file.list.checked(against: mark)
+        var effects: [Effect] = guests.edition.mark > 0 ? [.publish(guests.edition)] : []
+        if !guests.suspended.isSubset(of: warnedOf) { effects.append(.warn(suspended: guests.suspended)) }
+        if guests != current { effects.append(.changed) }
+        warnedOf = guests.suspended
+        current = guests
+        return effects
+    }
+
+    mutating func noteRules(_ report: FirewallReport) { guarded = report.guardedGuests }
+}

@@ -1,0 +1,44 @@
+import Addressing
+import LeaseLedger
+import Testing
+
+@testable import Dataplane
+@testable import Routing
+
+@Suite struct GuestKeeperTests {
+    private static func reading(_ number: UInt64, _ names: String...) throws -> GuestReading {
+        let link = DeviceLink(target: try IPv4Address(parsing: "192.168.1.50"), interface: "eth0", gateway: nil)
+        var reading = GuestReading(number: number)
+        reading.list.devices = names.enumerated().map {
+            Guests.Device(name: $1, host: UInt32(224 + $0), link: link, services: [], calls: false)
+        }
+        return reading
+    }
+
+    @Test func `a reading that arrives late does not undo a later one`() throws {
+        var keeper = GuestKeeper(try Self.reading(1), mark: 0)
+        #expect(keeper.read(try Self.reading(3, "printer", "till"), mark: 0) == [.changed])
+        #expect(keeper.read(try Self.reading(2, "printer"), mark: 0) == [])
+        #expect(keeper.current.names == ["printer", "till"])
+    }
+
+    @Test func `the guests stay while their file cannot be read`() throws {
+        var keeper = GuestKeeper(try Self.reading(1, "printer"), mark: 0)
+        var damaged = GuestReading(number: 2)
+        damaged.problem = "damaged"
+        #expect(keeper.read(damaged, mark: 0) == [])
+        #expect(keeper.current.names == ["printer"])
+        #expect(keeper.problem == "damaged")
+        _ = keeper.read(try Self.reading(3, "printer"), mark: 0)
+        #expect(keeper.problem == nil)
+    }
+
+    @Test func `guests from before a removal are suspended, with one warning`() throws {
+        let backup = try Self.reading(1, "printer", "till")
+        var later = backup.list
+        later.change(after: 0, random: 7) { _ = $0.devices.removeLast() }
+        var keeper = GuestKeeper(backup, mark: 0)
+        #expect(keeper.review(mark: later.edition.mark) == [.warn(suspended: ["printer", "till"]), .changed])
+        #expect(keeper.review(mark: later.edition.mark) == [])
+    }
+}

@@ -42,29 +42,6 @@ package struct ICMPPacket {
         payload = bytes[(header + 8)...]
     }
 
-    /// A raw socket needs CAP_NET_RAW, the other one a group in net.ipv4.ping_group_range.
-    /// - Returns: the descriptor, or -1.
-    package static func openSocket(_ family: IPFamily, isRaw: Bool = true) -> Int32 {
-        let icmp = Int32(family == .v4 ? IPPROTO_ICMP : IPPROTO_ICMPV6)
-        return Socket.open(family.number, isRaw ? SOCK_RAW : SOCK_DGRAM, protocol: icmp)
-    }
-
-    /// Reads a waiting packet. The kernel leaves IPv6's header out, so a header with only the source stands in.
-    package static func receive(from socket: Int32) -> [UInt8]? {
-        var (buffer, name) = ([UInt8](repeating: 0, count: 2_048), sockaddr_in6())
-        var length = socklen_t(MemoryLayout<sockaddr_in6>.size)
-        let count = withUnsafeMutablePointer(to: &name) {
-            $0.withMemoryRebound(to: sockaddr.self, capacity: 1) {
-                recvfrom(socket, &buffer, buffer.count, Int32(MSG_DONTWAIT), $0, &length)
-            }
-        }
-        guard count >= 0 else { return nil }
-        guard name.sin6_family == AF_INET6 else { return Array(buffer[..<count]) }
-        var header = [0x60] + [UInt8](repeating: 0, count: 39)
-        withUnsafeBytes(of: name.sin6_addr) { header.replaceSubrange(8..<24, with: $0) }
-        return header + buffer[..<count]
-    }
-
     package var isEchoReply: Bool { type == Self.echoReply }
 
     /// The request that a router did not forward because its time to live was over.
@@ -125,40 +102,34 @@ package struct ProbeResult: Codable, Hashable, Sendable {
 
 /// Sends one ICMP echo request and waits for its answer.
 package enum EchoProbe {
-    /// - Parameter limit: seconds to wait for the answer.
-    package static func run(to target: AnyIPAddress, limit: Double) -> ProbeResult {
+    /// - Parameters:
+    ///   - limit: seconds to wait for the answer.
+    ///   - socket: nil opens one in this network namespace.
+    package static func run(to target: AnyIPAddress, limit: Double, on socket: PingSocket? = nil) -> ProbeResult {
         func failed(_ message: String) -> ProbeResult {
             ProbeResult(target: "\(target)", ok: false, message: message)
         }
-        let raw = ICMPPacket.openSocket(target.family)
-        let isRaw = raw >= 0
-        let number = isRaw ? raw : ICMPPacket.openSocket(target.family, isRaw: false)
-        guard number >= 0 else { return failed("no packet could be sent: \(errorText(errno)); run leasectl as root") }
-        let descriptor = Descriptor(owning: number)
-        let identifier = UInt16.random(in: 0 ... .max)
-        let packet = ICMPPacket.request(identifier: identifier, family: target.family)
-        let start = ContinuousClock.now
-        let sent = target.withSocketAddress { sendto(descriptor.number, packet, packet.count, 0, $0, $1) }
-        guard sent == packet.count else { return failed("no packet could be sent: \(errorText(errno))") }
-        while true {
-            let left = (start + .seconds(limit) - .now) / .milliseconds(1)
-            var waited = pollfd(fd: descriptor.number, events: Int16(POLLIN), revents: 0)
-            guard left > 0, poll(&waited, 1, Int32(left.rounded(.up))) != 0 else {
-                return failed("no answer within \(limit) s")
-            }
-            guard let bytes = ICMPPacket.receive(from: descriptor.number) else {
-                if errno == EINTR || errno == EAGAIN { continue }
-                return failed(errorText(errno))
-            }
-            switch meaning(of: bytes, target: target, identifier: isRaw ? identifier : nil) {
-            case .answer:
-                let hundredths = ((ContinuousClock.now - start) / .microseconds(10)).rounded()
-                return ProbeResult(
-                    target: "\(target)", ok: true, roundTripMilliseconds: hundredths / 100, message: "answered")
-            case .refusal(let words): return failed(words)
-            case .other: continue
+        guard let socket = socket ?? (try? PingSocket(target.family)) else {
+            do { return run(to: target, limit: limit, on: try PingSocket(target.family, isRaw: false)) } catch {
+                return failed("no packet could be sent: \(error.reason); run leasectl as root")
             }
         }
+        let start = ContinuousClock.now
+        do { try socket.send(to: target) } catch { return failed("no packet could be sent: \(error.reason)") }
+        let end = start + .seconds(limit)
+        while .now < end {
+            for bytes in PingSocket.receive(from: [socket], timeout: end - .now) {
+                switch meaning(of: bytes, target: target, identifier: socket.identifier) {
+                case .answer:
+                    let hundredths = ((ContinuousClock.now - start) / .microseconds(10)).rounded()
+                    return ProbeResult(
+                        target: "\(target)", ok: true, roundTripMilliseconds: hundredths / 100, message: "answered")
+                case .refusal(let words): return failed(words)
+                case .other: continue
+                }
+            }
+        }
+        return failed("no answer within \(limit) s")
     }
 
     enum Meaning: Equatable {

@@ -158,30 +158,16 @@ enum ContainerPing {
     static func isLost(
         to target: AnyIPAddress, from subnet: IPv4Block, _ ipv6Subnet: AnyIPBlock, besides closed: [AnyIPBlock]
     ) -> Bool {
-        func open(in container: Container) -> Int32? {
+        func open(in container: Container) -> PingSocket? {
             container.enter { netlink in
                 let addresses = (try? netlink.addresses(family: .v6))?.filter { !$0.isTentative }.map(\.address) ?? []
                 let isMember = addresses.contains { address in
                     ipv6Subnet.contains(address) && !closed.contains { $0.contains(address) }
                 }
-                return isMember ? ICMPPacket.openSocket(.v6) : nil
+                return isMember ? try? PingSocket(.v6) : nil
             }
         }
-        var opened: Int32?
-        for container in Container.all(in: subnet, besides: closed) where opened == nil { opened = open(in: container) }
-        guard let socket = opened, socket >= 0 else { return false }
-        defer { close(socket) }
-        let request = ICMPPacket.request(identifier: .random(in: 0 ... .max), family: .v6)
-        for _ in 0..<4 {
-            _ = target.withSocketAddress { sendto(socket, request, request.count, 0, $0, $1) }
-            let end = ContinuousClock.now + .milliseconds(500)
-            var waited = pollfd(fd: socket, events: Int16(POLLIN), revents: 0)
-            while .now < end {
-                guard poll(&waited, 1, 50) > 0, let packet = ICMPPacket.receive(from: socket).flatMap(ICMPPacket.init)
-                else { continue }
-                if packet.isEchoReply, packet.source == target { return false }
-            }
-        }
-        return true
+        guard let socket = Container.all(in: subnet, besides: closed).lazy.compactMap(open).first else { return false }
+        return !(0..<4).contains { _ in EchoProbe.run(to: target, limit: 0.5, on: socket).ok }
     }
 }

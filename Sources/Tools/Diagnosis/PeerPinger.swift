@@ -44,10 +44,8 @@ struct PeerPinger: ~Copyable {
     }
 
     private var reports: [PingResults]
-    private let raw: Descriptor
-    /// Not open on a kernel without IPv6.
-    private let rawIPv6: Descriptor
-    private let identifier = UInt16.random(in: 0 ... .max)
+    /// A kernel without IPv6 gives none for that.
+    private let sockets: [IPFamily: PingSocket]
     /// The target of each ping that has no answer yet, by sequence number.
     private var awaited: [UInt16: AnyIPAddress] = [:]
     private var answered: Set<UInt16> = []
@@ -60,22 +58,19 @@ struct PeerPinger: ~Copyable {
 
     /// - Throws: if no packet can be sent.
     static func run(_ reports: [PingResults]) throws(DoctorFailure) -> [PingResults] {
-        let number = ICMPPacket.openSocket(.v4)
-        guard number >= 0 else { throw DoctorFailure("no ping can be sent: \(errorText(errno))") }
-        var prober = PeerPinger(reports, socket: number)
+        var sockets: [IPFamily: PingSocket] = [:]
+        do { sockets[.v4] = try PingSocket(.v4) } catch { throw DoctorFailure("no ping can be sent: \(error.reason)") }
+        sockets[.v6] = try? PingSocket(.v6)
+        var prober = PeerPinger(reports, sockets: sockets)
         prober.probe()
         prober.searchMTU()
         prober.measureLoss()
         return prober.reports
     }
 
-    private init(_ reports: [PingResults], socket number: Int32) {
-        // Sets DF, and ignores path MTUs that the kernel remembers: a packet leaves whole or not at all.
-        Socket.set(number, IPPROTO_IP, IP_MTU_DISCOVER, IP_PMTUDISC_PROBE)
-        let other = ICMPPacket.openSocket(.v6)
-        Socket.set(other, IPPROTO_IPV6, IPV6_MTU_DISCOVER, IP_PMTUDISC_PROBE)
-        rawIPv6 = Descriptor(owning: other)
-        raw = Descriptor(owning: number)
+    private init(_ reports: [PingResults], sockets: [IPFamily: PingSocket]) {
+        for socket in sockets.values { socket.forbidFragments() }
+        self.sockets = sockets
         self.reports = Array(reports.prefix(Self.maxPeers))
     }
 
@@ -252,14 +247,8 @@ struct PeerPinger: ~Copyable {
     /// Reads the packets that have arrived.
     /// - Parameter milliseconds: how long to wait for the first one.
     private mutating func receive(waiting milliseconds: Int32) {
-        var waited = [raw.number, rawIPv6.number].map { pollfd(fd: $0, events: Int16(POLLIN), revents: 0) }
-        guard poll(&waited, 2, milliseconds) > 0 else { return }
-        for ready in waited where ready.revents != 0 {
-            // A flood of other packets must not keep doctor here.
-            for _ in 0..<Self.maxPeers {
-                guard let bytes = ICMPPacket.receive(from: ready.fd) else { break }
-                if let packet = ICMPPacket(bytes) { note(packet) }
-            }
+        for bytes in PingSocket.receive(from: Array(sockets.values), timeout: .milliseconds(milliseconds)) {
+            if let packet = ICMPPacket(bytes) { note(packet) }
         }
     }
 
@@ -270,7 +259,8 @@ struct PeerPinger: ~Copyable {
         } else if let target = packet.refusedDestination, packet.isPortUnreachable {
             refusedOnTheWay.insert(target)
         }
-        guard let echo = packet.isEchoReply ? packet : packet.expiredRequest, echo.identifier == identifier,
+        guard let echo = packet.isEchoReply ? packet : packet.expiredRequest,
+            echo.identifier == sockets[echo.source.family]?.identifier,
             awaited[echo.sequence] == (packet.isEchoReply ? echo.source : echo.destination)
         else { return }
         awaited[echo.sequence] = nil
@@ -280,13 +270,8 @@ struct PeerPinger: ~Copyable {
     /// A packet that the kernel refuses to send does not reach the peer either.
     private func send(_ ping: Ping) {
         let family = ping.address.family
-        let packet = ICMPPacket.request(
-            identifier: identifier, sequence: ping.sequence,
-            padding: max(0, ping.bytes - Self.headers - Int(family.extraHeader)), family: family)
-        Socket.set(raw.number, IPPROTO_IP, IP_TTL, ping.hops)
-        _ = ping.address.withSocketAddress {
-            sendto(family == .v4 ? raw.number : rawIPv6.number, packet, packet.count, 0, $0, $1)
-        }
+        let padding = max(0, ping.bytes - Self.headers - Int(family.extraHeader))
+        try? sockets[family]?.send(to: ping.address, sequence: ping.sequence, padding: padding, hops: ping.hops)
     }
 }
 

@@ -93,6 +93,32 @@ extension Integration {
             #expect(try pods[0].ping(pods[1]).succeeded)
         }
 
+        @Test(arguments: Backend.allCases)
+        func `peers follow a machine's MTU without a probe, down and up again`(backend: Backend) async throws {
+            try await Lab.with(nodes: 2) { lab in
+                lab.configure { $0.backend = backend }
+                for node in lab.nodes { try await node.bringUp() }
+                try await lab.waitConverged(backend: backend)
+                let pods = try lab.nodes.map { try $0.addPod() }
+                let probes = "ip daddr 10.244.0.0/16 udp dport 8473 drop"
+                try lab.nodes[0].namespace.shell(
+                    "nft 'table ip owner { chain input { type filter hook input priority 0; \(probes); }; }'")
+                let payload = Int(try lab.nodes[1].subnetEnv().mtu) - 28
+                func send() throws -> Command {
+                    try pods[1].namespace.ip("route flush cache")
+                    return try pods[1].ping(pods[0], payload: payload, limit: 1)
+                }
+                try await waitUntil("a full packet arrives", send()) { $0.succeeded }
+                try lab.nodes[0].namespace.ip("link set eth0 mtu 1400")
+                try await waitUntil("the sender is told the size", send()) {
+                    $0.output.contains("Frag needed and DF set (mtu = \(payload + 28 - 100))")
+                }
+                #expect(try pods[1].ping(pods[0], payload: payload - 100).succeeded)
+                try lab.nodes[0].namespace.ip("link set eth0 mtu 1500")
+                try await waitUntil("a full packet arrives again", send()) { $0.succeeded }
+            }
+        }
+
         @Test func `a program that keeps deleting a route is reported, and the route is there in the end`()
             async throws
         {

@@ -205,11 +205,17 @@ package struct NodeLink: Hashable, Sendable {
     package var hasIPv6Network: Bool
     /// --no-plain-routes.
     package var declinesPlainRoutes: Bool
+    /// That of the underlay's interface, in bytes. Nil if the node's release is older.
+    package var mtu: UInt16?
 
-    package init(hardwareAddress: MACAddress?, hasIPv6Network: Bool = false, declinesPlainRoutes: Bool = false) {
+    package init(
+        hardwareAddress: MACAddress?, hasIPv6Network: Bool = false, declinesPlainRoutes: Bool = false,
+        mtu: UInt16? = nil
+    ) {
         self.hardwareAddress = hardwareAddress
         self.hasIPv6Network = hasIPv6Network
         self.declinesPlainRoutes = declinesPlainRoutes
+        self.mtu = mtu
     }
 }
 

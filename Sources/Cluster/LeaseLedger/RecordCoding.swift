@@ -11,7 +11,8 @@ internal import Addressing
 ///     13 the node is behind NAT: empty · 14 the node proves paths: flags 1 (1: it relays packets,
 ///     2: it reports its status, 4: it knows contacts) ·
 ///     15 its containers have IPv6: empty · 16 link-local address: family 1, address 16 ·
-///     17 link: flags 1 (1: it has an IPv6 network, 2: no plain routes), hardware address 6 (zero: none) ·
+///     17 link: flags 1 (1: it has an IPv6 network, 2: no plain routes), hardware address 6 (zero: none),
+///     [MTU 2] ·
 ///     18 public name 1+n · 19 the node is metered: [its contact 16] · 20 mark of the guests 8 ·
 ///     24 access: present 1 [stamp of the roster 44], present 1 [invitation 4, signature 64],
 ///     [flags 1 (1: it helps a recovery)]
@@ -157,6 +158,7 @@ extension ByteWriter {
     fileprivate mutating func link(_ link: NodeLink) {
         integer(UInt8(link.hasIPv6Network ? 1 : 0) | UInt8(link.declinesPlainRoutes ? 2 : 0))
         raw(link.hardwareAddress?.networkBytes ?? [UInt8](repeating: 0, count: 6))
+        if let mtu = link.mtu { integer(mtu) }
     }
 
     fileprivate mutating func tunnel(_ tunnel: BackendData) {
@@ -189,7 +191,7 @@ extension ByteReader {
         let address = MACAddress(networkBytes: try slice(6))
         return NodeLink(
             hardwareAddress: address?.isUnicast == true ? address : nil, hasIPv6Network: flags & 1 != 0,
-            declinesPlainRoutes: flags & 2 != 0)
+            declinesPlainRoutes: flags & 2 != 0, mtu: try? integer(UInt16.self))
     }
 
     fileprivate mutating func tunnel() throws(DecodingFailure) -> BackendData {

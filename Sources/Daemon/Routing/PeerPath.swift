@@ -168,7 +168,7 @@ struct PeerPath {
             peer.claim?.claimClass != .tentative
         else { return nil }
         let endpoint = Endpoint(address: .v4(plan.probeAddress(in: subnet)), port: peer.endpoint.port)
-        var target = Prober.Target(subnet: subnet, endpoint: endpoint, mtu: Int(route.widestMTU))
+        var target = Prober.Target(subnet: subnet, endpoint: endpoint, mtu: Int(route.endsMTU))
         target.mayLackAddress = plan.probesBridges
         target.isMetered = isOnDemand
         target.underlay = [

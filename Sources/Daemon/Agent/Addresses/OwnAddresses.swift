@@ -47,7 +47,7 @@ struct OwnAddresses: Equatable, Sendable {
             hardwareAddress: attachment.hardwareAddress,
             hasIPv6Network: outer.contains {
                 $0.underlay.address == firstIPv6 && $0.underlay.interfaceIndex == underlay.interfaceIndex
-            }, declinesPlainRoutes: !configuration.usesPlainRoutes)
+            }, declinesPlainRoutes: !configuration.usesPlainRoutes, mtu: UInt16(clamping: underlay.mtu))
         // A network that the operator has excluded ranks last, like another VPN.
         local = outer.map {
             LocalAddress(

@@ -59,11 +59,17 @@ package struct NetworkPlan: Hashable, Sendable {
         let offer: BackendData
         let lane: Lane?
         let ipv6Gateway: AnyIPAddress?
+        /// The bytes that the tunnel adds to each packet.
+        var overhead: UInt32 = 0
+        /// The largest packet of a container that the peer's own interface takes.
+        var peerMTU: UInt32?
         var measuredMTU: UInt32?
         var isStandby = false
 
+        /// The largest packet of a container that both ends take, in bytes. Probes find out what passes between them.
+        package var endsMTU: UInt32 { min(widestMTU, peerMTU ?? .max) }
         /// The largest packet of a container, in bytes.
-        package var mtu: UInt32 { min(widestMTU, measuredMTU ?? .max) }
+        package var mtu: UInt32 { min(endsMTU, measuredMTU ?? .max) }
     }
 
     package let configuration: DataplaneConfiguration
@@ -148,6 +154,9 @@ package struct NetworkPlan: Hashable, Sendable {
             if obstacle == nil { choosePath(of: &peer, lease, among: &usable, evidence) }
             if case .success(var path) = peer.path {
                 holders[lease.subnet.base] = lease.nodeID
+                path.peerMTU = lease.linkMTU.map { [overhead = path.overhead] in
+                    max($0, DataplaneConfiguration.minMTU + overhead) - overhead
+                }
                 path.measuredMTU = input.routeMTUs[lease.subnet]
                 if path.mtu < mtu { hasNarrowPaths = true }
                 peer.path = .success(path)
@@ -234,7 +243,7 @@ package struct NetworkPlan: Hashable, Sendable {
             widestMTU: min(mtu(of: tunnel.kind), carried ?? .max),
             isEncrypted: tunnel.isEncrypted, isProven: end.proof?.isCurrent == true,
             isKeptOpen: end.proof?.isKeptOpen == true, offer: end.offer,
-            lane: tunnel.lane, ipv6Gateway: end.ipv6Gateway, isStandby: isStandby)
+            lane: tunnel.lane, ipv6Gateway: end.ipv6Gateway, overhead: overhead, isStandby: isStandby)
     }
 }
 

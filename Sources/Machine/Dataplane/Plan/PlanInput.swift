@@ -55,6 +55,7 @@ package struct PlanInput: Hashable, Sendable {
                     }
                     lease.ipv6?.sharesNetwork = ownRecord?.sharesIPv6Network(with: record)
                     lease.declinesPlainRoutes = record.link?.declinesPlainRoutes == true
+                    lease.linkMTU = record.link?.mtu.map { UInt32($0) }
                     if record.publicIP != lease.publicIP { lease.underlayFamily = record.publicIP.family }
                     lease.hasLinkProof = found.hasLinkProof
                     return lease
@@ -139,6 +140,8 @@ package struct PeerLease: Hashable, Sendable {
     /// Nil if probes have shown nothing.
     var plainRoute: PlainRouteState?
     var declinesPlainRoutes = false
+    /// The MTU of the node's underlay. Nil if its release does not publish it.
+    var linkMTU: UInt32?
     /// See `PeerEvidence`.
     var hasLinkProof = false
     /// Nil if it is that of `publicIP`.

@@ -128,6 +128,48 @@ extension Integration {
             try await expect(isOpen: false)
         }
 
+        @Test
+        func `the tunnel opens on a second interface of its LAN once gossip comes in there, unless that is excluded`()
+            async throws
+        {
+            let lab = try await Lab.cluster(nodes: 2)
+            let (node, peer) = (lab.nodes[0], lab.nodes[1])
+            let pods = try lab.nodes.map { try $0.addPod() }
+            try lab.fabric.ip(
+                "link add p-side type veth peer name eth1 netns \(node.namespace)", "link set p-side master br0 up")
+            for scope in ["all", "eth1"] { try node.namespace.set("net/ipv4/conf/\(scope)/rp_filter", to: "2") }
+            func route(toMAC interface: String) throws {
+                let address = try node.namespace.shell("ip -br link show \(interface) | awk '{print $3}'").lines[0]
+                try peer.namespace.ip("neigh replace \(node.address) lladdr \(address) dev eth0 nud permanent")
+            }
+            func expect(reaches: Bool, _ situation: String) async throws {
+                try await waitUntil(situation) {
+                    let passed = try (0..<3).map { _ in try pods[1].ping(pods[0], limit: 1).succeeded }
+                    return passed.allSatisfy { $0 == reaches } ? nil : "\(passed)"
+                }
+            }
+            try route(toMAC: "eth0")
+            try node.namespace.ip("addr add 192.168.50.101/24 dev eth1 metric 600", "link set eth1 up")
+            try node.namespace.shell("iptables -P INPUT DROP; iptables -A INPUT -i lo -j ACCEPT")
+            let rules = { try node.namespace.shell("iptables -S INPUT").lines.filter { $0.contains("-i eth1") } }
+            try await waitUntil("gossip's port opens there", rules()) { !$0.isEmpty }
+            try await expect(reaches: true, "the first interface carries the tunnel")
+            #expect(try !rules().contains { $0.contains("8472") })
+
+            try route(toMAC: "eth1")
+            try await expect(reaches: true, "the second interface carries it")
+            try node.namespace.shell("iptables -A INPUT -i eth1 -j DROP")
+            try await expect(reaches: false, "the owner's rule wins")
+            try node.namespace.shell("iptables -D INPUT -i eth1 -j DROP")
+            try await expect(reaches: true, "the owner's rule is gone")
+
+            try node.namespace.shell("iptables -A INPUT -p udp --dport 8473 -j ACCEPT")
+            node.options.extra = ["--iface", "eth0"]
+            try await node.restart()
+            try await lab.waitConverged()
+            try await expect(reaches: false, "--iface keeps it closed")
+        }
+
         @Test(arguments: Firewall.allCases)
         func `doctor's rules let containers through a firewall that feltd leaves alone, and not into the machine`(
             firewall: Firewall

@@ -16,6 +16,7 @@ package struct Goal: Equatable, Sendable {
         let gossipRevision: UInt64
         let linkRevision: UInt64
         let underlay: Underlay
+        let sideInterfaces: [String]
         /// Where WireGuard sends the packets that travel in frames.
         let framePort: UInt16?
         /// Where this machine answers for containers' names.
@@ -79,6 +80,7 @@ package struct Goal: Equatable, Sendable {
         }
         var runtimes = Self.runtimeRules(input, options)
         runtimes.pathAddresses = gossip.ledger?.own.endpoints.map(\.address) ?? []
+        runtimes.sideInterfaces = sources.sideInterfaces
         runtimes.namePort = sources.namePort
         var plan = FirewallPlan(
             masquerades: options.masquerades, runtimes: runtimes, keepsRuntimes: options.keepsRuntimeRules,

@@ -41,6 +41,7 @@ package struct Routing: Sendable {
     private var framePort: UInt16?
     private var awaitsFrameSocket = false
     private var namePort: UInt16?
+    private var sideInterfaces: [String] = []
     private var guestKeeper: GuestKeeper
     /// Whether no other network or program uses what this network needs.
     private var isKernelFree = false
@@ -124,6 +125,7 @@ package struct Routing: Sendable {
         case .namePort(let port):
             namePort = port
             feedReconciler(.rulesChanged, moment)
+        case .sideInterfaces(let names): sideInterfaces = names
         case .guests(let file): carryOut(guestKeeper.read(file, mark: guestMark(gossip)), moment)
         case .endLease(let lease):
             flannel.end([lease])
@@ -269,7 +271,8 @@ package struct Routing: Sendable {
     private var currentSources: Goal.Sources {
         Goal.Sources(
             gossipRevision: gossipRevision, linkRevision: links.revision, underlay: reconciler.underlay,
-            framePort: framePort, namePort: namePort, guests: guests, guardedGuests: guestKeeper.guarded,
+            sideInterfaces: sideInterfaces, framePort: framePort, namePort: namePort, guests: guests,
+            guardedGuests: guestKeeper.guarded,
             flannelLeases: flannel.leases, flannelGateways: flannel.gateways, plainRoutes: lanes.states,
             routeMTUs: prober.routeMTUs, hasSeenNarrowPath: reconciler.hasSeenNarrowPath, isStopping: isStopping)
     }

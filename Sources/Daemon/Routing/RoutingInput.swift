@@ -83,6 +83,8 @@ extension Routing {
         case resolved(NodeID, [AnyIPAddress])
         /// This machine answers for containers' names at this port from now on.
         case namePort(UInt16)
+        /// Peers' packets for the underlay's address also come in on these interfaces.
+        case sideInterfaces([String])
         /// The file of guests has been read or written.
         case guests(GuestReading)
         /// The operator ends the lease of a machine that runs flannel and will not join.

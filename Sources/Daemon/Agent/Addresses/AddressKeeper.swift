@@ -21,6 +21,8 @@ struct AddressKeeper: Sendable {
         /// Send from these addresses, and take these networks for LANs.
         case use([AnyIPAddress], lans: [AnyIPBlock])
         case gossip(GossipInput)
+        /// The other interfaces on which peers' packets for the underlay's address come in.
+        case sideInterfaces([String])
         /// The node's record may have changed without a commit.
         case storeRecord
         /// Join these multicast groups, and leave all others.
@@ -41,6 +43,8 @@ struct AddressKeeper: Sendable {
     private var own: OwnAddresses?
     /// Addresses of this machine that `own` lacks, and when a datagram last arrived there.
     private var unlisted: [AnyIPAddress: Instant] = [:]
+    /// The names of the interfaces besides the underlay on which gossip for its address has come in.
+    private var sideInterfaces: Set<String> = []
     private var discovery: Discovery
 
     private static let maxUnlisted = 8
@@ -62,19 +66,43 @@ struct AddressKeeper: Sendable {
     mutating func handle(_ input: Input, _ gossip: Gossip, at now: Instant) -> [Effect] {
         switch input {
         case .publish: break
-        case .attached(let new): attachment = new
+        case .attached(let new):
+            attachment = new
+            let previous = sideInterfaces
+            sideInterfaces.formIntersection(interfacesInSameLAN.map(\.name))
+            if sideInterfaces != previous { return [.sideInterfaces(sideInterfaces.sorted())] + publish(gossip, now) }
         case .resolved(let address): publicAddress = address
         case .tick: return feedDiscovery(.tick, gossip, now)
         }
         return publish(gossip, now)
     }
 
-    /// A datagram may arrive at a new address before the kernel has reported that, and gossip would take an unknown
-    /// address for a router's.
-    /// - Returns: what gossip has to know before it gets the datagram.
-    mutating func noteArrival(at address: AnyIPAddress, _ now: Instant) -> GossipInput? {
+    /// Call this for each datagram that has been opened, before gossip gets it.
+    mutating func noteArrival(of datagram: OpenedDatagram, at now: Instant) -> Effect? {
+        guard let address = datagram.destination else { return nil }
+        if address == attachment.underlay.address, datagram.interfaceIndex != attachment.underlay.interfaceIndex {
+            return noteSideInterface(datagram.interfaceIndex)
+        }
+        // It may arrive at a new address before the kernel has reported that, and gossip would take an unknown address
+        // for a router's.
         guard own?.contains(address) == false, unlisted.count < Self.maxUnlisted else { return nil }
-        return unlisted.updateValue(now, forKey: address) == nil ? .addresses(local) : nil
+        return unlisted.updateValue(now, forKey: address) == nil ? .gossip(.addresses(local)) : nil
+    }
+
+    /// Linux answers ARP for an address on every interface of its LAN, so a peer may send to any of them.
+    private mutating func noteSideInterface(_ index: Int32?) -> Effect? {
+        // Without a key, anybody can send gossip.
+        guard !configuration.insecure, let side = interfacesInSameLAN.first(where: { $0.interfaceIndex == index })
+        else { return nil }
+        return sideInterfaces.insert(side.name).inserted ? .sideInterfaces(sideInterfaces.sorted()) : nil
+    }
+
+    /// Without the underlay, and without those that the operator's options exclude.
+    private var interfacesInSameLAN: [Underlay] {
+        let underlay = attachment.underlay
+        return attachment.addresses.filter { $0.isAllowed && !$0.isTunnel }.map(\.underlay).filter {
+            $0.interfaceIndex != underlay.interfaceIndex && $0.lan == underlay.lan
+        }
     }
 
     private var local: [LocalAddress] {

@@ -10,19 +10,22 @@ internal import Routing
 /// Carries out the effects of the `AddressKeeper`.
 extension Daemon {
     func feedAddresses(_ input: AddressKeeper.Input) {
-        for effect in addresses.handle(input, gossip, at: clock.now) {
-            switch effect {
-            case .use(let sources, let lans):
-                context.transport.publish(sources)
-                context.transport.setLANs(lans)
-            case .gossip(let input): feedGossip(input)
-            case .storeRecord: storeOwnRecord()
-            case .listen(let groups): listen(to: groups)
-            case .announce(let group, let lans): send([.announcement], to: group, into: lans)
-            case .callRoll(let group, let lans): send(gossip.rollCall, to: group, into: lans)
-            }
-        }
+        for effect in addresses.handle(input, gossip, at: clock.now) { carryOut(effect) }
         arm()
+    }
+
+    private func carryOut(_ effect: AddressKeeper.Effect) {
+        switch effect {
+        case .use(let sources, let lans):
+            context.transport.publish(sources)
+            context.transport.setLANs(lans)
+        case .gossip(let input): feedGossip(input)
+        case .sideInterfaces(let names): feedRouting(.sideInterfaces(names))
+        case .storeRecord: storeOwnRecord()
+        case .listen(let groups): listen(to: groups)
+        case .announce(let group, let lans): send([.announcement], to: group, into: lans)
+        case .callRoll(let group, let lans): send(gossip.rollCall, to: group, into: lans)
+        }
     }
 
     func readAttachment(keeping kept: AnyIPAddress?, destinations: Set<AnyIPAddress>) {
@@ -35,9 +38,7 @@ extension Daemon {
 
     /// Call this before gossip gets the datagram.
     func noteAddresses(of datagram: OpenedDatagram) {
-        if let address = datagram.destination, let input = addresses.noteArrival(at: address, clock.now) {
-            feedGossip(input)
-        }
+        if let effect = addresses.noteArrival(of: datagram, at: clock.now) { carryOut(effect) }
         if routing.isTryingUnderlay, let sender = DatagramHeader.sender(of: datagram.bytes) {
             feedRouting(.heard(sender, from: datagram.source))
         }

@@ -190,7 +190,7 @@ final class Transport: Sendable {
             }
             return OpenedDatagram(
                 bytes: plaintext, source: datagram.source, key: DatagramSealer.keyID(of: datagram.bytes),
-                destination: datagram.destination)
+                destination: datagram.destination, interfaceIndex: datagram.interfaceIndex)
         } catch {
             // In a managed cluster, removed machines and members that are behind seal with retired keys.
             reject(datagram, error, isExpected: error == .unknownKey && sealer.door != nil, now)
@@ -245,6 +245,7 @@ struct OpenedDatagram: Hashable, Sendable {
     var source: Endpoint
     /// Meaningless in an insecure cluster.
     var key: KeyID
-    /// The address of this machine at which it arrived.
+    /// The address of this machine at which it arrived, and the interface.
     var destination: AnyIPAddress?
+    var interfaceIndex: Int32?
 }

@@ -177,7 +177,9 @@ package final class UDPSocket: Sendable {
             return .some(nil)
         }
         guard let source = envelope.address.endpoint else { return .some(nil) }
-        return ReceivedDatagram(bytes: Array(buffer.prefix(count)), source: source, destination: envelope.local)
+        var datagram = ReceivedDatagram(bytes: Array(buffer.prefix(count)), source: source, destination: envelope.local)
+        datagram.interfaceIndex = envelope.interfaceIndex
+        return datagram
     }
 
     /// Reads the error queue. For each refused datagram, the kernel returns the destination as the sender's address.
@@ -223,6 +225,8 @@ package struct ReceivedDatagram: Hashable, Sendable {
     package var source: Endpoint
     /// The address of this machine to which it was sent. Nil for an IPv6 group.
     package var destination: AnyIPAddress?
+    /// Where it came in. That need not be the interface which has the address.
+    var interfaceIndex: Int32?
 
     package init(bytes: [UInt8], source: Endpoint, destination: AnyIPAddress? = nil) {
         self.bytes = bytes
@@ -259,6 +263,14 @@ private struct Envelope {
             control.controlMessage(IPPROTO_IP, IP_PKTINFO)?.dropFirst(4).prefix(4)
             ?? control.controlMessage(IPPROTO_IPV6, IPV6_PKTINFO)?.prefix(16)
         return bytes.flatMap { AnyIPAddress(networkBytes: $0) }.flatMap { $0.isMulticast ? nil : $0 }
+    }
+
+    var interfaceIndex: Int32? {
+        let bytes =
+            control.controlMessage(IPPROTO_IP, IP_PKTINFO)?.prefix(4)
+            ?? control.controlMessage(IPPROTO_IPV6, IPV6_PKTINFO)?.dropFirst(16).prefix(4)
+        guard let bytes, bytes.count == 4 else { return nil }
+        return bytes.withUnsafeBytes { $0.loadUnaligned(as: Int32.self) }
     }
 
     mutating func withMessage(_ buffer: UnsafeMutableRawBufferPointer, _ call: (inout msghdr) -> Int) -> Int {

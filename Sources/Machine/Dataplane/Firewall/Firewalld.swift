@@ -79,7 +79,7 @@ struct FirewalldZones {
         -> [[String]]
     {
         var open: [String: [UInt16]] = [:]
-        for interface in alternatives { open[try zone(of: interface)] = rules.pathPorts }
+        for (interface, ports) in rules.portsOfOtherInterfaces(alternatives) { open[try zone(of: interface)] = ports }
         for (name, zone) in zones where zone.hasSources && !rules.pathPorts.isEmpty {
             open[name] = rules.opensUnderlay ? rules.ports : rules.pathPorts
         }

@@ -21,6 +21,9 @@ package struct RuntimeRules: Hashable, Sendable {
     /// UDP ports at which peers reach this node, on `underlay`. Gossip's is the first.
     package var ports: [UInt16]
     package var underlay: String
+    /// Other interfaces in the underlay's LAN on which peers' packets have come in. There all ports are open, but only
+    /// against a firewall's default.
+    package var sideInterfaces: [String] = []
     /// False if no peer depends on this family. Then `underlay` counts as one of the other interfaces.
     var opensUnderlay = true
     /// The node's published addresses, and the ports at which a path may end there: all but VXLAN's. On other interfaces
@@ -98,6 +101,14 @@ package struct RuntimeRules: Hashable, Sendable {
         return found
     }
 
+    /// The ports that are open on other interfaces than the underlay.
+    /// - Parameter alternatives: those with a published address.
+    func portsOfOtherInterfaces(_ alternatives: [String]) -> [(name: String, ports: [UInt16])] {
+        let sides = opensUnderlay ? sideInterfaces : []
+        return alternatives.filter { !sides.contains($0) }.map { ($0, ports.filter(pathPorts.contains)) }
+            + sides.map { ($0, ports) }
+    }
+
     // MARK: iptables
 
     private func plain(_ names: [String]) -> [String] { names.filter { $0.plainInterfacePrefix == $0 } }
@@ -123,7 +134,7 @@ package struct RuntimeRules: Hashable, Sendable {
             }
             // The machines themselves send from their own addresses, which our filter has checked.
             if own?.filter?.admitsOnlyMembers == true, let ownSubnet {
-                routed = plain([underlay]).map { "-d \(ownSubnet) -i \($0)" }
+                routed = plain([underlay] + sideInterfaces).map { "-d \(ownSubnet) -i \($0)" }
                 forwarded.answers = ["-s \(ownSubnet) \(answers)"]
             }
         }
@@ -208,8 +219,8 @@ package struct RuntimeRules: Hashable, Sendable {
             let outer = plain(opensUnderlay ? [underlay] : []).flatMap { name in
                 open.map { "-i \(name) \(udp) --dport \($0)" }
             }
-            let others = plain(interfaces.alternatives).flatMap { name in
-                open.filter(pathPorts.contains).map { "-i \(name) \(udp) --dport \($0)" }
+            let others = portsOfOtherInterfaces(interfaces.alternatives).flatMap { name, ports in
+                plain([name]).isEmpty ? [] : ports.filter(open.contains).map { "-i \(name) \(udp) --dport \($0)" }
             }
             let first = outer + paths("-i") + queries
             let ports = (first + others).flatMap { IPTables.Rule(table: "filter", text: $0).ports.map(\.lowerBound) }

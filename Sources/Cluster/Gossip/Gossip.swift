@@ -110,6 +110,8 @@ package struct Gossip: Sendable {
     private func isWatched(_ node: NodeID) -> Bool { members[node]?.isWatched != false }
     /// How a peer is reached. Nil if it is not a member.
     package func path(to node: NodeID, at now: Instant) -> PathStatus? { paths.status(of: node, at: now) }
+    /// Grows when `path(to:)` changes without a `pathChanged`, other than by the age of a proof.
+    package var minorPathChanges: UInt64 { paths.minorChanges }
     /// The translated endpoints at which peers see this node, the latest first.
     package var observedEndpoints: [Endpoint] { paths.observedEndpoints }
     /// The endpoints that searches have found. With them, a restart needs no third member to find its peers.

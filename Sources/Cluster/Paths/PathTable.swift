@@ -67,6 +67,9 @@ package struct PathTable: Sendable {
         case translated(Endpoint)
     }
 
+    /// Counts the changes of a `PathStatus` that are not worth a `changed`, such as the first proof of a plain address.
+    package private(set) var minorChanges: UInt64 = 0
+
     private let identity: LeaseLedger.Identity
     private let verify: SignatureCheck
     private var random: SplitMix64
@@ -119,6 +122,7 @@ package struct PathTable: Sendable {
             let lost = Set(surroundings.addresses.map(\.address)).subtracting(addresses.map(\.address))
             for (node, found) in findings where (found.seenAs?.address).map(lost.contains) == true {
                 findings[node]?.seenAs = nil
+                minorChanges += 1
             }
             surroundings.addresses = addresses
             reviewKeepalive(now)
@@ -240,11 +244,7 @@ package struct PathTable: Sendable {
     package func status(of node: NodeID, at now: Instant) -> PathStatus? {
         guard let peer = peers[node] else { return nil }
         let (found, rank) = (findings[node], rank(of: peer.path, to: peer))
-        var evidence = peer.evidence
-        // The failure detector pings each peer at least once in two rounds, one peer a second.
-        if case .proven(let time) = evidence, now - time > .seconds(30 + 2 * peers.count), !peer.crossesMeteredUplink {
-            evidence = .untested
-        }
+        let evidence = hasOldProof(peer, now) ? .untested : peer.evidence
         let isOnDemand = peer.crossesMeteredUplink && peer.published.pausesPaths
         let isSeenElsewhere = found?.seenAs.map { !surroundings.isOwn($0.address) } ?? false
         return PathStatus(
@@ -253,6 +253,12 @@ package struct PathTable: Sendable {
             fallback: carriesPackets(peer) ? nil : found?.relayPort ?? found?.reported.first,
             detour: peer.avoids(peer.path) ? peer.detour : nil, isOnDemand: isOnDemand,
             isIdle: isOnDemand && !peer.isInUse)
+    }
+
+    /// The failure detector pings each peer at least once in two rounds, one peer a second.
+    private func hasOldProof(_ peer: PathTableRow, _ now: Instant) -> Bool {
+        guard case .proven(let time) = peer.evidence, !peer.crossesMeteredUplink else { return false }
+        return now - time > .seconds(30 + 2 * peers.count)
     }
 
     private func destination(of node: NodeID, on path: Path) -> Destination? {
@@ -514,6 +520,7 @@ package struct PathTable: Sendable {
         guard let previous = peers[node], path == previous.path || isBetter(path, for: previous),
             mayTry(path, to: previous), destination(of: node, on: path) != nil
         else { return }
+        if !previous.works || hasOldProof(previous, now) { minorChanges += 1 }
         var peer = previous
         peer.hasMoved = false
         (peer.path, peer.evidence, peer.lastDirect) = (path, .proven(at: now), path.endpoint ?? previous.lastDirect)
@@ -787,6 +794,7 @@ package struct PathTable: Sendable {
         let previous = findings[node]?.reported ?? []
         let usable = endpoints.filter(surroundings.mayBePeer)
         findings[node, default: .init()].reported = usable
+        if usable.first != previous.first, !carriesPackets(peer) { minorChanges += 1 }
         findings[node]?.wasIntroduced = true
         nextKeepalive = nextKeepalive ?? now + Self.keepaliveInterval
         for endpoint in usable where !previous.contains(endpoint) && isBetter(.direct(endpoint), for: peer) {

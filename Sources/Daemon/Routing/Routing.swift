@@ -45,9 +45,11 @@ package struct Routing: Sendable {
     private var guestKeeper: GuestKeeper
     /// Whether no other network or program uses what this network needs.
     private var isKernelFree = false
-    /// What `goal` was derived from. Nil if it has to be derived again.
+    /// What `goal` was derived from.
     private var goalSources: Goal.Sources?
     private var gossipRevision: UInt64 = 0
+    private var minorPathChanges: UInt64 = 0
+    private var auditedAt: Instant
     /// Of this node's record. It can change without any effect but datagrams.
     private var ownVersion: RecordVersion?
     private var hasChoiceOfUnderlay: Bool
@@ -80,6 +82,7 @@ package struct Routing: Sendable {
         pathMemory = PathMemory(stored: left.paths)
         frames = FrameRouter(nodeID: nodeID, relays: false)
         namePort = left.namePort
+        auditedAt = now
         guestKeeper = GuestKeeper(left.guests, mark: options.firstRecord.guestMark)
         hasChoiceOfUnderlay = attachment.hasChoice && !options.isBound
         names.set(options.firstRecord.publicName, of: nodeID, at: now)
@@ -270,7 +273,8 @@ package struct Routing: Sendable {
 
     private var currentSources: Goal.Sources {
         Goal.Sources(
-            gossipRevision: gossipRevision, linkRevision: links.revision, underlay: reconciler.underlay,
+            gossipRevision: gossipRevision, minorPathChanges: minorPathChanges, linkRevision: links.revision,
+            auditedAt: auditedAt, underlay: reconciler.underlay,
             sideInterfaces: sideInterfaces, framePort: framePort, namePort: namePort, guests: guests,
             guardedGuests: guestKeeper.guarded,
             flannelLeases: flannel.leases, flannelGateways: flannel.gateways, plainRoutes: lanes.states,
@@ -281,8 +285,8 @@ package struct Routing: Sendable {
     package var isGoalDeferred: Bool { awaitsFrameSocket || reconciler.isPending && goalSources != currentSources }
 
     /// Derives the goal anew. Unless `isGoalDeferred`, the result equals `goal`.
-    package func freshGoal(_ gossip: Gossip, at now: Instant) -> Goal? {
-        let moment = Moment(gossip: gossip, now: now)
+    package func freshGoal(_ gossip: Gossip) -> Goal? {
+        let moment = Moment(gossip: gossip, now: auditedAt)
         return gossip.settings.map { Goal(currentSources, $0, gossip, options) { peerPath(to: $0, moment).evidence } }
     }
 
@@ -290,7 +294,7 @@ package struct Routing: Sendable {
         guard !awaitsFrameSocket, goalSources != currentSources, let settings = moment.gossip.settings else { return }
         if options.dataplane(settings, options.vtepMAC, nil).isAutomatic { reviewLinks(moment) }
         goalSources = currentSources
-        let new = freshGoal(moment.gossip, at: moment.now)
+        let new = freshGoal(moment.gossip)
         guard new != goal else { return }
         goal = new
         feedReconciler(.planChanged, moment)
@@ -321,6 +325,7 @@ package struct Routing: Sendable {
     // MARK: Gossip
 
     private mutating func follow(_ batch: [GossipEffect], _ moment: Moment) {
+        minorPathChanges = moment.gossip.minorPathChanges
         var mayHaveNewMark = false
         for effect in batch {
             switch effect {
@@ -511,7 +516,7 @@ package struct Routing: Sendable {
     }
 
     private mutating func audit(_ hasSilentFirewall: Bool, _ moment: Moment) {
-        goalSources = nil
+        auditedAt = moment.now
         endFlannelLeases(moment)
         feedReconciler(.underlayInvalidated, moment)
         let hasFailed = reconciler.rulesProblem != nil || reconciler.firewall?.namesProblem != nil

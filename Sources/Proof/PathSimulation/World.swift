@@ -222,8 +222,10 @@ final class World {
     /// Finds a change that `Routing` has overlooked. The daemon would apply it only at its next audit.
     private func checkGoal(of machine: Machine, _ process: Machine.Process) {
         guard !process.routing.isGoalDeferred else { return }
-        guard process.routing.goal != process.routing.freshGoal(process.gossip, at: now) else { return }
-        network.violate("the goal of \(machine.name) differs from a fresh one")
+        let (goal, fresh) = (process.routing.goal, process.routing.freshGoal(process.gossip))
+        guard goal != fresh else { return }
+        let leases = zip(goal?.input.peers ?? [], fresh?.input.peers ?? []).first { $0 != $1 }
+        network.violate("the goal of \(machine.name) is outdated" + (leases.map { ": \($0) instead of \($1)" } ?? ""))
     }
 
     private func carryOut(_ effect: GossipEffect, on machine: Machine, _ process: Machine.Process) {

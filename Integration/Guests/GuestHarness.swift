@@ -34,6 +34,13 @@ struct ShopLAN {
         try hosts.ip("addr add \(Self.printer)/24 dev eth0", "addr add \(Self.till)/24 dev eth0", "link set eth0 up")
     }
 
+    /// Makes lan0 a port of the bridge br-lan, which takes over its address.
+    func moveIntoBridge() throws {
+        try node.namespace.ip(
+            "link add br-lan up type bridge", "addr flush dev lan0", "link set lan0 master br-lan",
+            "addr add \(Self.machine)/24 dev br-lan")
+    }
+
     /// What a caller gets from the printer.
     var answer: [String] { ["\(node.name) \(Self.machine)"] }
 }

@@ -48,7 +48,7 @@ extension DataplaneInfo {
         }
         let ownTrials = [configuration.ownSubnet.map { AnyIPBlock(only: .v4($0.trialAddress)) }, plan.ipv6Trial?.block]
         routes = desired.routes.filter { isAsked($0.destination) }.map { route in
-            if let guests = plan.guests, let described = Route(ofGuests: route, guests) { return described }
+            if let described = Route(ofGuests: route, in: plan) { return described }
             let path = paths[route.destination]
             let isForTrials = ownTrials.contains { $0?.contains(route.destination) == true }
             return Route(
@@ -110,14 +110,14 @@ extension DataplaneInfo {
 
 extension DataplaneInfo.Route {
     /// Nil unless the route exists for the guests.
-    fileprivate init?(ofGuests route: Route, _ guests: GuestPlan) {
+    fileprivate init?(ofGuests route: Route, in plan: NetworkPlan) {
+        guard let guests = plan.guests else { return nil }
         let address = route.destination.base.v4
         self.init(subnet: "\(route.destination)", via: nil, device: nil, metric: route.metric)
         if route.destination.v4 == guests.block {
             unreachable = true
         } else if guests.devices.contains(where: { guests.address(of: $0) == address }) {
-            device = "lo"
-            local = true
+            device = route.metric > 0 ? "lo" : plan.deviceOutlet?.device ?? plan.underlay.name
         } else if guests.clients.contains(where: { guests.address(of: $0) == address }) {
             device = guests.gateway.device
         } else {

@@ -67,8 +67,9 @@ package struct Inspector {
         let overlay = wanted.allTunnels.compactMap(\.device)
         let isLocal =
             found.map { route in
-                route.gateway == nil && subnet.contains(route.destination)
-                    && (!overlay.contains(kernel.name(of: route.interfaceIndex)) || route.type != Route.unicast)
+                let entersTunnel =
+                    overlay.contains(kernel.name(of: route.interfaceIndex)) && route.type == Route.unicast
+                return route.gateway == nil && subnet.contains(route.destination) && (!entersTunnel || route.isForGuest)
             } ?? false
         return TraceStep(
             "route", expected: "\(subnet) on a device of this machine, without a gateway",

@@ -14,8 +14,11 @@ package enum EndpointSearch {
         var socket = try NetlinkSocket()
         let links = try socket.links()
         let names = Dictionary(links.map { ($0.index, $0.name) }) { first, _ in first }
+        let clientDevices = links.filter { $0.clientNetwork != nil }.map(\.index)
         let routed = try socket.routes { route in
-            route.leadsToOneContainer && subnet.contains(route.destination.base)
+            // A client counts as a container. A device does not, since it follows a move of the subnet.
+            let counts = !route.isForGuest || clientDevices.contains(route.interfaceIndex)
+            return route.leadsToOneContainer && subnet.contains(route.destination.base) && counts
         }
         var found = routed.compactMap { route in
             names[route.interfaceIndex].flatMap { $0 == overlay ? nil : "\(route.destination.base) on \($0)" }
@@ -37,7 +40,7 @@ package enum EndpointSearch {
     {
         var socket = try NetlinkSocket()
         let own = try socket.addresses()
-        let routed = try socket.routes { $0.leadsToOneContainer && $0.routeProtocol != DesiredState.routeProtocol }
+        let routed = try socket.routes { $0.leadsToOneContainer && !$0.isForGuest }
         var found = own.map(\.address) + routed.map(\.destination.base)
         let bridges = own.filter { entry in !entry.isSingle && addresses.contains { entry.block.contains(.v4($0)) } }
         for address in addresses where bridges.contains(where: { $0.block.contains(.v4(address)) }) { poke(address) }
@@ -56,4 +59,7 @@ extension Route {
     package var leadsToOneContainer: Bool {
         destination.prefixLength == 32 && gateway == nil && type == Route.unicast
     }
+
+    /// Valid only for a route into this node's own subnet.
+    package var isForGuest: Bool { leadsToOneContainer && routeProtocol == DesiredState.routeProtocol }
 }

@@ -12,6 +12,8 @@ package enum KernelChange: Hashable, Sendable {
     case removeAddress(InterfaceAddress)
     case putNeighbour(Neighbour)
     case removeNeighbour(Neighbour)
+    /// Makes the kernel ask for an address that it has not resolved, as a packet for it would (NTF_USE).
+    case resolveNeighbour(Neighbour)
     case putForwarding(ForwardingEntry)
     case removeForwarding(ForwardingEntry)
     case putProxy(ProxyEntry)
@@ -42,7 +44,7 @@ extension KernelChange {
             .deleteLink(_, let name):
             "device \(quoted(name))"
         case .putAddress(let entry), .removeAddress(let entry): "address \(entry.address)/\(entry.prefixLength)"
-        case .putNeighbour(let entry), .removeNeighbour(let entry):
+        case .putNeighbour(let entry), .removeNeighbour(let entry), .resolveNeighbour(let entry):
             "neighbour \(entry.address)" + (entry.mac.map { " lladdr \($0)" } ?? "")
         case .putForwarding(let entry), .removeForwarding(let entry):
             "fdb \(entry.mac)" + (entry.destination.map { " dst \($0)" } ?? "")
@@ -87,7 +89,7 @@ extension LinkSettings {
 }
 
 /// A change of a batch that the kernel refused. The other changes of the batch are not affected.
-package struct ChangeFailure: Hashable, Sendable, CustomStringConvertible {
+package struct ChangeFailure: Error, Hashable, Sendable, CustomStringConvertible {
     package var change: KernelChange
     /// The positive errno.
     package var code: Int32

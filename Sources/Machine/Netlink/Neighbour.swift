@@ -52,6 +52,8 @@ package struct Neighbour: Hashable, Sendable {
     package var isPermanent = true
     /// The kernel asked for the address and got no answer (NUD_INCOMPLETE, NUD_FAILED).
     package var isUnresponsive = false
+    /// It has answered lately (NUD_REACHABLE).
+    package var isConfirmed = false
 
     package init(interfaceIndex: Int32, address: AnyIPAddress, mac: MACAddress?) {
         (self.interfaceIndex, self.address, self.mac) = (interfaceIndex, address, mac)
@@ -69,5 +71,6 @@ package struct Neighbour: Hashable, Sendable {
         self.init(interfaceIndex: header.ndm_ifindex, address: address, mac: mac)
         isPermanent = header.ndm_state & UInt16(NUD_PERMANENT) != 0
         isUnresponsive = header.ndm_state & UInt16(NUD_INCOMPLETE | NUD_FAILED) != 0
+        isConfirmed = header.ndm_state & UInt16(NUD_REACHABLE) != 0
     }
 }

@@ -70,6 +70,8 @@ extension RequestBuffer {
         case .removeAddress(let entry): append(entry, type: RTM_DELADDR, flags: 0, sequence: sequence)
         case .putNeighbour(let entry): append(entry, type: RTM_NEWNEIGH, flags: Self.put, sequence: sequence)
         case .removeNeighbour(let entry): append(entry, type: RTM_DELNEIGH, flags: 0, sequence: sequence)
+        case .resolveNeighbour(let entry):
+            append(entry, type: RTM_NEWNEIGH, flags: Self.put, entryFlags: UInt8(NTF_USE), sequence: sequence)
         case .putForwarding(let entry): append(entry, type: RTM_NEWNEIGH, flags: Self.put, sequence: sequence)
         case .removeForwarding(let entry): append(entry, type: RTM_DELNEIGH, flags: 0, sequence: sequence)
         case .putProxy(let entry): append(entry, type: RTM_NEWNEIGH, flags: Self.put, sequence: sequence)
@@ -143,8 +145,9 @@ extension RequestBuffer {
         }
     }
 
-    private mutating func append(_ entry: Neighbour, type: Int, flags: Int32, sequence: UInt32) {
+    private mutating func append(_ entry: Neighbour, type: Int, flags: Int32, entryFlags: UInt8 = 0, sequence: UInt32) {
         var header = ndmsg()
+        header.ndm_flags = entryFlags
         header.ndm_family = UInt8(entry.address.family.number)
         header.ndm_ifindex = entry.interfaceIndex
         // The kernel verifies any other entry at once.

@@ -231,10 +231,7 @@ package struct AccessRules: Hashable, Sendable {
         for own in ingress.ownPrefixes {
             let (here, icmp) = ("\(own.family.keyword) \(way.ownAddress)", own.family.icmp)
             let machine = "\(here) \(own) fib \(way.ownAddress) type local"
-            // A device's address is local, too.
-            let devices = guests.flatMap { own.family == .v4 ? $0.devices.map($0.address) : nil } ?? []
-            let isNoDevice = devices.map { "\(here) != \($0) " }.joined()
-            rules.append("\(machine) \(isNoDevice)udp \(way.ownPort) \(probePort) accept")
+            rules.append("\(machine) udp \(way.ownPort) \(probePort) accept")
             guard way == .from else {
                 rules.append("\(icmp) type echo-reply accept")
                 continue

@@ -150,9 +150,10 @@ package struct RuntimeRules: Hashable, Sendable {
             if !guests.devices.isEmpty {
                 forwarded.ofOutsiders.append("-m conntrack --ctstate DNAT --ctorigdst \(guests.block)")
             }
-            for link in guests.devices.filter(\.calls).map(\.link) {
-                early.ofOutsiders += plain([link.interface]).map { "-s \(link.target)/32 -d \(network) -i \($0)" }
-                forwarded.ofOutsiders.append("-s \(network) -d \(link.target)/32 \(answers)")
+            for device in guests.devices.filter(\.calls) {
+                let (target, lans) = (device.link.target, guests.interfaces(of: device))
+                early.ofOutsiders += plain(lans).map { "-s \(target)/32 -d \(network) -i \($0)" }
+                forwarded.ofOutsiders.append("-s \(network) -d \(target)/32 \(answers)")
             }
             if !guests.clients.isEmpty {
                 tunnels.append(guests.gateway.device)

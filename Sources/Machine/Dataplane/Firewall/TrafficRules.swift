@@ -84,9 +84,17 @@ package struct TrafficRules: Hashable, Sendable {
                 "\(ip) saddr \(network) \(ip) daddr \(ownSubnet) return",
                 "\(ip) saddr != \(network) \(ip) daddr \(ownSubnet) return",
                 "\(ip) saddr \(network) \(ip) daddr != \(multicast) masquerade fully-random",
-                "\(ip) saddr != \(network) \(ip) daddr \(network)\(senders) masquerade fully-random",
+            ] + keepingPortsTowardsGuests + [
+                "\(ip) saddr != \(network) \(ip) daddr \(network)\(senders) masquerade fully-random"
             ])
         return (keepsSources ? [sources] : []) + (masquerades ? [masquerade] : [])
+    }
+
+    /// A device may answer to a fixed port. Guests have the last eighth of every node's subnet.
+    private var keepingPortsTowardsGuests: [String] {
+        guard let subnet = ownSubnet?.v4, let block = subnet.guestBlock else { return [] }
+        let bits = IPv4Address(bits: block.base.bits - subnet.base.bits)
+        return ["ip saddr != \(network) ip daddr \(network) ip daddr & \(bits) == \(bits) masquerade"]
     }
 
     /// kube-proxy masquerades the packets that it has marked, and removes the mark.

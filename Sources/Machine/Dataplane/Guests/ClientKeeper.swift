@@ -2,7 +2,7 @@ package import Addressing
 internal import LeaseLedger
 package import Netlink
 
-/// Keeps the clients' WireGuard device, its peers, and the proxy entries through which containers on a bridge find them.
+/// Keeps the clients' WireGuard device and its peers.
 ///
 /// It is not the peers' device: that one's key changes at each boot, which would void every client's configuration.
 final class ClientKeeper {
@@ -73,16 +73,15 @@ final class ClientKeeper {
         let previous = current.filter { $0.address != base }.map(KernelChange.removeAddress)
         try send(missingAddresses([base], on: link, current) + previous, report: &report)
         try peers.put(wanted, proven: [], on: link.index, report: &report)
-        try keepProxies(for: guests, in: network, addresses: addresses, report: &report)
         return link.index
     }
 
-    /// The changes that remove the device and its proxy entries.
+    /// The changes that remove the device.
     func leftovers(of ownership: Ownership) throws(DataplaneError) -> [KernelChange] {
         guard let link = try kernel.link(named: ownership.instance.clientDevice), let network = link.clientNetwork,
             ownership.settings?.pool.network ?? network == network
         else { return [] }
-        return try proxies(in: network).map { .removeProxy($0) } + [.deleteLink(index: link.index, name: link.name)]
+        return [.deleteLink(index: link.index, name: link.name)]
     }
 
     /// The device's peers, as the kernel knows them.
@@ -109,32 +108,6 @@ final class ClientKeeper {
         var ignored = ReconcileReport()
         try kernel.send([.putFenceHook(interfaceIndex: link.index), .putFence(fence)], report: &ignored)
         lastFence = fence
-    }
-
-    private func keepProxies(
-        for guests: GuestPlan, in network: IPv4Block, addresses: [InterfaceAddress], report: inout ReconcileReport
-    ) throws {
-        let wanted = guests.clients.map(guests.address).flatMap { client in
-            addresses.filter { !$0.isSingle && network.contains($0.address) && $0.block.contains(.v4(client)) }.map {
-                ProxyEntry(
-                    interfaceIndex: $0.interfaceIndex, address: client, routeProtocol: DesiredState.routeProtocol)
-            }
-        }
-        let current = try proxies(in: network)
-        let missing = wanted.filter { !current.contains($0) }
-        for bridge in Set(missing.map(\.interfaceIndex)) {
-            // By default a proxy waits up to 0.8 s for the address's owner to answer first.
-            guard let name = try kernel.withSocket({ try $0.link(index: bridge)?.name }) else { continue }
-            try? KernelSetting(name: "ipv4/neigh/\(name)/proxy_delay").set(0)
-        }
-        let surplus = current.filter { !wanted.contains($0) }
-        try send(missing.map { .putProxy($0) } + surplus.map { .removeProxy($0) }, report: &report)
-    }
-
-    private func proxies(in network: IPv4Block) throws(DataplaneError) -> [ProxyEntry] {
-        try kernel.withSocket { try $0.proxyEntries() }.filter {
-            $0.routeProtocol == DesiredState.routeProtocol && network.contains($0.address)
-        }
     }
 
     private func configure(_ link: Link, _ settings: LinkSettings, report: inout ReconcileReport) throws {

@@ -9,15 +9,19 @@ package struct GuestPlan: Hashable, Sendable {
     package private(set) var devices: [Guests.Device]
     /// Without those whose configuration names another subnet, key or port.
     package internal(set) var clients: [Guests.Client]
+    /// The interfaces to which devices have been followed. See `DeviceTracker`.
+    let followed: [DeviceLink: String]
 
     /// Nil without guests, and without a subnet that has room for them.
-    package init?(_ guests: Guests, in subnet: IPv4Block?, gateway: ClientGateway) {
+    package init?(_ guests: Guests, in subnet: IPv4Block?, gateway: ClientGateway, followed: [DeviceLink: String] = [:])
+    {
         guard !guests.isEmpty, let subnet, let block = subnet.guestBlock else { return nil }
         let addresses = Set(subnet.guestAddresses)
         func fits(_ host: UInt32) -> Bool { addresses.contains(subnet.base.advanced(by: host)) }
         self.subnet = subnet
         self.block = block
         self.gateway = gateway
+        self.followed = followed
         devices = guests.devices.filter { fits($0.host) && !guests.suspended.contains($0.name) }
         clients = guests.clients.filter {
             let isCurrent = $0.subnet == subnet && $0.machineKey == gateway.publicKey
@@ -29,8 +33,16 @@ package struct GuestPlan: Hashable, Sendable {
     package func address(of device: Guests.Device) -> IPv4Address { subnet.base.advanced(by: device.host) }
     package func address(of client: Guests.Client) -> IPv4Address { subnet.base.advanced(by: client.host) }
 
-    /// Only the guests for which the firewall has rules. Without them, a device's address would lead to the machine's own
-    /// ports, and a client could use the machine as its way to any network.
+    package var links: Set<DeviceLink> { Set(devices.map(\.link)) }
+    package var addresses: [IPv4Address] { devices.map(address) + clients.map(address) }
+
+    /// The interfaces that a device's packets may pass.
+    func interfaces(of device: Guests.Device) -> [String] {
+        [device.link.interface, followed[device.link]].compactMap(\.self)
+    }
+
+    /// Only the guests for which the firewall has rules. Without them, a client could use the machine as its way to any
+    /// network.
     /// - Parameter kept: the guests of the kernel's present table.
     package func guarded(by kept: GuestPlan?) -> GuestPlan {
         let translated = Set(kept.map { $0.devices.map($0.address) } ?? [])
@@ -42,23 +54,26 @@ package struct GuestPlan: Hashable, Sendable {
 
     /// - Parameters:
     ///   - source: the address from which this machine's own programs call a device.
+    ///   - outlet: the index of `NetworkPlan.deviceOutlet`.
+    ///   - isOutletUnderlay: whether that is the underlay, which may go down.
     ///   - isOnBridge: whether a wider network of containers includes the block.
-    func routes(from source: AnyIPAddress?, clientDevice: Int32, isOnBridge: Bool) -> [Route] {
-        func route(to address: IPv4Address, device: Int32, scope: UInt8) -> Route {
+    func routes(
+        from source: AnyIPAddress?, outlet: Int32, isOutletUnderlay: Bool, clientDevice: Int32, isOnBridge: Bool
+    ) -> [Route] {
+        func route(to address: IPv4Address, device: Int32, metric: UInt32 = 0) -> Route {
             var route = Route(
                 to: AnyIPBlock(only: .v4(address)), via: nil, interfaceIndex: device,
                 routeProtocol: DesiredState.routeProtocol)
-            route.scope = scope
+            route.scope = Route.linkScope
+            route.metric = metric
             return route
         }
-        // The machine answers its containers' ARP requests for a local address.
-        var routes = devices.map { device in
-            var local = route(to: address(of: device), device: Link.loopbackIndex, scope: Route.hostScope)
-            local.type = Route.local
-            local.preferredSource = source
-            return local
+        var routes = devices.map { route(to: address(of: $0), device: outlet) }
+        for index in routes.indices { routes[index].preferredSource = source }
+        if isOutletUnderlay {
+            routes += devices.map { route(to: address(of: $0), device: Link.loopbackIndex, metric: 1) }
         }
-        routes += clients.map { route(to: address(of: $0), device: clientDevice, scope: Route.linkScope) }
+        routes += clients.map { route(to: address(of: $0), device: clientDevice) }
         // Docker gives no Compose project a network with such a route. On a bridge it would cut off the containers that
         // still have an address of the block.
         guard !isOnBridge else { return routes }
@@ -66,6 +81,14 @@ package struct GuestPlan: Hashable, Sendable {
         reservation.scope = Route.linkScope
         return routes + [reservation]
     }
+}
+
+extension NetworkPlan {
+    /// The tunnel into which the routes to devices' addresses lead. Nil for the underlay.
+    ///
+    /// The kernel needs such a route to answer ARP for an address, and to let the machine's own programs call it. No
+    /// packet takes it while the rules translate the address. Without the rules, nobody answers there.
+    package var deviceOutlet: TunnelTraits? { tunnels.first { $0.device != nil } }
 }
 
 /// This machine's end of its clients' tunnels.
@@ -89,4 +112,9 @@ package struct ClientGateway: Hashable, Sendable {
 extension Instance {
     /// The WireGuard device for clients. A device name has 15 bytes at most.
     package var clientDevice: String { name.map { "wgc-\($0)" } ?? "felt-clients" }
+
+    /// Whether this is the `clientDevice` of any instance.
+    package static func isClientDevice(_ name: String) -> Bool {
+        name == unnamed.clientDevice || name.hasPrefix("wgc-")
+    }
 }

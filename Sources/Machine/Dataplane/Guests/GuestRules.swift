@@ -13,7 +13,7 @@ struct GuestRules {
     /// The table has this chain exactly if it translates devices' addresses. `devices` is a reserved word in nft.
     static let deviceChain = "known_devices"
 
-    var chains: [TableContents.Chain] { sources + devices + clients }
+    var chains: [TableContents.Chain] { sources + devices + clients + resolvers }
 
     /// The request of `leasectl ping`, which passes like it does under allow rules.
     private static var testEcho: String {
@@ -21,17 +21,18 @@ struct GuestRules {
         return "icmp type echo-request meta length \(28 + text.count) @th,64,64 0x\(digits.prefix(8).joined())"
     }
 
-    /// Before `sources` and `postrtg`, because the first chain that sets a connection's source decides.
+    /// Before `sources` and `postrtg`, because the first chain that sets a connection's source decides. The source port
+    /// stays if it is free, because devices answer to a fixed or an agreed port.
     private var sources: [Chain] {
         var rules = guests.devices.map {
-            "ct status dnat ct original ip daddr \(guests.address(of: $0)) masquerade fully-random"
+            "ct status dnat ct original ip daddr \(guests.address(of: $0)) masquerade"
         }
         rules += guests.devices.filter(\.calls).map {
             "ip saddr \($0.link.target) ip daddr \(network) snat to \(guests.address(of: $0))"
         }
         for client in guests.clients {
             // With host-gw, a machine pings from its own address, which the client would not take from the tunnel.
-            rules.append("ip saddr != \(network) ip daddr \(guests.address(of: client)) masquerade fully-random")
+            rules.append("ip saddr != \(network) ip daddr \(guests.address(of: client)) masquerade")
             guard let resolver = client.resolver, !network.contains(.v4(resolver)) else { continue }
             rules.append("ip saddr \(guests.address(of: client)) ip daddr \(resolver) masquerade fully-random")
         }
@@ -48,30 +49,34 @@ struct GuestRules {
         guard !guests.devices.isEmpty else { return [] }
         let targets = guests.devices.map { "ip daddr \(guests.address(of: $0)) dnat to \($0.link.target)" }
         let isTranslated = "ct status dnat ct original ip daddr \(guests.block) ct reply ip saddr != \(network)"
-        let known = guests.devices.map {
-            "ct original ip daddr \(guests.address(of: $0)) ct reply ip saddr \($0.link.target) goto device_\($0.host)"
+        func isLed(to device: Guests.Device) -> String {
+            "ct original ip daddr \(guests.address(of: device)) ct reply ip saddr \(device.link.target)"
         }
+        let known = guests.devices.map { "\(isLed(to: $0)) goto device_\($0.host)" }
+        // A device may be a DNS server. The machine answers the queries for Felt's names in its place.
+        let diverted = ["oifname \"lo\" accept", "ct direction reply meta iif 0 accept"]
         return [
             Chain(name: "targets", hook: "nat hook prerouting priority dstnat - 2", rules: targets),
             Chain(name: "own_targets", hook: "nat hook output priority -102", rules: targets),
             Chain(
                 name: "to_devices", hook: "filter hook postrouting priority filter - 2",
                 rules: ["\(isTranslated) goto \(Self.deviceChain)"]),
-            Chain(name: Self.deviceChain, rules: known + ["drop"]),
-            // The machine's own ports stay closed, although a device's address is local, and its target may become so.
+            Chain(name: Self.deviceChain, rules: known + diverted + ["drop"]),
+            // The machine's own ports stay closed, even if it gets a device's target or address.
             Chain(
                 name: "not_for_machine", hook: "filter hook input priority filter - 2",
-                rules: guests.devices.map(guests.address).flatMap {
-                    ["ip daddr \($0) drop", "ct direction original ct original ip daddr \($0) drop"]
+                rules: guests.devices.flatMap {
+                    ["ip daddr \(guests.address(of: $0)) drop", "ct direction original \(isLed(to: $0)) drop"]
                 }),
         ] + guests.devices.map(services)
     }
 
     private func services(of device: Guests.Device) -> Chain {
         let link = device.link
+        let isAstray = guests.interfaces(of: device).map { "oifname != \($0.asInterface)" }.joined(separator: " ")
         var rules = [
-            "ct direction original oifname != \(link.interface.asInterface) drop",
-            "ct direction original rt ip nexthop != \(link.gateway ?? link.target) drop",
+            "ct direction original \(isAstray) drop",
+            "ct direction original rt ip nexthop != \(link.nextHop) drop",
         ]
         guard !device.services.isEmpty else { return Chain(name: "device_\(device.host)", rules: rules) }
         func open(_ transport: String, _ ports: ClosedRange<UInt16>) {
@@ -109,12 +114,26 @@ struct GuestRules {
             Chain(name: "to_clients", hook: "filter hook forward priority filter - 12", rules: incoming + ["drop"]),
         ]
     }
+
+    /// A client cannot send its endpoint's address into the tunnel, so it asks such a DNS server at the machine's address
+    /// in the cluster. This comes after the runtimes' chains, since the server may be a container with a published port.
+    private var resolvers: [Chain] {
+        let rules = guests.clients.flatMap { client -> [String] in
+            guard let resolver = client.resolver, !network.contains(.v4(resolver)) else { return [] }
+            let isForMachine = "ip saddr \(guests.address(of: client)) ip daddr \(guests.subnet.base)"
+            return ["udp", "tcp"].map { "\(isForMachine) \($0) dport 53 dnat to \(resolver)" }
+        }
+        guard !rules.isEmpty else { return [] }
+        return [Chain(name: "client_resolvers", hook: "nat hook prerouting priority dstnat + 2", rules: rules)]
+    }
 }
 
 extension GuestPlan {
     /// The conditions for the packets of devices that may call containers, in nft's syntax.
     var callers: [String] {
-        devices.filter(\.calls).map { "iifname \($0.link.interface.asInterface) ip saddr \($0.link.target)" }
+        devices.filter(\.calls).flatMap { device in
+            interfaces(of: device).map { "iifname \($0.asInterface) ip saddr \(device.link.target)" }
+        }
     }
 }
 

@@ -12,6 +12,7 @@ package final class DataplaneDriver {
     let kernel: KernelSession
     let keepers: [BackendKind: any TunnelKeeper]
     let clients: ClientKeeper
+    private let proxies: ProxyKeeper
     private var claim: NetworkClaim?
     /// What the kernel was last given. Nil unless it took all of that, and holds nothing else.
     private var applied: (desired: DesiredState, devices: [BackendKind: Link], report: ReconcileReport)?
@@ -28,6 +29,7 @@ package final class DataplaneDriver {
         let kernel = try KernelSession()
         self.kernel = kernel
         clients = ClientKeeper(kernel)
+        proxies = ProxyKeeper(kernel)
         keepers = Dictionary(uniqueKeysWithValues: Tunnels.all.map { ($0.kind, $0.makeKeeper(kernel)) })
     }
 
@@ -65,7 +67,7 @@ package final class DataplaneDriver {
         report.notes += ForwardingSettings(
             configuration: configuration, underlay: input.underlay, bridge: try bridge(of: configuration)
         ).apply()
-        try reconcileClients(&input, report: &report)
+        try reconcileGuests(&input, report: &report)
         var evidence = try evidence(input, devices)
         evidence.unavailable = Set(tunnels.filter { $0.device != nil && devices[$0.kind] == nil }.map(\.kind))
         if let lastResort = tunnels.first, evidence.unavailable.contains(lastResort.kind) { return report }
@@ -93,7 +95,7 @@ package final class DataplaneDriver {
     }
 
     /// Takes the clients out of the input if they cannot connect.
-    private func reconcileClients(_ input: inout PlanInput, report: inout ReconcileReport) throws(DataplaneError) {
+    private func reconcileGuests(_ input: inout PlanInput, report: inout ReconcileReport) throws(DataplaneError) {
         let ownership = input.configuration.ownership
         let addresses = input.guests == nil ? [] : try kernel.withSocket { try $0.addresses() }
         report.guests = input.guests
@@ -106,6 +108,7 @@ package final class DataplaneDriver {
             // A device that stayed would keep its former peers.
             _ = try? clients.reconcile(nil, ownership, addresses: addresses, report: &report)
         }
+        try proxies.reconcile(input.guests, ownership, addresses: addresses, report: &report)
     }
 
     /// Sends only what the peers' changes require, without reading the kernel's entries. Other programs' changes are
@@ -245,9 +248,9 @@ package final class DataplaneDriver {
     // MARK: Removing
 
     /// The changes that remove everything that `reconcile` put into the kernel: the network's routes of our protocol,
-    /// its devices that have our alias or such a route, and the clients' device.
+    /// its devices that have our alias or such a route, and the guests' entries and device.
     package func leftovers(of ownership: Ownership) throws(DataplaneError) -> [KernelChange] {
-        try entriesAndTunnels(of: ownership) + clients.leftovers(of: ownership)
+        try entriesAndTunnels(of: ownership) + proxies.leftovers(of: ownership) + clients.leftovers(of: ownership)
     }
 
     private func entriesAndTunnels(of ownership: Ownership) throws(DataplaneError) -> [KernelChange] {

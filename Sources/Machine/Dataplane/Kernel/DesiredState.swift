@@ -47,7 +47,10 @@ package struct DesiredState: Hashable, Sendable {
         routes += Self.fences(configuration)
         if let guests = plan.guests {
             let source = (addresses + [plan.underlay.address]).first { $0.family == .v4 }
-            routes += guests.routes(from: source, clientDevice: clientDevice, isOnBridge: plan.hasGuestsOnBridge)
+            let tunnel = plan.deviceOutlet.map { devices[$0.kind] ?? 0 }
+            routes += guests.routes(
+                from: source, outlet: tunnel ?? plan.underlay.interfaceIndex, isOutletUnderlay: tunnel == nil,
+                clientDevice: clientDevice, isOnBridge: plan.hasGuestsOnBridge)
         }
         withheld = plan.peers.filter { !$0.pairing.allowsCleartext && (try? $0.path.get()) == nil }.flatMap(\.prefixes)
     }

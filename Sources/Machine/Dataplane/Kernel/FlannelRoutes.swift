@@ -46,7 +46,7 @@ extension Route {
     /// Whether the route leads packets for containers of this machine's subnet to another machine.
     /// - Parameter overlay: the indices of the tunnels' devices.
     package func leadsAway(from own: IPv4Block, overlay: [Int32]) -> Bool {
-        guard type == Self.unicast, own.contains(destination) else { return false }
+        guard type == Self.unicast, own.contains(destination), !isForGuest else { return false }
         return overlay.contains(interfaceIndex) || gateway.map { !own.contains($0) } ?? false
     }
 }

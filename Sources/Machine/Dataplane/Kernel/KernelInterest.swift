@@ -16,10 +16,13 @@ package struct KernelInterest: Hashable, Sendable {
     private var sources: [AnyIPAddress] = []
     /// Whether it matters who is on the underlay's link.
     private let watchesLink: Bool
+    /// The own subnet, if its bridges need proxy entries for guests.
+    private let guestSubnet: IPv4Block?
 
     package init(_ input: PlanInput, devices: [BackendKind: Int32]) {
         underlay = input.underlay
         watchesLink = input.configuration.isAutomatic
+        guestSubnet = input.guests?.subnet
         networks = input.configuration.networks
         peers =
             input.configuration.usesPlainRoutes
@@ -49,9 +52,10 @@ package struct KernelInterest: Hashable, Sendable {
         case .removed(let object): concerns(object)
         case .link(let link):
             isOurs(link.index) || devices[link.name] != nil || link.name == underlay.name
+                || guestSubnet != nil && link.kind == "bridge"
         case .address(let entry):
             isOurs(entry.interfaceIndex) && entry.address.v6?.isLinkLocal != true
-                || sources.contains(entry.address)
+                || sources.contains(entry.address) || guestSubnet?.contains(entry.address) == true
         case .neighbour(let entry): neighbourDevices.contains(entry.interfaceIndex)
         case .forwarding(let entry): neighbourDevices.contains(entry.interfaceIndex)
         case .route(let route):

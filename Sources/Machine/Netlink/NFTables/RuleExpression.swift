@@ -160,7 +160,9 @@ struct RuleExpression {
     }
 
     /// With NF_NAT_RANGE_PROTO_RANDOM_FULLY (linux/netfilter/nf_nat.h).
-    static var masquerade: Self { Self("masq", [.number(NFTA_MASQ_FLAGS, 0x10)]) }
+    static var masqueradeRandomly: Self { Self("masq", [.number(NFTA_MASQ_FLAGS, 0x10)]) }
+
+    static var masquerade: Self { Self("masq", []) }
 
     static var untrack: Self { Self("notrack", []) }
 

@@ -30,7 +30,8 @@ struct RuleTranslator {
         ("drop", [.drop]),
         ("return", [.leaveChain]),
         ("notrack", [.untrack]),
-        ("masquerade fully-random", [.masquerade]),
+        ("masquerade fully-random", [.masqueradeRandomly]),
+        ("masquerade", [.masquerade]),
         // linux/netfilter/nf_conntrack_common.h.
         ("ct direction original", [.connection(NFT_CT_DIRECTION), .compare([0])]),
         ("ct direction reply", [.connection(NFT_CT_DIRECTION), .compare([1])]),

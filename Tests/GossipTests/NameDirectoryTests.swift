@@ -46,6 +46,24 @@ import Testing
         #expect(read.entries.map(\.guest) == [nil, .device, nil])
     }
 
+    @Test func `a name omits the machines that have lost the device, unless all have`() throws {
+        func gateway(_ number: Int, isLost: Bool, isLive: Bool = true) throws -> NameDirectory.Machine {
+            let printer = NameList.Entry(
+                label: try #require(NameLabel("printer")), address: try AnyIPAddress(parsing: "10.244.\(number).224"),
+                guest: .device, isLost: isLost)
+            let list = SignedDocument(
+                DocumentID(.names, author: id(number)), generation: 1, counter: 1,
+                body: NameList(sources: [:], guests: [printer], in: subnet(number)).encoded, sign: { _ in [] })
+            return .init(list: list, name: "shop\(number)", subnets: subnet(number), isLive: isLive)
+        }
+        let one = directory(try [gateway(1, isLost: true), gateway(2, isLost: false)])
+        #expect(addresses(of: "printer", in: one) == ["10.244.2.224"])
+        #expect(addresses(of: "printer.shop1", in: one) == ["10.244.1.224"])
+        let down = try gateway(3, isLost: false, isLive: false)
+        let all = directory(try [gateway(1, isLost: true), gateway(2, isLost: true), down])
+        #expect(addresses(of: "printer", in: all) == ["10.244.1.224", "10.244.2.224"])
+    }
+
     @Test func `a bad line is reported by its number, and the other names stay`() {
         let text = [
             "# tills", " 10.244.1.2\tDB my.App_1 db # two", "", "web 10.244.1.3", "10.244.2.3 other", "10.244.1.4",

@@ -4,9 +4,10 @@ package import LeaseLedger
 
 /// Decides with which addresses this machine answers each name, from the lists of all machines.
 ///
-/// `NAME` has the containers of the live machines, or of the others if there are none. `NAME.MACHINE` has the same
-/// among the machines with that label. If there are too many for one answer, this machine's own come first, then a
-/// sample that differs between machines and does not change by itself.
+/// `NAME` has the containers of the live machines, or of the others if there are none. Likewise it has a lost device
+/// only if no live machine has more to offer. `NAME.MACHINE` has the same among the machines with that label. If there
+/// are too many for one answer, this machine's own come first, then a sample that differs between machines and does
+/// not change by itself.
 package struct NameDirectory: Sendable {
     /// A machine that has published a list.
     package struct Machine: Equatable, Sendable {
@@ -30,6 +31,11 @@ package struct NameDirectory: Sendable {
         package fileprivate(set) var entries: [NameList.Entry] = []
         /// For each entry, whether it is in the answer for `NAME`, and in that for `NAME.MACHINE`.
         fileprivate var answers: [(short: Bool, full: Bool)] = []
+    }
+
+    /// How likely an address is to answer, the best first.
+    private enum Standing: Comparable {
+        case reached, lost, down
     }
 
     package static let maxNames = 20_000
@@ -133,35 +139,37 @@ package struct NameDirectory: Sendable {
     private mutating func select(_ labels: Set<NameLabel>, in family: IPFamily) -> Set<NodeID> {
         let most = family == .v4 ? Self.maxAddresses : Self.maxIPv6Addresses
         let seed = UInt64(truncatingIfNeeded: own.bits >> 64)
-        // For each name, the labels of the live machines that have it.
-        var live: [NameLabel: Set<NameLabel?>] = [:]
-        var candidates: [(label: NameLabel, rank: UInt64, node: NodeID, place: Int)] = []
+        // For each name, its best standing among the machines with each label.
+        var best: [NameLabel: [NameLabel?: Standing]] = [:]
+        var candidates: [(label: NameLabel, rank: UInt64, node: NodeID, place: Int, standing: Standing)] = []
         for (node, listing) in listings {
-            let tier: UInt64 = node == own ? 0 : listing.machine.isLive ? 1 : 2
             for (place, entry) in listing.entries.enumerated() where labels.contains(entry.label) {
-                if listing.machine.isLive { live[entry.label, default: []].insert(listing.label) }
+                let standing: Standing = !listing.machine.isLive ? .down : entry.isLost ? .lost : .reached
+                let known = best[entry.label]?[listing.label] ?? .down
+                best[entry.label, default: [:]][listing.label] = min(known, standing)
                 guard entry.address.family == family else { continue }
                 let bits = entry.address.v6?.bits ?? UInt128(entry.address.v4?.bits ?? 0)
+                let tier: UInt64 = node == own ? 0 : 1
                 let rank = tier << 62 | Mixing.mix(seed ^ UInt64(truncatingIfNeeded: bits ^ bits >> 32)) >> 2
-                candidates.append((entry.label, rank, node, place))
+                candidates.append((entry.label, rank, node, place, standing))
             }
         }
-        candidates.sort { ($0.label.description, $0.rank) < ($1.label.description, $1.rank) }
+        candidates.sort { ($0.label.description, $0.standing, $0.rank) < ($1.label.description, $1.standing, $1.rank) }
 
         var changed: Set<NodeID> = []
         var rest = candidates[...]
         while let first = rest.first {
             let group = rest.prefix { $0.label == first.label }
             rest = rest.dropFirst(group.count)
-            let liveMachines = live[first.label] ?? []
+            let standings = best[first.label] ?? [:]
+            let bestOfAll = standings.values.min()
             var counts: [NameLabel?: Int] = [:]
-            for (position, (_, _, node, place)) in group.enumerated() {
+            for (position, (_, _, node, place, standing)) in group.enumerated() {
                 let machine = listings[node]?.label
-                let isLive = listings[node]?.machine.isLive == true
                 counts[machine, default: 0] += 1
                 let answers = (
-                    short: position < most && (isLive || liveMachines.isEmpty),
-                    full: counts[machine, default: 0] <= most && (isLive || !liveMachines.contains(machine))
+                    short: position < most && standing == bestOfAll,
+                    full: counts[machine, default: 0] <= most && standing == standings[machine]
                 )
                 guard let previous = listings[node]?.answers[place], previous != answers else { continue }
                 listings[node]?.answers[place] = answers

@@ -37,22 +37,28 @@ package struct NameLabel: Hashable, Sendable, CustomStringConvertible {
 
 /// The names of one machine's containers. Each is encoded as: address · length 1 · label.
 ///
-/// A guest's name is followed by one with the label `!device` or `!client`. Earlier releases skip that as malformed.
+/// A guest's name is followed by one with the label `!device` or `!client`, and that of a lost device also by `!lost`.
+/// Earlier releases skip these as malformed.
 package struct NameList: Sendable {
     package struct Entry: Hashable, Sendable {
         package var label: NameLabel
         package var address: AnyIPAddress
         /// Nil for a container.
         package var guest: GuestKind?
+        /// Whether it is a device that its machine does not reach.
+        package var isLost: Bool
 
-        package init(label: NameLabel, address: AnyIPAddress, guest: GuestKind? = nil) {
+        package init(label: NameLabel, address: AnyIPAddress, guest: GuestKind? = nil, isLost: Bool = false) {
             self.label = label
             self.address = address
             self.guest = guest
+            self.isLost = isLost
         }
 
         /// The texts that follow the address in the encoded list.
-        fileprivate var texts: [String] { [label.description] + (guest.map { [$0.mark] } ?? []) }
+        fileprivate var texts: [String] {
+            [label.description, guest?.mark, isLost ? NameList.lostMark : nil].compactMap(\.self)
+        }
         fileprivate var encodedLength: Int { texts.reduce(0) { $0 + 2 + address.family.bitWidth / 8 + $1.utf8.count } }
     }
 
@@ -62,6 +68,7 @@ package struct NameList: Sendable {
         fileprivate var mark: String { "!\(rawValue)" }
     }
 
+    private static let lostMark = "!lost"
     /// Bytes of an encoded list.
     package static let longest = DocumentKind.names.longestBody
     /// The most bad lines that are reported for one source.
@@ -82,6 +89,9 @@ package struct NameList: Sendable {
                 let kind = GuestKind.allCases.first(where: { $0.mark.utf8.elementsEqual(bytes) })
             {
                 entries[entries.count - 1].guest = kind
+            }
+            if entries.last?.address == address, Self.lostMark.utf8.elementsEqual(bytes) {
+                entries[entries.count - 1].isLost = true
             }
             guard subnets[address.family]?.contains(address) == true, let label = NameLabel(exactly: bytes)
             else { continue }

@@ -78,6 +78,7 @@ import Testing
         ]
         let questions: [PeerRequest] = [
             .countContainers(subnet), .sendPacket(to: subnet.base), .path(to: nodeID, relayed: true),
+            .callPort(9_100, isTCP: true, of: subnet.base),
         ]
         return (commands.map { .command($0, dryRun: $0 == .move) } + questions).map {
             .request($0, number: 1, instance: 2)

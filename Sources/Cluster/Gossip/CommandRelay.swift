@@ -9,6 +9,8 @@ package enum PeerRequest: Hashable, Sendable {
     case countContainers(IPv4Block)
     /// Send a packet to this address, as a container of the peer would. The address is in the requesting node's subnet.
     case sendPacket(to: IPv4Address)
+    /// The same for a port of a device: a datagram, or the first packet of a TCP connection.
+    case callPort(UInt16, isTCP: Bool, of: IPv4Address)
     /// Where can WireGuard packets for this node be sent? `relayed`: through the peer.
     case path(to: NodeID, relayed: Bool)
     /// What does the peer see at its end of the tunnel to the requesting node? The answer's count holds the report.
@@ -153,7 +155,7 @@ struct CommandRelay: Sendable {
         case .countContainers, .reportPathEnd, .avoidPath, .reportStatus: break
         case .path(let node, _):
             guard ledger.table[node] != nil, node != ledger.own.nodeID, node != sender else { return [] }
-        case .sendPacket(let address):
+        case .sendPacket(let address), .callPort(_, _, let address):
             // Only to an address in the sender's own subnet, so that no member can make this node send to others.
             guard ledger.table.standingClaim(of: sender)?.claim.subnet.contains(address) == true else { return [] }
         }

@@ -313,6 +313,8 @@ package struct TestPacketRequest: Codable, Hashable, Sendable {
     package var node: String
     /// Addresses in this machine's subnet.
     package var addresses: [String]
+    /// A port for each address, such as tcp/9100. Nil for the port of test packets.
+    package var ports: [String]?
 
     package init(node: String, addresses: [String]) { (self.node, self.addresses) = (node, addresses) }
 }

@@ -175,14 +175,26 @@ package enum TestPacket {
     /// - Returns: whether the kernel accepted the packet.
     @discardableResult
     package static func send(to target: IPv4Address, from source: IPv4Address? = nil) -> Bool {
-        let number = Socket.open(AF_INET, SOCK_DGRAM)
-        guard number >= 0 else { return false }
-        let descriptor = Descriptor(owning: number)
+        call(port, isTCP: false, of: target, from: source)
+    }
+
+    /// Sends the text to a UDP port, or one SYN to a TCP port. The socket is closed at once.
+    @discardableResult
+    package static func call(_ port: UInt16, isTCP: Bool, of target: IPv4Address, from source: IPv4Address? = nil)
+        -> Bool
+    {
+        let descriptor = Descriptor(owning: Socket.open(AF_INET, isTCP ? SOCK_STREAM : SOCK_DGRAM, isBlocking: false))
+        guard descriptor.number >= 0 else { return false }
         if let source {
-            Socket.set(number, IPPROTO_IP, IP_TRANSPARENT, 1)
-            guard AnyIPAddress.v4(source).withSocketAddress({ bind(number, $0, $1) }) == 0 else { return false }
+            Socket.set(descriptor.number, IPPROTO_IP, IP_TRANSPARENT, 1)
+            guard AnyIPAddress.v4(source).withSocketAddress({ bind(descriptor.number, $0, $1) }) == 0 else {
+                return false
+            }
         }
-        return send(on: descriptor.number, to: target)
+        return AnyIPAddress.v4(target).withSocketAddress(port: port) { address, length in
+            guard isTCP else { return sendto(descriptor.number, text, text.count, 0, address, length) == text.count }
+            return connect(descriptor.number, address, length) == 0 || errno == EINPROGRESS
+        }
     }
 
     /// Sends on a socket that may belong to another network namespace.

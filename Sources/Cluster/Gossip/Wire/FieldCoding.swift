@@ -105,6 +105,7 @@ extension ByteReader {
         case 4: .reportPathEnd
         case 5: .avoidPath(seconds: try integer())
         case 6: .reportStatus
+        case 7: .callPort(try integer(), isTCP: try integer(UInt8.self) == 1, of: IPv4Address(bits: try integer()))
         default: throw .valueOutOfRange
         }
     }

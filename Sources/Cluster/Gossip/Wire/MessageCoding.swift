@@ -79,6 +79,8 @@ extension GossipMessage {
         case .request(.countContainers(let subnet), let number, let run): (.question, [number, run, UInt8(1), subnet])
         case .request(.sendPacket(let address), let number, let run):
             (.question, [number, run, UInt8(2), address.bits])
+        case .request(.callPort(let port, let isTCP, let address), let number, let run):
+            (.question, [number, run, UInt8(7), port, isTCP, address.bits])
         case .request(.path(let node, let relayed), let number, let run):
             (.question, [number, run, UInt8(3), node, relayed])
         case .request(.reportPathEnd, let number, let run): (.question, [number, run, UInt8(4)])

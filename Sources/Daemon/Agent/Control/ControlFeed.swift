@@ -118,9 +118,15 @@ struct ControlHandlers: Sendable {
     private func sendTestPackets(_ request: TestPacketRequest) async throws -> TestPacketInfo {
         let peer = try await daemon.view.node(request.node, prefersLive: true)
         var info = TestPacketInfo(sent: 0)
-        for text in request.addresses.prefix(Self.maxTestPackets) {
+        for (index, text) in request.addresses.prefix(Self.maxTestPackets).enumerated() {
             guard let target = try? IPv4Address(parsing: text) else { continue }
-            guard case .answered(.count(let sent)) = await daemon.ask(.sendPacket(to: target), of: peer) else { break }
+            let question: PeerRequest =
+                switch request.ports?.dropFirst(index).first.flatMap(AllowRule.Service.init(parsing:)) {
+                case .tcp(let ports): .callPort(ports.lowerBound, isTCP: true, of: target)
+                case .udp(let ports): .callPort(ports.lowerBound, isTCP: false, of: target)
+                default: .sendPacket(to: target)
+                }
+            guard case .answered(.count(let sent)) = await daemon.ask(question, of: peer) else { break }
             info.sent += Int(sent)
         }
         return info

@@ -184,6 +184,108 @@ private struct Laptop {
         #expect(try !hq.kernel().contains { $0.contains("8471") })
     }
 
+    /// A laptop behind a router that forgets an idle flow after 30 s. wg-quick(8) brings its tunnel up.
+    /// - Returns: also the DNS server that wg-quick has set.
+    private func roamingLaptop(_ number: Int, with configuration: String, in lab: Lab) throws -> (
+        space: NetworkNamespace, resolver: String
+    ) {
+        let router = try lab.addHost("home\(number)", address: "192.168.50.\(200 + number)")
+        let (space, folder) = (try lab.addNamespace("laptop\(number)"), "\(lab.folder)/laptop\(number)")
+        try router.ip(
+            "link add lan up type veth peer name eth0 netns \(space)", "addr add 192.168.178.1/24 dev lan")
+        try space.ip("addr add 192.168.178.2/24 dev eth0", "link set eth0 up", "route add default via 192.168.178.1")
+        try router.shell(
+            """
+            nft 'table ip nat { chain out { type nat hook postrouting priority srcnat; oifname eth0 masquerade; }; }'
+            sysctl -qw net.ipv4.ip_forward=1 net.netfilter.nf_conntrack_udp_timeout=30
+            sysctl -qw net.netfilter.nf_conntrack_udp_timeout_stream=30
+            """)
+        try makeFolder(folder)
+        try writeText(configuration, to: "\(folder)/wg0.conf", mode: 0o600)
+        try writeText("\(lab.nodes[0].address) hq.example.org\n", to: "\(folder)/hosts")
+        // wg-quick puts its own folder first in the PATH. The machine's real resolvconf must not run.
+        try writeText("", to: "\(folder)/resolv.conf")
+        try space.shell(
+            """
+            set -e; cp /usr/bin/wg-quick \(folder); printf '#!/bin/sh\\ncat >\(folder)/resolv.conf' >\(folder)/resolvconf
+            chmod +x \(folder)/resolvconf; mount --bind \(folder)/hosts /etc/hosts; \(folder)/wg-quick up \(folder)/wg0.conf
+            """)
+        return (
+            space,
+            try readText("\(folder)/resolv.conf").split(whereSeparator: \.isWhitespace).last.map(String.init) ?? ""
+        )
+    }
+
+    @Test func `a laptop behind NAT gets an answer that takes three minutes`() async throws {
+        let lab = try await Lab.shops(1)
+        let (hq, pod) = (lab.nodes[0], lab.nodes[0].pods[0])
+        let server = try BackgroundProcess(
+            pod.namespace.inside([
+                "socat", "-t", "600", "TCP-LISTEN:7000,fork,reuseaddr", "SYSTEM:sleep 180; echo done",
+            ]),
+            log: "\(lab.folder)/server")
+        try await waitUntil("it listens", pod.namespace.run("ss", "-Hltn").lines) { !$0.isEmpty }
+        var calls: [BackgroundProcess] = []
+        for number in 1...2 {
+            var configuration = try hq.changeClient(["add", "laptop\(number)"]).output
+            if number == 2 { configuration.replace(/PersistentKeepalive.*\n/, with: "") }
+            let laptop = try roamingLaptop(number, with: configuration, in: lab).space
+            try await waitUntil("its tunnel works", laptop.attempt(["ping", "-c1", "-W1", pod.address])) {
+                $0.succeeded
+            }
+            calls.append(
+                try BackgroundProcess(
+                    laptop.inside(["socat", "-u", "TCP:\(pod.address):7000", "-"]), log: "\(lab.folder)/call\(number)"))
+        }
+        try await Task.sleep(for: .seconds(200))
+        #expect(calls.map(\.log) == ["done\n", ""], "\(server.log)")
+        try hq.leasectl.must("ping", "laptop1")
+    }
+
+    @Test func `wg-quick resolves names wherever the DNS server is, and gets no IPv6 address for Felt's`() async throws
+    {
+        let lab = try await Lab.shops(2) { lab in
+            for node in lab.nodes { node.options.extra += ["--ipv6-network", "fd12:3456:789a::/48"] }
+        }
+        let (hq, shop) = (lab.nodes[0], lab.nodes[1])
+        let lan = try await ShopLAN(behind: hq)
+        var services = try [hq.serveNames(), lab.startDNS()]
+        defer { withExtendedLifetime(services) {} }
+        for space in [hq.namespace, lan.hosts, shop.pods[0].namespace] {
+            let options = ["-k", "-C", "/dev/null", "--pid-file=", "--no-resolv", "--address=/#/\(Lab.outsideAddress)"]
+            services.append(try BackgroundProcess(space.inside(["dnsmasq"] + options), log: "\(lab.folder)/dns.log"))
+        }
+        let ipv6 = try #require(try shop.giveIPv6(to: shop.pods[0].namespace))
+        let database = try shop.publish("db")
+        try writeText("\(ipv6) db\n", to: "\(shop.runFolder)/names.d/six")
+        func lookUp(_ name: String, _ type: String, at server: String, from space: NetworkNamespace) throws -> String {
+            try space.attempt(["busybox", "nslookup", "-type=\(type)", name, server]).output
+        }
+        try await waitUntil(
+            "a container gets the IPv6 address",
+            lookUp("db.felt.internal", "aaaa", at: "192.168.50.254", from: hq.pods[0].namespace)
+        ) { $0.contains("fd12:") }
+
+        let places = [
+            // On the Internet, on the gateway in three ways, on its LAN, as a device, and in a container.
+            ("192.168.50.254", hq.address), (hq.address, hq.address), (hq.address, "hq.example.org"),
+            (ShopLAN.machine, hq.address), (ShopLAN.printer, "hq.example.org"),
+            (try hq.addDevice("pihole", ShopLAN.till, "udp/53"), hq.address), (shop.pods[0].address, hq.address),
+        ]
+        for (number, (server, endpoint)) in places.enumerated() {
+            let added = try hq.changeClient(["add", "laptop\(number)", "--dns", server, "--endpoint", endpoint])
+            let (laptop, resolver) = try roamingLaptop(number, with: added.output, in: lab)
+            for (name, address) in [("example.org", Lab.outsideAddress), ("db.felt.internal", database)] {
+                try await waitUntil("\(server) knows \(name)", lookUp(name, "a", at: resolver, from: laptop)) {
+                    $0.contains(address)
+                }
+            }
+            let answer = try lookUp("db.felt.internal", "aaaa", at: resolver, from: laptop)
+            #expect(!answer.contains("fd12:"))
+            #expect(!answer.contains("NXDOMAIN"))
+        }
+    }
+
     @Test func `a device is reached through a relay, and by a client`() async throws {
         let lab = try await Lab.shops(3, backend: .wireGuard) { lab in
             for node in lab.nodes.dropFirst() { try lab.putBehindNAT(node, .symmetric) }

@@ -34,6 +34,18 @@ import Testing
         #expect(answer.bytes == expected.bytes)
     }
 
+    @Test func `an answer loses its IPv6 addresses, and nothing else`() throws {
+        let ipv6: [UInt8] = [0xC0, 12, 0, 28, 0, 1, 0, 0, 0, 1, 0, 16, 0xFD] + [UInt8](repeating: 0, count: 15)
+        for kept in [[], address] {
+            var bytes = try message(record: ipv6 + kept + ipv6, options: cookie(length: 24)).bytes
+            bytes[7] = kept.isEmpty ? 2 : 3
+            var answer = try #require(DNSMessage(bytes))
+            #expect(answer.hasIPv6Addresses)
+            answer.removeIPv6Addresses()
+            #expect(answer.bytes == (try message(record: kept, options: cookie(length: 24)).bytes))
+        }
+    }
+
     @Test func `a damaged query changes an answer only by a cookie`() throws {
         let query = try message(options: cookie(length: 24)).bytes
         let original = try message(record: address, options: [])

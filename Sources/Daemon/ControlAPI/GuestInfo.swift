@@ -13,6 +13,7 @@ package struct GuestsInfo: Codable, Hashable, Sendable {
 
     package var isEmpty: Bool { devices.isEmpty && clients.isEmpty }
     package var outdatedClients: [String] { clients.filter(\.outdated).map(\.name) }
+    package func devices(in state: DeviceReach) -> [String] { devices.filter { $0.state == state }.map(\.name) }
     /// The names of the suspended devices and clients.
     package var suspended: [String] {
         devices.filter(\.suspended).map(\.name) + clients.filter(\.suspended).map(\.name)
@@ -26,6 +27,19 @@ package struct GuestsInfo: Codable, Hashable, Sendable {
     }
 }
 
+/// Whether a machine reaches its device.
+package struct DeviceReach: OpenName {
+    package let rawValue: String
+    package init(rawValue: String) { self.rawValue = rawValue }
+
+    /// It has not been asked yet, or cannot be.
+    package static let unknown = DeviceReach(rawValue: "unknown")
+    package static let answers = DeviceReach(rawValue: "answers")
+    package static let silent = DeviceReach(rawValue: "silent")
+    package static let moved = DeviceReach(rawValue: "moved")
+    package static let unforwarded = DeviceReach(rawValue: "unforwarded")
+}
+
 /// A host on a machine's LAN. The keys are those of `leasectl device -o json`.
 package struct DeviceInfo: Codable, Hashable, Sendable {
     package var name: String
@@ -34,6 +48,8 @@ package struct DeviceInfo: Codable, Hashable, Sendable {
     /// Its address on the LAN.
     package var target: String
     package var interface: String
+    /// The other interface on which its MAC address has answered last. Nil if there is none.
+    package var followedInterface: String?
     /// The router before it. Nil if it is on the interface's link.
     package var gateway: String?
     /// Empty for all traffic.
@@ -42,6 +58,8 @@ package struct DeviceInfo: Codable, Hashable, Sendable {
     package var calls = false
     /// Whether it comes from a backup that is older than a removal, and is cut off until the operator resumes it.
     package var suspended = false
+    /// Nil from an older daemon, and in the answer to a change.
+    package var state: DeviceReach?
 
     package init(name: String, address: String?, target: String, interface: String) {
         self.name = name
@@ -71,7 +89,7 @@ package struct ClientInfo: Codable, Hashable, Sendable {
     /// The address in its configuration.
     package var address: String
     package var publicKey: String
-    /// The DNS server in its configuration.
+    /// The DNS server that answers its queries.
     package var dns: String?
     /// Seconds since its last handshake. Null if there was none, and in `status`.
     @ExplicitNull package var handshakeSeconds: Int? = nil
@@ -173,9 +191,12 @@ package struct ClientChange: Codable, Hashable, Sendable {
         package var allowedIPs: [String]
         /// Where the client asks for Felt's names.
         package var nameServer: String
+        /// Where it sends all queries. Nil without `dns`, and from an older daemon.
+        package var dns: String?
 
         package init(
-            publicKey: String, endpoint: String, port: UInt16, mtu: UInt32, allowedIPs: [String], nameServer: String
+            publicKey: String, endpoint: String, port: UInt16, mtu: UInt32, allowedIPs: [String], nameServer: String,
+            dns: String? = nil
         ) {
             self.publicKey = publicKey
             self.endpoint = endpoint
@@ -183,6 +204,7 @@ package struct ClientChange: Codable, Hashable, Sendable {
             self.mtu = mtu
             self.allowedIPs = allowedIPs
             self.nameServer = nameServer
+            self.dns = dns
         }
     }
 

@@ -65,6 +65,7 @@ extension Daemon {
         case .clientGateway(let network):
             do {
                 try await context.dataplane.checkClientGateway(context.clientGateway, network: network)
+                answers.ownAddresses = try await context.dataplane.ownAddresses()
                 answers.clientGateway = .success(())
             } catch {
                 answers.clientGateway = .failure(error)

@@ -101,5 +101,7 @@ struct Answers: Sendable {
     var deviceLink: Result<DeviceLink, DeviceLink.Refusal>?
     var takenAddresses: [IPv4Block: Set<IPv4Address>] = [:]
     var clientGateway: Result<Void, any Error>?
+    /// Those of the machine's interfaces. They come with `clientGateway`.
+    var ownAddresses: [AnyIPAddress] = []
     var guests = (before: Guests(), after: Guests())
 }

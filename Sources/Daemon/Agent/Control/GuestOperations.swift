@@ -108,10 +108,13 @@ struct GuestOperations: Sendable {
         }
         guard let check = view.answers.clientGateway else { throw Question.clientGateway(network: place.network) }
         if case .failure(let problem) = check { throw ControlError(.conflict, "\(problem)") }
-        let others = resolver.flatMap { place.network.contains($0) ? nil : ["\($0)/32"] } ?? []
+        // A route for its endpoint's address would lead the client's tunnel into itself.
+        let dns = try resolver.map { try mayBeEndpoint($0, endpoint) ? place.subnet.base : $0 }
+        let others = dns.flatMap { place.network.contains($0) ? nil : ["\($0)/32"] } ?? []
         let end = ClientChange.Gateway(
             publicKey: ClientKey.text(ofPublic: gateway.publicKey), endpoint: "\(endpoint)", port: gateway.port,
-            mtu: ClientGateway.mtu, allowedIPs: ["\(place.network)"] + others, nameServer: "\(place.subnet.base)")
+            mtu: ClientGateway.mtu, allowedIPs: ["\(place.network)"] + others, nameServer: "\(place.subnet.base)",
+            dns: dns?.description)
         return change(dryRun: request.dryRun) { guests in
             try guests.checkNew(name: name, key: key)
             try place.checkNoMachine(isCalled: name)
@@ -131,6 +134,14 @@ struct GuestOperations: Sendable {
                 ClientChange(client: ClientInfo(try after.client(name)), change: change, gateway: end),
                 effects: pin + Self.log(change, of: "client \(name)"))
         }
+    }
+
+    /// A name may lead to any address at which the machine is reached.
+    private func mayBeEndpoint(_ address: IPv4Address, _ endpoint: HostPort) throws -> Bool {
+        if let literal = try? AnyIPAddress(parsing: endpoint.host) { return literal == .v4(address) }
+        let ledger = try view.ledger
+        let own = view.answers.ownAddresses + [ledger.own.publicIP]
+        return own.contains(.v4(address)) && !ledger.pool.network.contains(address)
     }
 
     func removeClient(_ choice: GuestChoice) throws -> Decision<ClientChange> {

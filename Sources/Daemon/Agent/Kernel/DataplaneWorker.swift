@@ -114,6 +114,11 @@ actor DataplaneWorker {
         try openedDriver().checkClientGateway(gateway, network: network)
     }
 
+    func ownAddresses() throws -> [AnyIPAddress] {
+        var socket = try NetlinkSocket()
+        return try socket.addresses().map(\.address)
+    }
+
     func link(to target: IPv4Address, outside network: IPv4Block) throws -> DeviceLink {
         try DeviceLink(to: target, outside: network)
     }

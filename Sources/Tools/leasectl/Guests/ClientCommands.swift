@@ -57,6 +57,9 @@ struct AddClient: ParsableCommand {
     @Argument(help: "Its name in the cluster, such as laptop.")
     var name: String
 
+    /// Many routers forget an idle UDP flow after 30 s, and then drop an answer that comes later.
+    private static let keepaliveSeconds = 25
+
     private struct Result: Encodable {
         var name: String
         var address: String
@@ -100,7 +103,7 @@ struct AddClient: ParsableCommand {
     {
         let own = [
             privateKey.map { "PrivateKey = \($0)" } ?? "# Add the client's own PrivateKey here.",
-            "Address = \(client.address)/32", client.dns.map { "DNS = \($0)" }, "MTU = \(gateway.mtu)",
+            "Address = \(client.address)/32", (gateway.dns ?? client.dns).map { "DNS = \($0)" }, "MTU = \(gateway.mtu)",
         ]
         return """
             [Interface]
@@ -110,6 +113,7 @@ struct AddClient: ParsableCommand {
             PublicKey = \(gateway.publicKey)
             Endpoint = \(gateway.endpoint)
             AllowedIPs = \(gateway.allowedIPs.joined(separator: ", "))
+            PersistentKeepalive = \(keepaliveSeconds)
 
             """
     }

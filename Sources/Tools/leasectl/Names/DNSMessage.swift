@@ -1,8 +1,17 @@
 /// A DNS query or answer (RFC 1035 §4.1). Only its header is known to be complete.
 struct DNSMessage {
+    /// A resource record, by its places in the message.
+    private struct Record {
+        let start: Int
+        let type: Int
+        let data: Range<Int>
+    }
+
     private(set) var bytes: [UInt8]
 
     private static let headerLength = 12
+    /// RFC 3596 §2.1.
+    private static let aaaaType = 28
     /// RFC 6891 §6.1.1.
     private static let optType = 41
     /// RFC 7873 §4.
@@ -54,23 +63,36 @@ struct DNSMessage {
         return nil
     }
 
+    var hasIPv6Addresses: Bool { records.contains { $0.type == Self.aaaaType } }
+
+    /// Removes the answer's AAAA records. dnsmasq's names point only into the question, so the other records stay valid.
+    mutating func removeIPv6Addresses() {
+        let addresses = records.prefix(number(at: 6)).filter { $0.type == Self.aaaaType }
+        for record in addresses.reversed() { bytes.removeSubrange(record.start..<record.data.upperBound) }
+        setNumber(number(at: 6) - addresses.count, at: 6)
+    }
+
     /// The place of the OPT record's data. Nil without such a record.
-    private var options: Range<Int>? {
+    private var options: Range<Int>? { records.first { $0.type == Self.optType }?.data }
+
+    /// The records of all sections, up to the first that is incomplete.
+    private var records: [Record] {
         var place = Self.headerLength
         for _ in 0..<number(at: 4) {
-            guard let end = endOfName(at: place) else { return nil }
+            guard let end = endOfName(at: place) else { return [] }
             // The question's type and class.
             place = end + 4
         }
+        var records: [Record] = []
         for _ in 0..<(number(at: 6) + number(at: 8) + number(at: 10)) {
             // A record's name is followed by its type, class, time to live, and the length of its data.
-            guard let type = endOfName(at: place), type + 10 <= bytes.count else { return nil }
+            guard let type = endOfName(at: place), type + 10 <= bytes.count else { break }
             let data = (type + 10)..<(type + 10 + number(at: type + 8))
-            guard data.upperBound <= bytes.count else { return nil }
-            if number(at: type) == Self.optType { return data }
+            guard data.upperBound <= bytes.count else { break }
+            records.append(Record(start: place, type: number(at: type), data: data))
             place = data.upperBound
         }
-        return nil
+        return records
     }
 
     /// A name ends with an empty label, or with a pointer of two bytes. Nil if the message ends first.

@@ -1,6 +1,7 @@
 internal import Addressing
 import ArgumentParser
 internal import ControlAPI
+internal import Dataplane
 internal import Glibc
 internal import Netlink
 internal import POSIX
@@ -8,7 +9,7 @@ internal import POSIX
 /// Runs in front of dnsmasq, as its child. It listens at the names' port, and passes each query on to dnsmasq.
 ///
 /// dnsmasq makes all answers. The relay adds what dnsmasq cannot do: it waits for the name of a container that starts
-/// (`OpenQueries`), and returns a client's cookie (`DNSMessage`).
+/// (`OpenQueries`), returns a client's cookie (`DNSMessage`), and keeps IPv6 addresses from WireGuard clients.
 struct NameRelay: ParsableCommand {
     static let configuration = CommandConfiguration(commandName: "await-names", shouldDisplay: false)
     @Argument var port: UInt16
@@ -138,8 +139,11 @@ private final class Relay {
     private func passAnswers() {
         for _ in 0..<(Self.batch * datagramSockets.count) {
             guard let bytes = server.receive() else { return }
-            guard let message = DNSMessage(bytes), let (answer, client) = queries.resolve(message, at: .now) else {
-                continue
+            guard let message = DNSMessage(bytes), case (var answer, let client)? = queries.resolve(message, at: .now)
+            else { continue }
+            // Their tunnel carries only IPv4, so they would call such an address outside it.
+            if answer.hasIPv6Addresses, client.interface.map(Instance.isClientDevice) == true {
+                answer.removeIPv6Addresses()
             }
             client.socket.send(answer.bytes, to: client)
         }

@@ -10,6 +10,21 @@ final class RelaySocket {
         var address = SocketAddress()
         /// The control message with the address that the client has asked. The answer must come from there.
         var packetInfo = [UInt8](repeating: 0, count: 64)
+
+        /// The interface on which an IPv4 query has arrived.
+        var interface: String? {
+            guard let place = interfacePlace else { return nil }
+            let index = packetInfo[place].withUnsafeBytes { $0.loadUnaligned(as: UInt32.self) }
+            var name = [UInt8](repeating: 0, count: Int(IF_NAMESIZE))
+            guard if_indextoname(index, &name) != nil else { return nil }
+            return String(decoding: name.prefix { $0 != 0 }, as: UTF8.self)
+        }
+
+        /// An in_pktinfo begins with the interface's index (ip(7)). Nil for IPv6.
+        fileprivate var interfacePlace: Range<Int>? {
+            let place = MemoryLayout<cmsghdr>.size..<(MemoryLayout<cmsghdr>.size + 4)
+            return Int32(address.storage.ss_family) == AF_INET && packetInfo.count >= place.upperBound ? place : nil
+        }
     }
 
     private let descriptor: Descriptor
@@ -98,11 +113,8 @@ final class RelaySocket {
 
     func send(_ bytes: [UInt8], to client: Client) {
         var (bytes, client) = (bytes, client)
-        // An in_pktinfo begins with the interface. Without one, the routes decide (ip(7)).
-        let interface = MemoryLayout<cmsghdr>.size..<(MemoryLayout<cmsghdr>.size + 4)
-        if Int32(client.address.storage.ss_family) == AF_INET, client.packetInfo.count >= interface.upperBound {
-            client.packetInfo.replaceSubrange(interface, with: [0, 0, 0, 0])
-        }
+        // Without an interface, the routes decide.
+        if let place = client.interfacePlace { client.packetInfo.replaceSubrange(place, with: [0, 0, 0, 0]) }
         _ = Self.transfer(&bytes, &client) { sendmsg(number, $0, Self.sendFlags) }
     }
 

@@ -51,7 +51,7 @@ package struct GuestsFile {
     }
 
     private static let format = 1
-    private let path: String
+    package let path: String
 
     package init(besideDatabase database: String) { path = Files.parent(of: database) + "/guests" }
 

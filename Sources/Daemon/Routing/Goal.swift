@@ -25,6 +25,7 @@ package struct Goal: Equatable, Sendable {
         /// Where this machine answers for containers' names.
         let namePort: UInt16?
         let guests: Guests
+        let followedDevices: [DeviceLink: String]
         /// The guests for which the firewall has rules. Only they get routes.
         let guardedGuests: GuestPlan?
         let flannelLeases: [FlannelLease]
@@ -58,7 +59,8 @@ package struct Goal: Equatable, Sendable {
         // A router forgets an address that it translates after a while without packets.
         if gossip.ledger?.own.isBehindNAT == true { configuration.wireGuard?.keepalive = 25 }
 
-        let guests = GuestPlan(sources.guests, in: subnet, gateway: options.clientGateway)
+        let guests = GuestPlan(
+            sources.guests, in: subnet, gateway: options.clientGateway, followed: sources.followedDevices)
         var input = PlanInput(
             configuration, underlay: sources.underlay, table: table, own: own.nodeID,
             flannel: sources.flannelLeases.map { PeerLease($0, settings) }, plainRoutes: sources.plainRoutes,

@@ -12,7 +12,8 @@ package struct GuestReading: Sendable {
     package init(number: UInt64 = 0) { self.number = number }
 }
 
-/// Owns this machine's guests: which ones the file lists, which of them are suspended, and which have their rules.
+/// Owns this machine's guests: which ones the file lists, which of them are suspended, which have their rules, and which
+/// are reached.
 struct GuestKeeper: Sendable {
     enum Effect: Equatable {
         /// Show this edition in the node's record, so that an older copy of the file is recognised.
@@ -21,19 +22,24 @@ struct GuestKeeper: Sendable {
         case warn(suspended: Set<String>)
         /// `current` has changed.
         case changed
+        /// A device has been lost or found.
+        case reachChanged
+        case store([DeviceLink: DeviceTracker.Memory])
     }
 
     private(set) var current: Guests
     /// The guests for which the firewall has rules.
     private(set) var guarded: GuestPlan?
+    private(set) var devices: DeviceTracker
 
     /// It keeps the last list that could be read.
     private var file: GuestReading
     private var warnedOf: Set<String> = []
 
     /// - Parameter mark: the one in this machine's record, here and below.
-    init(_ file: GuestReading, mark: UInt64) {
+    init(_ file: GuestReading, devices: DeviceTracker = DeviceTracker(), mark: UInt64) {
         self.file = file
+        self.devices = devices
         current = file.list.checked(against: mark)
     }
 
@@ -56,6 +62,18 @@ struct GuestKeeper: Sendable {
         if guests != current { effects.append(.changed) }
         warnedOf = guests.suspended
         current = guests
+        // Devices whose file is damaged come back when it is restored.
+        if problem == nil { devices.retain(Set(guests.devices.map(\.link))) }
+        return effects
+    }
+
+    mutating func note(_ sightings: [DeviceLink: DeviceSighting]) -> [Effect] {
+        let (previous, links) = (devices, Set(current.devices.map(\.link)))
+        for (link, sighting) in sightings where links.contains(link) { devices.observe(sighting, of: link) }
+        var effects: [Effect] = devices.memories == previous.memories ? [] : [.store(devices.memories)]
+        if links.contains(where: { devices.reach(of: $0).isLost != previous.reach(of: $0).isLost }) {
+            effects.append(.reachChanged)
+        }
         return effects
     }
 

@@ -83,7 +83,7 @@ package struct Routing: Sendable {
         frames = FrameRouter(nodeID: nodeID, relays: false)
         namePort = left.namePort
         auditedAt = now
-        guestKeeper = GuestKeeper(left.guests, mark: options.firstRecord.guestMark)
+        guestKeeper = GuestKeeper(left.guests, devices: left.devices, mark: options.firstRecord.guestMark)
         hasChoiceOfUnderlay = attachment.hasChoice && !options.isBound
         names.set(options.firstRecord.publicName, of: nodeID, at: now)
     }
@@ -129,6 +129,7 @@ package struct Routing: Sendable {
             namePort = port
             feedReconciler(.rulesChanged, moment)
         case .sideInterfaces(let names): sideInterfaces = names
+        case .deviceSightings(let sightings): carryOut(guestKeeper.note(sightings), moment)
         case .guests(let file): carryOut(guestKeeper.read(file, mark: guestMark(gossip)), moment)
         case .endLease(let lease):
             flannel.end([lease])
@@ -202,6 +203,7 @@ package struct Routing: Sendable {
     }
 
     package var guests: Guests { guestKeeper.current }
+    package var devices: DeviceTracker { guestKeeper.devices }
     /// Why the file of guests cannot be read.
     package var guestProblem: String? { guestKeeper.problem }
 
@@ -210,7 +212,8 @@ package struct Routing: Sendable {
 
     /// Nil without guests, and while the node holds no subnet.
     package func guestPlan(_ gossip: Gossip) -> GuestPlan? {
-        GuestPlan(guests, in: gossip.ledger?.heldClaim?.subnet, gateway: options.clientGateway)
+        GuestPlan(
+            guests, in: gossip.ledger?.heldClaim?.subnet, gateway: options.clientGateway, followed: devices.followed)
     }
 
     /// Whether the kernel has the present guests' rules and routes, and no former guest's.
@@ -276,6 +279,7 @@ package struct Routing: Sendable {
             gossipRevision: gossipRevision, minorPathChanges: minorPathChanges, linkRevision: links.revision,
             auditedAt: auditedAt, underlay: reconciler.underlay,
             sideInterfaces: sideInterfaces, framePort: framePort, namePort: namePort, guests: guests,
+            followedDevices: devices.followed,
             guardedGuests: guestKeeper.guarded,
             flannelLeases: flannel.leases, flannelGateways: flannel.gateways, plainRoutes: lanes.states,
             routeMTUs: prober.routeMTUs, hasSeenNarrowPath: reconciler.hasSeenNarrowPath, isStopping: isStopping)
@@ -426,6 +430,8 @@ package struct Routing: Sendable {
         for effect in wanted {
             switch effect {
             case .publish(let edition): effects.append(.gossip(.ledger(.guests(edition))))
+            case .reachChanged: effects.append(.guestsChanged)
+            case .store(let memories): effects.append(.storeDevices(memories))
             case .warn(let suspended): effects.append(.notify(.guestsSuspended(suspended)))
             case .changed:
                 effects.append(.guestsChanged)

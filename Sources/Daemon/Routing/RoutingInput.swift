@@ -52,6 +52,7 @@ extension Routing {
         package var plainRoutes: [IPv4Block: PlainRouteState] = [:]
         package var namePort: UInt16?
         package var guests = GuestReading()
+        package var devices = DeviceTracker()
 
         package init() {}
     }
@@ -87,6 +88,7 @@ extension Routing {
         case sideInterfaces([String])
         /// The file of guests has been read or written.
         case guests(GuestReading)
+        case deviceSightings([DeviceLink: DeviceSighting])
         /// The operator ends the lease of a machine that runs flannel and will not join.
         case endLease(FlannelLease)
         /// The operator wants all paths tested.
@@ -128,8 +130,9 @@ extension Routing {
         case resolve(String, of: NodeID)
         /// This node's public name leads to another address.
         case publishAddress(AnyIPAddress)
-        /// `guests` has changed.
+        /// `guests` has changed, or a device has been lost or found.
         case guestsChanged
+        case storeDevices([DeviceLink: DeviceTracker.Memory])
         /// The kernel has the routes and allow rules of the saved roster, or has refused them.
         case rosterInForce
         case storePaths(StoredPaths)

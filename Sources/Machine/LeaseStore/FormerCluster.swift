@@ -13,7 +13,7 @@ package enum FormerCluster {
         let paths =
             [PathsFile(besideDatabase: database).path, ClusterFile(stateDirectory: stateDirectory).path]
             + [
-                stateDirectory + "/guests", KeysFile.copy(in: stateDirectory).path,
+                stateDirectory + "/guests-seen", stateDirectory + "/guests", KeysFile.copy(in: stateDirectory).path,
                 KeysFile.file(in: stateDirectory).path,
             ]
             + (DatabaseFiles.companions + [""]).map { database + $0 }

@@ -292,7 +292,7 @@ final class World {
             publishAddresses(of: machine, process)
         case .storePaths(let paths): machine.disk.paths = paths
         case .checkInterfaces, .forgetNeighbours, .confirmNeighbours, .placeProbeSocket, .forgetSource,
-            .guestsChanged, .rosterInForce, .storeFlannelLeases, .notify:
+            .guestsChanged, .storeDevices, .rosterInForce, .storeFlannelLeases, .notify:
             break
         }
     }

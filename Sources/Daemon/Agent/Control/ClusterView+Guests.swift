@@ -19,6 +19,9 @@ extension ClusterView {
         info.devices = routing.guests.devices.map { device in
             var row = DeviceInfo(device, in: subnet)
             row.suspended = routing.guests.suspended.contains(device.name)
+            row.state = DeviceReach(row.suspended ? .unknown : routing.devices.reach(of: device.link))
+            let lastSeen = routing.devices.memories[device.link]?.interface
+            row.followedInterface = lastSeen == device.link.interface ? nil : lastSeen
             return row
         }
         info.clients = routing.guests.clients.map { client in
@@ -87,6 +90,18 @@ extension ClusterView {
         if let address = try? AnyIPAddress(parsing: text) { return address.isUsableUnicast }
         let labels = text.split(separator: ".", omittingEmptySubsequences: false).dropLast(text.hasSuffix(".") ? 1 : 0)
         return labels.allSatisfy { Guests.name(String($0)) != nil } && labels.last?.allSatisfy(\.isNumber) == false
+    }
+}
+
+extension DeviceReach {
+    fileprivate init(_ reach: DeviceTracker.Reach) {
+        switch reach {
+        case .unknown: self = .unknown
+        case .answers: self = .answers
+        case .silent: self = .silent
+        case .moved: self = .moved
+        case .unforwarded: self = .unforwarded
+        }
     }
 }
 

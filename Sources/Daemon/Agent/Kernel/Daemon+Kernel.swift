@@ -38,6 +38,8 @@ extension Daemon {
 
     private func reconcileNow(_ depth: Reconciler.Depth) {
         guard let goal = routing.goal else { return }
+        let devices = isStopping ? nil : routing.guestPlan(gossip)?.links
+        deviceWatch.watch(devices ?? []) { [weak self] in await self?.feedRouting(.deviceSightings($0)) }
         let input = goal.input
         let (worker, watch, members) = (context.dataplane, kernelWatch, context.firewall.members)
         let disconnects = routing.reconciler.mustDisconnect

@@ -60,7 +60,7 @@ struct NamePlanner: Sendable {
         return .update(
             NameKeeper.Situation(
                 ownName: ledger.own.name, ownSubnets: ledger.own.subnets(beside: ledger.heldClaim?.subnet, in: pool),
-                guests: routing.guestPlan(gossip)?.nameEntries ?? [],
+                guests: routing.guestPlan(gossip)?.nameEntries(routing.devices) ?? [],
                 machines: Self.machines(with: gossip.documents(of: .names), ledger, pool, isLive),
                 machineNames: Self.machineNames(gossip, ledger, isLive)))
     }
@@ -134,11 +134,14 @@ extension NodeRecord {
 }
 
 extension GuestPlan {
-    fileprivate var nameEntries: [NameList.Entry] {
-        func entry(_ name: String, _ address: IPv4Address, _ kind: NameList.GuestKind) -> NameList.Entry? {
-            NameLabel(name).map { NameList.Entry(label: $0, address: .v4(address), guest: kind) }
+    fileprivate func nameEntries(_ tracker: DeviceTracker) -> [NameList.Entry] {
+        func entry(_ name: String, _ address: IPv4Address, _ kind: NameList.GuestKind, isLost: Bool) -> NameList.Entry?
+        {
+            NameLabel(name).map { NameList.Entry(label: $0, address: .v4(address), guest: kind, isLost: isLost) }
         }
-        return devices.compactMap { entry($0.name, address(of: $0), .device) }
-            + clients.compactMap { entry($0.name, address(of: $0), .client) }
+        return devices.compactMap {
+            entry($0.name, address(of: $0), .device, isLost: tracker.reach(of: $0.link).isLost)
+        }
+            + clients.compactMap { entry($0.name, address(of: $0), .client, isLost: false) }
     }
 }

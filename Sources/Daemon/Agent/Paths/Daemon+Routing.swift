@@ -48,6 +48,7 @@ extension Daemon {
         case .resolve(let name, let node): resolve(name, of: node)
         case .publishAddress(let address): feedAddresses(.resolved(address))
         case .guestsChanged: feedNames(.changed)
+        case .storeDevices(let memories): Task { [store = context.store] in await store.save(memories) }
         case .rosterInForce:
             feedGossip(.access(.inForce))
             storeOwnRecord()

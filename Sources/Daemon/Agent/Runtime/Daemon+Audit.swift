@@ -9,6 +9,9 @@ extension Daemon {
     func audit() {
         // nftables notifies about every change, iptables-legacy about none.
         feedRouting(.audit(hasSilentFirewall: OtherFirewalls.hasLegacyTables))
+        if !routing.guests.isEmpty || routing.guestProblem != nil {
+            Task { [weak self, store = context.store] in await self?.feedRouting(.guests(await store.readGuests())) }
+        }
         guard let ledger = gossip.ledger else { return }
         // For a node that does not become ready.
         feedNames(.start)

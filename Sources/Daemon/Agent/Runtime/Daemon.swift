@@ -19,6 +19,7 @@ actor Daemon {
     let log: Logger
     let clock = BootClock()
     let kernelWatch = KernelWatch()
+    let deviceWatch: DeviceWatch
     private let firewallWatch = FirewallWatch()
     var gossip: Gossip
 
@@ -66,6 +67,7 @@ actor Daemon {
         guests: GuestReading, writeFailure: StoreError? = nil
     ) {
         self.context = context
+        deviceWatch = DeviceWatch(worker: context.dataplane)
         setup = ClusterView.Setup(context)
         self.writeFailure = writeFailure
         self.gossip = gossip
@@ -122,6 +124,7 @@ actor Daemon {
         context.transport.stop()
         frames.stop()
         kernelWatch.stop()
+        deviceWatch.stop()
         probeSocket.take()?.stop()
         firewallWatch.stop()
         context.names.stop()
@@ -145,7 +148,10 @@ actor Daemon {
             requester: requester, log: log,
             isEcho: { [worker = context.dataplane] in await worker.isConfirmed(by: $0) },
             linkChanged: { [weak self] in await self?.followLink() },
-            underlayMayMove: { [weak self] in await self?.feedReconciler(.networkChanged) },
+            underlayMayMove: { [weak self, deviceWatch] in
+                deviceWatch.networkChanged()
+                await self?.feedReconciler(.networkChanged)
+            },
             entriesMayDiffer: { [weak self] mayBeInFront in
                 await self?.feedReconciler(.kernelChanged(mayBeInFront: mayBeInFront))
             })
@@ -358,6 +364,10 @@ extension Daemon {
             // Sent from the address of a container on this machine, whether or not one runs there.
             gossip.ledger?.heldClaim.map {
                 .count(TestPacket.send(to: target, from: $0.subnet.base.advanced(by: 1)) ? 1 : 0)
+            }
+        case .callPort(let port, let isTCP, let target):
+            gossip.ledger?.heldClaim.map {
+                .count(TestPacket.call(port, isTCP: isTCP, of: target, from: $0.subnet.base.advanced(by: 1)) ? 1 : 0)
             }
         case .path(let node, relayed: false): await tunnelEndpoint(of: node).map { .path($0) }
         case .path(let node, relayed: true): relayEndpoint(for: peer, toReach: node).map { .path($0) }

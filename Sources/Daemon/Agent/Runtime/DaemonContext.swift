@@ -1,6 +1,7 @@
 internal import Addressing
 internal import ControlAPI
 internal import Dataplane
+internal import Inspection
 internal import LeaseLedger
 internal import LeaseStore
 internal import Logging
@@ -97,6 +98,10 @@ struct DaemonContext: Sendable {
         left.plainRoutes = PathEnd.plainRoutes()
         left.namePort = names.inheritedPort
         left.guests = guests
+        left.devices = DeviceTracker(memories: SeenGuestsFile(besideDatabase: storePath).read())
+        // So that a restart does not close a device that has been followed.
+        let sightings = (try? DeviceSurvey.sightings(of: Set(left.devices.memories.keys))) ?? [:]
+        for (link, sighting) in sightings where sighting.isSettled { left.devices.observe(sighting, of: link) }
         return left
     }
 

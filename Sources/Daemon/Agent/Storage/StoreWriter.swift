@@ -1,4 +1,5 @@
 internal import Addressing
+internal import ControlAPI
 internal import Dataplane
 internal import Inspection
 internal import LeaseLedger
@@ -22,6 +23,8 @@ actor StoreWriter {
     private var contents = StoreContents()
     private let progress = Mutex(Progress())
     private var guestReads: UInt64 = 0
+    /// As they were last read or written. A change goes on from them if their file has been deleted.
+    private var lastGuests = Guests()
 
     /// What `status` reports about the disk without waiting for it.
     private struct Progress {
@@ -85,22 +88,38 @@ actor StoreWriter {
     func changeGuests<Value: Sendable>(dryRun: Bool, _ change: @Sendable (inout Guests) throws -> Value) -> (
         file: GuestReading, result: Result<Value, any Error>
     ) {
-        let file = GuestsFile(besideDatabase: path)
+        let (file, seen) = (GuestsFile(besideDatabase: path), SeenGuestsFile(besideDatabase: path))
         guestReads += 1
         var reading = GuestReading(number: guestReads)
-        do { reading.list = try file.read() } catch {
-            reading.problem = "\(error)"
-            return (reading, .failure(error))
+        if seen.exists, !Files.exists(file.path) {
+            reading.problem =
+                "\(file.path.shown) has been deleted; restore it or add the devices and clients again, or delete "
+                + "\(seen.path.shown) too if you want none"
+        } else {
+            do { lastGuests = try file.read() } catch {
+                reading.problem = "\(error)"
+                return (reading, .failure(error))
+            }
         }
         let result = Result {
-            var guests = reading.list
+            var guests = lastGuests
             let value = try change(&guests)
-            guard !dryRun, guests != reading.list else { return value }
+            guard !dryRun, guests != lastGuests || reading.problem != nil else { return value }
             try file.write(guests)
-            reading.list = guests
+            lastGuests = guests
+            reading.problem = nil
             return value
         }
+        reading.list = lastGuests
+        if reading.problem == nil, lastGuests.isEmpty == seen.exists {
+            if lastGuests.isEmpty { seen.remove() } else { try? seen.write([:]) }
+        }
         return (reading, result)
+    }
+
+    /// If the disk refuses them, the next instance learns them again.
+    func save(_ memories: [DeviceLink: DeviceTracker.Memory]) {
+        if !lastGuests.isEmpty { try? SeenGuestsFile(besideDatabase: path).write(memories) }
     }
 
     /// If the disk refuses the paths, the next instance searches for them.

@@ -28,6 +28,9 @@ extension Integration {
             #expect(try shop.leasectl.must("status").output.contains("1 device in 10.244.2.224/27"))
             let widened = try shop.leasectl.must("device", "add", "printer", ShopLAN.printer)
             #expect(widened.errors.contains("until now it led to 192.168.1.50 on lan0 (tcp/9100)"))
+            let mapped = try shop.leasectl.must("device", "add", "printer", ShopLAN.printer, "tcp/80:8080")
+            #expect(mapped.errors.contains("taken as a range"))
+            #expect(mapped.output.contains("tcp/80-8080"))
             #expect(try shop.leasectl.run("device", "add", "n1", ShopLAN.till).status == .exited(5))
             try shop.leasectl.must("device", "remove", "printer")
             try await hq.expectNames()
@@ -64,7 +67,8 @@ extension Integration {
             let letters = [pod.letter("astray", to: address), shop.namespace.letter("control", to: ShopLAN.printer)]
             #expect(try await Mailbox.deliver(letters, to: [lan.box], awaiting: ["control"]) == ["control"])
 
-            // The cable is plugged into another port.
+            // The cable is plugged into another port, and the printer is a new one.
+            try lan.hosts.ip("link set eth0 address 02:00:00:00:00:77")
             try shop.namespace.ip(
                 "route replace default via 192.168.50.254", "link set lan0 down", "link set lan0 name lan1",
                 "addr add \(ShopLAN.machine)/24 dev lan1", "link set lan1 up")

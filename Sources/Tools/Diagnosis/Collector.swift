@@ -540,7 +540,9 @@ package struct Collector {
         facts.devices = DeviceState.survey(devices, outside: network)
         // Without ip_forward, --forward-containers is responsible for all interfaces.
         if Forwarding(of: "all") != .off {
-            facts.unforwardedLANs = Set(devices.map(\.interface)).sorted().filter { Forwarding(of: $0) == .off }
+            facts.unforwardedLANs = Set(devices.map { $0.followedInterface ?? $0.interface }).sorted().filter {
+                Forwarding(of: $0) == .off
+            }
         }
         for device in devices {
             guard case .unknown(let reason) = facts.devices[device.name] else { continue }
@@ -575,7 +577,7 @@ package struct Collector {
             // A node sends gossip to one that does not answer at least every ten seconds.
             let waits = subjects.contains { $0.traffic == .gossip }
             let trace = FirewallTrace(subjects: subjects, underlay: facts.underlay?.name ?? "eth0")
-            let outcome = try trace.run(limit: .seconds(waits ? 10 : 3)) {
+            let drops = try trace.run(limit: .seconds(waits ? 10 : 3)) {
                 probe?.send()
                 // A firewall here may drop what goes into the tunnel, or what comes out of it.
                 for address in blocked.compactMap(\.tunnelAddress) { TestPacket.send(to: address) }
@@ -587,7 +589,7 @@ package struct Collector {
                 }
             }
             // Without a bridge, a test packet for this machine's subnet has nowhere to go.
-            facts.drops = outcome.drops.filter { $0.ownTable != .traffic || !$0.chain.hasSuffix(" strays") }
+            facts.drops = drops.filter { $0.ownTable != .traffic || !$0.chain.hasSuffix(" strays") }
             // The counters of iptables-legacy also rise for other packets than doctor's.
             facts.drops.removeAll { [closed = facts.closedNetworks] drop in
                 closed.contains { drop.rule?.contains(" \($0) ") == true }
@@ -599,23 +601,25 @@ package struct Collector {
 
     private func traceDevices(_ facts: inout Facts, _ progress: (String) -> Void) {
         let devices = facts.status?.guests?.devices.filter { !$0.suspended } ?? []
-        guard facts.isRunning, !devices.isEmpty, facts.leases.contains(where: { !$0.isSelf }) else { return }
+        guard facts.isRunning, !devices.isEmpty, let subnet = facts.ownSubnet else { return }
+        let hasPeers = facts.leases.contains { !$0.isSelf }
+        let container = Container.all(in: subnet, besides: facts.closedNetworks + facts.containersAtGuestAddresses)
+            .first
+        guard hasPeers || container != nil else { return }
         progress("sending packets to the devices")
         do {
-            var peers = testPeers(facts).map(\.lease.nodeID)
-            guard !peers.isEmpty else { throw DoctorFailure("no peer is reachable that could send a test packet") }
-            let outcome = try FirewallTrace.follow(devices) { addresses in
-                // The peers take turns: the allow rules may admit only some of them.
-                let peer = peers.removeFirst()
-                peers.append(peer)
-                _ = try? connect().call(ControlMethods.testPackets, TestPacketRequest(node: peer, addresses: addresses))
+            let peers = testPeers(facts).map(\.lease.nodeID)
+            let trace = DeviceTrace(subnet: subnet, container: container, peers: peers) {
+                (try? connect().call(ControlMethods.testPackets, $0))?.sent ?? 0 > 0
             }
-            facts.deviceDrops = outcome.drops
+            let outcome = try trace.run(devices)
+            facts.deviceObstacles = outcome.obstacles
+            if hasPeers, peers.isEmpty { throw DoctorFailure("no peer is reachable that could send a test packet") }
             guard LegacyCounters.read().isEmpty else {
                 let match = FirewallDrop.iptablesMatch(forDevicesIn: facts.status?.guests?.block ?? "BLOCK")
                 throw DoctorFailure("the kernel does not trace iptables-legacy, whose FORWARD must accept `\(match)`")
             }
-            guard outcome.unreached.isEmpty else {
+            guard outcome.unreached.isEmpty || !hasPeers else {
                 throw DoctorFailure("no peer's test packet was forwarded to \(outcome.unreached.listed(4))")
             }
         } catch {

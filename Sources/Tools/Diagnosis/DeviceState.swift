@@ -3,69 +3,72 @@ internal import ControlAPI
 internal import Dataplane
 internal import Glibc
 internal import Inspection
-internal import Netlink
 
 /// What doctor finds when it looks for one of this machine's devices on its LAN.
 enum DeviceState: Equatable, Sendable {
     case answers
-    /// It does not answer ARP, which even a device that ignores pings must do.
+    /// It does not answer ARP, which even a device that ignores pings must do. Or its router does not.
     case silent
     /// The machine no longer reaches it the way it did. `isReachable`: it could be added again as it is.
     case moved(isReachable: Bool)
     /// Why doctor cannot tell.
     case unknown(String)
 
-    /// The kernel gives up on a neighbour after three requests, one a second.
-    private static let timeout = Duration.milliseconds(3_500)
     /// So many pings are waited for, one after the other.
     private static let maxPings = 8
 
     /// - Returns: the state of each device, by its name.
     static func survey(_ devices: [DeviceInfo], outside network: IPv4Block) -> [String: DeviceState] {
+        let links = Set(devices.compactMap(\.link))
         var states: [String: DeviceState] = [:]
-        var neighbours: [String: DeviceLink] = [:]
+        var failure: String?
+        let sightings: [DeviceLink: DeviceSighting]
+        do {
+            sightings = try ask(for: links)
+        } catch {
+            failure = "\(error); run leasectl as root"
+            sightings = (try? DeviceSurvey.sightings(of: links)) ?? [:]
+        }
         var pings = 0
         for device in devices {
-            guard let target = try? IPv4Address(parsing: device.target) else { continue }
-            let link = try? DeviceLink(to: target, outside: network)
-            if link?.interface != device.interface || link?.gateway?.description != device.gateway {
-                states[device.name] = .moved(isReachable: link != nil)
-            } else if device.gateway == nil {
-                neighbours[device.name] = link
+            guard let link = device.link, let sighting = sightings[link] else { continue }
+            guard let interface = sighting.interface,
+                [device.interface, device.followedInterface].contains(interface)
+            else {
+                states[device.name] = .moved(isReachable: (try? DeviceLink(to: link.target, outside: network)) != nil)
+                continue
+            }
+            if let failure {
+                states[device.name] = .unknown(failure)
+            } else if sighting.answer == .missing || sighting.answer == .pending {
+                states[device.name] = .silent
+            } else if link.gateway == nil, sighting.answer != .notAsked {
+                states[device.name] = .answers
             } else {
                 pings += 1
-                let answers = pings <= maxPings && EchoProbe.run(to: .v4(target), limit: 1).ok
-                states[device.name] = answers ? .answers : .unknown("it is behind a router, and answers no ping")
+                let answers = pings <= maxPings && EchoProbe.run(to: .v4(link.target), limit: 1).ok
+                let obstacle = link.gateway == nil ? "ARP cannot ask for it" : "it is behind a router"
+                states[device.name] = answers ? .answers : .unknown("\(obstacle), and it answers no ping")
             }
-        }
-        do {
-            states.merge(try ask(neighbours)) { $1 }
-        } catch {
-            for name in neighbours.keys { states[name] = .unknown("\(error); run leasectl as root") }
         }
         return states
     }
 
-    private static func ask(_ links: [String: DeviceLink]) throws -> [String: DeviceState] {
-        guard !links.isEmpty else { return [:] }
-        var socket = try NetlinkSocket()
-        func entry(_ link: DeviceLink) throws -> Neighbour? {
-            guard let index = try socket.link(named: link.interface)?.index else { return nil }
-            return try socket.neighbours(of: index) { $0.address == .v4(link.target) }.first
+    private static func ask(for links: Set<DeviceLink>) throws -> [DeviceLink: DeviceSighting] {
+        let deadline = ContinuousClock.now + DeviceSurvey.timeout
+        try DeviceSurvey.ask(for: links)
+        while true {
+            usleep(100_000)
+            let sightings = try DeviceSurvey.sightings(of: links)
+            if .now > deadline || sightings.values.allSatisfy(\.isSettled) { return sightings }
         }
-        for link in links.values {
-            // The kernel would go on trusting an entry that it has, for up to a minute.
-            guard let known = try entry(link), known.mac != nil, !known.isPermanent else {
-                TestPacket.send(to: link.target)
-                continue
-            }
-            if let failure = try socket.commit([.putNeighbour(known)]).first { throw DoctorFailure(failure.reason) }
-        }
-        usleep(UInt32(timeout / .microseconds(1)))
-        return try links.mapValues { link in
-            guard let found = try entry(link) else { return .silent }
-            if found.isPermanent { return .unknown("it has a permanent ARP entry") }
-            return found.isUnresponsive ? .silent : .answers
-        }
+    }
+}
+
+extension DeviceInfo {
+    fileprivate var link: DeviceLink? {
+        guard let address = try? IPv4Address(parsing: target) else { return nil }
+        return DeviceLink(
+            target: address, interface: interface, gateway: try? gateway.map { try IPv4Address(parsing: $0) })
     }
 }

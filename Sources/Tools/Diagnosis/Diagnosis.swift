@@ -222,7 +222,7 @@ package struct Facts: Sendable {
     /// This machine's devices, by name.
     var devices: [String: DeviceState] = [:]
     /// The rule of another firewall that drops test packets to a device, by the name of the device.
-    var deviceDrops: [String: FirewallDrop] = [:]
+    var deviceObstacles: [String: DeviceTest.Obstacle] = [:]
     /// The interfaces of devices that do not forward, although ip_forward is on.
     var unforwardedLANs: [String] = []
     /// All running containers, as Docker describes them.

@@ -119,6 +119,8 @@ struct FirewallDrop: Equatable {
         guard !isFirewalld, !isUFW else {
             return "# delete your \(isUFW ? "ufw" : "firewalld") rule that covers the device; feltd limits its services"
         }
+        // Such a chain may come before connection tracking.
+        guard output != nil else { return "# change that rule, so that it passes the device's packets" }
         let command =
             isIPTables
             ? "\(iptablesInsert) \(Self.iptablesMatch(forDevicesIn: block)) -j ACCEPT"

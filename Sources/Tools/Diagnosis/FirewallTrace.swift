@@ -14,10 +14,8 @@ struct FirewallTrace {
         var source: AnyIPBlock?
         var destination: AnyIPBlock?
         var port: UInt16
-        /// The address that replaces the destination. Only drops after that translation count.
-        var target: AnyIPAddress?
 
-        /// The other machine, for packets to Felt's ports, or the address of a device.
+        /// The other machine, for packets to Felt's ports.
         fileprivate var machine: AnyIPAddress? { traffic.isForwarded ? nil : (source ?? destination)?.base }
 
         /// The condition in nft's syntax.
@@ -32,7 +30,7 @@ struct FirewallTrace {
 
         fileprivate func matches(_ drop: TracedDrop) -> Bool {
             port == drop.port && source.map { $0.contains(drop.source) } ?? true
-                && (target.map { AnyIPBlock(only: $0) } ?? destination).map { $0.contains(drop.destination) } ?? true
+                && destination.map { $0.contains(drop.destination) } ?? true
         }
     }
 
@@ -40,17 +38,32 @@ struct FirewallTrace {
     /// The interface of the packets whose drop only a counter shows.
     let underlay: String
 
-    struct Outcome {
-        var drops: [FirewallDrop]
-        /// The destinations of all traced packets, both before and after a translation.
-        var destinations: Set<AnyIPAddress>
-    }
-
     /// - Parameters:
     ///   - limit: how long to wait for such packets.
     ///   - send: causes some.
-    func run(limit: Duration, send: () -> Void) throws -> Outcome {
-        let rules = subjects.map { "\($0.condition) meta nftrace set 1;" }.joined(separator: " ")
+    func run(limit: Duration, send: () -> Void) throws -> [FirewallDrop] {
+        try Self.tracing(subjects.map(\.condition)) { signals, monitor in
+            let before = LegacyCounters.read()
+            var (drops, legacy): ([FirewallDrop], [FirewallDrop]) = ([], [])
+            let deadline = ContinuousClock.now + limit
+            while .now < deadline, !signals.isPending, !isExplained(by: drops + legacy) {
+                // nft takes a moment to listen, and a packet may be lost.
+                guard !monitor.wait(until: min(deadline, .now + .milliseconds(250))) else {
+                    throw DoctorFailure("nft monitor ended: \(monitor.errorText)")
+                }
+                drops = self.drops(in: monitor.text)
+                send()
+                if !before.isEmpty { legacy = LegacyCounters.risen(since: before, of: subjects, on: underlay) }
+            }
+            return Self.inOriginalChains(drops + legacy)
+        }
+    }
+
+    /// Has the kernel trace the packets that meet one of these conditions, while `body` reads `nft monitor trace`.
+    static func tracing<Result>(
+        _ conditions: [String], _ body: (BlockedSignals, inout ChildProcess) throws -> Result
+    ) throws -> Result {
+        let rules = conditions.map { "\($0) meta nftrace set 1;" }.joined(separator: " ")
         // Before all other chains, even those of iptables' table raw.
         let chains = ["prerouting", "output"].map { hook in
             "chain \(hook) { type filter hook \(hook) priority -450; \(rules) };"
@@ -62,24 +75,12 @@ struct FirewallTrace {
         // Replaces the table of a doctor that was killed.
         try FirewallCommand.apply("\(table); delete \(table); \(table) { \(chains) }")
         defer { try? FirewallCommand.apply("delete \(table)") }
-        let before = LegacyCounters.read()
-        var (drops, legacy): ([FirewallDrop], [FirewallDrop]) = ([], [])
         var monitor = try ChildProcess(["nft", "monitor", "trace"])
-        let deadline = ContinuousClock.now + limit
-        while .now < deadline, !signals.isPending, !isExplained(by: drops + legacy) {
-            // nft takes a moment to listen, and a packet may be lost.
-            guard !monitor.wait(until: min(deadline, .now + .milliseconds(250))) else {
-                throw DoctorFailure("nft monitor ended: \(monitor.errorText)")
-            }
-            drops = self.drops(in: monitor.text)
-            send()
-            if !before.isEmpty { legacy = LegacyCounters.risen(since: before, of: subjects, on: underlay) }
-        }
-        return Outcome(drops: inOriginalChains(drops + legacy), destinations: TracedDrop.destinations(in: monitor.text))
+        return try body(signals, &monitor)
     }
 
     /// A packet may be dropped in feltd's copy of a chain. The owner knows only the original.
-    private func inOriginalChains(_ drops: [FirewallDrop]) -> [FirewallDrop] {
+    static func inOriginalChains(_ drops: [FirewallDrop]) -> [FirewallDrop] {
         guard drops.contains(where: { $0.chain.contains(" felt-") }), let copies = try? CopiedChains.read() else {
             return drops
         }
@@ -153,7 +154,7 @@ extension FirewallTrace {
     }
 }
 
-/// A dropped packet in the output of `nft monitor trace`.
+/// A dropped UDP packet in the output of `nft monitor trace`.
 struct TracedDrop: Equatable {
     var source: AnyIPAddress
     var destination: AnyIPAddress
@@ -163,54 +164,13 @@ struct TracedDrop: Equatable {
     var input: String?
     var output: String?
 
-    /// Parses lines of the form: trace id ID FAMILY TABLE CHAIN, then `packet: …`, `rule … (verdict …)` or `policy …`.
-    /// Each base chain describes the packet again. A packet that passes a bridge gets another id.
     static func all(in text: String) -> [TracedDrop] {
-        var packets: [Substring: TracedDrop] = [:]
-        var drops: [TracedDrop] = []
-        for line in text.split(separator: "\n") {
-            let words = line.split(separator: " ", maxSplits: 6, omittingEmptySubsequences: true)
-            guard words.count == 7, words[0] == "trace", words[1] == "id" else { continue }
-            let (id, rest) = (words[2], words[6])
-            if rest.hasPrefix("packet:") { packets[id] = packet(rest) }
-            guard var drop = packets[id] else { continue }
-            drop.chain = words[3...5].joined(separator: " ")
-            if rest.hasPrefix("policy drop") {
-                drops.append(drop)
-            } else if rest.hasPrefix("rule "), let end = rest.firstRange(of: " (verdict drop)") {
-                drop.rule = withoutCounter(rest[..<end.lowerBound].dropFirst(5))
-                drops.append(drop)
-            }
+        TracedPacket.all(in: text).compactMap { packet in
+            guard let chain = packet.droppingChain, packet.transport == .udp else { return nil }
+            return TracedDrop(
+                source: packet.source, destination: packet.destination, port: packet.destinationPort, chain: chain,
+                rule: packet.droppingRule, input: packet.input, output: packet.output)
         }
-        return drops
-    }
-
-    /// The destinations of all packets in a trace, whether or not they were dropped.
-    static func destinations(in text: String) -> Set<AnyIPAddress> {
-        Set(text.split(separator: "\n").filter { $0.contains(" packet: ") }.compactMap { packet($0)?.destination })
-    }
-
-    private static func packet(_ text: Substring) -> TracedDrop? {
-        func value(_ name: String) -> Substring? {
-            text.firstRange(of: name).map { text[$0.upperBound...].prefix { $0 != " " } }
-        }
-        guard let source = (value(" ip saddr ") ?? value(" ip6 saddr ")).flatMap({ try? AnyIPAddress(parsing: $0) }),
-            let destination = (value(" ip daddr ") ?? value(" ip6 daddr ")).flatMap({ try? AnyIPAddress(parsing: $0) }),
-            let port = value(" udp dport ").flatMap({ UInt16($0) })
-        else { return nil }
-        func interface(_ name: String) -> String? { value(name).map { $0.filter { $0 != "\"" } } }
-        return TracedDrop(
-            source: source, destination: destination, port: port, chain: "", input: interface(" iif "),
-            output: interface(" oif "))
-    }
-
-    /// Removes `counter packets 7 bytes 432`, which changes with every packet.
-    private static func withoutCounter(_ rule: Substring) -> String {
-        var words = rule.split(separator: " ")
-        if let start = words.firstIndex(of: "counter"), words.count >= start + 5, words[start + 1] == "packets" {
-            words.removeSubrange(start..<start + 5)
-        }
-        return words.joined(separator: " ")
     }
 }
 

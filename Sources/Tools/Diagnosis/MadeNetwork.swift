@@ -3,12 +3,12 @@ internal import POSIX
 
 /// The network that `leasectl network` has made. A file beside the database names it, so that doctor can miss it.
 package struct MadeNetwork: Equatable, Sendable {
-    let runtime: String
-    let name: String
+    package let runtime: String
+    package let name: String
 
     package init(runtime: String, name: String) { (self.runtime, self.name) = (runtime, name) }
 
-    init?(beside database: String) {
+    package init?(beside database: String) {
         let words = HostFiles().text(Self.path(beside: database))?.split(whereSeparator: \.isWhitespace) ?? []
         guard words.count == 2, ["docker", "podman", "incus", "lxd"].contains(words[0]), !words[1].hasPrefix("-") else {
             return nil

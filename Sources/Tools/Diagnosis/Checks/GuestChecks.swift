@@ -5,7 +5,9 @@ internal import ControlAPI
 enum GuestChecks {
     static func devices(_ facts: Facts) -> [Finding] {
         (facts.status?.guests?.devices ?? []).compactMap { device -> Finding? in
-            let (title, interface) = ("the device \(device.name) (\(device.target))", device.interface.shown)
+            let (title, interface) = (
+                "the device \(device.name) (\(device.target))", (device.followedInterface ?? device.interface).shown
+            )
             switch facts.devices[device.name] {
             case .silent:
                 return Finding(
@@ -27,11 +29,12 @@ enum GuestChecks {
 
     static func blocked(_ facts: Facts) -> [Finding] {
         guard let block = facts.status?.guests?.block else { return [] }
-        return facts.deviceDrops.sorted { $0.key < $1.key }.map { name, drop in
-            Finding(
+        return facts.deviceObstacles.sorted { $0.key < $1.key }.map { name, obstacle in
+            let (drop, packets) = (obstacle.drop, obstacle.isAnswer ? "the answers of" : "test packets to")
+            return Finding(
                 "device-blocked", subject: name,
-                what: "\(drop.chain) drops test packets to the device \(name): \(drop.words)",
-                why: "Other machines reach the device only at the ports that this firewall accepts, if at all.",
+                what: "\(drop.chain) drops \(packets) the device \(name) at \(obstacle.call): \(drop.words)",
+                why: "Containers reach the device only at the ports that this firewall passes both ways.",
                 fix: drop.remedy(forDevicesIn: block))
         }
     }

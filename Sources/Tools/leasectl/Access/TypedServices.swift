@@ -42,6 +42,16 @@ enum TypedServices {
         return services
     }
 
+    /// The first entry with two ports around a colon, with which Docker maps one port to another.
+    static func portMapping(in words: [String]) -> String? {
+        words.flatMap { $0.split { $0 == "," || $0.isWhitespace } }.map { String($0) }.first { text in
+            switch Entry(text) {
+            case .leading(_, let ports), .ports(let ports): ports.contains(":")
+            case .trailing, .other: false
+            }
+        }
+    }
+
     /// Leaves what it does not understand as it is. Empty lists give one empty entry: they are more likely a script's
     /// mistake than a wish.
     static func translate(_ words: [String]) -> [String] {

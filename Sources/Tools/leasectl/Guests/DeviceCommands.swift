@@ -1,3 +1,4 @@
+internal import Addressing
 import ArgumentParser
 internal import ControlAPI
 internal import Dataplane
@@ -24,13 +25,13 @@ struct ListDevices: ParsableCommand {
         let devices = try options.guests().devices
         try options.print(devices, name: \.name) { _ in
             Table(
-                columns: ["NAME", "ADDRESS", "TARGET", "INTERFACE", "SERVICES", "CALLS"],
+                columns: ["NAME", "ADDRESS", "TARGET", "INTERFACE", "SERVICES", "CALLS", "STATE"],
                 rows: devices.map { device in
                     let services = device.services.isEmpty ? "all" : device.services.joined(separator: ",")
                     return [
-                        device.name, device.address ?? "-", device.target, device.interface,
-                        services,
-                        device.calls ? "yes" : "no",
+                        device.name, device.address ?? "-", device.target, device.followedInterface ?? device.interface,
+                        services, device.calls ? "yes" : "no",
+                        device.suspended ? "suspended" : device.state?.rawValue ?? "-",
                     ]
                 })
         }
@@ -58,6 +59,9 @@ struct AddDevice: ParsableCommand {
 
     func run() throws {
         var request = DeviceRequest(name: name, target: address)
+        if let word = TypedServices.portMapping(in: services) {
+            guest.note("\(quoted(word)) is taken as a range of ports; a device keeps its ports, and Felt maps none")
+        }
         request.services = try TypedServices.parse(services)
         request.calls = calls
         request.dryRun = guest.dryRun
@@ -69,10 +73,21 @@ struct AddDevice: ParsableCommand {
         }
         if let former = result.former { guest.note("until now it led to \(former.words)") }
         if result.change.state == "resumed" { guest.note("until now it was suspended after a restore") }
-        if calls, OtherFirewalls.hasFirewalld {
-            guest.note("firewalld passes its calls only if a policy accepts \(device.target) towards the zone trusted")
-        }
+        if calls, OtherFirewalls.hasFirewalld { try explainFirewalld(for: device) }
         try guest.finish(result.change)
+    }
+
+    private func explainFirewalld(for device: DeviceInfo) throws {
+        guard let network = try guest.options.connect().call(ControlMethods.status).pool.network else { return }
+        let rule = "rule family=ipv4 source address=\(device.target) destination address=\(network) accept"
+        // A policy's name has at most 18 characters.
+        let policy = "felt-" + device.target.split(separator: ".").map { UInt8($0)?.hexadecimal ?? "" }.joined()
+        let settings = ["--add-ingress-zone=ANY", "--add-egress-zone=ANY", "--add-rich-rule='\(rule)'"]
+        let commands =
+            ["--permanent --new-policy=\(policy)"] + settings.map { "--permanent --policy=\(policy) \($0)" }
+            + ["--reload"]
+        guest.note("for firewalld to pass its calls, run these commands once:")
+        Console.complain(commands.map { "    sudo firewall-cmd \($0)\n" }.joined())
     }
 }
 

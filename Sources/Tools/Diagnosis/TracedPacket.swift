@@ -1,0 +1,80 @@
+internal import Addressing
+
+/// A packet as one base chain has seen it, in the output of `nft monitor trace`.
+struct TracedPacket: Equatable {
+    enum Transport: String, CaseIterable {
+        case tcp, udp, icmp
+    }
+
+    var source: AnyIPAddress
+    var destination: AnyIPAddress
+    var transport: Transport
+    /// For an echo, both ports are its identifier.
+    var sourcePort: UInt16
+    var destinationPort: UInt16
+    var input: String?
+    var output: String?
+    /// Family, table and chain. Nil if the packet has passed.
+    var droppingChain: String?
+    /// Nil for the chain's policy.
+    var droppingRule: String?
+
+    /// Parses lines of the form: trace id ID FAMILY TABLE CHAIN, then `packet: …`, `rule … (verdict …)` or `policy …`.
+    /// Each base chain describes the packet again. A packet that passes a bridge gets another id.
+    static func all(in text: String) -> [TracedPacket] {
+        var packets: [TracedPacket] = []
+        var latest: [Substring: Int] = [:]
+        for line in text.split(separator: "\n") {
+            let words = line.split(separator: " ", maxSplits: 6, omittingEmptySubsequences: true)
+            guard words.count == 7, words[0] == "trace", words[1] == "id" else { continue }
+            let (id, rest) = (words[2], words[6])
+            if rest.hasPrefix("packet:") {
+                let packet = TracedPacket(words: rest.split(separator: " "))
+                latest[id] = packet == nil ? nil : packets.count
+                if let packet { packets.append(packet) }
+                continue
+            }
+            guard let index = latest[id] else { continue }
+            if rest.hasPrefix("rule "), let end = rest.firstRange(of: " (verdict drop)") {
+                packets[index].droppingRule = withoutCounter(rest[..<end.lowerBound].dropFirst(5))
+            } else if !rest.hasPrefix("policy drop") {
+                continue
+            }
+            packets[index].droppingChain = words[3...5].joined(separator: " ")
+            latest[id] = nil
+        }
+        return packets
+    }
+
+    /// Removes `counter packets 7 bytes 432`, which changes with every packet.
+    private static func withoutCounter(_ rule: Substring) -> String {
+        var words = rule.split(separator: " ")
+        if let start = words.firstIndex(of: "counter"), words.count >= start + 5, words[start + 1] == "packets" {
+            words.removeSubrange(start..<start + 5)
+        }
+        return words.joined(separator: " ")
+    }
+}
+
+extension TracedPacket {
+    fileprivate init?(words: [Substring]) {
+        func value(_ header: Substring, _ field: Substring) -> Substring? {
+            words.indices.dropFirst(2).first { words[$0 - 1] == field && words[$0 - 2] == header }.map { words[$0] }
+        }
+        func address(_ field: Substring) -> AnyIPAddress? {
+            (value("ip", field) ?? value("ip6", field)).flatMap { try? AnyIPAddress(parsing: $0) }
+        }
+        func port(_ transport: Transport, _ field: Substring) -> UInt16? {
+            value(transport.rawValue[...], transport == .icmp ? "id" : field).flatMap { UInt16($0) }
+        }
+        func interface(_ name: Substring) -> String? {
+            words.drop { $0 != name }.dropFirst().first.map { $0.filter { $0 != "\"" } }
+        }
+        guard let source = address("saddr"), let destination = address("daddr"),
+            let transport = Transport.allCases.first(where: { port($0, "dport") != nil })
+        else { return nil }
+        self.init(
+            source: source, destination: destination, transport: transport, sourcePort: port(transport, "sport") ?? 0,
+            destinationPort: port(transport, "dport") ?? 0, input: interface("iif"), output: interface("oif"))
+    }
+}

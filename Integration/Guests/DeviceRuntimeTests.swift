@@ -42,16 +42,31 @@ extension Integration {
 
             let address = try shop.addDevice("printer", ShopLAN.printer, "tcp/9100", "--calls")
             #expect(!before.contains(address))
-            _ = try runtime.fitNetwork()
             #expect(try runtime.fitNetwork().output.contains("unchanged"))
             for (name, former) in zip(names, before) {
                 #expect(try await runtime.address(of: name) == former)
                 try await waitUntil("\(name) answers", pod.ping(former, limit: 1)) { $0.succeeded }
             }
-            let marks = [ContainerRuntime.Kind.docker: "guest254", .podman: "end_ip", .lxd: "10.244.7.2-10.244.7.223"]
+            let marks = [ContainerRuntime.Kind.docker: "10.244.7.0/25", .podman: "end_ip", .lxd: "7.2-10.244.7.223"]
             let shown = try runtime.mustRun(
                 kind == .lxd ? ["network", "show", "felt0"] : ["network", "inspect", "felt"])
             #expect(runtime.isPodman3 || shown.output.contains(marks[kind] ?? "?"), "\(shown)")
+            if kind != .lxd {
+                // podman 3 hands out the address after the last one, which is the device's.
+                try runtime.startContainer("next")
+                #expect(try await runtime.address(of: "next") != address)
+                try runtime.startContainer("fixed", options: ["--ip", "10.244.7.240"])
+                try await waitUntil("it answers", pod.ping("10.244.7.240", limit: 1)) { $0.succeeded }
+            }
+            if firewall == .firewalld {
+                // firewalld 0.9 passes the calls by itself.
+                if otherProgram("firewalld") == nil { #expect(try lan.hosts.call(pod.address, 7_000) == []) }
+                let words = ["--timeout", "60", "device", "add", "printer", ShopLAN.printer, "tcp/9100", "--calls"]
+                let advice = try runtime.machine.mustRun(["leasectl"] + words).errors.split(separator: "\n")
+                let commands = advice.filter { $0.contains("firewall-cmd") }.map { $0.replacing("sudo ", with: "") }
+                let script = commands.joined(separator: "\n")
+                try runtime.machine.mustRun(["sh", "-euc", script], environment: shop.options.environment)
+            }
 
             func check() async throws {
                 for caller in [pod.namespace.inside([]), try runtime.inside("web")] {
@@ -60,8 +75,7 @@ extension Integration {
                     }
                     #expect(try call(address, 80, from: caller) == [])
                 }
-                // firewalld needs a policy of the administrator's for that.
-                if firewall != .firewalld { try await lan.hosts.expectAnswer([address], from: pod.address, 7_000) }
+                try await lan.hosts.expectAnswer([address], from: pod.address, 7_000)
                 try hq.namespace.ip("route replace \(ShopLAN.till) via \(shop.address)")
                 #expect(try hq.namespace.call(ShopLAN.till, 9_100) == [])
             }
@@ -85,6 +99,47 @@ extension Integration {
             let placed = shop.log.ranges(of: "traffic rules have been put in place").count
             try await Task.sleep(for: .seconds(3))
             #expect(shop.log.ranges(of: "traffic rules have been put in place").count <= placed + 1)
+        }
+
+        @Test func `the network of an earlier release is made anew only when the user asks`() async throws {
+            let lab = try Lab(nodes: 1)
+            let shop = lab.nodes[0]
+            shop.options.extra = ["--ip-masq", "--subnet-len", "26", "--subnet", "10.244.7.0/26"]
+            let docker = try await ContainerRuntime(.docker, on: shop)
+            try await docker.start()
+            try docker.install()
+            try await shop.bringUp()
+            let creation = try docker.fitNetwork(["--print"]).output
+            let earlier = creation.replacing(" --ip-range 10.244.7.0/27", with: "").replacing(" guests", with: "")
+            #expect(earlier != creation)
+            try docker.machine.mustRun(["sh", "-euc", earlier])
+            try docker.startContainer("web")
+            try docker.startContainer("old", options: ["--ip", "10.244.7.57"])
+            func identifier() throws -> [String] {
+                try docker.mustRun(["network", "inspect", "--format", "{{.Id}}", "felt"]).lines
+            }
+            let before = try identifier()
+            #expect(try docker.fitNetwork().output.contains("unchanged"))
+
+            try shop.addDevice("printer", "192.168.50.77")
+            let unit = try readText(DocumentationPage.packageFolder + "/Packaging/systemd/felt-network@.service")
+            let variables = unit.split(separator: "\n").filter { $0.hasPrefix("Environment=FELT") }
+            let service = ["env"] + variables.map { String($0.dropFirst("Environment=".count)) }
+            try docker.machine.mustRun(service + ["leasectl", "network", "docker"])
+            try docker.machine.mustRun(["sh", "-c", "SYSTEMD_EXEC_PID=$$ exec leasectl network docker"])
+            #expect(try identifier() == before)
+
+            #expect(try docker.fitNetwork().errors.contains("with the same addresses"))
+            #expect(try identifier() != before)
+            #expect(try await docker.address(of: "old") == "10.244.7.57")
+
+            // The lower half has 30 addresses.
+            for number in 1...22 {
+                try docker.mustRun(["create", "--network", "felt", "busybox", "sleep", "\(number)"])
+            }
+            let widened = try docker.fitNetwork(["--print"]).output
+            #expect(widened.contains("guest56=10.244.7.56"))
+            #expect(!widened.contains("--ip-range"))
         }
     }
 }

@@ -79,7 +79,7 @@ final class InstalledMachine {
             start:feltd) launch env \(variables) $(cat /etc/default/feltd) feltd; systemctl start felt-dns ;;
             start:felt-dns) launch sh -c 'until leasectl names serve; do sleep 2; done' ;;
             start:felt-names@*) launch leasectl names watch "${unit#*@}" ;;
-            start:felt-network@*) leasectl network "${unit#*@}" ;;
+            start:felt-network@*) FELT_UNATTENDED=1 leasectl network "${unit#*@}" ;;
             stop:feltd) flock -n "$file.lock" true || { kill "$(cat "$file.pid")"; flock "$file.lock" true; } ;;
             is-active:docker) echo active; echo active ;;
             is-active:*) ! flock -n "$file.lock" true ;;

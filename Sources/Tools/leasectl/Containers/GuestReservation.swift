@@ -3,14 +3,15 @@ internal import ControlAPI
 internal import Dataplane
 internal import Diagnosis
 
-/// How a runtime's network leaves the guests' block alone.
+/// How a runtime's network leaves the guests' block alone. A new network does so before the first guest, so that it
+/// need not be recreated then.
 struct GuestReservation {
     private enum Method {
-        /// Docker takes each address by itself.
-        case auxiliaryAddresses
         case range
-        /// podman before 4.8 takes only a range that is a network.
+        /// Docker, and podman before 4.8, take only a range that is a network.
         case lowerHalf
+        /// Docker takes each address by itself, and then gives it to no container, not even as a fixed one.
+        case auxiliaryAddresses
         case dhcpRanges
     }
 
@@ -20,20 +21,36 @@ struct GuestReservation {
 
     static let rangesKey = "ipv4.dhcp.ranges="
 
-    /// Nil without guests, and for a podman with CNI, which refuses a container's former address outside the range.
-    /// - Parameter podman: its version.
-    init?(for runtime: ContainerRuntime, podman: ProgramVersion?, lease: LeaseVariables) {
-        guard let guests = lease.guests else { return nil }
+    /// Nil if the subnet has no room for guests. Also nil if an older podman needs more than the lower half, and there
+    /// are no guests.
+    /// - Parameters:
+    ///   - podman: its version.
+    ///   - count: how many containers the network has.
+    init?(for runtime: ContainerRuntime, podman: ProgramVersion?, lease: LeaseVariables, containers count: Int) {
+        guard let block = lease.subnet.guestBlock else { return nil }
+        self.block = block
         subnet = lease.subnet
-        block = guests
+        let isCrowded = Self.crowd(count, lowerHalfOf: subnet)
         switch runtime {
-        case .docker: method = .auxiliaryAddresses
+        case .docker: method = isCrowded ? .auxiliaryAddresses : .lowerHalf
         case .incus, .lxd: method = .dhcpRanges
         case .podman:
-            let backend = try? runtime.run(["info", "--format", "backend=[{{.Host.NetworkBackend}}]"])
-            guard let podman, backend?.contains("backend=[netavark]") == true else { return nil }
+            guard let podman else { return nil }
             method = podman < ProgramVersion(4, 8) ? .lowerHalf : .range
+            if method == .lowerHalf, isCrowded, lease.guests == nil { return nil }
         }
+    }
+
+    /// Whether so many containers fill three quarters of it.
+    static func crowd(_ count: Int, lowerHalfOf subnet: IPv4Block) -> Bool {
+        count >= (Int(subnet.last.bits - subnet.base.bits) + 1) * 3 / 8
+    }
+
+    var isLowerHalf: Bool { method == .lowerHalf }
+
+    /// Whether Docker assigns this address without being asked for it. Some releases skip the last one of a range.
+    func assigns(_ address: IPv4Address) -> Bool {
+        !isLowerHalf || address.bits - subnet.base.bits < (subnet.last.bits - subnet.base.bits) / 2
     }
 
     /// The arguments for the runtime's command.
@@ -50,18 +67,6 @@ struct GuestReservation {
         case .dhcpRanges:
             let singles = Set(kept.filter(block.contains)).sorted().map { "\($0)-\($0)" }
             return [Self.rangesKey + ([range] + singles).joined(separator: ",")]
-        }
-    }
-
-    /// Tells the operator if the runtime cannot reserve exactly the block.
-    static func explain(_ reservation: GuestReservation?, of block: IPv4Block) {
-        if reservation == nil {
-            Console.note(
-                "podman with CNI may give containers the guests' addresses in \(block); `leasectl doctor` reports that")
-        } else if reservation?.method == .lowerHalf {
-            Console.note(
-                "to spare the guests' addresses, podman before 4.8 gives new containers only the lower half of the subnet"
-            )
         }
     }
 }

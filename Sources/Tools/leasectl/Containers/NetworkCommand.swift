@@ -67,15 +67,17 @@ struct NetworkCommand: ParsableCommand {
         var steps: [RuntimeNetwork.Step]
         var (outdated, keepsSubnet): ([AttachedContainer], Bool) = ([], false)
         var pinned: [String] = []
-        if let block = lease.guests { GuestReservation.explain(network.reservation, of: block) }
         switch try network.presence() {
         case .fitting: steps = network.connecting(containers)
-        case .unreserved(_, canChange: false):
+        case .improvable where Self.isUnattended:
             Console.note(
-                "\(network.name) stays as it is, because a container was started with its ID; Docker reaches the guests' "
-                    + "addresses only when all others are in use")
+                "\(network.name) stays as it is; to fit its addresses to the guests, run `leasectl network "
+                    + "\(runtime.rawValue)`, which reconnects its containers")
             steps = network.connecting(containers)
-        case .unreserved(let present, canChange: true):
+        case .improvable(_, canChange: false):
+            Console.note("\(network.name) keeps its range of addresses, because a container was started with its ID")
+            steps = network.connecting(containers)
+        case .improvable(let present, canChange: true):
             result.state = .changed
             keepsSubnet = true
             steps = moving(network, present, waiting: &containers)
@@ -107,6 +109,7 @@ struct NetworkCommand: ParsableCommand {
             throw error
         }
         MadeNetwork(runtime: runtime.rawValue, name: network.name).remember(beside: options.database)
+        if network.usesCNI { reserveAddressesOfGuests(in: network.name) }
         options.enableNames(of: runtime, explains: result.state == .made)
         let forgotten = steps.compactMap(\.container).filter {
             result.moved.contains($0.name) && network.restoreMAC(of: $0)
@@ -123,6 +126,22 @@ struct NetworkCommand: ParsableCommand {
                     + "recreate containers that need their --mac-address")
         }
         if !containers.isEmpty || !result.toRecreate.isEmpty { throw ExitCode(Status.unhealthy) }
+    }
+
+    /// Whether felt-network@ or another unit runs this. Then only a change of the lease justifies a new network.
+    private static var isUnattended: Bool {
+        getenv("FELT_UNATTENDED") != nil || getenv("SYSTEMD_EXEC_PID").map { String(cString: $0) } == "\(getpid())"
+    }
+
+    /// While feltd is stopped, the records stay as they are.
+    private func reserveAddressesOfGuests(in network: String) {
+        let records = HostLocalRecords(network: network)
+        do {
+            try records.prepare()
+            if let guests = try? options.connect().call(ControlMethods.guests) { try records.reserve(for: guests) }
+        } catch {
+            Console.note("podman may give a container a guest's address: \(error)")
+        }
     }
 
     /// - Parameter waiting: the containers without a network. Those that the steps disconnect are added.

@@ -82,8 +82,9 @@ struct RuntimeNetwork {
     /// The version of a podman before 4. It takes only one subnet, and chooses the addresses of containers that are
     /// connected later. Nil for all others.
     let oldPodman: ProgramVersion?
-    /// Nil without guests, and if the runtime cannot leave their block alone.
-    let reservation: GuestReservation?
+    private let podman: ProgramVersion?
+    /// Whether podman uses CNI instead of netavark. Then `HostLocalRecords` spare the guests' addresses.
+    let usesCNI: Bool
 
     /// Asks the runtime what it can do.
     init(runtime: ContainerRuntime, name: String, lease: LeaseVariables) throws {
@@ -91,9 +92,15 @@ struct RuntimeNetwork {
         self.name = name
         self.lease = lease
         usesNftables = try runtime.usesNftables()
-        let podman = runtime == .podman ? ProgramVersion(in: try runtime.run(["--version"])) : nil
+        podman = runtime == .podman ? ProgramVersion(in: try runtime.run(["--version"])) : nil
         oldPodman = podman.flatMap { $0 < ProgramVersion(4) ? $0 : nil }
-        reservation = GuestReservation(for: runtime, podman: podman, lease: lease)
+        let question = ["info", "--format", "backend=[{{.Host.NetworkBackend}}]"]
+        usesCNI = runtime == .podman && (try? runtime.run(question))?.contains("backend=[netavark]") != true
+    }
+
+    /// How a network with so many containers leaves the guests' block alone. Nil if it does not.
+    private func reservation(forContainers count: Int) -> GuestReservation? {
+        usesCNI ? nil : GuestReservation(for: runtime, podman: podman, lease: lease, containers: count)
     }
 
     /// The IPv6 subnet that the network gets.
@@ -145,14 +152,18 @@ struct RuntimeNetwork {
         case fitting
         /// leasectl created it for another lease. `hasSubnet`: the subnet is the same, so its bridge has it.
         case outdated([Container], hasSubnet: Bool)
-        /// It fits, but was created before the first guest. `canChange`: all its containers would keep their addresses.
-        case unreserved([Container], canChange: Bool)
+        /// It fits, but does not spare the guests' block, or has outgrown the lower half of the subnet. `canChange`: all
+        /// its containers would keep their addresses.
+        case improvable([Container], canChange: Bool)
     }
 
     /// The network's label, which lists everything that it was created from.
     private var label: String {
         "\(lease.gateway)/\(lease.subnet.prefixLength) mtu \(mtu) nat \(!lease.isMasqueraded)"
-            + (ipv6Subnet.map { " ipv6 \($0)" } ?? "") + (reservation == nil ? "" : Self.guestMark)
+            + (ipv6Subnet.map { " ipv6 \($0)" } ?? "")
+    }
+    private func label(with reservation: GuestReservation?) -> String {
+        label + (reservation == nil ? "" : Self.guestMark)
     }
     private static let guestMark = " guests"
     private static let labelName = "felt.lease"
@@ -203,12 +214,17 @@ struct RuntimeNetwork {
         var label = found.split(separator: "\n").last.map(String.init) ?? ""
         var isUnprotected = false
         var identifier = ""
+        var hasLowerHalf = false
         if runtime.isLikeDocker {
             let network = (try? JSONValue(parsing: found.utf8))?.elements.first
             // Docker, podman, and podman 3, which shows a CNI configuration.
             let labels = network?["Labels"] ?? network?["labels"] ?? network?["args"]?["podman_labels"]
             label = labels?[Self.labelName]?.string ?? ""
             identifier = network?["Id"]?.string ?? ""
+            let dockerRange = network?["IPAM"]?["Config"]?.elements.first?["IPRange"]?.string ?? ""
+            let podmanEnd = network?["subnets"]?.elements.first?["lease_range"]?["end_ip"]?.string ?? ""
+            let lowerHalf = IPv4Block(containing: lease.subnet.base, prefixLength: lease.subnet.prefixLength + 1)
+            hasLowerHalf = lowerHalf.map { dockerRange == "\($0)" || podmanEnd == "\($0.last)" } ?? false
             isUnprotected =
                 network?["Options"]?["com.docker.network.bridge.gateway_mode_ipv4"] == .string("nat-unprotected")
         }
@@ -218,12 +234,13 @@ struct RuntimeNetwork {
             )
         }
         let hasSubnet = label.hasPrefix("\(lease.gateway)/\(lease.subnet.prefixLength) ")
-        // The block stays reserved after the last guest, so that containers are not reconnected for nothing.
-        if [self.label, self.label + Self.guestMark].contains(label), isUnprotected == usesNftables { return .fitting }
-        let containers = try containers()
-        if label + Self.guestMark == self.label, isUnprotected == usesNftables {
-            return .unreserved(containers, canChange: try !isAnyBound(containers, to: identifier))
+        if [self.label, self.label + Self.guestMark].contains(label), isUnprotected == usesNftables {
+            let lacksReservation = label == self.label && lease.guests != nil && !usesCNI
+            guard try lacksReservation || hasLowerHalf && needsMoreThanLowerHalf() else { return .fitting }
+            let attached = try self.containers()
+            return .improvable(attached, canChange: try !isAnyBound(attached, to: identifier))
         }
+        let containers = try containers()
         // It would disconnect them, and then refuse to remove the network.
         if let oldPodman, oldPodman < Requirement.podman.oldest, !containers.isEmpty {
             throw ControlError(
@@ -235,6 +252,12 @@ struct RuntimeNetwork {
         return .outdated(containers, hasSubnet: hasSubnet)
     }
 
+    private func needsMoreThanLowerHalf() throws -> Bool {
+        let count = try containerNames().count
+        return GuestReservation.crowd(count, lowerHalfOf: lease.subnet)
+            && reservation(forContainers: count)?.isLowerHalf != true
+    }
+
     /// Whether Docker has started one of the containers with the network's ID. It could not join a new network.
     private func isAnyBound(_ containers: [Container], to identifier: String) throws -> Bool {
         guard runtime == .docker, !containers.isEmpty else { return false }
@@ -243,9 +266,12 @@ struct RuntimeNetwork {
     }
 
     private func containers() throws -> [Container] {
-        guard runtime.isLikeDocker else { return try instances() }
+        try runtime.isLikeDocker ? containerNames().map(container) : instances()
+    }
+
+    private func containerNames() throws -> [String] {
         let names = try runtime.run(["ps", "--all", "--filter", "network=\(name)", "--format", "{{.Names}}"])
-        return try names.split(separator: "\n").map { try container(String($0)) }
+        return names.split(separator: "\n").map { String($0) }
     }
 
     private func container(_ container: String) throws -> Container {
@@ -328,6 +354,8 @@ struct RuntimeNetwork {
     /// The commands that create the network.
     /// - Parameter containers: the containers that will rejoin the network. Their addresses are not reserved.
     func making(for containers: [Container]) -> [Step] {
+        let reservation = reservation(forContainers: containers.count)
+        let label = label(with: reservation)
         let reserved = reservation?.options(besides: containers.compactMap { $0.address(in: lease) }) ?? []
         let program = runtime.program
         let base = ["\(lease.gateway)", "\(lease.subnet)", "\(mtu)"]
@@ -378,7 +406,7 @@ struct RuntimeNetwork {
             ?? []
         return ipv6 + [
             "ipv4.address=\(lease.gateway)/\(lease.subnet.prefixLength)", "ipv4.nat=\(!lease.isMasqueraded)",
-            "bridge.mtu=\(mtu)", "user.\(Self.labelName)=\(label)",
+            "bridge.mtu=\(mtu)", "user.\(Self.labelName)=\(label(with: reservation(forContainers: 0)))",
         ]
     }
 
@@ -397,7 +425,7 @@ struct RuntimeNetwork {
             let previous = (try? runtime.run(["network", "get", name, "user.\(Self.labelName)"])) ?? ""
             let losesIPv6 = lease.ipv6Subnet == nil && previous.contains(" ipv6 ")
             let ranges =
-                reservation?.options(besides: leasedAddresses)
+                reservation(forContainers: containers.count)?.options(besides: leasedAddresses)
                 ?? (previous.contains(Self.guestMark) ? [GuestReservation.rangesKey] : [])
             var steps = [
                 Step(
@@ -428,11 +456,13 @@ struct RuntimeNetwork {
     /// the lowest free address, so there is no need to ask for that one.
     func connecting(_ containers: [Container]) -> [Step] {
         var lowestFree = lease.gateway.advanced(by: 1)
+        let reservation = reservation(forContainers: containers.count)
         let sorted = containers.sorted { ($0.address(in: lease)?.bits ?? .max) < ($1.address(in: lease)?.bits ?? .max) }
         return sorted.map { container in
             var options = container.aliases.flatMap { ["--alias", $0] }
             if oldPodman == nil, let address = container.address(in: lease) {
-                if runtime == .docker, !container.isFixed, address == lowestFree {
+                if runtime == .docker, !container.isFixed, address == lowestFree, reservation?.assigns(address) != false
+                {
                     lowestFree = address.advanced(by: 1)
                 } else {
                     options += ["--ip", "\(address)"]

@@ -14,13 +14,18 @@ struct GuestOptions: ParsableArguments {
     /// Says what is left to do, and returns when the kernel has followed the change.
     func finish(_ change: GuestChange) throws {
         if let block = change.reserved {
-            note("\(block) is for guests now; to keep containers out, run `leasectl network docker` (or podman, incus)")
+            note(
+                "\(block) is for guests now. A network of an earlier release spares it only after `leasectl network "
+                    + "docker` (or podman, incus), which reconnects its containers")
         }
         guard !change.dryRun else { return }
         var patient = options
         patient.timeout = max(options.timeout, Self.minTimeout)
         let guests = try Waiter(patient).wait(for: { try options.connect().call(ControlMethods.guests) }) {
             $0.inEffect || $0.problem != nil ? nil : "the kernel's rules and routes"
+        }
+        do { try HostLocalRecords(beside: options.database)?.reserve(for: guests) } catch {
+            note("podman may give a container a guest's address: \(error); run `leasectl network podman` as root")
         }
         if !guests.inEffect, let problem = guests.problem {
             throw ControlError(.unhealthy, "the change is stored, but not in effect: \(problem)")

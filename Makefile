@@ -100,7 +100,7 @@ endif
 
 # The long proofs, which take hours. All of them run, even if one fails, and a second run goes on where the first ended.
 DEEP = fresh-seeds wireguard-test former-release-test path-matrix former-paths busy-machine crash-test sim fuzz chaos \
-    cold-demo test-deb newer-firewalls-test applications-test oldest-programs-test arm64-test
+    cold-demo test-deb newer-firewalls-test applications-test device-programs-test oldest-programs-test arm64-test
 .PHONY: deep fresh-seeds
 deep:
 	@MAKEFLAGS="$$MAKEFLAGS MINUTES=20" .ci/deep $(DEEP)
@@ -195,6 +195,16 @@ applications-test: application-deps build build-tests
 	FELT_APPLICATIONS=1 FELT_RUNTIMES=$(CURDIR)/.build/runtimes/bin $(call TESTS,ApplicationTests /RuntimeTests /DeviceRuntimeTests)
 	FELT_APPLICATIONS=1 FELT_RUNTIMES=$(CURDIR)/.build/new-docker/bin $(call TESTS,ApplicationTests ComposeTests)
 	FELT_APPLICATIONS=1 FELT_RUNTIMES=$(CURDIR)/.build/kubernetes/bin $(call TESTS,KubernetesTests)
+
+# An RTSP camera, a BACnet controller and CUPS as devices.
+DEVICE_PACKAGES = cups cups-client gstreamer1.0-tools gstreamer1.0-plugins-good gir1.2-gst-rtsp-server-1.0 python3-gi \
+    python3-pip
+.PHONY: device-programs-test
+device-programs-test: test-deps build build-tests
+	@{ $(call INSTALLED,$(DEVICE_PACKAGES)); } || \
+	    RUNLEVEL=1 DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends $(DEVICE_PACKAGES)
+	[ -d .build/bacnet/bacpypes3 ] || python3 -m pip install --quiet --target .build/bacnet bacpypes3==0.0.110
+	FELT_BACNET=$(CURDIR)/.build/bacnet $(call TESTS,DeviceProgramTests)
 
 # Who reaches what with every firewall and backend, with Docker, firewalld and Incus of a later Debian.
 SUITE = trixie

@@ -53,7 +53,7 @@ package struct GuestPlan: Hashable, Sendable {
     }
 
     /// - Parameters:
-    ///   - source: the address from which this machine's own programs call a device.
+    ///   - source: the address from which this machine's own programs call a device. Nil lets the kernel choose.
     ///   - outlet: the index of `NetworkPlan.deviceOutlet`.
     ///   - isOutletUnderlay: whether that is the underlay, which may go down.
     ///   - isOnBridge: whether a wider network of containers includes the block.

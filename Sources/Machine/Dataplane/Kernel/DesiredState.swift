@@ -46,7 +46,7 @@ package struct DesiredState: Hashable, Sendable {
         if configuration.blackhole { routes += configuration.ownPrefixes.map { Self.refusal(of: $0, Route.blackhole) } }
         routes += Self.fences(configuration)
         if let guests = plan.guests {
-            let source = (addresses + [plan.underlay.address]).first { $0.family == .v4 }
+            let source = addresses.first { $0.family == .v4 }
             let tunnel = plan.deviceOutlet.map { devices[$0.kind] ?? 0 }
             routes += guests.routes(
                 from: source, outlet: tunnel ?? plan.underlay.interfaceIndex, isOutletUnderlay: tunnel == nil,

@@ -175,7 +175,7 @@ let package = Package(
             dependencies: [
                 "Inspection", "Dataplane", "Netlink", "LeaseLedger", "Addressing", "ControlAPI", "NetworkTestSupport",
             ]),
-        .testTarget(name: "ControlAPITests", dependencies: ["ControlAPI", "Addressing", "TestSupport"]),
+        .testTarget(name: "ControlAPITests", dependencies: ["ControlAPI", "Addressing", "POSIX", "TestSupport"]),
         .testTarget(name: "WebViewTests", dependencies: ["WebView", "ControlAPI", "Addressing", "TestSupport"]),
         .testTarget(
             name: "RoutingTests",

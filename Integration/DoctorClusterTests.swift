@@ -31,7 +31,7 @@ extension Integration {
             }
             try await administrator.cure("pool-full", isAlone: true, on: member, packets: .among([admin, member])) {
                 fix, _ in
-                #expect(fix.hasPrefix("ssh \(admin.address) 'leasectl release "))
+                #expect(fix.hasPrefix("ssh \(admin.address) leasectl release "))
             }
 
             try spare.leasectl.must("reserve", "self", "any", "--wait")

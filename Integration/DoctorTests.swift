@@ -1,4 +1,5 @@
 internal import Addressing
+internal import ControlAPI
 internal import Glibc
 import Testing
 
@@ -346,31 +347,23 @@ extension Integration {
                 let cells = lines.filter { $0.hasPrefix("| `") }.map { $0.split(separator: "|")[0] }
                 return Set(cells.flatMap { $0.matches(of: /`([a-z0-9-]+)`/).map(\.1) })
             }
-            let all = try ids(below: "Findings", in: "reference/findings.md")
+            let all = Set(Problem.all.filter(\.hasCheck).map { $0.findingID[...] })
             let excused = try ids(below: "Doctor's cures", in: "internals/testing.md")
             let calls = try Command.mustRun([
                 "grep", "-rhzoP", #"\.cure\(\s*"[a-z0-9-]+""#, "--include=*.swift", "\(folder)/Integration",
             ])
             let cured = Set(calls.output.matches(of: /"([a-z0-9-]+)"/).map(\.1))
-            #expect(all.count > 70, "the page was not read")
             #expect(all.subtracting(cured).sorted() == excused.sorted())
         }
 
-        @Test func `every finding is documented, and some test has seen it`() throws {
+        @Test func `some test has seen every finding`() throws {
             let folder = DocumentationPage.packageFolder
-            let pattern = #""[a-z]+(-[a-z]+)+""#
-            let found = try Command.mustRun(["grep", "-rhoE", pattern, "\(folder)/Sources/Tools/Diagnosis/Checks"])
-            // These are not findings.
-            let ids = Set(found.lines.map { $0.replacing("\"", with: "") })
-                .subtracting(["iptables-legacy", "fixed-cidr", "default-address-pools", "cni-podman"])
-            #expect(ids.count > 30, "the sources were not read")
             // The checks of other programs' versions are tested on facts alone.
             let places = ["\(folder)/Integration", "\(folder)/Tests/DiagnosisTests/ProgramTests.swift"]
+            let pattern = #""[a-z0-9]+(-[a-z]+)+""#
             let tests = try Command.mustRun(["grep", "-rhoE", pattern, "--include=*.swift"] + places).output
-            let page = try readText("\(folder)/Documentation/reference/findings.md")
-            for id in ids {
+            for id in Problem.all.filter(\.hasCheck).map(\.findingID) {
                 #expect(tests.contains("\"\(id)\""), "no test sees \(id)")
-                #expect(page.contains("`\(id)`"), "findings.md does not have \(id)")
             }
         }
     }

@@ -5,12 +5,12 @@ import Testing
 @Suite struct FleetTests {
     private let cluster = FakeCluster(size: 3)
 
-    private func report(_ member: MemberInfo, problems: [MachineProblem] = [], to faults: [PathSummary.Entry] = [])
+    private func report(_ member: MemberInfo, problems: [Problem] = [], to faults: [PathSummary.Entry] = [])
         -> MachineReport
     {
         var report = MachineReport(member, canReport: true)
         report.answered = true
-        report.problems = problems + (faults.isEmpty ? [] : [.noPath])
+        report.ownProblems = problems + (faults.isEmpty ? [] : [.noPath])
         report.paths = PathSummary(faults)
         return report
     }
@@ -57,6 +57,14 @@ import Testing
         }
         let own = report(members[2], to: members.prefix(2).map { fault(to: $0, "shop3 lacks it", side: "here") })
         #expect(fleet(members, others + [own]).faults.map(\.message) == ["shop3 lacks it"])
+    }
+
+    @Test func `the missing paths of a machine that has cut itself off are no faults of their own`() {
+        let members = cluster.members
+        var reports = members.prefix(2).map { report($0, to: [fault(to: members[2], "lost")]) }
+        #expect(fleet(members, reports).faults.map(\.id) == [.noPath])
+        reports.append(report(members[2], problems: [.unenforced]))
+        #expect(fleet(members, reports).faults.map(\.id) == [.unenforced])
     }
 
     @Test func `a machine that was installed again is told from its former self`() {
@@ -113,14 +121,17 @@ import Testing
         status.uplink = UplinkInfo(usage: nil)
         status.uplink?.obstacle = .noCandidate
         #expect(status.ownProblems == [.notSparing])
-        #expect(!MachineProblem.notSparing.failsStatus)
+        #expect(!Problem.notSparing.failsStatus)
     }
 
-    @Test func `status fails on a machine that trusts a removed one, and not for names`() {
+    @Test func `status fails on a machine that trusts a removed one, and for names only if they are its own`() {
         var status = cluster.status
         status.names?.problems = ["a line is wrong"]
         #expect(status.ownProblems == [.names])
-        #expect(!MachineProblem.names.failsStatus)
+        #expect(!Problem.names.failsStatus)
+        status.names?.isAtFault = true
+        #expect(status.ownProblems.filter(\.failsStatus) == [.namesSkipped])
+        status.names = nil
         status.access = AccessStatus(admin: "hq", version: 2, refusal: nil)
         status.access?.restored = ["0123"]
         #expect(status.ownProblems.filter(\.failsStatus) == [.trustsRemoved])

@@ -68,8 +68,8 @@ import Testing
             let findings = Diagnosis.findings(of: facts)
             #expect(findings.map(\.id) == ["containers-stale", "containers-stale"])
             #expect(findings.allSatisfy { $0.fix.hasPrefix("leasectl reserve self 10.244.8.0/24 ") }, "\(findings)")
-            let shop = try Instance(parsing: "shop")
-            #expect(findings[0].of(shop).fix.hasPrefix("leasectl --instance shop reserve self "))
+            facts.shell = OperatorShell(instance: try Instance(parsing: "shop"))
+            #expect(Diagnosis.findings(of: facts)[0].fix.hasPrefix("leasectl --instance shop reserve self "))
         }
     }
 
@@ -140,7 +140,7 @@ import Testing
         ]
         facts.devicesFound = [.init(name: hostile, mtu: 1_500)]
         facts.underlay = .init(name: hostile, mtu: 1_500)
-        facts.otherTunnels = [hostile]
+        facts.rivalTunnel = hostile
         facts.reversePath = [hostile: 1]
         facts.usesPlainRoutes = true
         facts.store.path = "/var/\(hostile)/felt.db"
@@ -149,7 +149,8 @@ import Testing
             cluster: "1", node: hostile, nodeID: "0", ready: true, lease: nil, backend: "vxlan", state: "idle",
             peers: .init(), pool: .init(total: 1, used: 1),
             dataplane: .init(
-                inSync: false, desired: 0, failures: [.init(subject: hostile, message: quoted(hostile))],
+                inSync: false, desired: 0,
+                failures: [hostile, "dataplane"].map { .init(subject: $0, message: hostile) },
                 skipped: [.init(subject: hostile, message: hostile)]), store: .init(path: "", writes: 0))
         facts.members = (0..<3).map { number in
             MemberInfo(
@@ -173,6 +174,26 @@ import Testing
             _ = try ChildProcess.run(["sh", "-c", script], limit: .seconds(10))
             #expect(!root.files.exists("/proof"), "\(finding.id): \(finding.fix)")
         }
+    }
+
+    @Test func `no list of findings is cut short, so their count is true`() throws {
+        var facts = Facts()
+        facts.network = try IPv4Block(parsing: "10.244.0.0/16")
+        facts.routes = try (1...20).map {
+            .init(block: try IPv4Block(parsing: "10.244.\($0).0/25"), device: "eth0", text: "route \($0)")
+        }
+        facts.paths = try (1...20).map { _ in try Self.path(.unreachable, answers: false) }
+        #expect(Diagnosis.findings(of: facts).count == 40)
+    }
+
+    @Test func `doctor is not content while status fails, and a cause hides what follows from it`() throws {
+        #expect(Self.ids { $0.reported = [.alone, .split] } == ["alone"])
+        let ids = try Self.ids { facts in
+            facts.paths = [try Self.path(.unreachable, answers: false)]
+            facts.underlay = .init(name: "eth0", mtu: 1_500)
+            facts.lostAddress = "192.0.2.1/24"
+        }
+        #expect(ids == ["address-lost"])
     }
 
     @Test func `without a backend in the kernel there are no findings about the kernel`() {

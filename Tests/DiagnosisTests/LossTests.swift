@@ -64,10 +64,12 @@ import Testing
         var lost = try facts { $0.usesPlainRoute = true }
         (lost.missingTestPackets, lost.forwards) = (["2"], false)
         lost.paths += try facts(.unreachable) { ($0.answers, $0.nodeID) = (false, "3") }.paths
-        let shop = try Instance(parsing: "shop")
-        let fixes = Diagnosis.findings(of: lost).map { $0.of(shop).fix }
+        lost.shell = OperatorShell(instance: try Instance(parsing: "shop"))
+        let fixes = Diagnosis.findings(of: lost).map(\.fix)
         #expect(fixes.count == 3)
-        #expect(fixes.allSatisfy { $0.contains("restart feltd@shop with --") && !$0.contains("feltd up") }, "\(fixes)")
+        #expect(
+            fixes.allSatisfy { $0.contains("restart this network's feltd with --") && !$0.contains("feltd up") },
+            "\(fixes)")
     }
 
     @Test func `UDP is blocked if only pings pass beyond the LAN`() throws {

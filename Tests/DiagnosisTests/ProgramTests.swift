@@ -55,7 +55,7 @@ import Testing
     ])
     func `each distribution gets its own command and package`(osRelease: String, command: String) throws {
         let root = try MachineRoot(["/usr/lib/os-release": osRelease])
-        #expect(root.files.packageManager?.install(.dnsmasq, then: "next") == command)
+        #expect(root.files.packageManager?.install(.dnsmasq, then: "next").text(for: OperatorShell()) == command)
     }
 
     @Test func `each thing that stops CNI is found, unless containers or newer plugins show that it does not`() {

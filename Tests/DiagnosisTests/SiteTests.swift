@@ -143,18 +143,13 @@ import Testing
         #expect(Diagnosis.findings(of: facts).map { $0.fix.hasPrefix("leasectl members") } == [true])
     }
 
-    @Test func `a command for a machine without an address is a comment of one line, after those for the others`() {
-        let machines = [Remote(node: "far\nreboot"), Remote(node: "near", host: "192.168.1.3")]
-        #expect(Remote.command("a b", on: machines) == #"ssh 192.168.1.3 'a b'   # on far\u{a}reboot: a b"#)
-    }
-
     @Test func `another site is not told to look for packets from this machine's private address`() throws {
         var facts = Facts()
         facts.site = try site([])
         facts.underlayAddress = "192.168.1.1"
-        #expect(facts.doctorCommand(at: published) == "leasectl doctor --from 192.168.1.1")
-        #expect(facts.doctorCommand(at: router) == "leasectl doctor")
-        #expect(facts.doctorCommand(at: nil) == "leasectl doctor")
+        #expect(facts.doctorCommand(at: published).text(for: facts.shell) == "leasectl doctor --from 192.168.1.1")
+        #expect(facts.doctorCommand(at: router).text(for: facts.shell) == "leasectl doctor")
+        #expect(facts.doctorCommand(at: nil).text(for: facts.shell) == "leasectl doctor")
     }
 
     @Test func `across NAT, addresses in the cluster lead to a machine and name it`() throws {
@@ -166,9 +161,9 @@ import Testing
         var report = PingResults(node: "beta", nodeID: "2", address: router, liveness: .alive, gossipAddress: router)
         report.isIndirect = true
         (facts.members, facts.paths) = ([member], [report])
-        #expect(facts.login(to: report).command("true") == "# on beta: true")
+        #expect(Cure.run("true").on(facts.login(to: report)).text(for: facts.shell) == "# on beta: true")
         facts.members[0].sshAddress = member.machineAddress
-        #expect(facts.login(to: report).command("true") == "ssh 10.244.2.0 true")
+        #expect(Cure.run("true").on(facts.login(to: report)).text(for: facts.shell) == "ssh 10.244.2.0 true")
         facts.suspect = try AnyIPAddress(parsing: "10.244.2.0")
         #expect(facts.suspectAddress == router)
     }

@@ -42,7 +42,7 @@ import Testing
         let relayed = (2...250).map { PathFinding(peer: Self.node($0), state: .relayed) }
         var report = StatusReport(
             Self.status, findings: relayed + (251...280).map(Self.blocked), uptime: .seconds(1e12))
-        report.problems = StatusReport.numberedProblems
+        report.problems = Problem.all.filter { $0.number != nil }
         #expect(GossipMessage.answer(.status(report.encoded), number: .max).encoded().count <= 1_100)
         let read = try StatusReport(encoded: report.encoded, nodes: Self.nodes)
         #expect(read.paths.count { $0.isFault } == 30)
@@ -64,6 +64,28 @@ import Testing
         #expect(read.problems == [.unknown, .store])
         #expect(read.paths == [PathFinding(peer: Self.node(2), state: .unknown, isFault: true)])
         #expect(read.omittedPaths == 1)
+    }
+
+    @Test(arguments: Problem.all.filter { $0.number != nil })
+    func `each problem arrives, and fe849b05 fails status for it only if this release does`(problem: Problem) throws {
+        var report = StatusReport(Self.status, findings: [], uptime: .zero)
+        report.problems = [problem]
+        #expect(try StatusReport(encoded: report.encoded, nodes: Self.nodes).problems == [problem])
+        var reader = ByteReader(report.encoded)
+        var released: [UInt8] = []
+        while reader.remaining > 0 {
+            let (tag, bytes) = try reader.field()
+            if tag == 2 { released += bytes }
+        }
+        let harmless: [UInt8] = [6, 13, 15, 16]
+        #expect(released.contains { !harmless.contains($0) } == problem.failsStatus)
+    }
+
+    @Test(arguments: [false, true]) func `a later release says whether its problem fails status`(fails: Bool) throws {
+        var writer = ByteWriter()
+        writer.field(6) { $0.raw([200, 0, fails ? 1 : 0]) }
+        let read = try StatusReport(encoded: writer.bytes, nodes: Self.nodes)
+        #expect(read.problems.map(\.failsStatus) == [fails])
     }
 
     @Test(arguments: PathFinding.State.allCases)

@@ -78,7 +78,7 @@ package struct FakeCluster: Sendable {
             var report = MachineReport(member, canReport: true)
             guard member.liveness.isLive == true else { return report }
             (report.answered, report.ready, report.paths) = (true, true, paths(from: index))
-            report.problems = report.paths?.faults.isEmpty == true ? [] : [.noPath]
+            report.ownProblems = report.paths?.faults.isEmpty == true ? [] : [.noPath]
             return report
         }
     }
@@ -133,7 +133,9 @@ package struct FakeCluster: Sendable {
         let closed = max(index, peer)
         let message = "VXLAN packets (UDP port 8472) do not arrive at \(name(closed))"
         var path = PathInfo(.missing, cause: .blocked, message: message)
-        (path.fault, path.fix) = (true, "ssh \(address(closed)) leasectl doctor")
+        path.fault = true
+        path.cure = Cure.doctor.on(Cure.Peer(node: name(closed), host: "\(address(closed))"))
+        path.fix = path.cure?.text(for: OperatorShell())
         return path
     }
 

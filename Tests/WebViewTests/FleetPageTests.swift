@@ -29,7 +29,7 @@ import Testing
         #expect(page[.summary]?.contains("1 fault affects 2 of 5 machines") == true)
         #expect(page[.faults]?.ranges(of: "<li>").count == 1)
         #expect(page[.faults]?.contains("No path between <b>shop4 and shop5</b>: VXLAN packets") == true)
-        #expect(page[.faults]?.contains("<code>ssh 192.168.50.5 leasectl doctor</code>") == true)
+        #expect(page[.faults]?.contains("<code>ssh -t 192.168.50.5 sudo leasectl doctor</code>") == true)
         #expect(
             health(in: page[.nodes], after: "<tr class=\"") == ["broken", "broken", "working", "working", "working"])
         #expect(health(in: page[.map], after: "class=\"node ").count { $0 == "broken" } == 2)
@@ -56,12 +56,13 @@ import Testing
         #expect(page[.nodes]?.contains("unknown (its release cannot report)") == true)
     }
 
-    @Test func `many faults are folded away, and commands name the instance`() throws {
+    @Test func `many faults are folded away, and commands for other machines lack this one's instance`() throws {
         var cluster = Sample.cluster(size: 20)
         cluster.blocked = (0..<10).map { [2 * $0, 2 * $0 + 1] }
         let faults = Sample.snapshot(of: cluster).fleet(reports: cluster.reports).faults
         let html = FaultList.html(faults, instance: try Instance(parsing: "shop"))
-        #expect(html.ranges(of: "leasectl --instance shop doctor").count == 10)
+        #expect(html.ranges(of: "sudo leasectl doctor").count == 10)
+        #expect(!html.contains("--instance"))
         #expect(html.contains("<summary>6 more faults</summary>"))
     }
 

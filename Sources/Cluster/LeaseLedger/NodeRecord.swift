@@ -115,6 +115,8 @@ package struct NodeRecord: Hashable, Sendable {
     package var link: NodeLink?
     /// The host name that leads to the node's first endpoint, and follows it.
     package var publicName: String?
+    /// What the machine calls this network. Commands that are to run there need it.
+    package var instance = Instance.unnamed
     /// The release that wrote the record, at most 31 bytes.
     package var software: String
     package var claim: Claim?

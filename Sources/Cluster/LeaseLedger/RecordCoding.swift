@@ -14,6 +14,7 @@ internal import Addressing
 ///     17 link: flags 1 (1: it has an IPv6 network, 2: no plain routes), hardware address 6 (zero: none),
 ///     [MTU 2] ·
 ///     18 public name 1+n · 19 the node is metered: [its contact 16] · 20 mark of the guests 8 ·
+///     23 name of the instance 1+n ·
 ///     24 access: present 1 [stamp of the roster 44], present 1 [invitation 4, signature 64],
 ///     [flags 1 (1: it helps a recovery)]
 ///
@@ -34,6 +35,7 @@ extension NodeRecord {
         case name = 1
         case software, role, fingerprint, endpoint, publicIP, tunnel, claim, next, pin, security, relay, behindNAT
         case paths, ipv6, linkLocal, link, publicName, metered, guestMark
+        case instance = 23
         case access = 24
     }
 
@@ -63,6 +65,7 @@ extension NodeRecord {
         if hasIPv6 { write(.ipv6) { _ in } }
         if let linkLocal { write(.linkLocal) { $0.address(linkLocal) } }
         if let link { write(.link) { $0.link(link) } }
+        if let name = instance.name { write(.instance) { $0.text(name) } }
         if let publicName { write(.publicName) { $0.text(publicName) } }
         if isMetered { write(.metered) { if let contact { $0.nodeID(contact) } } }
         if guestMark > 0 { write(.guestMark) { $0.integer(guestMark) } }
@@ -112,6 +115,8 @@ extension NodeRecord {
             case .linkLocal: linkLocal = (try? value.address()).flatMap { $0.v6?.isLinkLocal == true ? $0 : nil }
             case .publicName:
                 publicName = (try? value.text(longest: Self.longestName)).flatMap { Self.isHostName($0) ? $0 : nil }
+            case .instance:
+                instance = (try? Instance(parsing: value.text(longest: Instance.longestName))) ?? .unnamed
             case .link: link = try? value.link()
             case .paths:
                 let flags = bytes.first ?? 0

@@ -78,9 +78,11 @@ package enum ControlClientError: Error, Hashable, Sendable, CustomStringConverti
     }
 
     /// Whether feltd cannot start because the disk does not respond. Reading the database would hang, too.
-    package var waitsForDisk: Bool {
-        if case .refused(let error) = self { error.message.hasSuffix(ControlProtocol.disk) } else { false }
-    }
+    package var waitsForDisk: Bool { problems.contains(.storeSlow) }
+
+    package var isStarting: Bool { problems.contains(.notReady) }
+
+    private var problems: [Problem] { if case .refused(let error) = self { error.codes?.all ?? [] } else { [] } }
 
     package var saysNotRunning: Bool {
         if case .unreachable(_, let code) = self { code == ENOENT || code == ECONNREFUSED } else { false }

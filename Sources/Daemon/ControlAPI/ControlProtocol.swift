@@ -129,6 +129,8 @@ package struct ControlError: Error, Codable, Hashable, Sendable, CustomStringCon
 
     package var code: Code
     package var message: String
+    /// The problems of a feltd that is still starting.
+    package var codes: ProblemList?
 
     package init(_ code: Code, _ message: String) {
         (self.code, self.message) = (code, message)

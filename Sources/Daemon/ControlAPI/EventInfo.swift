@@ -10,6 +10,8 @@ package struct EventInfo: Codable, Hashable, Sendable {
     }
 
     package var kind: EventKind
+    /// The code of the problem that begins with it.
+    package private(set) var code: String?
     package var subnet: String?
     package var node: String?
     package var nodeID: String?
@@ -28,6 +30,7 @@ package struct EventInfo: Codable, Hashable, Sendable {
     ) {
         (self.kind, self.subnet, self.node, self.nodeID) = (kind, subnet, node, nodeID)
         (self.message, self.ageSeconds, self.other, self.by) = (message, ageSeconds, other, by)
+        code = kind.problem?.code
     }
 
     /// Reads an event of the journal. An entry that was cut there still has its kind.

@@ -18,7 +18,6 @@ package struct GuestsInfo: Codable, Hashable, Sendable {
     package var suspended: [String] {
         devices.filter(\.suspended).map(\.name) + clients.filter(\.suspended).map(\.name)
     }
-    package var needsOperator: Bool { problem != nil || !outdatedClients.isEmpty || !suspended.isEmpty }
 
     /// Such as "2 devices, 1 client".
     package var words: String {

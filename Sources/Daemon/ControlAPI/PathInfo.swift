@@ -64,14 +64,19 @@ package struct PathInfo: Codable, Hashable, Sendable {
     package var side: String?
     /// The cause in words.
     package var message: String?
-    /// A shell command that leads to the cure.
+    /// `cure` as root would paste it on the answering machine.
     package var fix: String?
+    /// Nil from an older daemon.
+    package var cure: Cure?
 
     package init(_ kind: Kind, cause: Cause? = nil, message: String? = nil) {
         (self.kind, self.cause, self.message) = (kind, cause, message)
     }
 
     package var isProven: Bool { [.lan, .direct, .relayed].contains(kind) }
+
+    /// An older daemon gives only a line of text, which cannot be adapted to the operator's shell.
+    package var anyCure: Cure? { cure ?? fix.map { .run("\($0)", needsRoot: false) } }
 
     /// LAN, direct, via NODE, idle, unproven or none.
     package var words: String { kind == .relayed ? "via \(via ?? "a relay")" : kind.words }

@@ -40,6 +40,12 @@ package struct StatusInfo: Codable, Hashable, Sendable {
         /// The kernel entry or the peer.
         package var subject: String
         package var message: String
+        /// The package whose absence is the cause.
+        package var missingPackage: String?
+        /// The package whose program has crashed.
+        package var crashedPackage: String?
+        /// True if a peer gets no plain route because it is not on the link.
+        package var isBeyondLink: Bool?
 
         package init(subject: String, message: String) {
             (self.subject, self.message) = (subject, message)
@@ -138,6 +144,8 @@ package struct StatusInfo: Codable, Hashable, Sendable {
     package var uplink: UplinkInfo?
     /// Nil without guests.
     package var guests: GuestsInfo?
+    /// The codes of its problems. Nil from an older daemon.
+    package var codes: ProblemList?
     /// Counters by name.
     package var gossip: [String: UInt64]
 
@@ -180,6 +188,8 @@ package struct MemberInfo: Codable, Hashable, Sendable {
     package var machineAddress: String?
     /// An address at which the answering node reaches the machine itself. Nil if none is known to work.
     package var sshAddress: String?
+    /// The machine's --instance for this network. Nil without one, and if its release does not say.
+    package var instance: String?
 
     package init(
         node: String, nodeID: String, address: String, liveness: Liveness, incarnation: UInt64,

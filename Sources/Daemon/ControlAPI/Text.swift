@@ -23,6 +23,12 @@ extension String {
         return result
     }
 
+    /// The text quoted as one word of a shell command. Peers choose their names, and root pastes what doctor prints.
+    package var asShellWord: String {
+        let isPlain = allSatisfy { $0.isASCII && ($0.isLetter || $0.isNumber || "_@+-./:".contains($0)) }
+        return isPlain && !isEmpty ? self : "'" + escaped(["'": #"'\''"#]) + "'"
+    }
+
     /// Replaces code points. `replacing` compares whole characters, and would leave a quote that is followed by a
     /// combining accent.
     package func escaped(_ escapes: [Unicode.Scalar: String]) -> String {

@@ -52,6 +52,9 @@ package struct ICMPPacket {
         type == Self.unreachable ? ICMPPacket(Array(payload))?.destination : nil
     }
 
+    /// The packet that this one reports as undeliverable, read as an echo request.
+    package var refusedRequest: ICMPPacket? { type == Self.unreachable ? ICMPPacket(Array(payload)) : nil }
+
     package var isPortUnreachable: Bool { type == Self.unreachable && code == 3 }
 
     /// The UDP port that the sender of this packet reports as closed on itself.

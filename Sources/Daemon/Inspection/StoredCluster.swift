@@ -59,10 +59,12 @@ package struct StoredCluster {
         let banned = Set(state.revocations.map(\.revocation).filter(\.isBan).map(\.nodeID))
         let records = state.peers.map(\.record.record) + [state.own?.record?.record].compactMap(\.self)
         return records.sorted { ($0.name, $0.nodeID) < ($1.name, $1.nodeID) }.map { record in
-            MemberInfo(
+            var member = MemberInfo(
                 node: record.name, nodeID: record.nodeID.description, address: record.endpoint.description,
                 liveness: banned.contains(record.nodeID) ? .banned : .unreachable,
                 incarnation: incarnations[record.nodeID] ?? 0, version: record.software)
+            member.instance = record.instance.name
+            return member
         }
     }
 

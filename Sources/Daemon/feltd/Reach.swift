@@ -31,7 +31,7 @@ struct Reach {
         guard path.fault else {
             return "\(node.shown) does not answer through the tunnel; is its UDP port open between the machines?"
         }
-        return "no path to \(node): \(path.message ?? ""). Do: `\(path.fix ?? "")`.".shown
+        return "no path to \(node): \(path.message ?? ""). Do: `\(Self.cure(of: path) ?? "")`.".shown
     }
 
     /// Continues the sentence that names this machine's subnet.
@@ -44,9 +44,12 @@ struct Reach {
     /// A line for each peer that is not counted, each after a line break.
     var exceptions: String {
         others.prefix(Self.maxNamed).map { node, path in
-            "\nPath to \(node.shown): \(path.details.shown)." + (path.fix.map { "\n  Do: \($0.shown)" } ?? "")
+            "\nPath to \(node.shown): \(path.details.shown)."
+                + (Self.cure(of: path).map { "\n  Do: \($0.shown)" } ?? "")
         }.joined()
     }
+
+    private static func cure(of path: PathInfo) -> String? { path.anyCure?.text(for: .ofCaller(instance: .unnamed)) }
 
     /// A machine without containers answers only at its tunnel's address, and with host-gw only at its own.
     private static func answersPing(_ peer: LeaseInfo) -> Bool {

@@ -3,6 +3,7 @@ internal import Agent
 import ArgumentParser
 internal import ControlAPI
 internal import Glibc
+internal import Inspection
 internal import POSIX
 
 /// Runs feltd as a service, and says how the next machine joins.
@@ -305,8 +306,12 @@ private enum SystemdService {
     static func startNames(_ settings: FeltdConfiguration, anew: Bool) {
         guard isInstalled else { return }
         _ = try? run("systemctl", anew ? "restart" : "start", "--no-block", settings.instance.nameServerUnit)
-        guard settings.hasNames, settings.cniConfiguration != nil else { return }
-        _ = try? run("systemctl", "enable", "--now", "--no-block", settings.instance.nameWatcherUnit("cni"))
+        guard settings.hasNames else { return }
+        // Removing the package disables the watchers, and leaves the runtime's network.
+        let made = MadeNetwork(beside: settings.stateDirectory + "/felt.db")
+        for runtime in [settings.cniConfiguration == nil ? nil : "cni", made?.runtime].compactMap(\.self) {
+            _ = try? run("systemctl", "enable", "--now", "--no-block", settings.instance.nameWatcherUnit(runtime))
+        }
     }
 
     /// Stops a service whose settings were refused, which systemd would otherwise start again, also at the next boot.

@@ -16,6 +16,10 @@ package struct Link: Hashable, Sendable {
     package var mac: MACAddress?
     /// The index of the bridge or bond that the device is a port of.
     package var master: Int32?
+    /// The index of the device below it. For a veth, that of its other end.
+    package var peerIndex: Int32?
+    /// The number by which this namespace knows the one of that device. Nil if it is the same.
+    package var peerNamespace: Int32?
     /// "vxlan", "bridge", "veth". Nil for hardware.
     package var kind: String?
     package var vxlan: VXLANParameters?
@@ -46,6 +50,8 @@ extension Link {
             case IFLA_ADDRESS: mac = value.mac
             case IFLA_IFALIAS: alias = value.text
             case IFLA_MASTER: master = value.integer(at: 0, as: Int32.self)
+            case IFLA_LINK: peerIndex = value.integer(at: 0, as: Int32.self)
+            case IFLA_LINK_NETNSID: peerNamespace = value.integer(at: 0, as: Int32.self)
             case IFLA_LINKINFO: readInfo(AttributeList(value))
             case IFLA_AF_SPEC: readFamilies(AttributeList(value))
             default: break

@@ -122,6 +122,16 @@ package struct NetlinkSocket: ~Copyable {
         }
     }
 
+    /// The IPv4 addresses at the other end of a veth. Reading another namespace takes CAP_NET_ADMIN.
+    package mutating func addresses(beyond link: Link) throws(NetlinkError) -> [InterfaceAddress] {
+        guard let index = link.peerIndex, let namespace = link.peerNamespace, namespace >= 0 else { return [] }
+        var header = ifaddrmsg()
+        header.ifa_family = UInt8(AF_INET)
+        return try dump("addresses", RTM_GETADDR, header, (IFA_TARGET_NETNSID, UInt32(namespace))) { message in
+            InterfaceAddress(message).flatMap { $0.interfaceIndex == index ? $0 : nil }
+        }
+    }
+
     /// The addresses of both families.
     package mutating func allAddresses(of interfaceIndex: Int32? = nil) throws(NetlinkError) -> [InterfaceAddress] {
         var all: [InterfaceAddress] = []

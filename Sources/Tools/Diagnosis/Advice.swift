@@ -1,23 +1,37 @@
 internal import Addressing
 internal import ControlAPI
 
-/// Commands in a form that works when they are pasted on this machine.
+/// Where cures have to run.
 extension Facts {
-    /// A shell command that runs a script on members: directly on this machine, and on the others through ssh. For
-    /// a member without a working address, it is a comment.
-    func command(_ script: String, on machines: [MemberInfo]) -> String {
+    /// The same cure for these members, among which this machine may be.
+    func cure(_ cure: Cure, on machines: [MemberInfo]) -> Cure {
         let others = machines.filter { $0.nodeID != status?.nodeID }.map { login(to: $0.node, nodeID: $0.nodeID) }
-        let parts = [others.count < machines.count ? script : "", Remote.command(script, on: others)]
-        return parts.filter { !$0.isEmpty }.joined(separator: "; ")
+        return cure.on(others, andHere: others.count < machines.count)
     }
 
     /// A command that any member of an open cluster may run, and only the admin of a managed one.
-    func commandWithAuthority(_ script: String) -> String {
-        guard status?.access != nil else { return script }
-        guard let admin = members.first(where: { $0.nodeID == adminID }) else { return "# on the admin: \(script)" }
-        return command(script, on: [admin])
+    func withAuthority(_ command: Wording, note: Wording? = nil) -> Cure {
+        let local = Cure.run(command, note: note)
+        guard status?.access != nil else { return local }
+        guard let admin = members.first(where: { $0.nodeID == adminID }) else {
+            return local.on(Cure.Peer(node: "the admin"))
+        }
+        return cure(local, on: [admin])
     }
 
-    /// Where such a command has to run, as the end of a sentence. Empty if it works here.
-    var placeOfAuthority: String { status?.access == nil || adminID == status?.nodeID ? "" : " on the admin" }
+    /// Such a command for a sentence, and the words for its place. They are empty if it works here.
+    func authorityText(_ arguments: String) -> (command: String, place: String) {
+        let command: Wording = "\(.leasectl) \(arguments)"
+        let isAllowedHere = status?.access == nil || adminID != nil && adminID == status?.nodeID
+        if isAllowedHere { return (command.text(for: shell), "") }
+        let name = members.first { $0.nodeID == adminID }?.instance
+        let instance = name.flatMap { try? Instance(parsing: $0) } ?? .unnamed
+        return (command.text(for: OperatorShell(instance: instance, usesSudo: shell.usesSudo)), " on the admin")
+    }
+
+    /// A command for this machine within a sentence.
+    func mention(_ command: Wording) -> String { "`\(command.text(for: shell))`" }
+
+    /// `feltd up` for a sentence about several machines.
+    var upOnAll: Wording { members.contains { $0.instance != nil } ? .upByHand : .up }
 }

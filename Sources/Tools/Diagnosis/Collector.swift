@@ -14,7 +14,8 @@ package struct Collector {
     private static let maxTestPeers = 8
 
     private let database: String
-    private let instance: Instance
+    private let shell: OperatorShell
+    private var instance: Instance { shell.instance }
     private let files: HostFiles
     private let suspect: AnyIPAddress?
     private let nameFiles: NameFiles
@@ -24,10 +25,10 @@ package struct Collector {
     ///   - suspect: a machine whose gossip and VXLAN packets a firewall here may drop, even if it seems reachable.
     ///   - connect: connects to the daemon.
     package init(
-        database: String, instance: Instance, files: HostFiles, suspect: AnyIPAddress?, nameFiles: NameFiles,
+        database: String, shell: OperatorShell, files: HostFiles, suspect: AnyIPAddress?, nameFiles: NameFiles,
         connect: @escaping () throws(ControlClientError) -> ControlClient
     ) {
-        (self.database, self.instance, self.files, self.suspect) = (database, instance, files, suspect)
+        (self.database, self.shell, self.files, self.suspect) = (database, shell, files, suspect)
         (self.nameFiles, self.connect) = (nameFiles, connect)
     }
 
@@ -40,7 +41,7 @@ package struct Collector {
         var clock = timespec()
         clock_gettime(CLOCK_REALTIME, &clock)
         facts.wallClock = Int64(clock.tv_sec)
-        facts.instance = instance
+        facts.shell = shell
         facts.environmentProblems = ServiceEnvironment(path: ServiceEnvironment.path(of: instance), root: files.root)
             .problems()
         try askDaemon(&facts)
@@ -69,7 +70,7 @@ package struct Collector {
         } catch {
             facts.unknown.append(.init(what: "kernel entries", reason: "\(error)"))
         }
-        readKernel(&facts, underlay: wanted?.underlay)
+        readKernel(&facts, underlay: wanted?.underlay, vni: wanted?.device?.vni)
         readFlannelLease(&facts)
         facts.pools = files.containerPools()
         readManagers(&facts)
@@ -107,6 +108,7 @@ package struct Collector {
         }
         readRuntime(&facts)
         facts.readOwnersRefusals()
+        facts.hasFirewall = OtherFirewalls.exist
         enterContainers(&facts, progress)
         askDevices(&facts, progress)
         if isConnected {
@@ -115,6 +117,7 @@ package struct Collector {
             compareKernel(&facts)
         }
         if let before = facts.status, let after = try? connect().call(ControlMethods.status) {
+            facts.reported = after.ownProblems.filter(before.ownProblems.contains)
             facts.store.writes = after.store.writes - min(after.store.writes, before.store.writes)
             facts.store.seconds = (ContinuousClock.now - start) / .seconds(1)
             for (name, value) in after.gossip {
@@ -143,6 +146,7 @@ package struct Collector {
             // A daemon that refuses us is not at fault.
             guard error.allowsDatabase || error.waitsForDisk || facts.isHung else { throw error }
             facts.isRunning = false
+            facts.isStarting = error.isStarting
             facts.daemonProblem = error.withoutAdvice
             facts.hasNeverJoined = error.saysNotRunning && hasNeverJoined
             facts.store.isReadable = !error.waitsForDisk
@@ -213,9 +217,9 @@ package struct Collector {
 
     // MARK: Kernel
 
-    private func readKernel(_ facts: inout Facts, underlay: DataplaneInfo.Underlay?) {
+    private func readKernel(_ facts: inout Facts, underlay: DataplaneInfo.Underlay?, vni: UInt32?) {
         do {
-            try readNetwork(&facts, underlay)
+            try readNetwork(&facts, underlay, vni)
         } catch {
             facts.unknown.append(.init(what: "routes and addresses", reason: "\(error)"))
         }
@@ -226,7 +230,7 @@ package struct Collector {
         facts.forwards = setting("net/ipv4/ip_forward").map { $0 != 0 }
         if let underlay, Forwarding(of: underlay.name) == .forContainers { facts.forwards = true }
         if let network = facts.network {
-            facts.dropped = DroppedPackets.all(in: network, of: instance, isManaged: facts.hasAllowRules)
+            facts.dropped = DroppedPackets.all(in: network, for: shell, isManaged: facts.hasAllowRules)
         }
         for device in facts.devicesFound.map(\.name) + [facts.underlay?.name].compactMap(\.self) {
             guard let own = setting("net/ipv4/conf/\(device)/rp_filter") else { continue }
@@ -251,7 +255,9 @@ package struct Collector {
     }
 
     /// Reads the routes and addresses that Felt did not make, and the VXLAN devices.
-    private func readNetwork(_ facts: inout Facts, _ underlay: DataplaneInfo.Underlay?) throws(NetlinkError) {
+    private func readNetwork(_ facts: inout Facts, _ underlay: DataplaneInfo.Underlay?, _ vni: UInt32?)
+        throws(NetlinkError)
+    {
         let own = facts.tunnels.isEmpty ? [facts.deviceName] : facts.tunnels.compactMap(\.device)
         var socket = try NetlinkSocket()
         let links = try socket.links()
@@ -260,7 +266,14 @@ package struct Collector {
         let pairs = Set(links.filter { $0.kind == "veth" }.map(\.index))
         var single: Set<Int32> = []
         facts.devicesFound = links.filter { own.contains($0.name) }.map { .init(name: $0.name, mtu: $0.mtu) }
-        facts.otherTunnels = tunnels.map(\.name).filter { !own.contains($0) }
+        let rival = tunnels.first { link in
+            !own.contains(link.name) && link.vxlan?.vni == vni && facts.tunnels.contains { $0.port == link.vxlan?.port }
+        }
+        facts.rivalTunnel = rival?.name
+        if let network = facts.network {
+            let attached = AttachedAddress.all(in: network, links: links, besides: underlay?.name, &socket)
+            facts.strandedContainers = attached.stranded(outside: facts.ownSubnet)
+        }
         for route in try socket.routes() {
             // The kernel makes a route (RTPROT_KERNEL, 2) for each address, which is read below. VPNs split a default
             // route into two halves.
@@ -593,6 +606,12 @@ package struct Collector {
             // The counters of iptables-legacy also rise for other packets than doctor's.
             facts.drops.removeAll { [closed = facts.closedNetworks] drop in
                 closed.contains { drop.rule?.contains(" \($0) ") == true }
+            }
+            // Nor do they show that a machine without any answer has sent a packet at all.
+            let silent = facts.paths.filter { $0.isUnheard && !$0.lacksGossip }.map(\.address)
+            facts.drops.removeAll { drop in
+                guard drop.isLegacy, let machine = drop.machine, silent.contains(machine) else { return false }
+                return drop.rule?.contains(" \(machine)/") != true
             }
         } catch {
             facts.unknown.append(.init(what: Facts.Unknown.droppingRules, reason: "\(error)"))

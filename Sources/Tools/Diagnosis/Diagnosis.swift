@@ -26,7 +26,8 @@ package enum Diagnosis {
         OverlapChecks.routes, OverlapChecks.addresses, OverlapChecks.pools,
         one(KernelChecks.connections), one(KernelChecks.forwarding), KernelChecks.reversePath,
         one(KernelChecks.deviceMTU),
-        one(BridgeChecks.cut), one(BridgeChecks.missingNetwork), ContainerChecks.routes, ContainerChecks.reversePath,
+        one(BridgeChecks.cut), BridgeChecks.stranded, one(BridgeChecks.missingNetwork), ContainerChecks.routes,
+        ContainerChecks.reversePath,
         FirewallChecks.drops, FirewallChecks.lost,
         IPv6Checks.machine, IPv6Checks.paths, KernelChecks.entries, DaemonChecks.refused, DaemonChecks.skipped,
         DaemonChecks.settings,
@@ -46,13 +47,22 @@ package enum Diagnosis {
 
     package static func findings(of facts: Facts) -> [Finding] {
         // The other machines are silent on purpose, and no firewall is to blame.
-        if let absence = DaemonChecks.outside(facts) { return [absence] }
-        let isSeparated = DaemonChecks.separated(facts) != nil
-        let facts = facts.withoutWaitingMachines
-        let findings = checks.flatMap { $0(facts) }.filter { !isSeparated || $0.id != "gossip-blocked" }
+        let findings = DaemonChecks.outside(facts).map { [$0] } ?? rootCauses(of: facts.withoutWaitingMachines)
+        return findings.map { finding in
+            var finding = finding
+            finding.shell = facts.shell
+            return finding
+        }
+    }
+
+    private static func rootCauses(of facts: Facts) -> [Finding] {
+        var findings = checks.flatMap { $0(facts) }
+        if findings.isEmpty { findings = DaemonChecks.reported(facts) }
+        let problems = Array(Set(findings.map(\.problem)))
+        findings.removeAll { $0.problem.follows(from: problems) }
         // Started without --join, feltd founds a cluster.
-        return facts.hasNeverJoined
-            ? findings.filter { $0.id == "daemon-down" || !$0.fix.contains("start feltd") } : findings
+        if facts.hasNeverJoined { findings.removeAll { $0.cure.command?.contains(.unit) == true } }
+        return findings
     }
 }
 
@@ -150,7 +160,12 @@ package struct Facts: Sendable {
     var isHung = false
     /// Whether feltd is stopped, and its state belongs to no cluster.
     var hasNeverJoined = false
-    var instance = Instance.unnamed
+    /// Whether feltd answers only that it is starting.
+    var isStarting = false
+    /// The problems that feltd has reported both before and after the checks.
+    var reported: [Problem] = []
+    var shell = OperatorShell()
+    var instance: Instance { shell.instance }
     /// The misleading lines of /etc/default/feltd.
     var environmentProblems: [ServiceEnvironment.Problem] = []
     var status: StatusInfo?
@@ -167,6 +182,8 @@ package struct Facts: Sendable {
     var ownSubnet: IPv4Block?
     var ipv6: IPv6Facts?
     var hasAllowRules = false
+    /// Whether another program has any firewall rules.
+    var hasFirewall = false
     var ownersRefusals: [OwnersRefusal] = []
     /// What is weaker than planned on this machine, or stops some of its traffic, and is no fault.
     package var weaknesses: [String] {
@@ -233,6 +250,8 @@ package struct Facts: Sendable {
     var hasNameServer = true
     /// The containers of this machine to which the kernel has no route.
     var cutContainers: [IPv4Address] = []
+    /// The containers with an address in the cluster's network, but none in this machine's subnet.
+    var strandedContainers: [AttachedAddress] = []
     /// The network of `leasectl network`, if its runtime no longer has it.
     var missingNetwork: MadeNetwork?
     /// Bridges with ports that are down or have no address.
@@ -247,8 +266,8 @@ package struct Facts: Sendable {
     var routingRules: [String] = []
     /// The rules that drop test packets, gossip or VXLAN packets.
     var drops: [FirewallDrop] = []
-    /// This machine's other VXLAN devices.
-    var otherTunnels: [String] = []
+    /// Another VXLAN device with the VNI and the port of Felt's.
+    var rivalTunnel: String?
     var managers = Managers()
     var store = Store()
     /// The entries of the table of tracked connections, and its size. Nil if the kernel tracks none.
@@ -376,6 +395,8 @@ struct PingResults {
     var silentWireGuard: String?
     /// Whether the machine answers a ping.
     var answers = false
+    /// Whether it rejects pings just as it rejects datagrams, which only a firewall does.
+    var rejectsPings = false
     /// The size of the largest packets that the backend sends.
     var largeBytes = 0
     /// Whether the machine answers a ping of `largeBytes`. Nil if it was not sent one.

@@ -1,4 +1,5 @@
 internal import Addressing
+internal import ControlAPI
 internal import Dataplane
 
 /// Packets that Felt's own filter has dropped. That is no fault, unless they were meant to pass. The keys are those of
@@ -10,8 +11,8 @@ package struct DroppedPackets: Encodable, Sendable {
     package let what: String
     package let fix: String
 
-    static func all(in network: IPv4Block, of instance: Instance, isManaged: Bool) -> [DroppedPackets] {
-        let counts = (try? FirewallKeeper.drops(in: network, of: instance)) ?? [:]
+    static func all(in network: IPv4Block, for shell: OperatorShell, isManaged: Bool) -> [DroppedPackets] {
+        let counts = (try? FirewallKeeper.drops(in: network, of: shell.instance)) ?? [:]
         return PacketFilter.Drop.allCases.compactMap { reason in
             guard let packets = counts[reason], packets > 0 else { return nil }
             let flags = "start feltd with --allow-from CIDR, or with --no-tunnel-filter"
@@ -25,7 +26,8 @@ package struct DroppedPackets: Encodable, Sendable {
                 case .transit:
                     (
                         "that other hosts route through this machine",
-                        "sysctl -w net.ipv4.ip_forward=1   # for IPv6, start feltd with --ip-forward"
+                        Cure.run("sysctl -w net.ipv4.ip_forward=1", note: "for IPv6, start feltd with --ip-forward")
+                            .text(for: shell)
                     )
                 }
             // Allow rules depend on the filter.

@@ -1,64 +1,68 @@
-package import Addressing
-internal import ControlAPI
+package import ControlAPI
 internal import Glibc
 internal import POSIX
 
-extension String {
-    /// The text quoted as one word of a shell command. Peers choose their names, and root pastes what doctor prints.
-    package var asShellWord: String {
-        let isPlain = allSatisfy { $0.isASCII && ($0.isLetter || $0.isNumber || "_@+-./:".contains($0)) }
-        return isPlain && !isEmpty ? self : "'" + escaped(["'": #"'\''"#]) + "'"
-    }
-}
-
-/// A fault of this machine or of its connections. The keys are those of `leasectl doctor -o json`.
+/// A problem of this machine or of its connections, with its details.
 package struct Finding: Encodable, Sendable {
-    /// Stable, for scripts. Documentation/reference/findings.md lists all of them.
-    package let id: String
+    package let problem: Problem
     /// The node, device, file or address at fault.
     package let subject: String?
-    package private(set) var what: String
-    package private(set) var why: String
-    /// The command that repairs it.
-    package private(set) var fix: String
-    /// Whether `--fix` repairs it.
-    package let fixable: Bool
+    package let what: String
+    package let why: String
+    private(set) var cure: Cure
+    package let remedy: Remedy?
     /// Whether `--fix` has repaired it. Nil without `--fix`.
     package var fixed: Bool?
-    package let remedy: Remedy?
+    /// Where the operator pastes the cure.
+    var shell = OperatorShell()
+    /// Whether the cure does what `--fix` does.
+    private var curesByRemedy = false
 
-    private enum CodingKeys: String, CodingKey {
-        case id, subject, what, why, fix, fixable, fixed
-    }
+    /// Stable, for scripts.
+    package var id: String { problem.findingID }
+    package var fix: String { cure.text(for: shell) }
+    /// Whether `--fix` repairs it.
+    package var fixable: Bool { remedy != nil }
 
-    init(_ id: String, subject: String? = nil, what: String, why: String, fix: String, remedy: Remedy? = nil) {
-        (self.id, self.subject, self.what, self.why, self.fix) = (id, subject, what, why, fix)
+    /// - Parameter cure: by default the problem's own.
+    init(
+        _ problem: Problem, subject: String? = nil, what: String, why: String, cure: Cure? = nil, remedy: Remedy? = nil
+    ) {
+        (self.problem, self.subject, self.what, self.why) = (problem, subject, what, why)
+        self.cure = cure ?? problem.cure
         self.remedy = remedy
-        fixable = remedy != nil
     }
 
-    /// The same finding with commands for this instance.
-    package func of(_ instance: Instance) -> Finding {
-        var finding = self
-        finding.what = instance.qualified(sentence: what)
-        finding.why = instance.qualified(sentence: why)
-        finding.fix = instance.qualified(fix)
-        return finding
+    /// A fault that `--fix` repairs in the same way as the cure.
+    /// - Parameter reload: the command that makes a service read the changed file.
+    init(
+        _ problem: Problem, subject: String? = nil, what: String, why: String, by remedy: Remedy, reload: String? = nil
+    ) {
+        self.init(problem, subject: subject, what: what, why: why, cure: remedy.cure(reload: reload), remedy: remedy)
+        curesByRemedy = true
     }
 
     /// The same finding with the command for what `--fix` does, if the advice is another.
     package var withRemedyAsFix: Finding {
-        guard let command = remedy?.command, !fix.hasPrefix(command) else { return self }
+        guard let remedy, !curesByRemedy else { return self }
         var finding = self
-        finding.fix = command
+        finding.cure = remedy.cure()
         return finding
     }
 
-    /// A fault that `--fix` can repair.
-    /// - Parameter reload: the command that makes a service read the changed file.
-    init(_ id: String, subject: String? = nil, what: String, why: String, remedy: Remedy, reload: String? = nil) {
-        let command = remedy.command + (reload.map { " && \($0)" } ?? "")
-        self.init(id, subject: subject, what: what, why: why, fix: command, remedy: remedy)
+    /// The keys of `leasectl doctor -o json`.
+    private struct Fields: Encodable {
+        let id, code: String
+        let subject: String?
+        let what, why, fix: String
+        let fixable: Bool
+        let fixed: Bool?
+    }
+
+    package func encode(to encoder: any Encoder) throws {
+        try Fields(
+            id: id, code: problem.code, subject: subject, what: what, why: why, fix: fix, fixable: fixable, fixed: fixed
+        ).encode(to: encoder)
     }
 }
 
@@ -78,8 +82,14 @@ package enum Remedy: Sendable {
     /// A new line at the end of a file.
     case line(path: String, text: String)
 
+    /// - Parameter reload: the command that makes a service read the changed file.
+    func cure(reload: String? = nil) -> Cure {
+        let script = [command, reload].compactMap(\.self).joined(separator: " && ")
+        return .run("\(script)")
+    }
+
     /// The same change as a shell command.
-    var command: String {
+    private var command: String {
         func printed(_ text: String) -> String {
             "printf '\(text.escaped(["\\": #"\\\\"#, "%": "%%", "'": #"'\''"#, "\n": #"\n"#]))'"
         }

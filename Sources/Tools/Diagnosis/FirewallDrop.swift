@@ -25,14 +25,22 @@ struct FirewallDrop: Equatable {
     var words: String { rule.map { "the rule `\($0)`" } ?? "its policy, and no rule accepts them" }
 
     /// One line that accepts the packets of all these drops, and no others.
-    static func remedy(for drops: [FirewallDrop], _ facts: Facts) -> String {
+    static func remedy(for drops: [FirewallDrop], _ facts: Facts) -> Cure {
+        if let table = drops.lazy.compactMap(\.ownTable).first {
+            if table == .access || facts.hasAllowRules {
+                return .run("\(.leasectl) access", note: "shows the members and the allow rules")
+            }
+            if table == .traffic {
+                return .run(
+                    "\(.leasectl) list -o wide", note: "a sender with another address needs feltd --allow-from ADDRESS")
+            }
+        }
         var seen: Set<String> = []
         let commands = drops.flatMap { $0.commands(facts) }.filter { seen.insert($0).inserted }
-        if let advice = commands.first(where: { $0.hasPrefix("leasectl ") }) { return advice }
-        return commands.joined(separator: "; ") + reminder
+        return .run("\(commands.joined(separator: "; "))", note: reminder)
     }
 
-    private static let reminder = "   # make it permanent in your firewall's settings"
+    private static let reminder: Wording = "make it permanent in your firewall's settings"
 
     // MARK: The packets to accept
 
@@ -100,12 +108,6 @@ struct FirewallDrop: Equatable {
     }
 
     private func commands(_ facts: Facts) -> [String] {
-        if ownTable == .access || ownTable != nil && facts.hasAllowRules {
-            return ["leasectl access   # shows the members and the allow rules"]
-        }
-        if ownTable == .traffic {
-            return ["leasectl list -o wide   # a sender with another address needs feltd --allow-from ADDRESS"]
-        }
         // These programs rewrite their own chains.
         if isFirewalld { return matches(facts).flatMap(firewalld) }
         if isUFW { return matches(facts).flatMap(ufw) }
@@ -114,18 +116,19 @@ struct FirewallDrop: Equatable {
 
     /// One line that accepts the connections which Felt leads to devices. A rule for a device's own address would also
     /// open its other ports.
-    func remedy(forDevicesIn block: String) -> String {
+    func remedy(forDevicesIn block: String) -> Cure {
         // By themselves, both let these connections pass.
         guard !isFirewalld, !isUFW else {
-            return "# delete your \(isUFW ? "ufw" : "firewalld") rule that covers the device; feltd limits its services"
+            let program = isUFW ? "ufw" : "firewalld"
+            return .byHand("delete your \(program) rule that covers the device; feltd limits its services")
         }
         // Such a chain may come before connection tracking.
-        guard output != nil else { return "# change that rule, so that it passes the device's packets" }
+        guard output != nil else { return .byHand("change that rule, so that it passes the device's packets") }
         let command =
             isIPTables
             ? "\(iptablesInsert) \(Self.iptablesMatch(forDevicesIn: block)) -j ACCEPT"
             : "nft insert rule \(chain) 'ct status dnat ct original ip daddr \(block) accept'"
-        return command + Self.reminder
+        return .run("\(command)", note: Self.reminder)
     }
 
     /// Matches the connections that Felt leads to devices, in both directions.

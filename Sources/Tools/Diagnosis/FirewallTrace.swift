@@ -135,6 +135,10 @@ extension FirewallTrace {
             for path in facts.paths where path.lacksGossip || path.isOneWay(members: facts.members.count) {
                 add(.gossip, path.address, here: port, there: path.gossipPort)
             }
+            // A rule here may drop all packets of a machine, so that it looks as if it were off.
+            for path in facts.paths.filter({ $0.isUnheard && !$0.lacksGossip }).prefix(32) where facts.hasFirewall {
+                add(.gossip, path.address, here: port, there: path.gossipPort)
+            }
             if let suspect = facts.suspectAddress { add(.gossip, suspect, here: port, there: port) }
             // The cluster's other machines are not known yet.
             if !facts.silentSeeds.isEmpty { subjects.append(Subject(traffic: .gossip, port: port)) }

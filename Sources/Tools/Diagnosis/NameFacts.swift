@@ -1,7 +1,6 @@
 internal import Addressing
 internal import ControlAPI
-internal import Glibc
-internal import POSIX
+internal import Inspection
 
 /// Whether containers' names work on this machine.
 struct NameFacts: Sendable {
@@ -42,15 +41,8 @@ extension NameFacts {
             let labels = name.fullName.split(separator: ".")
             if labels.count == 4 { machines[String(labels[1]), default: []].insert(name.node) }
         }
-        deadWatchers = ["docker", "podman", "incus", "lxd", "cni"].filter { runtime in
-            if let lock = try? Descriptor(opening: files.lock(of: runtime), flags: O_RDONLY) {
-                guard lockf(lock.number, F_TEST, 0) == 0 else { return false }
-                if Files.exists("\(files.sources)/\(runtime)") { return true }
-            }
-            let unit = "\(host.root)/etc/systemd/system/\(instance.nameWatcherUnit(runtime)).service"
-            let isMasked = Files.target(ofLink: unit) == "/dev/null"
-            return status.divertedPort != nil && network?.runtime == runtime && !isMasked
-        }
+        deadWatchers = files.deadWatchers(
+            of: instance, wanted: status.divertedPort == nil ? nil : network, root: host.root)
     }
 
     private func resolve(oneOf names: [NameInfo], _ host: HostFiles) -> (name: String, failure: Failure)? {

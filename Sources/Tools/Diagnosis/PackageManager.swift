@@ -16,25 +16,28 @@ enum PackageManager: Sendable {
     }
 
     /// dnf 5 does not upgrade a package that it is told to install. The others do.
-    func upgrade(_ program: Requirement) -> String {
-        self == .dnf ? "dnf upgrade \(package(of: program))" : install(program)
-    }
+    func upgrade(_ program: Requirement) -> Cure { upgrade(package: package(of: program)) }
+
+    func upgrade(package: String) -> Cure { self == .dnf ? .run("dnf upgrade \(package)") : install(package: package) }
 
     /// - Parameter next: a command to run afterwards.
-    func install(_ program: Requirement, then next: String? = nil) -> String {
+    func install(_ program: Requirement, then next: Wording? = nil) -> Cure {
         install(package: package(of: program), then: next)
     }
 
-    func install(package: String, then next: String? = nil) -> String {
+    func install(package: String, then next: Wording? = nil) -> Cure {
         let command: String
         switch self {
         case .apt: command = "apt-get install \(package)"
         case .dnf: command = "dnf install \(package)"
         case .zypper: command = "zypper install \(package)"
         case .pacman: command = "pacman -S \(package)"
-        case .unknown: return "# install \(package)" + (next.map { ", then run: \($0)" } ?? "")
+        case .unknown:
+            guard let next else { return .byHand("install \(package)") }
+            return .byHand("install \(package), then run: \(next)")
         }
-        return command + (next.map { " && \($0)" } ?? "")
+        guard let next else { return .run("\(command)") }
+        return .run("\(command) && \(next)")
     }
 
     /// The command that removes downloaded packages.
@@ -63,26 +66,31 @@ enum PackageManager: Sendable {
     // MARK: Felt itself
 
     /// No distribution has Felt, so it is installed from a file.
-    var upgradeFelt: String {
-        let command =
+    var upgradeFelt: Cure {
+        let command: Wording =
             switch self {
             case .apt: Self.installDeb
             case .dnf, .zypper: Self.installRPM
-            case .pacman, .unknown: "tar -C / -xzf felt_*.tar.gz && systemctl restart feltd"
+            case .pacman, .unknown: "tar -C / -xzf felt_*.tar.gz && \(.restart)"
             }
-        return command + "   # with the newer release in this folder"
+        return .run(command, note: "with the newer release in this folder")
     }
 
     /// The same for other machines, whose distributions are unknown.
-    static let upgradeAnyFelt = "if [ -e /etc/debian_version ]; then \(installDeb); else \(installRPM); fi"
+    static let upgradeAnyFelt: Wording = "if [ -e /etc/debian_version ]; then \(installDeb); else \(installRPM); fi"
 
-    private static let installDeb = "apt-get install ./felt_*.deb"
-    private static let installRPM = "rpm --upgrade felt*.rpm"
+    private static let installDeb: Wording = "apt-get install ./felt_*.deb"
+    private static let installRPM: Wording = "rpm --upgrade felt*.rpm"
 }
 
 extension Facts {
-    func upgradeFelt(on machines: [MemberInfo]) -> String {
-        command(PackageManager.upgradeAnyFelt, on: machines)
-            + "   # copy the newer package there first; or unpack the archive, and restart feltd"
+    func upgradeFelt(on machines: [MemberInfo]) -> Cure {
+        let maxMachines = 4
+        let upgrade = Cure.run(
+            PackageManager.upgradeAnyFelt,
+            note: "copy the newer package there first; or unpack the archive, and restart feltd")
+        let first = cure(upgrade, on: Array(machines.prefix(maxMachines)))
+        guard machines.count > maxMachines else { return first }
+        return first.noting("then the same on \(machines.count - maxMachines) more")
     }
 }

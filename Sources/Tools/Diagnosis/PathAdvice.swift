@@ -17,7 +17,7 @@ struct PathAdvice {
     }
 
     /// Accepts the packets in the firewall here that drops them, or continues the search.
-    func remedy(_ traffic: Traffic, _ path: PingResults) -> String {
+    func remedy(_ traffic: Traffic, _ path: PingResults) -> Cure {
         let drops = drops(traffic, path)
         guard drops.isEmpty else { return FirewallDrop.remedy(for: drops, facts) }
         let cure = traffic == .gossip ? open(path.gossipPort, to: path.node) : openTunnel(path)
@@ -25,23 +25,24 @@ struct PathAdvice {
     }
 
     /// The remedy for a path that feltd reports as failed. Where feltd advises doctor, doctor must know better.
-    func remedy(for path: PathInfo, to member: MemberInfo) -> String {
+    func remedy(for path: PathInfo, to member: MemberInfo) -> Cure {
         let peer = facts.login(to: member.node, nodeID: member.nodeID)
         let host = facts.remote(member).host.flatMap { try? AnyIPAddress(parsing: $0) }
-        let restart = "systemctl restart feltd"
         switch path.cause {
         case .blocked?:
             let report = facts.paths.first { $0.nodeID == member.nodeID && !$0.usesPlainRoute && $0.vxlanPort != 0 }
             let cure = report.map(openTunnel) ?? openPlainRoute(to: member.node)
             return search(on: peer, at: host, isTraced: facts.isTraced, otherwise: cure)
-        case .noRoute? where path.side == "here": return "\(restart)   # it sets its routes anew"
-        case .noRoute?: return search(on: peer, at: host, isTraced: false, otherwise: "run there: \(restart)")
-        default: return path.fix ?? "leasectl status"
+        case .noRoute? where path.side == "here": return .run(.restart, note: "it sets its routes anew")
+        case .noRoute?:
+            let unit = (peer.instance.flatMap { try? Instance(parsing: $0) } ?? .unnamed).unit
+            return search(on: peer, at: host, isTraced: false, otherwise: "run there: \(.systemctl) restart \(unit)")
+        default: return path.anyCure ?? .run("\(.leasectl) status")
         }
     }
 
     /// The remedy for a machine that has never heard the machines of its --join.
-    var forSilentSeeds: String {
+    var forSilentSeeds: Cure {
         let drops = facts.drops.filter { $0.traffic == .gossip }
         guard drops.isEmpty else { return FirewallDrop.remedy(for: drops, facts) }
         let places = facts.silentSeeds.compactMap { try? HostPort(parsing: $0) }
@@ -52,7 +53,7 @@ struct PathAdvice {
             address?.description ?? facts.seedPaths.first?.address.description ?? places.first?.host ?? "a member"
         let port = (places.first { $0.host == name } ?? places.first)?.port ?? facts.gossipPort ?? 0
         return search(
-            on: Remote(node: name, host: address?.description), at: try? AnyIPAddress(parsing: name),
+            on: Cure.Peer(node: name, host: address?.description), at: try? AnyIPAddress(parsing: name),
             isTraced: facts.isTraced, otherwise: open(port, to: name))
     }
 
@@ -60,37 +61,38 @@ struct PathAdvice {
     ///   - host: the peer's address outside the cluster.
     ///   - isTraced: whether doctor would have found a rule that drops the packets.
     ///   - cure: what helps if neither doctor finds a cause.
-    func search(on peer: Remote, at host: AnyIPAddress?, isTraced: Bool, otherwise cure: String) -> String {
+    func search(on peer: Cure.Peer, at host: AnyIPAddress?, isTraced: Bool, otherwise cure: Wording) -> Cure {
         guard facts.suspect != nil else {
-            return peer.command(facts.doctorCommand(at: host)) + "   # if that finds no cause, \(cure)"
+            return Cure.run(facts.doctorCommand(at: host), note: "if that finds no cause, \(cure)").on(peer)
         }
         let conclusion = isTraced ? "neither machine drops the packets: " : ""
-        return "# if doctor on \(peer.node.shown) has found no cause either, \(conclusion)\(cure)"
+        return .byHand("if doctor on \(peer.node) has found no cause either, \(conclusion)\(cure)")
     }
 
     /// A cluster cannot change from host-gw or direct routing to VXLAN, but any two machines can add WireGuard.
-    func openPlainRoute(to peer: String) -> String {
+    func openPlainRoute(to peer: String) -> Wording {
         let network = facts.network.map { "\($0)" } ?? "the cluster's network"
         let flag = facts.status?.dataplane.automatic == true ? "--no-plain-routes" : "--backend wireguard"
-        return "let packets within \(network) pass \(between(peer)), or run on both: feltd up \(flag)"
+        return "let packets within \(network) pass \(between(peer)), or run on both: \(facts.upOnAll) \(flag)"
     }
 
-    private func openTunnel(_ path: PingResults) -> String {
+    private func openTunnel(_ path: PingResults) -> Wording {
         if let endpoint = path.silentWireGuard, !path.lacksTunnel {
             return open((try? HostPort(parsing: endpoint))?.port ?? facts.wireGuardPort ?? 0, to: path.node)
         }
         let mayChange = path.tunnelKind == "vxlan" && facts.status?.dataplane.automatic != true
-        return open(path.vxlanPort, to: path.node) + (mayChange ? ", or run on both: feltd up --backend auto" : "")
+        let opening = open(path.vxlanPort, to: path.node)
+        guard mayChange else { return opening }
+        return "\(opening), or run on both: \(facts.upOnAll) --backend auto"
     }
 
-    private func open(_ port: UInt16, to peer: String) -> String { "open UDP port \(port) in \(between(peer))" }
+    private func open(_ port: UInt16, to peer: String) -> Wording { "open UDP port \(port) in \(between(peer))" }
 
-    /// A line break in a name would end the comment.
     private func between(_ peer: String) -> String {
-        "the network between \(facts.status?.node ?? "this machine") and \(peer)".shown
+        "the network between \(facts.status?.node ?? "this machine") and \(peer)"
     }
 
-    private func drops(_ traffic: Traffic, _ path: PingResults) -> [FirewallDrop] {
+    func drops(_ traffic: Traffic, _ path: PingResults) -> [FirewallDrop] {
         facts.drops.filter { $0.traffic == traffic && ($0.machine ?? path.address) == path.address }
     }
 }

@@ -51,6 +51,8 @@ struct PeerPinger: ~Copyable {
     private var answered: Set<UInt16> = []
     /// The machines that have refused a packet for themselves.
     private var refusers: Set<AnyIPAddress> = []
+    /// The machines that have rejected a ping, with what their answer would mean for a datagram.
+    private var rejectedPings: [AnyIPAddress: PingResults.Port] = [:]
     /// The addresses for which another machine has refused a datagram.
     private var refusedOnTheWay: Set<AnyIPAddress> = []
     /// The ports that their machines have reported as closed, to doctor or to feltd.
@@ -123,6 +125,8 @@ struct PeerPinger: ~Copyable {
             if let vxlan = port.vxlan { reports[index].vxlan = answer(of: vxlan) }
             reports[index].refusesDatagrams = refusers.contains(reports[index].address)
             reports[index].answers = answered.contains(sequence(index, .small))
+            reports[index].rejectsPings =
+                !reports[index].answers && rejectedPings[reports[index].address] == reports[index].gossip
             reports[index].answersLarge = answered.contains(sequence(index, .large))
             reports[index].answersIPv6 = answered.contains(sequence(index, .ipv6))
             reports[index].losesIPv6 = answered.contains(sequence(index, .ipv4)) && !reports[index].answersIPv6
@@ -255,6 +259,11 @@ struct PeerPinger: ~Copyable {
     private mutating func note(_ packet: ICMPPacket) {
         if packet.refusedDestination == packet.source {
             refusers.insert(packet.source)
+            if let echo = packet.refusedRequest, echo.identifier == sockets[packet.source.family]?.identifier,
+                awaited[echo.sequence] == packet.source
+            {
+                rejectedPings[packet.source] = packet.isPortUnreachable ? .closed : .forbidden
+            }
             if let port = packet.closedPort { closedPorts.insert(Endpoint(address: packet.source, port: port)) }
         } else if let target = packet.refusedDestination, packet.isPortUnreachable {
             refusedOnTheWay.insert(target)

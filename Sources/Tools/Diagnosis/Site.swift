@@ -136,61 +136,39 @@ extension PathInfo {
     fileprivate var provenHop: AnyIPAddress? { kind == .lan || kind == .direct ? hop : nil }
 }
 
-/// A machine on which the operator should run a command.
-struct Remote {
-    var node: String
-    /// Nil if no address is known to lead there.
-    var host: String?
-
+extension Cure.Peer {
     /// The machine in a sentence.
     var words: String { host.map { "\(node) at \($0)" } ?? "\(node) (behind NAT)" }
-
-    /// A shell command that runs `script` there. Without an address it is a comment.
-    /// - Parameter script: has no characters that a shell would interpret.
-    func command(_ script: String) -> String {
-        host.map { "ssh \($0.asShellWord) \(script)" } ?? Self.comment(script, on: [self])
-    }
-
-    /// The same for several machines and any script.
-    static func command(_ script: String, on machines: [Remote]) -> String {
-        let calls = machines.compactMap(\.host).map { "ssh \($0.asShellWord) \(script.asShellWord)" }
-        let others = machines.filter { $0.host == nil }
-        let parts = [calls.joined(separator: "; "), others.isEmpty ? "" : comment(script, on: others)]
-        return parts.filter { !$0.isEmpty }.joined(separator: "   ")
-    }
-
-    /// A line break in a name would end the comment.
-    private static func comment(_ script: String, on machines: [Remote]) -> String {
-        "# on \(machines.map(\.node).joined(separator: ", ")): \(script)".shown
-    }
 }
 
 extension Facts {
-    func remote(_ member: MemberInfo) -> Remote {
+    func remote(_ member: MemberInfo) -> Cure.Peer {
         let host = (try? HostPort(parsing: member.address))?.host
         guard member.nodeID != status?.nodeID, let published = host.flatMap({ try? AnyIPAddress(parsing: $0) }) else {
-            return Remote(node: member.node, host: host)
+            return Cure.Peer(node: member.node, host: host)
         }
         let address = site.address(of: member.nodeID, published: published, path: member.path)
-        return Remote(node: member.node, host: address?.description)
+        return Cure.Peer(node: member.node, host: address?.description)
     }
 
     /// A peer and its address for ssh: feltd's choice, or an address at which the peer has just answered doctor.
-    func login(to node: String, nodeID: String) -> Remote {
-        let known = members.first { $0.nodeID == nodeID }?.sshAddress
-        return Remote(node: node, host: known ?? paths.first { $0.nodeID == nodeID }?.answeringHost?.description)
+    func login(to node: String, nodeID: String) -> Cure.Peer {
+        let member = members.first { $0.nodeID == nodeID }
+        let host = member?.sshAddress ?? paths.first { $0.nodeID == nodeID }?.answeringHost?.description
+        return Cure.Peer(node: node, host: host, instance: member?.instance)
     }
 
-    func login(to path: PingResults) -> Remote { login(to: path.node, nodeID: path.nodeID) }
+    func login(to path: PingResults) -> Cure.Peer { login(to: path.node, nodeID: path.nodeID) }
 
     /// The command with which another machine looks for rules that drop this one's packets. Beyond a router these do
     /// not come from this machine's private address, so its address in the cluster names it.
-    func doctorCommand(at host: AnyIPAddress?) -> String {
+    func doctorCommand(at host: AnyIPAddress?) -> Wording {
         let isPrivate = (try? AnyIPAddress(parsing: ownAddress))?.isPrivate == true
         let isBeyondRouter = host.map { !site.isOnLink($0) && (site.isBehindNAT || !$0.isPrivate) } ?? true
-        guard isPrivate, isBeyondRouter else { return "leasectl doctor --from \(ownAddress)" }
+        guard isPrivate, isBeyondRouter else { return "\(.leasectl) doctor --from \(ownAddress)" }
         let inCluster = members.count > 1 ? members.first { $0.nodeID == status?.nodeID }?.machineAddress : nil
-        return "leasectl doctor" + (inCluster.map { " --from \($0)" } ?? "")
+        guard let inCluster else { return "\(.leasectl) doctor" }
+        return "\(.leasectl) doctor --from \(inCluster)"
     }
 
     /// The address from which the packets of the machine of --from arrive here.

@@ -8,7 +8,8 @@ enum AccessView {
     static func html(_ snapshot: ClusterSnapshot, instance: Instance) -> String {
         guard let status = snapshot.status else { return note("Not known yet.") }
         guard status.access != nil else {
-            let enable = instance.qualified("leasectl access enable")
+            let enable = Cure.run("\(.leasectl) access enable").text(
+                for: OperatorShell(instance: instance, usesSudo: true))
             return note(
                 "This cluster is open: it has no groups, rules or invitations, and every machine may reach every other. "
                     + "To change that, run <code>\(enable.html)</code>.")
@@ -17,7 +18,10 @@ enum AccessView {
         guard let access = snapshot.access, let admin = access.admin else {
             return refusal + note("This machine has not received the groups and rules yet.")
         }
-        let approve = instance.qualified("leasectl node approve ID")
+        let adminID = access.machines.first { $0.state == "admin" }?.nodeID
+        let there = snapshot.members.first { $0.nodeID == adminID }?.instance.flatMap { try? Instance(parsing: $0) }
+        let shell = OperatorShell(instance: adminID == status.nodeID ? instance : there ?? .unnamed, usesSudo: true)
+        let approve = Cure.run("\(.leasectl) node approve ID").text(for: shell)
         return """
             \(refusal)<p class="hint">Managed by <b>\(admin.cut(64).html)</b>, where changes are made. \
             Groups and rules are at version \(access.version ?? 0).</p><div class="parts">\

@@ -56,10 +56,10 @@ enum ClusterMetrics {
     }
 
     private static func problems(_ status: StatusInfo, _ metrics: inout MetricsText) {
-        let problems = status.ownProblems
+        let problems = status.ownProblems.released
         metrics.add("felt_problems", .gauge, "How many problems this node has.", problems.count)
         metrics.add(
-            "felt_problem", .gauge, "A problem that this node has.", problems.map { ([("problem", $0.rawValue)], "1") })
+            "felt_problem", .gauge, "A problem that this node has.", problems.map { ([("problem", $0.code)], "1") })
     }
 
     /// A scrape asks no other machine, so the rows have only what this node knows.
@@ -83,7 +83,8 @@ enum ClusterMetrics {
             })
         metrics.add(
             "felt_machine_problem", .gauge, "A machine's problem that this node sees.",
-            rows.flatMap { row in row.problems.map { (identity(row) + [("problem", $0.id.rawValue)], "1") } })
+            rows.flatMap { row in row.problems.map(\.id).released.map { (identity(row) + [("problem", $0.code)], "1") }
+            })
         metrics.add(
             "felt_machines_omitted", .gauge, "Machines beyond the \(maxPeers) with series of their own.",
             all.count - rows.count)

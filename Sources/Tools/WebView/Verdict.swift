@@ -81,7 +81,9 @@ enum FaultList {
         let subject = "<b>\(fault.subject.cut(300).html)</b>"
         let text =
             fault.id == .noPath ? "No path between \(subject): " : subject + (fault.nodeIDs.count > 1 ? ": " : " ")
-        let cure = fault.fix.map { "<p class=\"cure\">Do: <code>\(instance.qualified($0).html)</code></p>" }
+        // The reader may be any user.
+        let shell = OperatorShell(instance: instance, usesSudo: true)
+        let cure = fault.cure.map { "<p class=\"cure\">Do: <code>\($0.text(for: shell).html)</code></p>" }
         return "<li><p>\(text)\(sentence(fault.message.cut(400)).html)</p>\(cure ?? "")</li>"
     }
 }

@@ -37,6 +37,10 @@ struct Doctor: ParsableCommand {
     @Option(help: ArgumentHelp("Read the machine's configuration files below this folder.", valueName: "folder"))
     var root = ""
 
+    /// How many findings of one id the text shows. JSON has all.
+    private static let maxShown = 8
+    private static let maxUnknown = 16
+
     func validate() throws {
         if dryRun, !fix { throw ValidationError("--dry-run goes with --fix") }
         _ = try suspect()
@@ -63,12 +67,12 @@ struct Doctor: ParsableCommand {
     func run() throws {
         let files = HostFiles(root: root)
         let collector = Collector(
-            database: options.database, instance: options.instance, files: files, suspect: try suspect(),
+            database: options.database, shell: options.shell, files: files, suspect: try suspect(),
             nameFiles: options.nameFiles, connect: options.connect)
         let progress = Progress()
         let facts = try collector.facts { progress.show($0) }
         progress.clear()
-        var findings = Diagnosis.findings(of: facts).map { $0.of(options.instance) }
+        var findings = Diagnosis.findings(of: facts)
         if fix { findings = findings.map(\.withRemedyAsFix) }
         if fix, !dryRun { findings = findings.map { fixed($0, files) } }
         let isOK = findings.allSatisfy { $0.fixed == true }
@@ -91,9 +95,14 @@ struct Doctor: ParsableCommand {
         return finding
     }
 
+    private func command(_ words: String) -> String { Cure.run("\(.leasectl) \(words)").text(for: options.shell) }
+
     private func text(_ report: Report) -> String {
         var text = ""
+        var counts: [String: Int] = [:]
         for finding in report.findings {
+            counts[finding.id, default: 0] += 1
+            guard counts[finding.id, default: 0] <= Self.maxShown else { continue }
             let isFixed = finding.fixed == true
             let mark = isFixed ? Tone.good.applied(to: "FIXED") : Tone.bad.applied(to: "WRONG")
             let verb = isFixed ? "did" : dryRun && finding.fixable ? "would do" : "do"
@@ -104,20 +113,26 @@ struct Doctor: ParsableCommand {
 
                 """
             guard finding.fixable, finding.fixed == nil, !dryRun else { continue }
-            text += "       or: \(options.instance.qualified("leasectl doctor --fix"))\n"
+            text += "       or: \(command("doctor --fix"))\n"
         }
-        for unknown in report.unknown {
+        for (id, count) in counts.sorted(by: <) where count > Self.maxShown {
+            text += "       … and \(count - Self.maxShown) more of \(id); -o json lists all\n"
+        }
+        for unknown in report.unknown.prefix(Self.maxUnknown) {
             text += "\(Tone.faint.applied(to: "?"))      \(unknown.what.shown): \(unknown.reason.shown)\n"
+        }
+        if case let omitted = report.unknown.count - Self.maxUnknown, omitted > 0 {
+            text += "       … and \(omitted) more that could not be checked\n"
         }
         for note in report.notes { text += "\(Tone.faint.applied(to: "NOTE"))   \(note.shown)\n" }
         for drop in report.dropped {
             text += "\(Tone.faint.applied(to: "NOTE"))   Felt has dropped \(drop.packets) of the packets \(drop.what)\n"
-            text += "       to let them pass: \(options.instance.qualified(drop.fix))\n"
+            text += "       to let them pass: \(drop.fix)\n"
         }
         let wrong = report.findings.count { $0.fixed != true }
         let calm = report.unknown.isEmpty ? "nothing is wrong" : "no fault found, but not everything could be checked"
         let sum = wrong == 0 ? calm : wrong == 1 ? "1 thing is wrong" : "\(wrong) things are wrong"
-        let others = options.instance.qualified("leasectl status --all")
+        let others = command("status --all")
         return text
             + "\(report.checks) checks: \(sum)\ndoctor has checked only this machine; `\(others)` shows all machines\n"
     }

@@ -4,6 +4,9 @@ internal import Diagnosis
 internal import Inspection
 
 extension GlobalOptions {
+    /// Where the operator pastes a cure.
+    var shell: OperatorShell { .ofCaller(instance: instance) }
+
     /// The rows of all machines, without asking them. A part that feltd does not give is left out.
     /// - Parameters:
     ///   - leases, members: those that the caller has read already.
@@ -158,7 +161,7 @@ struct FleetStatus {
         var lines: [String] = []
         for fault in faults.prefix(Self.maxFaults) {
             lines.append("\(fault.subject): \(fault.message)")
-            if let fix = fault.fix { lines.append("  do: \(options.instance.qualified(fix))") }
+            if let cure = fault.cure { lines.append("  do: \(cure.text(for: options.shell))") }
         }
         if faults.count > Self.maxFaults { lines.append("… and \(faults.count - Self.maxFaults) more faults") }
         return lines.map { $0.shown + "\n" }.joined()

@@ -134,8 +134,8 @@ struct Trace: ParsableCommand {
         }
         if let path = trace.path {
             facts.append(("Path", path.details, path.fault ? .bad : path.isProven ? .good : .doubtful))
-            if let fix = path.fix, path.cause != .skipped {
-                facts.append(("", "do: \(options.instance.qualified(fix))", .plain))
+            if let cure = path.anyCure, path.cause != .skipped {
+                facts.append(("", "do: \(cure.text(for: options.shell))", .plain))
             }
         }
         if let access = trace.access {

@@ -197,7 +197,7 @@ struct ShowStatus: ParsableCommand {
         discussion: """
             Use it with --all to find a fault anywhere. `list` and `members` show only what this machine sees.
 
-            Exits 5 if the machine is not ready, has no path to a live peer, or is no longer a working member. With --all or \
+            Exits 5 if a fault of Felt or of the machine stops traffic, also that of names and guests. With --all or \
             a machine, it asks the machines, and exits 5 if one of them would, or runs and does not answer. A machine that is \
             off or too old to report changes nothing.
 
@@ -225,14 +225,12 @@ struct ShowStatus: ParsableCommand {
         }
     }
 
-    /// The problems that no other line shows.
+    /// Each missing path has a line of its own.
     private func problemFacts(_ status: StatusInfo) -> [Table.Fact] {
-        let problems = status.ownProblems.filter {
-            [.departed, .alone, .trustsRemoved, .split, .forwarding].contains($0)
-        }
+        let problems = status.ownProblems.filter { $0 != .noPath }
         guard !problems.isEmpty else { return [] }
-        return problems.map { ("Problem", "this machine \($0.words)", $0.failsStatus ? .bad : .doubtful) }
-            + [("", "do: \(options.instance.qualified("leasectl doctor"))", .plain)]
+        return problems.map { ("Problem", "this machine \($0.text)", $0.failsStatus ? .bad : .doubtful) }
+            + [("", "do: \(Cure.doctor.text(for: options.shell))", .plain)]
     }
 
     private func pathFacts(_ paths: PathSummary) -> [Table.Fact] {
@@ -241,7 +239,7 @@ struct ShowStatus: ParsableCommand {
         var facts: [Table.Fact] = [("Paths", paths.words, tone)]
         for fault in paths.faults.prefix(8) {
             facts.append(("No path", "\(fault.node): \(fault.path.message ?? "")", .bad))
-            if let fix = fault.path.fix { facts.append(("", "do: \(options.instance.qualified(fix))", .plain)) }
+            if let cure = fault.path.anyCure { facts.append(("", "do: \(cure.text(for: options.shell))", .plain)) }
         }
         if paths.faults.count > 8 { facts.append(("", "see `leasectl list -o wide` for the others", .plain)) }
         return facts

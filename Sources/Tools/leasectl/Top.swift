@@ -122,7 +122,7 @@ struct TopSample {
         return [
             (
                 "felt \(status.cluster)   \(status.node)   \(status.lease ?? "no lease")   \(status.chosenBackend)   "
-                    + (problem?.words ?? "ready"), problem != nil
+                    + (problem?.text ?? "ready"), problem != nil
             ),
             (
                 "peers \(peers.words)   pool \(status.pool.used)/\(status.pool.total)\(rate)",

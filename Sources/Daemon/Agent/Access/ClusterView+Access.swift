@@ -28,6 +28,7 @@ extension ClusterView {
         guard gossip.isManaged || refusal != nil else { return nil }
         var status = AccessStatus(
             admin: roster.map { name(of: $0.admin) }, version: gossip.access?.savedStamp?.version, refusal: refusal)
+        if refusal != nil { status.cure = cureOfRefusal }
         if let rival = gossip.access?.rival(at: now), !gossip.isLive(rival) { status.rival = name(of: rival) }
         if let nodes = gossip.access?.restored, !nodes.isEmpty { status.restored = nodes.sorted().map(\.description) }
         guard gossip.access?.isAdmin == true else { return status }
@@ -95,6 +96,25 @@ extension ClusterView {
     // MARK: In words
 
     private var approval: String { "leasectl node approve \(gossip.nodeID)" }
+
+    /// The first of the cures that the words of the refusal name.
+    private var cureOfRefusal: Cure {
+        let reason = gossip.access?.refusal(at: now)?.reason
+        let former = newIdentity == nil ? nil : gossip.access?.formerSelf
+        let wantsRecovery =
+            newIdentity == nil
+            ? reason == .notInvited && setup.configuration.token?.isRecoveryLine == true : former == roster?.admin
+        if wantsRecovery, reason != .removed {
+            return .run(
+                "\(.leasectl) access recover -", note: "only to make this machine the admin; it reads the recovery code"
+            )
+        }
+        let option: String = reason == .removed ? " --undo-removal" : former.map { " --replace \($0.short)" } ?? ""
+        let admin = roster.flatMap { gossip.ledger?.table[$0.admin]?.record }
+        let place = Cure.Peer(node: "the admin", instance: admin?.instance.name)
+        return Cure.run("\(.leasectl) node approve \(gossip.nodeID.description)\(option)").on(place)
+            .noting("if this machine should be a member")
+    }
 
     /// What to do if this disk has a roster that does not list its present identity. Nil otherwise.
     private var newIdentity: String? {

@@ -161,6 +161,7 @@ struct ClusterView: Sendable {
             info.lastSeenSeconds = isSelf ? 0 : member?.lastHeard.map { (now - $0).inSeconds }
             info.machineAddress = gossip.machineAddress(of: record.nodeID)?.description
             info.sshAddress = paths.sshAddress(of: record.nodeID)?.description
+            info.instance = record.record.instance.name
             return info
         }
         return (members + banned).sorted { ($0.node, $0.nodeID) < ($1.node, $1.nodeID) }
@@ -342,7 +343,10 @@ struct ClusterView: Sendable {
                 case .unfiltered: "filter"
                 default: "firewall"
                 }
-            failures.append(StatusInfo.Note(subject: subject, message: "\(problem)"))
+            var note = StatusInfo.Note(subject: subject, message: "\(problem)")
+            note.missingPackage = problem.missingPackage
+            note.crashedPackage = problem.crashedPackage
+            failures.append(note)
         }
         if let problem = reconciler.problem {
             failures.append(StatusInfo.Note(subject: "dataplane", message: problem))
@@ -351,8 +355,10 @@ struct ClusterView: Sendable {
             inSync: report != nil && failures.isEmpty && !reconciler.isOutdated, desired: report?.desiredCount ?? 0,
             changes: report?.changesEver ?? 0, lastRepairSeconds: reconciler.lastRepair.map { (now - $0).inSeconds },
             failures: failures,
-            skipped: (report?.skipped ?? []).map {
-                StatusInfo.Note(subject: name(of: $0.nodeID), message: "\($0.reason)")
+            skipped: (report?.skipped ?? []).map { peer in
+                var note = StatusInfo.Note(subject: name(of: peer.nodeID), message: "\(peer.reason)")
+                if case .notOnLink = peer.reason { note.isBeyondLink = true }
+                return note
             },
             notes: (report?.notes ?? []).map { StatusInfo.Note(subject: $0.subject, message: $0.message) },
             unencrypted: report?.plan?.unencryptedCount)

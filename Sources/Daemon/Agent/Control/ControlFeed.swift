@@ -20,7 +20,7 @@ struct ControlHandlers: Sendable {
         registry.on(ControlMethods.list) { await self.leases() }
         registry.on(ControlMethods.get) { selection in try selection.pick(from: await self.leases()) }
         registry.on(ControlMethods.members) { await daemon.view.membersWithPaths }
-        registry.on(ControlMethods.status) { await daemon.view.status }
+        registry.on(ControlMethods.status) { await daemon.status() }
         registry.on(ControlMethods.fleet) { try await daemon.surveyFleet($0) }
         registry.on(ControlMethods.explain) { try await daemon.view.explain($0) }
         registry.on(ControlMethods.events) { try await events($0) }
@@ -158,10 +158,11 @@ final class ControlFeed: Sendable {
             ) { [weak self] request in
                 guard let self else { return .failure(ControlError(.unavailable, "feltd is stopping")) }
                 guard let registry = registry.withLock({ $0 }) else {
-                    return .failure(
-                        ControlError(
-                            .unavailable,
-                            "feltd is starting" + (waitsFor.withLock { $0 }.map { ", and waits for \($0)" } ?? "")))
+                    let awaited = waitsFor.withLock { $0 }
+                    var error = ControlError(
+                        .unavailable, "feltd is starting" + (awaited.map { ", and waits for \($0)" } ?? ""))
+                    error.codes = awaited == ControlProtocol.disk ? [.notReady, .storeSlow] : [.notReady]
+                    return .failure(error)
                 }
                 return await registry.answer(request)
             }

@@ -16,10 +16,11 @@ extension Daemon {
         let (start, nodes) = (clock.now, try view.reporters.filter { only == nil || $0 == only })
         let end = start + .seconds(min(timeout, Self.longestTimeout))
         askForReports(of: fleetSurvey.want(nodes, at: start))
+        let status = await status()
         while clock.now < end, !isStopping, !nodes.allSatisfy({ fleetSurvey.hasResult(of: $0, wantedAt: start) }) {
             try await Task.sleep(for: .milliseconds(10))
         }
-        return view.machineReports(of: only, uptime: clock.now - startedAt) {
+        return view.machineReports(of: only, own: view.paths.report(status, uptime: clock.now - startedAt)) {
             fleetSurvey.report(of: $0, wantedAt: start)
         }
     }
@@ -34,13 +35,19 @@ extension Daemon {
         }
     }
 
-    /// Built at most once a second and without a test, so that nobody can make this node work by asking.
-    func ownReport() -> [UInt8] {
-        let now = clock.now
-        if let lastReport, now - lastReport.at < FleetSurvey.freshness { return lastReport.bytes }
-        let bytes = view.report(uptime: now - startedAt).encoded
-        lastReport = (bytes, now)
+    /// Built at most once a second and without a packet to another machine, so that asking costs this node little.
+    func ownReport() async -> [UInt8] {
+        if let recent = recentReport { return recent }
+        let status = await status()
+        // Another request may have waited for the same survey.
+        if let recent = recentReport { return recent }
+        let bytes = view.paths.report(status, uptime: clock.now - startedAt).encoded
+        lastReport = (bytes, clock.now)
         return bytes
+    }
+
+    private var recentReport: [UInt8]? {
+        lastReport.flatMap { clock.now - $0.at < FleetSurvey.freshness ? $0.bytes : nil }
     }
 }
 
@@ -55,12 +62,11 @@ extension ClusterView {
         }
     }
 
-    fileprivate func report(uptime: Duration) -> StatusReport { paths.report(status, uptime: uptime) }
-
     /// - Parameters:
     ///   - only: nil for all members.
     ///   - answer: gives a peer's encoded report.
-    fileprivate func machineReports(of only: NodeID?, uptime: Duration, answer: (NodeID) -> [UInt8]?) -> [MachineReport]
+    fileprivate func machineReports(of only: NodeID?, own: StatusReport, answer: (NodeID) -> [UInt8]?)
+        -> [MachineReport]
     {
         guard let table = gossip.ledger?.table else { return [] }
         let (nodes, paths) = (NodesByPrefix(table.all.map(\.nodeID)), paths)
@@ -69,7 +75,7 @@ extension ClusterView {
             var row = MachineReport(member, canReport: table[node]?.record.reportsStatus == true)
             let report =
                 node == gossip.nodeID
-                ? report(uptime: uptime) : answer(node).flatMap { try? StatusReport(encoded: $0, nodes: nodes) }
+                ? own : answer(node).flatMap { try? StatusReport(encoded: $0, nodes: nodes) }
             if let report { paths.add(report, by: node, to: &row) }
             return row
         }

@@ -49,7 +49,10 @@ actor FirewallWorker {
         var report = FirewallReport(plan, outcome)
         report.guardedGuests = keeper.guardedGuests
         report.note = keeper.note
-        do { try keepNames(of: plan) } catch { report.namesProblem = "\(error)" }
+        do { try keepNames(of: plan) } catch {
+            report.namesProblem = "\(error)"
+            report.missingModule = (error as? FirewallError)?.missingModule
+        }
         return report
     }
 

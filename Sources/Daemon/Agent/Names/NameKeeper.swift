@@ -74,6 +74,7 @@ struct NameKeeper {
         problems = (problems + directory.problems + sourceProblems).prefix(Self.maxProblems).map(\.shown)
         for problem in problems where !status.problems.contains(problem) { log.warning(problem, id: "names-skipped") }
         status.problems = problems
+        status.isAtFault = hasFailed || !sourceProblems.isEmpty ? true : nil
         status.total = directory.count
         status.own = directory.listings[own]?.entries.count ?? 0
     }

@@ -112,6 +112,7 @@ extension NamesStatus {
     func with(_ report: FirewallReport?) -> NamesStatus {
         var status = self
         status.diversionProblem = report?.namesProblem
+        status.missingModule = report?.missingModule
         status.divertedPort = report?.namesProblem == nil ? report?.plan.names?.port : nil
         return status
     }

@@ -51,6 +51,7 @@ actor Daemon {
 
     // Reports
     let startedAt = BootClock().now
+    let surveys = SurveyWorker()
     var fleetSurvey = FleetSurvey()
     var lastReport: (bytes: [UInt8], at: Instant)?
     /// Limits the events of paths in the journal, so that a path that comes and goes does not wear out the disk.
@@ -358,7 +359,7 @@ extension Daemon {
     private func answer(to request: PeerRequest, of peer: NodeID) async -> PeerAnswer? {
         switch request {
         case .command, .reportPathEnd, .avoidPath: nil
-        case .reportStatus: .status(ownReport())
+        case .reportStatus: .status(await ownReport())
         case .countContainers(let subnet): .count(UInt32(clamping: await countEndpoints(in: subnet)))
         case .sendPacket(let target):
             // Sent from the address of a container on this machine, whether or not one runs there.

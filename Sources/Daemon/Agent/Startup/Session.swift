@@ -182,6 +182,7 @@ extension Launcher {
         record.isRelay = session.relay != nil
         (record.provesPaths, record.relaysPackets) = (true, configuration.relays && !configuration.isMetered)
         record.reportsStatus = true
+        record.instance = configuration.instance
         record.knowsContacts = true
         record.isMetered = configuration.isMetered
         record.contact = configuration.isMetered ? former?.contact : nil

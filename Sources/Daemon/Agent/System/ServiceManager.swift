@@ -16,6 +16,9 @@ package struct ServiceManager: Sendable {
         backlog = WriteQueue(maxBytes: 16 << 10) { _ = Self.send($0, to: path, waits: true) }
     }
 
+    /// Whether a service manager has started this process.
+    var isPresent: Bool { path?.isEmpty == false }
+
     /// Sets the line of state that `systemctl status` shows.
     /// - Returns: whether the message was sent, or waits to be sent.
     @discardableResult

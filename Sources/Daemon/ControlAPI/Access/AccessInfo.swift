@@ -97,6 +97,8 @@ package struct AccessStatus: Codable, Hashable, Sendable {
     package var version: UInt64?
     /// Why the members do not let this node in, and what to do.
     package var refusal: String?
+    /// What ends the refusal. Nil from an older daemon.
+    package var cure: Cure?
     /// A member that follows another admin, because access was enabled twice.
     package var rival: String?
     /// The IDs of removed machines that a recovery has listed again since feltd started.

@@ -71,20 +71,20 @@ package struct Fleet: Sendable {
 
     private static func problems(
         of row: MachineRow, status: StatusInfo?, withoutPathTo peers: [String]
-    ) -> [MachineRow.Problem] {
+    ) -> [MachineRow.Fault] {
         if row.isStored { return [] }
-        if row.member?.role == "departed" { return [MachineRow.Problem(.departed)] }
+        if row.member?.role == "departed" { return [MachineRow.Fault(.departed)] }
         if row.liveness == .unreachable {
             let words = row.lastSeenSeconds.map { "was last heard \(shortAge($0)) ago" }
-            return [MachineRow.Problem(.down, words)]
+            return [MachineRow.Fault(.down, words)]
         }
-        var own = row.report?.problems ?? (row.isSelf ? status?.ownProblems : nil) ?? []
+        var own = row.report?.ownProblems ?? (row.isSelf ? status?.ownProblems : nil) ?? []
         if row.report?.isOverdue == true { own.append(.unanswered) }
-        guard !peers.isEmpty else { return own.map { MachineRow.Problem($0) } }
+        guard !peers.isEmpty, !Problem.noPath.follows(from: own) else { return own.map { MachineRow.Fault($0) } }
         let isComplete = row.report?.omittedPaths ?? 0 == 0
         let names = isComplete ? peers.listed(3) : "\(max(peers.count, row.report?.paths?[.missing] ?? 0)) machines"
-        return [MachineRow.Problem(.noPath, "has no path to \(names)")]
-            + own.filter { $0 != .noPath }.map { MachineRow.Problem($0) }
+        return [MachineRow.Fault(.noPath, "has no path to \(names)")]
+            + own.filter { $0 != .noPath }.map { MachineRow.Fault($0) }
     }
 
     /// The indices of the rows whose subnets overlap. Of two such blocks one contains the other, so one pass in the

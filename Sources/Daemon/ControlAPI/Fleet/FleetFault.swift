@@ -1,17 +1,16 @@
 /// One cause, however many machines suffer from it.
 package struct FleetFault: Hashable, Sendable {
-    package var id: MachineProblem
+    package var id: Problem
     /// The machines, such as "shop2 and shop3".
     package var subject: String
     package var nodeIDs: [String]
     package var message: String
-    /// A shell command for this machine that leads to the cure. It contains no text that a peer has chosen.
-    package var fix: String?
+    package var cure: Cure?
 
     /// The problems of single machines. Machines with the same problem share a fault.
     static func ownProblems(of rows: [MachineRow]) -> [FleetFault] {
-        var order: [MachineProblem] = []
-        var sufferers: [MachineProblem: [MachineRow]] = [:]
+        var order: [Problem] = []
+        var sufferers: [Problem: [MachineRow]] = [:]
         for row in rows.sorted(by: { ($0.health, $0.node) < ($1.health, $1.node) }) {
             for problem in row.problems where problem.id != .noPath && problem.id != .departed {
                 if sufferers[problem.id] == nil { order.append(problem.id) }
@@ -20,29 +19,18 @@ package struct FleetFault: Hashable, Sendable {
         }
         return order.map { id in
             let rows = sufferers[id] ?? []
-            let words = rows.count == 1 ? id.words : id == .down ? "none of them answers" : "each \(id.words)"
+            let words = rows.count == 1 ? id.text : id == .down ? "none of them answers" : "each \(id.text)"
             return FleetFault(
                 id: id, subject: rows.map(\.label).listed(3), nodeIDs: rows.map(\.nodeID),
-                message: words, fix: rows.first.flatMap { fix(of: id, on: $0) })
+                message: words, cure: rows.first.flatMap { cure(of: id, on: $0) })
         }
     }
 
-    private static func fix(of problem: MachineProblem, on row: MachineRow) -> String? {
+    private static func cure(of problem: Problem, on row: MachineRow) -> Cure? {
         // This machine's doctor finds out whether a silent one is off.
-        if row.isSelf || problem == .down { return "leasectl doctor" }
-        if problem == .conflict { return row.lease.map { "leasectl explain \($0.subnet)" } }
-        return "leasectl doctor".onMachine(row.node, at: row.member?.sshAddress)
-    }
-}
-
-extension String {
-    /// This shell command for another machine.
-    /// - Parameter address: where ssh reaches that machine. Without one, the result is a comment.
-    package func onMachine(_ name: String, at address: String?) -> String {
-        if let address { return "ssh \(address) \(self)" }
-        // Not every interactive shell knows comments.
-        let harmless = name.map { $0.isASCII && ($0.isLetter || $0.isNumber || "-._".contains($0)) ? $0 : "_" }
-        return "# on \(String(harmless)): \(self)"
+        if row.isSelf || problem == .down { return .doctor }
+        if problem == .conflict { return row.lease.map { .run("\(.leasectl) explain \($0.subnet)") } }
+        return Cure.doctor.on(row.member.map { Cure.Peer($0) } ?? Cure.Peer(node: row.node))
     }
 }
 
@@ -58,9 +46,12 @@ struct MissingPaths {
     private var claims: [Pair: [(by: String, path: PathInfo)]] = [:]
     private var peers: [String: Set<String>] = [:]
     private let names: [String: String]
+    /// The machines with a problem from which their missing paths follow.
+    private let explained: Set<String>
 
     init(among rows: [MachineRow]) {
         names = Dictionary(rows.map { ($0.nodeID, $0.label) }) { first, _ in first }
+        explained = Set(rows.filter { Problem.noPath.follows(from: $0.report?.ownProblems ?? []) }.map(\.nodeID))
         for row in rows {
             for fault in row.report?.paths?.faults ?? [] {
                 if let peer = fault.nodeID { add(fault.path, between: row.nodeID, and: peer) }
@@ -91,6 +82,8 @@ struct MissingPaths {
         }
         var causes: [Cause: [(other: String, path: PathInfo)]] = [:]
         for (pair, claims) in claims where machine.map(pair.ends.contains) ?? true {
+            // Asked about one machine, the other end's problem is not shown.
+            guard !pair.ends.contains(where: { explained.contains($0) && machine ?? $0 == $0 }) else { continue }
             let ends = pair.ends.sorted { (-count($0), name($0), $0) < (-count($1), name($1), $1) }
             // A claim that names a side says more. The hub's words are the same for all its pairs.
             let ranked = claims.filter { $0.by == ends[0] } + claims
@@ -102,7 +95,7 @@ struct MissingPaths {
             let pairs = pairs.sorted { (name($0.other), $0.other) < (name($1.other), $1.other) }
             return FleetFault(
                 id: .noPath, subject: "\(name(cause.hub)) and \(pairs.map { name($0.other) }.listed(3))",
-                nodeIDs: [cause.hub] + pairs.map(\.other), message: cause.message, fix: pairs.first?.path.fix)
+                nodeIDs: [cause.hub] + pairs.map(\.other), message: cause.message, cure: pairs.first?.path.anyCure)
         }.sorted { (-$0.nodeIDs.count, $0.subject, $0.message) < (-$1.nodeIDs.count, $1.subject, $1.message) }
     }
 

@@ -24,7 +24,10 @@ package struct MachineReport: Codable, Hashable, Sendable {
     package var answered = false
 
     package var ready: Bool?
-    package var problems: [MachineProblem]?
+    /// Its problems by their released names, some of which stand for several codes.
+    package private(set) var problems: ProblemList?
+    /// Nil from an older daemon.
+    package private(set) var codes: ProblemList?
     package var paths: PathSummary?
     /// Its paths that are relayed, narrow, unproven or missing, the faults first.
     package var unusualPaths: [PathSummary.Entry]?
@@ -39,12 +42,20 @@ package struct MachineReport: Codable, Hashable, Sendable {
         self.canReport = canReport
     }
 
+    package var ownProblems: [Problem]? {
+        get { (codes ?? problems)?.all }
+        set {
+            codes = newValue.map { ProblemList($0) }
+            problems = newValue.map { ProblemList($0.released) }
+        }
+    }
+
     /// Whether the machine runs and could have answered, but has not.
     package var isOverdue: Bool { !answered && canReport && liveness.isLive == true }
 
     /// Whether `leasectl status --all` exits with 5 because of this machine. One that has left the cluster counts as off.
     package var fails: Bool {
-        guard let problems else { return isOverdue }
+        guard let problems = ownProblems else { return isOverdue }
         return problems.contains(where: \.failsStatus) && !problems.contains(.departed)
     }
 }

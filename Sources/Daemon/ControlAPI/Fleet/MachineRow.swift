@@ -21,14 +21,15 @@ package struct MachineRow: Hashable, Sendable {
         }
     }
 
-    package struct Problem: Hashable, Sendable {
-        package var id: MachineProblem
+    /// A problem as this machine has it.
+    package struct Fault: Hashable, Sendable {
+        package var id: Problem
         /// Completes a sentence that begins with the machine's name.
         package var words: String
 
-        init(_ id: MachineProblem, _ words: String? = nil) {
+        init(_ id: Problem, _ words: String? = nil) {
             self.id = id
-            self.words = words ?? id.words
+            self.words = words ?? id.text
         }
     }
 
@@ -53,7 +54,7 @@ package struct MachineRow: Hashable, Sendable {
     /// True if the machines were asked and this one has not answered, or has joined since.
     package var lacksReport = false
     /// Without a report, only the problems that this node sees.
-    package var problems: [Problem] = []
+    package var problems: [Fault] = []
 
     /// The name, and the beginning of the ID if the name is not enough.
     package var label: String { sharesName ? "\(node) (\(nodeID.prefix(8)))" : node }
@@ -68,7 +69,7 @@ package struct MachineRow: Hashable, Sendable {
     }
     package var lastSeenSeconds: Double? { member?.lastSeenSeconds ?? lease?.lastSeenSeconds }
 
-    package func has(_ problem: MachineProblem) -> Bool { problems.contains { $0.id == problem } }
+    package func has(_ problem: Problem) -> Bool { problems.contains { $0.id == problem } }
 
     package var health: Health {
         if liveness == .left || liveness == .banned || has(.departed) { return .stopped }
@@ -111,7 +112,7 @@ package struct MachineRow: Hashable, Sendable {
     }
 }
 
-extension MachineProblem {
+extension Problem {
     fileprivate var explainsSilence: Bool { self == .down || self == .unanswered }
 }
 

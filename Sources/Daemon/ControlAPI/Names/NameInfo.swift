@@ -79,6 +79,8 @@ package struct NamesStatus: Codable, Hashable, Sendable {
     package var divertedPort: UInt16?
     /// Why queries cannot be diverted.
     package var diversionProblem: String?
+    /// The kernel module whose absence is that reason.
+    package var missingModule: String?
     /// The names in the cluster, and those of this machine's containers.
     package var total = 0
     package var own = 0
@@ -86,6 +88,8 @@ package struct NamesStatus: Codable, Hashable, Sendable {
     package var revision: UInt32 = 0
     /// What was left out and why, one sentence each.
     package var problems: [String] = []
+    /// True if this machine's own files are among the reasons.
+    package var isAtFault: Bool?
 
     package init(suffix: String, port: UInt16) { (self.suffix, self.port) = (suffix, port) }
 }

@@ -61,7 +61,7 @@ package struct PathReporter {
         for kind in PathInfo.Kind.all { summary.counts[kind.rawValue] = report.counts[kind] ?? 0 }
         row.answered = true
         row.ready = report.isReady
-        row.problems = report.problems
+        row.ownProblems = report.problems
         row.paths = summary
         row.unusualPaths = entries
         row.omittedPaths = report.omittedPaths
@@ -84,9 +84,9 @@ package struct PathReporter {
             let network = gossip.settings?.pool.network
         else { return nil }
         return PathWords(
-            finding: finding, here: here, there: there, network: network, relayName: finding.relay.map(name)
-        )
-        .info
+            finding: finding, here: here, there: there, network: network, relayName: finding.relay.map(name),
+            instance: gossip.ledger?.own.instance ?? .unnamed
+        ).info
     }
 }
 

@@ -26,12 +26,15 @@ struct PathWords {
     let network: IPv4Block
     /// Of `finding.relay`.
     let relayName: String?
+    /// That of the operator's machine.
+    var instance = Instance.unnamed
 
     var info: PathInfo {
         var info = PathInfo(finding.state.kind, cause: cause, message: message)
         info.fault = finding.isFault
         info.side = finding.side?.rawValue
-        info.fix = fix
+        info.cure = cure
+        info.fix = info.cure?.text(for: OperatorShell(instance: instance))
         info.via = finding.state == .relayed ? relayName : nil
         info.tunnel = finding.tunnel?.tunnelLabel
         info.encrypted = finding.tunnel == nil ? nil : finding.isEncrypted
@@ -108,25 +111,32 @@ struct PathWords {
         return "both are running, but \(finding.isEncrypted ? "WireGuard" : "VXLAN") packets (UDP port \(port)) \(loss)"
     }
 
-    private var fix: String? {
+    private var cure: Cure? {
         switch finding.state {
-        case .unprovenLink: "modprobe wireguard   # on both machines, with Linux 5.6 or later; then restart feltd"
-        case .cannotEncrypt: command("modprobe wireguard") + "   # Linux 5.6 or later; then restart feltd"
-        case .noCommonFamily, .notOnLink: "feltd up --backend wireguard   # on both machines"
-        case .notEncrypted: command("feltd up --backend wireguard", on: there)
-        case .skipped: command("journalctl -u feltd -p warning -n 20")
-        case .noRoute: command("leasectl doctor")
+        case .unprovenLink:
+            on(here, .run("modprobe wireguard", note: "on both machines, with Linux 5.6 or later; then restart feltd"))
+        case .cannotEncrypt: on(culprit, .run("modprobe wireguard", note: "Linux 5.6 or later; then restart feltd"))
+        case .noCommonFamily, .notOnLink: addWireGuard(where: "on both machines")
+        case .notEncrypted: on(there, .run("\(.up) --backend wireguard"))
+        case .skipped: on(culprit, .readLog)
+        case .noRoute: on(culprit, .doctor)
         case .nat:
-            "feltd up --backend wireguard   # on all machines, with Linux 5.6 or later. Behind 1:1 NAT, --public-ip is enough"
-        case .noRelay: "# start feltd without --no-relay on node \(finding.relay?.short ?? "")"
-        case .noPath:
-            "# open UDP port \(there.record.endpoint.port) to one of the two, or to a third machine"
-        case .noContact: "# start node \(finding.relay?.short ?? ""), or add a second machine with a public address"
-        case .diverted: command("ip rule add pref 1 to \(network) lookup main") + "   # and at each boot"
+            addWireGuard(where: "on all machines, with Linux 5.6 or later. Behind 1:1 NAT, --public-ip is enough")
+        case .noRelay: .byHand("start feltd without --no-relay on node \(relayID)")
+        case .noPath: .byHand("open UDP port \(there.record.endpoint.port) to one of the two, or to a third machine")
+        case .noContact: .byHand("start node \(relayID), or add a second machine with a public address")
+        case .diverted: on(culprit, .run("ip rule add pref 1 to \(network) lookup main", note: "and at each boot"))
         // This machine's doctor names the command for the other one.
-        case .blocked: command("leasectl doctor" + (culprit.isLocal ? "" : source))
+        case .blocked: on(culprit, culprit.isLocal ? .doctor : .run("\(.leasectl) doctor\(source)"))
         default: nil
         }
+    }
+
+    private var relayID: String { finding.relay?.short ?? "" }
+
+    private func addWireGuard(where place: Wording) -> Cure {
+        guard there.record.instance == .unnamed else { return .byHand("\(.upByHand) --backend wireguard \(place)") }
+        return on(here, .run("\(.up) --backend wireguard", note: place))
     }
 
     /// Beyond a router, packets do not come from a private address. doctor then looks the machine up by its address in
@@ -136,9 +146,9 @@ struct PathWords {
         return other.machineAddress.map { " --from \($0)" } ?? ""
     }
 
-    /// - Parameter machine: by default the machine at fault.
-    private func command(_ text: String, on machine: End? = nil) -> String {
-        let machine = machine ?? culprit
-        return machine.isLocal ? text : text.onMachine(machine.name, at: machine.sshAddress?.description)
+    private func on(_ machine: End, _ cure: Cure) -> Cure {
+        guard !machine.isLocal else { return cure }
+        let host = machine.sshAddress?.description
+        return cure.on(Cure.Peer(node: machine.name, host: host, instance: machine.record.instance.name))
     }
 }

@@ -11,12 +11,15 @@ package import LeaseLedger
 ///     3 counts of paths: LAN, direct, relayed, unproven, missing, idle, 2 each · 4 omitted paths 2 ·
 ///     5 paths: length of each 1, then for each: the peer's first bytes 8, state 1, side 1 (1: here, 2: there),
 ///     flags 1 (1: fault, 2: encrypted, 4: narrow, 8: across NAT), tunnel 1 (0: none), port 2, MTU 2,
-///     the relay's first bytes 8 (0: none)
+///     the relay's first bytes 8 (0: none) · 6 problems: number 2, fails status 1, for each
+///
+/// Release fe849b05 reads only tag 2, and fails `status` for a number that it does not know. So that tag has only the
+/// numbers that it knows. Later releases read tag 6 instead.
 package struct StatusReport: Hashable, Sendable {
     var isReady = false
     var uptimeSeconds: UInt32 = 0
     var rosterVersion: UInt64?
-    var problems: [MachineProblem] = []
+    var problems: [Problem] = []
     var counts: [PathInfo.Kind: Int] = [:]
     /// The unusual ones, faults first.
     var paths: [PathFinding] = []
@@ -24,16 +27,12 @@ package struct StatusReport: Hashable, Sendable {
 
     static let maxPaths = 40
     private static let pathLength: UInt8 = 24
-    private static let maxProblems = 32
-    /// A problem's number is its place in this list, so the list only grows at its end.
-    static let numberedProblems: [MachineProblem] = [
-        .unknown, .notReady, .noSubnet, .store, .dataplane, .unenforced, .names, .noPath, .departed, .refused, .banned,
-        .trustsRemoved, .alone, .split, .forwarding, .notSparing, .guests,
-    ]
+    static let maxProblems = 16
+    private static let lastReleasedNumber: UInt16 = 16
 
     private enum Tag: UInt8 {
         case state = 1
-        case problems, counts, omitted, paths
+        case releasedProblems, counts, omitted, paths, problems
     }
 
     /// - Parameter findings: the paths to all peers.
@@ -57,7 +56,13 @@ package struct StatusReport: Hashable, Sendable {
             $0.integer(uptimeSeconds)
             $0.integer(rosterVersion ?? 0)
         }
-        write(.problems) { $0.raw(problems.map { UInt8(Self.numberedProblems.firstIndex(of: $0) ?? 0) }) }
+        write(.releasedProblems) { $0.raw(releasedNumbers) }
+        write(.problems) {
+            for problem in sentProblems {
+                $0.integer(problem.number ?? 0)
+                $0.integer(UInt8(problem.failsStatus ? 1 : 0))
+            }
+        }
         write(.counts) { for kind in PathInfo.Kind.all { $0.integer(UInt16(clamping: counts[kind] ?? 0)) } }
         write(.omitted) { $0.integer(UInt16(clamping: omittedPaths + max(0, paths.count - Self.maxPaths))) }
         write(.paths) {
@@ -67,9 +72,24 @@ package struct StatusReport: Hashable, Sendable {
         return writer.bytes
     }
 
+    /// If there are too many, the failures go first.
+    private var sentProblems: [Problem] {
+        guard problems.count > Self.maxProblems else { return problems }
+        return Array((problems.filter(\.failsStatus) + problems.filter { !$0.failsStatus }).prefix(Self.maxProblems))
+    }
+
+    /// The problems that fe849b05 knows, and `unknown` if none of them fails `status` although another does.
+    private var releasedNumbers: [UInt8] {
+        var known = sentProblems.released.filter { $0.number ?? .max <= Self.lastReleasedNumber }
+        if problems.contains(where: \.failsStatus), !known.contains(where: \.failsStatus) { known.append(.unknown) }
+        return known.map { UInt8(clamping: $0.number ?? 0) }
+    }
+
     /// A path to a machine that is not among `nodes` counts as omitted.
     package init(encoded: [UInt8], nodes: NodesByPrefix) throws(DecodingFailure) {
         var reader = ByteReader(encoded)
+        var released: [Problem] = []
+        var exact: [Problem]?
         while reader.remaining > 0 {
             let (tag, bytes) = try reader.field()
             var value = ByteReader(bytes)
@@ -79,7 +99,9 @@ package struct StatusReport: Hashable, Sendable {
                 uptimeSeconds = try value.integer()
                 let version = try value.integer(UInt64.self)
                 rosterVersion = version == 0 ? nil : version
-            case .problems: readProblems(bytes)
+            case .releasedProblems:
+                released = bytes.prefix(Self.maxProblems).map { Self.problem(UInt16($0), fails: true) }
+            case .problems: exact = try Self.readProblems(&value)
             case .counts:
                 for kind in PathInfo.Kind.all where value.remaining > 0 {
                     counts[kind] = Int(try value.integer(UInt16.self))
@@ -89,13 +111,20 @@ package struct StatusReport: Hashable, Sendable {
             case nil: break
             }
         }
+        for problem in exact ?? released where !problems.contains(problem) { problems.append(problem) }
     }
 
-    private mutating func readProblems(_ numbers: ArraySlice<UInt8>) {
-        for number in numbers.prefix(Self.maxProblems).map(Int.init) {
-            let problem = number < Self.numberedProblems.count ? Self.numberedProblems[number] : .unknown
-            if !problems.contains(problem) { problems.append(problem) }
+    private static func readProblems(_ reader: inout ByteReader) throws(DecodingFailure) -> [Problem] {
+        var problems: [Problem] = []
+        while reader.remaining > 0, problems.count < maxProblems {
+            let number = try reader.integer(UInt16.self)
+            problems.append(problem(number, fails: try reader.integer(UInt8.self) != 0))
         }
+        return problems
+    }
+
+    private static func problem(_ number: UInt16, fails: Bool) -> Problem {
+        Problem.all.first { $0.number == number } ?? (fails ? .unknown : .unknownWarning)
     }
 
     private mutating func readPaths(_ reader: inout ByteReader, _ nodes: NodesByPrefix) throws(DecodingFailure) {

@@ -107,6 +107,9 @@ package enum FirewallError: Error, Hashable, Sendable, CustomStringConvertible {
     /// The command whose output has an unknown form.
     case notUnderstood(String)
     case failed(String)
+    /// Only nft can load the rules for the time between a boot and the start of feltd.
+    case noBootRules
+    case lacksModule(String)
     /// nft failed, so feltd has written the network's table itself. `losses`: what that table does not do.
     indirect case weakened(FirewallError, losses: [String])
     /// The network's table could not be written in any way.
@@ -127,6 +130,8 @@ package enum FirewallError: Error, Hashable, Sendable, CustomStringConvertible {
         case .notUnderstood(let command):
             "the output of `\(command)` is not understood; add the rules by hand and use --no-runtime-rules"
         case .failed(let problem): problem
+        case .noBootRules: "without nft, nothing holds back cleartext from a boot until feltd runs; install nftables"
+        case .lacksModule(let name): "the kernel lacks \(name)"
         case .unenforced(let cause, isBarred: true):
             "the allow rules cannot be enforced, so this machine's containers are cut off from the cluster: \(cause)"
         case .unenforced(let cause, isBarred: false):
@@ -136,6 +141,27 @@ package enum FirewallError: Error, Hashable, Sendable, CustomStringConvertible {
             "\(tool) refused the rules: \(words)"
                 + (words.contains("must be root")
                     ? "; iptables-legacy needs a line CapabilityBoundingSet=CAP_NET_RAW in `systemctl edit feltd`" : "")
+        }
+    }
+
+    package var missingPackage: String? {
+        switch rootCause {
+        case .notStarted(let tool, _): Self.package(of: tool)
+        case .noBootRules: Self.package(of: "nft")
+        default: nil
+        }
+    }
+
+    package var crashedPackage: String? {
+        if case .crashed(let tool, _) = rootCause { Self.package(of: tool) } else { nil }
+    }
+
+    package var missingModule: String? { if case .lacksModule(let name) = rootCause { name } else { nil } }
+
+    private var rootCause: FirewallError {
+        switch self {
+        case .weakened(let cause, _), .unfiltered(let cause), .unenforced(let cause, _): cause.rootCause
+        default: self
         }
     }
 

@@ -81,7 +81,7 @@ package struct FirewallKeeper {
         if let boot { try bootRules?.keep(boot) }
         let isChanged = try results.map { result throws(FirewallError) in try result.get() }.contains(true)
         if boot?.isEmpty == false, !FirewallCommand.isInstalled("nft") {
-            throw .failed("without nft, nothing holds back cleartext from a boot until feltd runs; install nftables")
+            throw .noBootRules
         }
         if !unpaired.isEmpty, plan.filter?.vouchesForSources == false {
             note =

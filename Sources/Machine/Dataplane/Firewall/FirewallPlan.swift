@@ -130,6 +130,8 @@ package struct FirewallReport: Sendable {
     package var note: String?
     /// Why queries for names cannot be diverted. The other rules do not depend on that.
     package var namesProblem: String?
+    /// The kernel module whose absence is that problem.
+    package var missingModule: String?
 
     package init(_ plan: FirewallPlan, _ outcome: Result<Bool, FirewallError>) {
         self.plan = plan

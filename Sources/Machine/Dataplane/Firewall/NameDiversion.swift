@@ -46,7 +46,7 @@ package struct NameDiversion: Hashable, Sendable {
         guard Feature.accepts(chain: "") else { throw refusal }
         let missing = Feature.allCases.filter { !Feature.accepts(chain: $0.trial) }
         if let needed = missing.first(where: { !$0.isDispensable }) {
-            throw .failed("the kernel lacks \(needed.rawValue)")
+            throw .lacksModule(needed.rawValue)
         }
         guard !missing.isEmpty else { throw refusal }
         try contents(without: missing).load(as: table)

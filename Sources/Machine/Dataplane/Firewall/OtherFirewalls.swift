@@ -57,6 +57,9 @@ package struct OtherFirewalls: Hashable, Sendable {
 
     package static var hasFirewalld: Bool { OtherFirewalls().hasFirewalld }
 
+    /// Whether another program has any rules that could drop a packet.
+    package static var exist: Bool { OtherFirewalls().hasTables || hasLegacyTables }
+
     /// Whether iptables-legacy has tables. Changes to them cause no notification.
     package static var hasLegacyTables: Bool { IPFamily.allCases.contains { !legacyTables($0).isEmpty } }
 

@@ -6,28 +6,31 @@ enum ClusterChecks {
     static func fullPool(_ facts: Facts) -> Finding? {
         guard let pool = facts.status?.pool, pool.total > 0, pool.used * 100 >= pool.total * 90 else { return nil }
         return Finding(
-            pool.free == 0 ? "pool-full" : "pool-low",
+            pool.free == 0 ? .poolFull : .poolLow,
             what: "\(pool.used) of \(pool.total) subnets are used, \(pool.free) free",
             why: "A node that finds none free gets no lease, and its containers no network.",
-            fix: makeRoom(facts))
+            cure: makeRoom(facts))
     }
 
     /// A machine that is absent may only be off, so no command takes its subnet.
-    private static func makeRoom(_ facts: Facts) -> String {
+    private static func makeRoom(_ facts: Facts) -> Cure {
         let absent = facts.leases.filter { $0.liveness == .unreachable }
         guard absent.isEmpty else {
-            return "leasectl list   # machines that do not answer: \(absent.count); if one is gone for good, "
-                + "run\(facts.placeOfAuthority): leasectl node forget NODE"
+            let (forget, place) = facts.authorityText("node forget NODE")
+            return .run(
+                "\(.leasectl) list",
+                note: "machines that do not answer: \(absent.count); if one is gone for good, run\(place): \(forget)")
         }
         guard
             let unused = facts.leases.first(where: {
                 !$0.isSelf && $0.liveness == .alive && $0.leaseClass == .confirmed
             })
         else {
-            return "leasectl list   # release what is not needed, or start a new cluster with a larger --network"
+            return .run(
+                "\(.leasectl) list", note: "release what is not needed, or start a new cluster with a larger --network")
         }
-        return facts.commandWithAuthority("leasectl release \(unused.nodeID)")
-            + "   # if it will run no containers; it never has"
+        return facts.withAuthority(
+            "\(.leasectl) release \(unused.nodeID)", note: "if it will run no containers; it never has")
     }
 
     static func versions(_ facts: Facts) -> Finding? {
@@ -39,15 +42,17 @@ enum ClusterChecks {
         let current = facts.members.filter { $0.liveness == .alive && !$0.version.isEmpty }
         let byVersion = Dictionary(grouping: current, by: \.version)
         guard byVersion.count > 1 else { return nil }
-        let words = byVersion.sorted { ($1.value.count, $0.key) < ($0.value.count, $1.key) }.prefix(4).map {
+        let words = byVersion.sorted { ($1.value.count, $0.key) < ($0.value.count, $1.key) }.map {
             "\($0) on \($1.map(\.node).sorted().listed(3))"
         }
         let newest = byVersion.keys.max { numbers($0).lexicographicallyPrecedes(numbers($1)) }
-        let older = current.filter { $0.version != newest }.prefix(4)
+        let older = current.filter { $0.version != newest }
         return Finding(
-            "versions-differ", what: "nodes run different releases: \(words.joined(separator: "; "))",
+            .versionsDiffer,
+            what: "nodes run different releases: \(words.prefix(4).joined(separator: "; "))"
+                + (words.count > 4 ? "; and \(words.count - 4) more releases" : ""),
             why: "This is normal during an upgrade, but new features work only once all nodes have them.",
-            fix: facts.upgradeFelt(on: Array(older)))
+            cure: facts.upgradeFelt(on: older))
     }
 
     static func gossipVersions(_ facts: Facts) -> [Finding] {
@@ -56,14 +61,14 @@ enum ClusterChecks {
             let name = member?.node
             let isPeerOlder = peer.gossipVersion < peer.ownGossipVersion
             // The address of an unknown sender may be its router's.
-            let upgrade = member.map { facts.upgradeFelt(on: [$0]) } ?? "# upgrade Felt on that machine"
+            let upgrade = member.map { facts.upgradeFelt(on: [$0]) } ?? .byHand("upgrade Felt on that machine")
             return Finding(
-                "gossip-version", subject: name ?? peer.address,
+                .gossipVersion, subject: name ?? peer.address,
                 what:
                     "\(name ?? "the machine") at \(peer.address) speaks version \(peer.gossipVersion) of Felt's protocol, "
                     + "and this node version \(peer.ownGossipVersion)",
                 why: "Neither node learns of the other's changes until the older release is upgraded.",
-                fix: isPeerOlder ? upgrade : facts.packages.upgradeFelt)
+                cure: isPeerOlder ? upgrade : facts.packages.upgradeFelt)
         }
     }
 
@@ -77,13 +82,13 @@ enum ClusterChecks {
                 "\(member.nodeID.prefix(8)) " + (facts.remote(member).host.map { "at \($0)" } ?? "behind NAT")
             }.sorted()
             return Finding(
-                "clone-name", subject: name, what: "\(members.count) nodes are called \(name): \(places.listed(4))",
+                .cloneName, subject: name, what: "\(members.count) nodes are called \(name): \(places.listed(4))",
                 why: "A command that names it cannot know which one is meant; one may be a copy of the other.",
-                fix: remedy(named: name, members, facts))
+                cure: remedy(named: name, members, facts))
         }
     }
 
-    private static func remedy(named name: String, _ members: [MemberInfo], _ facts: Facts) -> String {
+    private static func remedy(named name: String, _ members: [MemberInfo], _ facts: Facts) -> Cure {
         let live = members.filter { $0.liveness.isLive == true }
         guard live.count > 1, let last = live.max(by: { $0.nodeID < $1.nodeID }) else {
             // Only an earlier installation of the live machine will never come back for sure. Machines of two
@@ -94,14 +99,15 @@ enum ClusterChecks {
                 return isLocated && member.address == current.address
             }
             guard !replaced.isEmpty else {
-                return "leasectl members -o wide   # rename a node, or forget the one that will never return"
+                return .run(
+                    "\(.leasectl) members -o wide", note: "rename a node, or forget the one that will never return")
             }
-            return facts.commandWithAuthority(
-                replaced.map { "leasectl node forget \($0.nodeID)" }.joined(separator: "; "))
+            let commands = replaced.map { member -> Wording in "\(.leasectl) node forget \(member.nodeID)" }
+            return facts.withAuthority(commands.dropFirst().reduce(commands[0]) { "\($0); \($1)" })
         }
         let other = "\(name)-\(last.nodeID.prefix(4))".asShellWord
-        let rename = "hostnamectl set-hostname \(other) && systemctl restart feltd"
-        return facts.command(rename, on: [last]) + "   # or change its --name"
+        let rename = Cure.run("hostnamectl set-hostname \(other) && \(.restart)", note: "or change its --name")
+        return facts.cure(rename, on: [last])
     }
 
     static func fingerprints(_ facts: Facts) -> [Finding] {
@@ -115,13 +121,14 @@ enum ClusterChecks {
         let machines = groups.map { group in group.sorted { ($0.node, $0.nodeID) < ($1.node, $1.nodeID) } }
         return machines.sorted { $0[0].nodeID < $1[0].nodeID }.map { machines in
             let nodes = machines.map { "\($0.node) (\($0.nodeID.prefix(8)))" }
-            let renew = "truncate -s 0 /etc/machine-id && systemd-machine-id-setup && systemctl restart feltd"
+            let renew = Cure.run(
+                "truncate -s 0 /etc/machine-id && systemd-machine-id-setup && \(.restart)",
+                note: "gives it a new subnet: restart its containers then")
             return Finding(
-                "clone-fingerprint", subject: nodes[0],
+                .cloneFingerprint, subject: nodes[0],
                 what: "\(nodes.count) nodes have one machine identity: \(nodes.listed(4))",
                 why: "They are copies of one image. Felt notices a copied state directory by this identity alone.",
-                fix: facts.command(renew, on: machines.dropFirst().compactMap { live[$0.nodeID] })
-                    + "   # gives it a new subnet: restart its containers then")
+                cure: facts.cure(renew, on: machines.dropFirst().compactMap { live[$0.nodeID] }))
         }
     }
 
@@ -132,21 +139,24 @@ enum ClusterChecks {
         guard facts.status?.access == nil else { return nil }
         guard let count = facts.counted["datagramsUnknownKey"], count > 0 else { return nil }
         return Finding(
-            "key-unknown", what: "\(count) packets arrived that are encrypted with a key that this node lacks",
+            .keyUnknown, what: "\(count) packets arrived that are encrypted with a key that this node lacks",
             why: "An unknown machine tries to join, or a node with another key or a removed one.",
-            fix:
-                "journalctl -u feltd -g datagrams-rejected   # names the sender; if it is yours, join it with `leasectl token`"
+            cure: .run(
+                "journalctl -u \(.unit) -g datagrams-rejected",
+                note: "names the sender; if it is yours, join it with `\(.leasectl) token`")
         )
     }
 
     static func fullTable(_ facts: Facts) -> Finding? {
         // The most members that gossip accepts: twice the number of subnets, and at least 4,096.
         guard let pool = facts.status?.pool, facts.members.count >= max(4_096, 2 * pool.total) else { return nil }
+        let (ban, place) = facts.authorityText("node ban NODE")
         return Finding(
-            "members-full",
+            .membersFull,
             what: "\(facts.members.count) members are known, more than \(pool.total) subnets can need",
             why: "Somebody with the cluster's key invents them. They stay listed until real nodes replace them.",
-            fix: "leasectl events   # shows who; then run\(facts.placeOfAuthority) leasectl node ban NODE, "
-                + "and leasectl key add --generate for a new key")
+            cure: .run(
+                "\(.leasectl) events",
+                note: "shows who; then run\(place) \(ban), and \(.leasectl) key add --generate for a new key"))
     }
 }

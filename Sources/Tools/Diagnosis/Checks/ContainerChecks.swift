@@ -1,28 +1,28 @@
 internal import Addressing
 internal import ControlAPI
+internal import Inspection
 
 /// Faults between an application and this machine's kernel: in a container's own routes and resolver.
 enum ContainerChecks {
-    private static let maxFindings = 8
-
     static func routes(_ facts: Facts) -> [Finding] {
-        facts.containers.filter { !$0.wrongRoutes.isEmpty }.prefix(maxFindings).map { container in
+        facts.containers.filter { !$0.wrongRoutes.isEmpty }.map { container in
             let commands = container.wrongRoutes.map {
                 "nsenter --net=\(container.namespace.asShellWord) ip route replace \($0.network) via \($0.gateway)"
             }
-            let fix = commands.joined(separator: " && ") + "   # until it restarts; " + lastingRoute(for: container)
+            let cure = Cure.run(
+                "\(commands.joined(separator: " && "))", note: "until it restarts; \(lastingRoute(for: container))")
             guard let source = container.wrongRoutes[0].source else {
                 return Finding(
-                    "container-route", subject: container.name,
+                    .containerRoute, subject: container.name,
                     what: "\(container.title) has no route to \(container.wrongRoutes[0].network)",
-                    why: "It reaches no other machine's containers, and cannot answer them.", fix: fix)
+                    why: "It reaches no other machine's containers, and cannot answer them.", cure: cure)
             }
             let network = container.network(of: source).map { ", on the network \($0.shown)" } ?? ""
             return Finding(
-                "container-route", subject: container.name,
+                .containerRoute, subject: container.name,
                 what: "\(container.title) sends to the cluster from \(source)\(network)",
                 why: "Other containers see this machine's address instead of its own. With strict rp_filter they do "
-                    + "not reach it.", fix: fix)
+                    + "not reach it.", cure: cure)
         }
     }
 
@@ -36,63 +36,66 @@ enum ContainerChecks {
 
     static func reversePath(_ facts: Facts) -> [Finding] {
         func loosen(_ device: String) -> String { "sysctl -w \("net/ipv4/conf/\(device)/rp_filter".asShellWord)=2" }
-        return facts.containers.filter { !$0.filteredAddresses.isEmpty }.prefix(maxFindings).map { container in
+        return facts.containers.filter { !$0.filteredAddresses.isEmpty }.map { container in
             let filtered = container.filteredAddresses
             let inside = filtered.compactMap(\.interface).map {
                 "nsenter --net=\(container.namespace.asShellWord) \(loosen($0))"
             }
+            let script = (inside + Set(filtered.compactMap(\.bridge)).map(loosen)).joined(separator: " && ")
             return Finding(
-                "container-rp-filter", subject: container.name,
+                .containerRPFilter, subject: container.name,
                 what: "other machines do not reach \(container.title) at \(filtered.map { "\($0.address)" }.listed(4))",
                 why: "It has several networks and answers through one of them, which a strict rp_filter forbids.",
-                fix: (inside + Set(filtered.compactMap(\.bridge)).map(loosen)).joined(separator: " && ")
-                    + "   # until it restarts; for good, make its other networks internal")
+                cure: .run("\(script)", note: "until it restarts; for good, make its other networks internal"))
         }
     }
 
     static func resolvers(_ facts: Facts) -> [Finding] {
-        facts.containers.filter { $0.unresolved != nil }.prefix(maxFindings).map { container in
+        facts.containers.filter { $0.unresolved != nil }.map { container in
             let servers = container.resolver?.servers.map(\.shown).listed(3) ?? ""
             return Finding(
-                "container-dns", subject: container.name,
+                .containerDNS, subject: container.name,
                 what:
                     "\(container.title) does not resolve \(container.unresolved ?? "") with its DNS server \(servers)",
                 why: "It finds no other container by name. Docker copies the machine's servers when a container "
-                    + "starts, and there may have been none.", fix: resolverCure(for: container, facts))
+                    + "starts, and there may have been none.", cure: resolverCure(for: container, facts))
         }
     }
 
-    private static func resolverCure(for container: ContainerFacts, _ facts: Facts) -> String {
+    private static func resolverCure(for container: ContainerFacts, _ facts: Facts) -> Cure {
         guard let docker = container.docker, !docker.hasOwnServers else {
-            return "# give it a DNS server outside itself, such as the site's: --dns ADDRESS, or its /etc/resolv.conf"
+            return .byHand(
+                "give it a DNS server outside itself, such as the site's: --dns ADDRESS, or its /etc/resolv.conf")
         }
         let server = facts.hasNameServer ? "" : "echo nameserver 127.0.0.1 >>/etc/resolv.conf && "
         let again = facts.hasNameServer ? "" : "other names need another restart once the site's server is back; "
-        return
-            "\(server)docker restart \(docker.name.asShellWord)   # \(again)for good, give it --dns ADDRESS, in Compose `dns:`"
+        return .run(
+            "\(server)docker restart \(docker.name.asShellWord)",
+            note: "\(again)for good, give it --dns ADDRESS, in Compose `dns:`")
     }
 
     /// A service of a Compose project whose bare name leads to a container outside the project.
     static func shadowedServices(_ facts: Facts) -> [Finding] {
         let all = facts.containers.compactMap(\.docker)
-        let found = facts.containers.lazy.compactMap { container -> Finding? in
+        return facts.containers.compactMap { container -> Finding? in
             guard let docker = container.docker, let project = docker.project else { return nil }
             let own = facts.dockerContainers.filter { $0.project == project }
             let services = Set(own.compactMap { $0.service?.lowercased() })
-            func finding(_ service: String, _ other: String, fix: String) -> Finding {
+            func finding(_ service: String, _ other: String, cure: Cure) -> Finding {
                 Finding(
-                    "container-name-shadowed", subject: container.name,
+                    .containerNameShadowed, subject: container.name,
                     what:
                         "in \(container.title), the name \(service.shown) leads to \(other.shown), outside its project",
-                    why: "Requests for the project's own service go to that container.", fix: fix)
+                    why: "Requests for the project's own service go to that container.", cure: cure)
             }
             if let suffix = facts.names?.status.suffix, container.resolver?.searchesFirst(suffix) == true,
                 let other = facts.names?.all.first(where: { name in
                     services.contains(name.name) && !own.contains { $0.has(name) }
                 })
             {
-                let fix = "# remove \(suffix) from its dns_search, write other machines' names in full, and recreate it"
-                return finding(other.name, other.fullName, fix: fix)
+                let cure = Cure.byHand(
+                    "remove \(suffix) from its dns_search, write other machines' names in full, and recreate it")
+                return finding(other.name, other.fullName, cure: cure)
             }
             // Docker searches a container's networks in this order, and takes the first that has the name.
             let ordered = docker.attachments.sorted {
@@ -109,11 +112,10 @@ enum ContainerChecks {
                     continue
                 }
                 return finding(
-                    service, other.name, fix: "# rename one of the two, or ask for the container's full name")
+                    service, other.name, cure: .byHand("rename one of the two, or ask for the container's full name"))
             }
             return nil
         }
-        return Array(found.prefix(maxFindings))
     }
 }
 

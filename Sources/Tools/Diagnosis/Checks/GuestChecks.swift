@@ -8,20 +8,24 @@ enum GuestChecks {
             let (title, interface) = (
                 "the device \(device.name) (\(device.target))", (device.followedInterface ?? device.interface).shown
             )
+            let addition: Wording = "\(.leasectl)\(device.command.drop { $0 != " " })"
             switch facts.devices[device.name] {
             case .silent:
                 return Finding(
-                    "device-silent", subject: device.name, what: "\(title) does not answer on \(interface)",
+                    .deviceSilent, subject: device.name, what: "\(title) does not answer on \(interface)",
                     why: "It is off or unplugged, or DHCP has given it another address.",
-                    fix: "# turn it on, and reserve \(device.target) for it in the router. For another address, "
-                        + "change that in: \(device.command)")
+                    cure: .byHand(
+                        """
+                        turn it on, and reserve \(device.target) for it in the router. For another address, change \
+                        that in: \(addition)
+                        """))
             case .moved(let isReachable):
                 return Finding(
-                    "device-moved", subject: device.name, what: "\(title) is no longer on the LAN of \(interface)",
+                    .deviceMoved, subject: device.name, what: "\(title) is no longer on the LAN of \(interface)",
                     why: "Its packets take no other way, where the address may be a stranger's.",
-                    fix: isReachable
-                        ? "\(device.command)   # if that is still the same device"
-                        : "# bring that LAN back, or put its new address into: \(device.command)")
+                    cure: isReachable
+                        ? .run(addition, note: "if that is still the same device")
+                        : .byHand("bring that LAN back, or put its new address into: \(addition)"))
             default: return nil
             }
         }
@@ -32,10 +36,10 @@ enum GuestChecks {
         return facts.deviceObstacles.sorted { $0.key < $1.key }.map { name, obstacle in
             let (drop, packets) = (obstacle.drop, obstacle.isAnswer ? "the answers of" : "test packets to")
             return Finding(
-                "device-blocked", subject: name,
+                .deviceBlocked, subject: name,
                 what: "\(drop.chain) drops \(packets) the device \(name) at \(obstacle.call): \(drop.words)",
                 why: "Containers reach the device only at the ports that this firewall passes both ways.",
-                fix: drop.remedy(forDevicesIn: block))
+                cure: drop.remedy(forDevicesIn: block))
         }
     }
 
@@ -43,10 +47,11 @@ enum GuestChecks {
         facts.unforwardedLANs.map { interface in
             let setting = "net/ipv4/conf/\(interface)/forwarding=1".asShellWord
             return Finding(
-                "device-unforwarded", subject: interface, what: "forwarding is off on \(interface.shown)",
+                .deviceUnforwarded, subject: interface, what: "forwarding is off on \(interface.shown)",
                 why: "The kernel drops the answers of the devices there. With forwarding on, this machine also routes "
                     + "for the other hosts of that LAN, unless your firewall prevents it.",
-                fix: "sysctl -w \(setting)   # and in the network manager or sysctl.d file that turns it off")
+                cure: .run(
+                    "sysctl -w \(setting)", note: "and in the network manager or sysctl.d file that turns it off"))
         }
     }
 
@@ -58,11 +63,14 @@ enum GuestChecks {
                 let isUnnamed = [name, "\(container.address)"].contains(container.name)
                 let title = isUnnamed ? "a container" : "the container \(container.name.shown)"
                 return Finding(
-                    "guest-address-taken", subject: name,
+                    .guestAddressTaken, subject: name,
                     what: "\(title) has \(container.address), the address of the guest \(name)",
                     why: "Other machines reach only the guest, and this machine's containers either of the two.",
-                    fix: "# run leasectl network for its runtime, and give the container an address outside "
-                        + "\(guests.block ?? "the guests' block")")
+                    cure: .byHand(
+                        """
+                        run leasectl network for its runtime, and give the container an address outside \
+                        \(guests.block ?? "the guests' block")
+                        """))
             }
         }
     }
@@ -70,10 +78,11 @@ enum GuestChecks {
     static func clients(_ facts: Facts) -> [Finding] {
         (facts.status?.guests?.outdatedClients ?? []).map { name in
             Finding(
-                "client-outdated", subject: name, what: "the client \(name) needs a new configuration",
+                .clientOutdated, subject: name, what: "the client \(name) needs a new configuration",
                 why: "This machine has another subnet, identity or --client-port than when the client was added.",
-                fix: "leasectl client remove \(name) && leasectl client add \(name)   # with its former options; "
-                    + "import the printed configuration in its app")
+                cure: .run(
+                    "\(.leasectl) client remove \(name) && \(.leasectl) client add \(name)",
+                    note: "with its former options; import the printed configuration in its app"))
         }
     }
 
@@ -83,20 +92,20 @@ enum GuestChecks {
         let clients = guests.clients.filter(\.suspended).map { ("client", $0.name, "has the key \($0.publicKey)") }
         return (devices + clients).map { kind, name, details in
             Finding(
-                "guest-suspended", subject: name, what: "the \(kind) \(name) is suspended",
+                .guestSuspended, subject: name, what: "the \(kind) \(name) is suspended",
                 why:
                     "It comes from a backup, and a guest was removed or changed after that was made. This one \(details).",
-                fix: "leasectl \(kind) resume \(name)   # only if you still want it like that; otherwise: leasectl "
-                    + "\(kind) remove \(name)")
+                cure: .run(
+                    "\(.leasectl) \(kind) resume \(name)",
+                    note: "only if you still want it like that; otherwise: \(.leasectl) \(kind) remove \(name)"))
         }
     }
 
     static func problem(_ facts: Facts) -> Finding? {
         guard let problem = facts.status?.guests?.problem else { return nil }
-        let parts = problem.split(separator: "; ", maxSplits: 1)
         return Finding(
-            "guests-unserved", what: String(parts.first ?? ""),
+            .guestsUnserved, what: problem,
             why: "This machine may not serve the devices and clients that you expect.",
-            fix: "# \(parts.dropFirst().first ?? "see leasectl status"), and restart feltd".shown)
+            cure: .byHand("do that, and restart feltd"))
     }
 }

@@ -1,6 +1,7 @@
 internal import Addressing
 internal import ControlAPI
 internal import Dataplane
+internal import Inspection
 internal import Netlink
 
 /// The kernel's state on a machine whose containers should have IPv6.
@@ -20,17 +21,13 @@ extension IPv6Facts {
         func setting(_ path: String) -> String? { HostFiles().text("/proc/sys/net/ipv6/conf/\(path)")?.trimmed }
         self.subnet = subnet
         forwards = setting("all/forwarding") != "0"
+        ipv4Bridges = MachineSurvey.bridges(withOnly: ipv4, lacking: subnet, links, addresses)
         for link in links {
             let own = addresses.filter { $0.interfaceIndex == link.index }
             if own.contains(where: { $0.address.family == .v6 && !$0.isPermanent }),
                 setting("\(link.name)/accept_ra") == "1", setting("\(link.name)/forwarding") != "0"
             {
                 deafInterfaces.append(link.name)
-            }
-            if link.hasCarrier, own.contains(where: { $0.block.v4 == ipv4 }),
-                !own.contains(where: { subnet.contains($0.address) })
-            {
-                ipv4Bridges.append(link.name)
             }
         }
     }
@@ -42,58 +39,62 @@ enum IPv6Checks {
         let notes = (facts.status?.settingWarnings ?? []) + (facts.status?.dataplane.notes ?? [])
         var findings = notes.filter { $0.subject == "--ipv6" }.map {
             Finding(
-                "ipv6-unusable", what: "--ipv6: \($0.message)", why: "This machine's containers have only IPv4.",
-                fix: "systemctl restart feltd   # after correcting that")
+                .ipv6Unusable, what: "--ipv6: \($0.message)", why: "This machine's containers have only IPv4.",
+                cure: .run(.restart, note: "after correcting that"))
         }
         guard let ipv6 = facts.ipv6 else { return findings }
         if !ipv6.forwards {
             findings.append(
                 Finding(
-                    "ipv6-forward", what: "net.ipv6.conf.all.forwarding is 0",
+                    .ipv6Forward, what: "net.ipv6.conf.all.forwarding is 0",
                     why:
                         "The kernel drops the containers' IPv6 packets. feltd turns it on once its rules are in place.",
-                    fix: "journalctl -u feltd -p warning -n 20   # remove the cause that it names"))
+                    cure: .run("journalctl -u \(.unit) -p warning -n 20", note: "remove the cause that it names")))
         }
         if let peer = ipv6.peerOutOfReach {
             let rules = facts.ownersRefusals.filter { $0.family == .v6 && $0.isBetweenMembers }
             let suspects = rules.isEmpty ? "" : " Look at \(rules.map { "`\($0.command)`" }.listed(3))."
             findings.append(
                 Finding(
-                    "ipv6-forward-drop", subject: "\(ipv6.subnet)",
+                    .ipv6ForwardDrop, subject: "\(ipv6.subnet)",
                     what: "\(peer) answers this machine over IPv6, but not its containers",
                     why: "A forward chain here drops the containers' IPv6 packets, or they lack a route.\(suspects)",
-                    fix: "nft list ruleset; ip6tables -S FORWARD   # in that chain, accept the packets from "
-                        + "\(network(facts)) to \(network(facts))"))
+                    cure: .run(
+                        "nft list ruleset; ip6tables -S FORWARD",
+                        note: "in that chain, accept the packets from \(network(facts)) to \(network(facts))")))
         }
         findings += ipv6.deafInterfaces.map {
             Finding(
-                "ipv6-accept-ra", subject: $0, what: "\($0) ignores router advertisements, because forwarding is on",
+                .ipv6AcceptRA, subject: $0, what: "\($0) ignores router advertisements, because forwarding is on",
                 why: "The machine loses its IPv6 default route, and later its address.",
-                remedy: .setting(path: "net/ipv6/conf/\($0)/accept_ra", value: "2"))
+                by: .setting(path: "net/ipv6/conf/\($0)/accept_ra", value: "2"))
         }
         return findings
             + ipv6.ipv4Bridges.map { bridge in
                 let runtime =
                     facts.addresses.first { $0.device == bridge }?.runtime ?? OverlapChecks.runtime(of: bridge)
                 return Finding(
-                    "ipv6-bridge", subject: bridge, what: "\(bridge) has no address of this machine's IPv6 subnet",
+                    .ipv6Bridge, subject: bridge, what: "\(bridge) has no address of this machine's IPv6 subnet",
                     why: "Its containers have only IPv4.",
-                    fix: runtime.map { "leasectl network \($0)" }
-                        ?? "# restart its containers, if CNI sets them up; otherwise run: leasectl network RUNTIME")
+                    cure: runtime.map { Cure.run("\(.leasectl) network \($0)") }
+                        ?? .byHand(
+                            "restart its containers, if CNI sets them up; otherwise run: \(.leasectl) network RUNTIME"))
             }
     }
 
     static func paths(_ facts: Facts) -> [Finding] {
-        facts.paths.filter { $0.isLive && $0.losesIPv6 && !$0.isLossy }.prefix(8).map {
+        facts.paths.filter { $0.isLive && $0.losesIPv6 && !$0.isLossy }.map {
             Finding(
-                "ipv6-lost", subject: $0.node,
+                .ipv6Lost, subject: $0.node,
                 what: "\($0.node) answers at its containers' IPv4 gateway, but not over IPv6",
                 why: "A firewall or a switch drops IPv6, that machine cannot use it now, or the path is too narrow "
                     + "for packets of 1280 bytes.",
-                fix: PathAdvice(facts).search(
+                cure: PathAdvice(facts).search(
                     on: facts.login(to: $0), at: $0.host, isTraced: false,
-                    otherwise: "let IPv6 packets of 1280 bytes within \(network(facts)) pass both machines' firewalls "
-                        + "and the network between them"))
+                    otherwise: """
+                        let IPv6 packets of 1280 bytes within \(network(facts)) pass both machines' firewalls \
+                        and the network between them
+                        """))
         }
     }
 

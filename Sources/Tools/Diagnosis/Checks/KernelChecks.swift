@@ -8,21 +8,20 @@ enum KernelChecks {
         // With --forward-containers, feltd turns it on at its start.
         guard facts.forwards == false, facts.carriesPackets, facts.isRunning else { return nil }
         return Finding(
-            "ip-forward", what: "net.ipv4.ip_forward is 0",
+            .forwarding, what: "net.ipv4.ip_forward is 0",
             why: "The kernel drops packets for containers instead of forwarding them. With --forward-containers, feltd "
                 + "forwards only those. doctor --fix sets ip_forward instead, which makes the machine a router for its LAN.",
-            fix: "feltd up --forward-containers   # without systemd, add the flag where you start feltd",
             remedy: .setting(path: "net/ipv4/ip_forward", value: "1"))
     }
 
-    /// The count of a table that overflows stays just below its size, as entries expire. Size 0 is no limit.
     static func connections(_ facts: Facts) -> Finding? {
-        guard let (count, limit) = facts.connections, limit > 0, count >= limit - limit / 20 else { return nil }
+        guard let (count, limit) = facts.connections, MachineSurvey.isFull(count, of: limit) else { return nil }
         return Finding(
-            "conntrack-full", what: "the kernel tracks \(count) connections, and has room for \(limit)",
+            .conntrackFull, what: "the kernel tracks \(count) connections, and has room for \(limit)",
             why: "When the table is full, the kernel drops the packets of new connections, also those of containers.",
-            fix: "sysctl -w net.netfilter.nf_conntrack_max=\(min(limit, Int(Int32.max) / 2) * 2)"
-                + "   # and in /etc/sysctl.d; conntrack -L shows what fills it")
+            cure: .run(
+                "sysctl -w net.netfilter.nf_conntrack_max=\(min(limit, Int(Int32.max) / 2) * 2)",
+                note: "and in /etc/sysctl.d; conntrack -L shows what fills it"))
     }
 
     /// The larger value of the device and of `all` counts: 2 (loose) overrides 1 (strict) (ip-sysctl.rst).
@@ -39,9 +38,9 @@ enum KernelChecks {
         }
         return facts.reversePath.filter { $0.value == 1 }.keys.sorted().map { device in
             Finding(
-                "rp-filter", subject: device, what: "rp_filter is strict (1) on \(device)",
+                .rpFilter, subject: device, what: "rp_filter is strict (1) on \(device)",
                 why: "Packets are dropped if replies take another path, as with --direct-routing on one side.",
-                remedy: .setting(path: "net/ipv4/conf/\(device)/rp_filter", value: "2"))
+                by: .setting(path: "net/ipv4/conf/\(device)/rp_filter", value: "2"))
         }
     }
 
@@ -55,26 +54,27 @@ enum KernelChecks {
             underlay.mtu > overhead, device.mtu > underlay.mtu - overhead
         else { return nil }
         return Finding(
-            "mtu-device", subject: device.name,
+            .mtuDevice, subject: device.name,
             what: "\(device.name) has MTU \(device.mtu), \(underlay.name) below it \(underlay.mtu)",
             why:
                 "A full packet and its \(overhead) bytes of \(tunnel.title) do not fit: large transfers hang or are split.",
-            fix:
-                "systemctl restart feltd   # it follows the interface, unless --mtu is set; doctor on each peer then measures its path anew"
+            cure: .run(
+                .restart,
+                note: "it follows the interface, unless --mtu is set; doctor on each peer then measures its path anew")
         )
     }
 
     static func entries(_ facts: Facts) -> [Finding] {
-        facts.differences.prefix(8).map { row in
-            let (id, what) =
+        facts.differences.map { row in
+            let (problem, what): (Problem, String) =
                 switch (row.expected, row.actual) {
-                case (let expected?, let actual?): ("kernel-differs", "is \(actual), should be \(expected)")
-                case (let expected?, nil): ("kernel-missing", "is missing: \(expected)")
-                case (nil, let actual): ("kernel-stale", "should not exist: \(actual ?? "")")
+                case (let expected?, let actual?): (.kernelDiffers, "is \(actual), should be \(expected)")
+                case (let expected?, nil): (.kernelMissing, "is missing: \(expected)")
+                case (nil, let actual): (.kernelStale, "should not exist: \(actual ?? "")")
                 }
             return Finding(
-                id, subject: row.object, what: "the \(row.kind) of \(row.object) \(what)",
-                why: "Packets for the subnet go to the wrong machine or to none.", fix: "systemctl restart feltd")
+                problem, subject: row.object, what: "the \(row.kind) of \(row.object) \(what)",
+                why: "Packets for the subnet go to the wrong machine or to none.")
         }
     }
 }
@@ -84,12 +84,12 @@ enum BridgeChecks {
     static func missingNetwork(_ facts: Facts) -> Finding? {
         guard let network = facts.missingNetwork else { return nil }
         return Finding(
-            "network-missing", subject: network.name,
+            .networkMissing, subject: network.name,
             what: "\(network.runtime) has lost the network \(network.name) that leasectl made",
             why: "Containers that use it cannot start. `network prune` removes it while none of them runs.",
-            fix:
-                "leasectl network \(network.runtime) --name \(network.name.asShellWord)   # if it is no longer wanted: "
-                + "rm \(MadeNetwork.path(beside: facts.store.path).asShellWord)")
+            cure: .run(
+                "\(.leasectl) network \(network.runtime) --name \(network.name.asShellWord)",
+                note: "if it is no longer wanted: rm \(MadeNetwork.path(beside: facts.store.path).asShellWord)"))
     }
 
     static func cut(_ facts: Facts) -> Finding? {
@@ -97,13 +97,33 @@ enum BridgeChecks {
         let bridge = facts.idleBridges.count == 1 ? facts.idleBridges[0] : nil
         let gateway = "\(own.base.advanced(by: 1))/\(own.prefixLength)"
         return Finding(
-            "containers-cut", subject: bridge,
+            .containersCut, subject: bridge,
             what: "the kernel has no route to the containers of this machine: "
                 + facts.cutContainers.map(\.description).listed(4),
             why: "Their bridge is down, or has lost its address. Nobody reaches them, and they reach nobody.",
-            fix: bridge.map {
-                "ip link set \($0.asShellWord) up && ip address replace \(gateway) dev \($0.asShellWord)"
-            } ?? "ip route get \(first)   # restart the container runtime: it sets up the bridge")
+            cure: bridge.map {
+                Cure.run("ip link set \($0.asShellWord) up && ip address replace \(gateway) dev \($0.asShellWord)")
+            }
+                ?? .run(
+                    "ip route get \(first)", needsRoot: false,
+                    note: "restart the container runtime: it sets up the bridge"))
+    }
+
+    /// Containers of a former subnet whose bridge has moved on, as it does when CNI starts the next container.
+    static func stranded(_ facts: Facts) -> [Finding] {
+        let traces = (facts.addresses + facts.routes).filter { $0.containers > 0 }
+        let untraced = facts.strandedContainers.filter { container in
+            !traces.contains { $0.device == container.device && $0.block.contains(container.address) }
+        }
+        return Dictionary(grouping: untraced, by: \.device).sorted { $0.key < $1.key }.map { device, containers in
+            let addresses = containers.map(\.address).sorted().map(\.description)
+            return Finding(
+                .containersStale, subject: device,
+                what: "containers on \(device) have addresses outside this machine's subnet: " + addresses.listed(4),
+                why: "Their gateway is gone. Nobody reaches them, and they reach nobody.",
+                cure: .byHand(
+                    "recreate these containers in their runtime, so that they get addresses of the present subnet"))
+        }
     }
 }
 
@@ -112,45 +132,45 @@ enum ManagerChecks {
     static func udev(_ facts: Facts) -> Finding? {
         guard let managed = facts.managers.udev else { return nil }
         return Finding(
-            "udev-mac-policy", subject: managed.device,
+            .udevMACPolicy, subject: managed.device,
             what: "udev's MACAddressPolicy (\(managed.source)) covers \(managed.device)",
             why: "udev gives the device a MAC address of its own, and the peers' entries then lead nowhere.",
-            remedy: DropIn.link(managed.device), reload: "udevadm control --reload")
+            by: DropIn.link(managed.device), reload: "udevadm control --reload")
     }
 
     static func networkd(_ facts: Facts) -> Finding? {
         guard let managed = facts.managers.networkd else { return nil }
         return Finding(
-            "networkd-device", subject: managed.device,
+            .networkdDevice, subject: managed.device,
             what: "systemd-networkd manages \(managed.device) (\(managed.source))",
             why: "It removes addresses and routes that it does not know.",
-            remedy: DropIn.network(managed.device), reload: "networkctl reload")
+            by: DropIn.network(managed.device), reload: "networkctl reload")
     }
 
     static func networkdRoutes(_ facts: Facts) -> Finding? {
         guard facts.carriesPackets, let source = facts.managers.networkdRoutes else { return nil }
         return Finding(
-            "networkd-routes", what: "systemd-networkd removes routes of others (\(source))",
+            .networkdRoutes, what: "systemd-networkd removes routes of others (\(source))",
             why: "When it restarts, the routes to all peers go; feltd puts them back, but packets are lost.",
-            remedy: DropIn.networkd, reload: "systemctl try-restart systemd-networkd")
+            by: DropIn.networkd, reload: "systemctl try-restart systemd-networkd")
     }
 
     static func networkManager(_ facts: Facts) -> Finding? {
         guard let managed = facts.managers.networkManager else { return nil }
         return Finding(
-            "networkmanager-device", subject: managed.device,
+            .networkManagerDevice, subject: managed.device,
             what: "NetworkManager manages \(managed.device) (\(managed.source))",
             why: "It may take the device down or give it a connection of its own.",
-            remedy: DropIn.networkManager(managed.device), reload: "nmcli general reload")
+            by: DropIn.networkManager(managed.device), reload: "nmcli general reload")
     }
 
     static func dhcpcd(_ facts: Facts) -> Finding? {
         guard let managed = facts.managers.dhcpcd else { return nil }
         return Finding(
-            "dhcpcd-device", subject: managed.device,
+            .dhcpcdDevice, subject: managed.device,
             what: "dhcpcd configures \(managed.device) too (\(managed.source))",
             why: "It asks for an address there, and gives it a link-local one and a route when nobody answers.",
-            remedy: DropIn.dhcpcd(managed.device), reload: "systemctl try-restart dhcpcd")
+            by: DropIn.dhcpcd(managed.device), reload: "systemctl try-restart dhcpcd")
     }
 }
 
@@ -161,40 +181,41 @@ enum OverlapChecks {
 
     static func routes(_ facts: Facts) -> [Finding] {
         guard let network = facts.network else { return [] }
-        return facts.routes.filter { $0.leadsAway || isForeign($0.block, network, facts) }.prefix(8).map { route in
+        return facts.routes.filter { $0.leadsAway || isForeign($0.block, network, facts) }.map { route in
             guard !route.leadsAway else {
                 return Finding(
-                    "hidden-subnet", subject: route.block.description,
+                    .hiddenSubnet, subject: route.block.description,
                     what: "the route \(route.text) leads packets for this machine's own containers away",
-                    why: "The machine does not reach its own containers.", fix: "ip route del \(route.text)")
+                    why: "The machine does not reach its own containers.", cure: .run("ip route del \(route.text)"))
             }
             if let left = leftContainers(route, facts) { return left }
             return Finding(
-                "overlap-route", subject: route.block.description,
+                .overlapRoute, subject: route.block.description,
                 what: "the route \(route.text) lies in the cluster's network \(network)", why: why,
-                fix: "ip route del \(route.text)   # or \(move)")
+                cure: .run("ip route del \(route.text)", note: "or \(move)"))
         }
     }
 
     static func addresses(_ facts: Facts) -> [Finding] {
         guard let network = facts.network else { return [] }
-        return facts.addresses.filter { isForeign($0.block, network, facts) }.prefix(8).map { address in
+        return facts.addresses.filter { isForeign($0.block, network, facts) }.map { address in
             if address.block.prefixLength == facts.subnetLength,
                 let runtime = address.runtime ?? runtime(of: address.device)
             {
                 return Finding(
-                    "containers-stale", subject: address.device,
+                    .containersStale, subject: address.device,
                     what: "\(address.device) has \(address.text), which is not this machine's subnet",
                     why: "The other machines do not reach the containers on it.",
-                    fix: "leasectl network \(runtime)   # or the runtime that made \(address.device)")
+                    cure: .run("\(.leasectl) network \(runtime)", note: "or the runtime that made \(address.device)"))
             }
             if let left = leftContainers(address, facts) { return left }
             return Finding(
-                "overlap-address", subject: address.device,
+                .overlapAddress, subject: address.device,
                 what: "\(address.device) has \(address.text), in the cluster's network \(network)", why: why,
                 // Without its address a bridge's containers would be cut off, or the machine itself.
-                fix: address.containers > 0 || address.device == facts.underlay?.name
-                    ? "# \(move)" : "ip address del \(address.text) dev \(address.device.asShellWord)   # or \(move)")
+                cure: address.containers > 0 || address.device == facts.underlay?.name
+                    ? .byHand("\(move)")
+                    : .run("ip address del \(address.text) dev \(address.device.asShellWord)", note: "or \(move)"))
         }
     }
 
@@ -207,15 +228,15 @@ enum OverlapChecks {
         let holder = facts.leases.first { $0.block == subnet && !$0.isSelf }
         let containers = place.containers == 1 ? "1 container" : "\(place.containers) containers"
         return Finding(
-            "containers-stale", subject: place.device,
+            .containersStale, subject: place.device,
             what:
                 "\(containers) on \(place.device) \(place.containers == 1 ? "uses" : "use") \(subnet), which is not this machine's "
                 + "subnet",
             why: "The other machines do not reach them.",
-            fix: holder.map {
-                "leasectl explain \(subnet)   # \($0.node.asShellWord) holds it: recreate the containers"
-            }
-                ?? "leasectl reserve self \(subnet)   # or recreate them in this machine's subnet")
+            cure: holder.map {
+                Cure.run(
+                    "\(.leasectl) explain \(subnet)", note: "\($0.node.asShellWord) holds it: recreate the containers")
+            } ?? .run("\(.leasectl) reserve self \(subnet)", note: "or recreate them in this machine's subnet"))
     }
 
     /// The runtime whose network `leasectl network` has probably made with this bridge.
@@ -228,44 +249,41 @@ enum OverlapChecks {
         // A runtime assigns parts of a pool, which may be more specific.
         return facts.pools.filter {
             $0.block.overlaps(network) && facts.ownSubnet?.contains($0.block) != true
-        }.prefix(8).map { pool in
-            func finding(_ id: String, _ remedy: Remedy?, fix: String) -> Finding {
-                Finding(
-                    id, subject: pool.block.description,
-                    what:
-                        "\(pool.owner.rawValue) assigns addresses of \(pool.block) (\(pool.file ?? "its default")), in "
-                        + "the cluster's network \(network)",
-                    why: "A container network made there hides a peer's subnet.", fix: fix, remedy: remedy)
-            }
+        }.map { pool in
+            let problem: Problem = pool.owner == .docker ? .overlapDocker : .overlapPodman
+            let what =
+                "\(pool.owner.rawValue) assigns addresses of \(pool.block) (\(pool.file ?? "its default")), in "
+                + "the cluster's network \(network)"
+            let (subject, why) = (pool.block.description, "A container network made there hides a peer's subnet.")
+            func finding(cure: Cure) -> Finding { Finding(problem, subject: subject, what: what, why: why, cure: cure) }
             if pool.owner == .docker, pool.settings?["default-address-pools"] != nil,
                 pool.block.prefixLength == facts.subnetLength
             {
                 // This node's former subnet, from `leasectl network docker --compose`.
                 return finding(
-                    "overlap-docker", nil,
-                    fix: "leasectl network docker   # then restart Docker and recreate the projects")
+                    cure: .run("\(.leasectl) network docker", note: "then restart Docker and recreate the projects"))
             }
             if pool.owner == .docker {
                 let remedy = Remedy.file(path: "/etc/docker/daemon.json", contents: dockerSettings(pool, network))
+                let reload = "systemctl restart docker"
                 // Only its owner may change a file that exists.
-                return finding(
-                    "overlap-docker", pool.settings == nil ? remedy : nil,
-                    fix: "\(remedy.command) && systemctl restart docker")
+                guard pool.settings == nil else { return finding(cure: remedy.cure(reload: reload)) }
+                return Finding(problem, subject: subject, what: what, why: why, by: remedy, reload: reload)
             }
             if let name = pool.network?.asShellWord {
                 // This node's former subnet, or that of a network that was never removed.
                 if pool.isOfLeasectl {
-                    return finding("overlap-podman", nil, fix: "leasectl network podman --name \(name)")
+                    return finding(cure: .run("\(.leasectl) network podman --name \(name)"))
                 }
                 return finding(
-                    "overlap-podman", nil,
-                    fix:
-                        "podman network rm \(name) && podman network create \(name)   # when its containers are stopped"
+                    cure: .run(
+                        "podman network rm \(name) && podman network create \(name)",
+                        note: "when its containers are stopped")
                 )
             }
             let remedy = Remedy.file(
                 path: "/etc/containers/containers.conf.d/50-felt.conf", contents: podmanSettings(network))
-            return finding("overlap-podman", remedy, fix: remedy.command)
+            return Finding(problem, subject: subject, what: what, why: why, by: remedy)
         }
     }
 

@@ -6,17 +6,20 @@ enum MeteredChecks {
         guard let uplink = facts.status?.uplink, let obstacle = uplink.obstacle, facts.members.count > 1 else {
             return nil
         }
-        let fix =
+        let cure: Cure =
             switch obstacle {
-            case .noWireGuard: "feltd up --backend wireguard   # on all machines, with Linux 5.6 or later"
-            case .wireGuardPort: "# remove wireguard-port from this machine's settings, and restart feltd"
+            case .noWireGuard: .run("\(.up) --backend wireguard", note: "on all machines, with Linux 5.6 or later")
+            case .wireGuardPort: .byHand("remove wireguard-port from this machine's settings, and restart feltd")
             default:
-                "# let UDP port \(facts.gossipPort ?? 8_473) reach a machine without --metered and --no-relay that runs "
-                    + "this release. Behind a port forward, run there: feltd up --public-ip ADDRESS"
+                .byHand(
+                    """
+                    let UDP port \(facts.gossipPort ?? 8_473) reach a machine without --metered and --no-relay that runs \
+                    this release. Behind a port forward, run there: \(facts.upOnAll) --public-ip ADDRESS
+                    """)
             }
         return Finding(
-            "metered-without-contact", subject: "--metered", what: "--metered has no effect: \(obstacle.words)",
-            why: "This machine keeps all its paths up, like any other.\(cost(uplink))", fix: fix)
+            .notSparing, subject: "--metered", what: "--metered has no effect: \(obstacle.words)",
+            why: "This machine keeps all its paths up, like any other.\(cost(uplink))", cure: cure)
     }
 
     static func peers(_ facts: Facts) -> [Finding] {
@@ -25,15 +28,15 @@ enum MeteredChecks {
             "Each of them costs this metered machine 1 to 30 MB a day, the most in a small cluster.\(cost(uplink))"
         let earlier = uplink.earlierPeers.map { names in
             Finding(
-                "metered-earlier-release", subject: names[0],
+                .meteredEarlierRelease, subject: names[0],
                 what: "machines with an earlier release keep pinging this one: \(names.listed(8))", why: why,
-                fix: "# install this release on \(names.listed(8).shown)")
+                cure: .byHand("install this release on \(names.listed(8))"))
         }
         let others = uplink.peersWithoutWireGuard.map { names in
             Finding(
-                "metered-peer-busy", subject: names[0],
+                .meteredPeerBusy, subject: names[0],
                 what: "paths cannot be idle without WireGuard on gossip's port, which these lack: \(names.listed(8))",
-                why: why, fix: "# start feltd there with --backend wireguard, and without --wireguard-port")
+                why: why, cure: .byHand("start feltd there with --backend wireguard, and without --wireguard-port"))
         }
         return [earlier, others].compactMap(\.self)
     }

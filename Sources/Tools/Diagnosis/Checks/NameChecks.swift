@@ -6,39 +6,43 @@ enum NameChecks {
     static func answers(_ facts: Facts) -> Finding? {
         guard let names = facts.names else { return nil }
         let why = "Containers on this machine cannot find others by name. Addresses and other DNS names still work."
-        let restart = "systemctl restart \(names.instance.nameServerUnit)"
+        let restart: Wording = "\(.systemctl) restart \(names.instance.nameServerUnit)"
         if let problem = names.dnsmasqProblem {
             return Finding(
-                "names-no-dnsmasq", what: problem, why: why,
-                fix: facts.packages.install(.dnsmasq, then: restart)
-                    + "   # \(Requirement.dnsmasq.oldest) or later; or give feltd --no-names")
+                .namesNoDnsmasq, what: problem, why: why,
+                cure: facts.packages.install(.dnsmasq, then: restart).noting(
+                    "\(Requirement.dnsmasq.oldest) or later; or give feltd --no-names"))
         }
         if let problem = names.status.diversionProblem {
-            let module = problem.split(separator: " ").first { $0.hasPrefix("nft_") }
-            let fix =
-                module.map { "modprobe \($0)   # or install a kernel that has it" }
-                ?? "journalctl -u feltd   # the kernel needs NAT and conntrack zones"
+            let cure =
+                names.status.missingModule.map {
+                    Cure.run("modprobe \($0.asShellWord)", note: "or install a kernel that has it")
+                }
+                ?? .run("journalctl -u \(.unit)", note: "the kernel needs NAT and conntrack zones")
             return Finding(
-                "names-not-diverted", what: "queries for \(names.status.suffix) cannot be diverted: \(problem)",
-                why: why, fix: fix + "; or give feltd --no-names")
+                .namesNotDiverted, what: "queries for \(names.status.suffix) cannot be diverted: \(problem)",
+                why: why, cure: cure.noting("or give feltd --no-names"))
         }
         guard let (name, failure) = names.unresolved else { return nil }
         return switch failure {
         case .unanswered:
             Finding(
-                "names-unanswered", subject: name, what: "dnsmasq does not answer for \(name)", why: why,
-                fix: "\(restart)   # without systemd: leasectl names serve")
+                .namesUnanswered, subject: name, what: "dnsmasq does not answer for \(name)", why: why,
+                cure: .run(restart, note: "without systemd: \(.leasectl) names serve"))
         case .noRoute:
             Finding(
-                "names-no-nameserver", subject: name,
+                .namesNoNameserver, subject: name,
                 what: "there is no route to any server in /etc/resolv.conf, so no query for \(name) is sent", why: why,
-                fix: "echo nameserver 127.0.0.1 >>/etc/resolv.conf   # it must be among the first three")
+                cure: .run("echo nameserver 127.0.0.1 >>/etc/resolv.conf", note: "it must be among the first three"))
         case .notDiverted:
             Finding(
-                "names-not-diverted", subject: name, what: "a query for \(name) does not reach dnsmasq", why: why,
-                fix:
-                    "nft list ruleset   # begin each chain that drops the query or its answer with: "
-                    + "meta l4proto udp ct status dnat ct reply proto-src \(names.status.port) accept"
+                .namesNotDiverted, subject: name, what: "a query for \(name) does not reach dnsmasq", why: why,
+                cure: .run(
+                    "nft list ruleset",
+                    note: """
+                        begin each chain that drops the query or its answer with: meta l4proto udp ct status dnat \
+                        ct reply proto-src \(names.status.port) accept
+                        """)
             )
         }
     }
@@ -47,22 +51,23 @@ enum NameChecks {
         guard let names = facts.names else { return [] }
         let watchers = names.deadWatchers.map { runtime in
             Finding(
-                "names-watcher-down", subject: runtime, what: "nothing publishes the names of \(runtime)'s containers",
+                .namesWatcherDown, subject: runtime, what: "nothing publishes the names of \(runtime)'s containers",
                 why: "New containers get no name, and stopped ones keep theirs.",
-                fix: "systemctl enable --now \(names.instance.nameWatcherUnit(runtime))   "
-                    + "# without systemd: leasectl names watch \(runtime)")
+                cure: .run(
+                    "systemctl enable --now \(names.instance.nameWatcherUnit(runtime))",
+                    note: "without systemd: \(.leasectl) names watch \(runtime)"))
         }
         let skipped = names.status.problems.prefix(1).map { problem in
             Finding(
-                "names-skipped", what: problem, why: "These names do not resolve. The others do.",
-                fix: "leasectl names >/dev/null   # correct the lines that it lists")
+                names.status.skippedProblem, what: problem, why: "These names do not resolve. The others do.",
+                cure: .run("\(.leasectl) names >/dev/null", note: "correct the lines that it lists"))
         }
         let shared = names.machines.filter { $0.value.count > 1 }.sorted { $0.key < $1.key }.map { label, machines in
             Finding(
-                "names-label-shared", subject: label,
+                .namesLabelShared, subject: label,
                 what: "\(machines.sorted().listed(4)) share the domain \(label).\(names.status.suffix)",
                 why: "A name with this machine in it has the addresses of containers on all of them.",
-                fix: "leasectl members   # give them a --name that differs before the first dot")
+                cure: .run("\(.leasectl) members", note: "give them a --name that differs before the first dot"))
         }
         return watchers + skipped + shared
     }

@@ -8,30 +8,35 @@ enum DaemonChecks {
         guard !facts.isRunning else { return nil }
         if !facts.store.isReadable {
             return Finding(
-                "store-slow", subject: facts.store.path, what: "\(facts.daemonProblem ?? ""), which does not answer",
+                .storeSlow, subject: facts.store.path, what: "\(facts.daemonProblem ?? ""), which does not answer",
                 why: "feltd cannot start without its store. Containers keep the routes that they have.",
-                fix: "dmesg --level err,warn | tail   # is the disk worn out, or frozen?")
+                cure: .run("dmesg --level err,warn | tail", note: "is the disk worn out, or frozen?"))
         }
-        if let problem = facts.daemonProblem, problem.hasPrefix("feltd is starting") {
+        if facts.isStarting, let problem = facts.daemonProblem {
             return Finding(
-                "not-ready", what: problem, why: "Until then, containers here cannot reach other machines.",
-                fix: "ip -brief address   # feltd needs an interface with an address and a way to the others")
+                .notReady, what: problem, why: "Until then, containers here cannot reach other machines.",
+                cure: .run(
+                    "ip -brief address", needsRoot: false,
+                    note: "feltd needs an interface with an address and a way to the others"))
         }
         let problem = facts.daemonProblem ?? "feltd is not running"
         guard !facts.hasNeverJoined else {
-            let byHand =
-                "# to join a cluster, put its token into this instance's settings as `join` (man feltd), and start feltd"
+            let byHand: Wording =
+                "to join a cluster, put its token into this instance's settings as `join` (man feltd), and start feltd"
             return Finding(
-                "daemon-down", what: "\(problem), and this machine belongs to no cluster yet",
+                .daemonDown, what: "\(problem), and this machine belongs to no cluster yet",
                 why: "Started without a token, feltd founds a new cluster.",
-                fix: facts.instance != .unnamed
-                    ? byHand : "# to join a cluster, \(joining); only on the first machine of a new one, run `feltd up`"
+                cure: .byHand(
+                    facts.instance != .unnamed
+                        ? byHand : "to join a cluster, \(joining); only on the first machine of a new one, run `\(.up)`"
+                )
             )
         }
+        let verb = facts.isHung ? "restart" : "start"
         return Finding(
-            "daemon-down", what: problem,
+            .daemonDown, what: problem,
             why: "Routes stay, but nobody updates them, and the others see this node as unreachable.",
-            fix: "systemctl \(facts.isHung ? "restart" : "start") feltd || journalctl -u feltd -n 5")
+            cure: .run("\(.systemctl) \(verb) \(.unit) || journalctl -u \(.unit) -n 5"))
     }
 
     /// On a member of a managed cluster, `feltd up` says how the admin makes that line.
@@ -42,34 +47,33 @@ enum DaemonChecks {
         guard let status = facts.status else { return nil }
         let why = "The other machines exchange no packets with this one."
         if let refusal = status.access?.refusal {
-            return Finding("access-refused", what: refusal, why: why, fix: cure(forRefusal: refusal))
+            return Finding(.refused, what: refusal, why: why, cure: status.access?.cure)
         }
         switch status.state {
         case "departed":
             return Finding(
-                "node-left", what: "this machine has left the cluster (leasectl leave)", why: why,
-                fix: "leasectl reserve self any --wait   # to return; restart its containers if it gets another subnet")
+                .departed, what: "this machine has left the cluster (leasectl leave)", why: why)
         case "banned":
             let identity = "\(Files.parent(of: facts.store.path))/identity".asShellWord
             let join =
                 facts.instance == .unnamed ? "the cluster, \(joining)" : "the cluster, start feltd with a new token"
             return Finding(
-                "node-banned", subject: status.node, what: "this node is banned from the cluster",
-                why: "\(why) `leasectl events` names the node that banned it.",
-                fix: "systemctl stop feltd && mv \(identity) \(identity).banned   "
-                    + "# only if the ban was a mistake; then, to join \(join)")
+                .banned, subject: status.node, what: "this node is banned from the cluster",
+                why: "\(why) \(facts.mention("\(.leasectl) events")) names the node that banned it.",
+                cure: .run(
+                    "\(.systemctl) stop \(.unit) && mv \(identity) \(identity).banned",
+                    note: "only if the ban was a mistake; then, to join \(join)"))
         default: return nil
         }
     }
 
-    /// The first command that feltd names in a refusal. Only a recovery runs on the refused machine.
-    private static func cure(forRefusal refusal: String) -> String {
-        let start = refusal.firstRange(of: "leasectl ")?.lowerBound ?? refusal.endIndex
-        let command = refusal[start...].prefix { !"`;".contains($0) }
-        guard !command.hasPrefix("leasectl access recover") else {
-            return "leasectl access recover -   # only to make this machine the admin; it reads the recovery code"
+    /// What feltd reports, in case no check has found anything.
+    static func reported(_ facts: Facts) -> [Finding] {
+        facts.reported.filter(\.failsStatus).map { problem in
+            Finding(
+                problem, what: "this machine \(problem.text)", why: "feltd reports it, and no check finds a cause.",
+                cure: problem.cure == .doctor ? .readLog : nil)
         }
-        return "# on the admin, if this machine should be a member: \(command)".shown
     }
 
     static func notReady(_ facts: Facts) -> Finding? {
@@ -82,26 +86,27 @@ enum DaemonChecks {
             case (_, nil): "feltd has no subnet yet"
             case (_, let lease?): "feltd has yet to set up the routes and the firewall for \(lease)"
             }
-        return Finding("not-ready", what: what, why: why, fix: "journalctl -u feltd -p warning -n 20")
+        return Finding(
+            status.ownProblems.contains(.noSubnet) ? .noSubnet : .notReady, what: what, why: why, cure: .readLog)
     }
 
     static func settings(_ facts: Facts) -> [Finding] {
         let notes = (facts.status?.settingWarnings ?? []).filter { $0.subject != "--ipv6" }
         // feltd may be down, or the file may have changed since it started.
         let lines = facts.environmentProblems.filter { problem in !notes.contains { $0.subject == problem.place } }
-        let restart = facts.hasNeverJoined ? "" : ", then run: systemctl restart feltd"
+        let restart: Wording = facts.hasNeverJoined ? "" : ", then run: \(.restart)"
         let unreported = lines.map { line in
             Finding(
-                "setting-tolerated", subject: line.place, what: "\(line.place): \(line.message)",
+                .settingTolerated, subject: line.place, what: "\(line.place): \(line.message)",
                 why: "The line does not do what it seems to, and a new machine does not start with it.",
-                fix: "# correct \(line.place)\(restart)")
+                cure: .byHand("correct \(line.place)\(restart)"))
         }
         return unreported
-            + notes.prefix(8).map { note in
+            + notes.map { note in
                 Finding(
-                    "setting-tolerated", subject: note.subject, what: "\(note.subject): \(note.message)",
+                    .settingTolerated, subject: note.subject, what: "\(note.subject): \(note.message)",
                     why: "feltd runs as it did before, but a new machine cannot join with this setting.",
-                    fix: "# correct \(note.subject), then run: systemctl restart feltd".shown)
+                    cure: .byHand("correct \(note.subject), then run: \(.restart)"))
             }
     }
 
@@ -111,13 +116,13 @@ enum DaemonChecks {
         guard !seeds.isEmpty else { return nil }
         let drop = facts.drops.first { $0.traffic == .gossip }
         return Finding(
-            "seeds-silent",
-            what: "no machine of --join has ever answered: \(seeds.prefix(3).joined(separator: ", "))",
+            .seedsSilent,
+            what: "no machine of --join has ever answered: \(seeds.listed(3))",
             why: (facts.status?.state == "joining"
                 ? "This node waits for its cluster: " : "This node is a cluster of its own: ")
                 + (drop.map { "\($0.chain) drops their packets, \($0.words)." }
                     ?? "feltd does not run there, a firewall blocks UDP, or the keys or releases do not match."),
-            fix: PathAdvice(facts).forSilentSeeds)
+            cure: PathAdvice(facts).forSilentSeeds)
     }
 
     /// The causes for which no member hears this node, although the network is in order.
@@ -125,16 +130,16 @@ enum DaemonChecks {
         guard let status = facts.status, let access = status.access else { return nil }
         if let rival = access.rival {
             return Finding(
-                "access-split", subject: rival, what: "\(rival) follows another admin: access was enabled twice",
+                .split, subject: rival, what: "\(rival) follows another admin: access was enabled twice",
                 why: "The machines of the two admins have different keys, and ignore each other.",
-                fix: facts.commandWithAuthority("leasectl invite")
-                    + "   # paste such a line on each of the other admin's machines; or invite these machines there")
+                cure: facts.withAuthority(
+                    "\(.leasectl) invite",
+                    note: "paste such a line on each of the other admin's machines; or invite these machines there"))
         }
         guard access.admin == nil, access.refusal == nil else { return nil }
         return Finding(
-            "access-waiting", what: "this node has not received the list of members (the roster)",
-            why: "No member is on or within reach, or they do not know the key in its key file.",
-            fix: "# wait until a member is within reach; or run `leasectl invite` on the admin, and paste its line here"
+            .accessWaiting, what: "this node has not received the list of members (the roster)",
+            why: "No member is on or within reach, or they do not know the key in its key file."
         )
     }
 
@@ -148,14 +153,15 @@ enum DaemonChecks {
                     && (previous.map { $0.nodeID == member.nodeID } ?? (member.node == machine.node))
             }
             let claim = previous.map { ", and claims to have been \($0.node)" } ?? ""
+            let replacing = predecessor.map { " --replace \($0.nodeID.prefix(8))" } ?? ""
             return Finding(
-                "machine-waiting", subject: machine.nodeID,
+                .machineWaiting, subject: machine.nodeID,
                 what: "a refused machine at \(machine.address ?? "?") calls itself \(quoted(machine.node))\(claim)",
                 why:
                     "It is no member (\(knock.reason)). It may be a machine of yours on a new disk or board, or a thief's.",
-                fix: "leasectl node approve \(machine.nodeID)"
-                    + (predecessor.map { " --replace \($0.nodeID.prefix(8))" } ?? "")
-                    + "   # only if you have a machine at that address")
+                cure: .run(
+                    "\(.leasectl) node approve \(machine.nodeID)\(replacing)",
+                    note: "only if you have a machine at that address"))
         }
     }
 
@@ -165,65 +171,66 @@ enum DaemonChecks {
             "If this machine is lost, the recovery code works only on another member, where somebody has to log in."
         if access.lacksRecoveryLine == true {
             return Finding(
-                "recovery-unprepared", what: "the recovery line has not been saved", why: why,
-                fix: "leasectl access recovery-line   # keep it with the recovery code")
+                .recoveryUnprepared, what: "the recovery line has not been saved", why: why,
+                cure: .run("\(.leasectl) access recovery-line", note: "keep it with the recovery code"))
         }
         return access.unfitForRecovery.map { names in
             Finding(
-                "recovery-unprepared",
+                .recoveryUnprepared,
                 what: "all other members run a release that is too old to let a new machine replace this admin",
                 why: why,
-                fix: facts.upgradeFelt(on: Array(facts.members.filter { names.contains($0.node) }.prefix(4))))
+                cure: facts.upgradeFelt(on: facts.members.filter { names.contains($0.node) }))
         }
     }
 
     static func undoneRemovals(_ facts: Facts) -> [Finding] {
-        (facts.status?.access?.restored ?? []).prefix(8).map { node in
+        (facts.status?.access?.restored ?? []).map { node in
             let name = facts.members.first { $0.nodeID == node }?.node ?? node
             return Finding(
-                "removal-undone", subject: name, what: "\(name) was removed, but a recovery has listed it again",
+                .trustsRemoved, subject: name, what: "\(name) was removed, but a recovery has listed it again",
                 why: "The new admin had not heard of the removal, so the machine has the key and its routes again.",
-                fix: facts.commandWithAuthority("leasectl node remove \(node) --force")
-                    + "   # if the machine should stay, restart feltd here instead"
+                cure: facts.withAuthority(
+                    "\(.leasectl) node remove \(node) --force",
+                    note: "if the machine should stay, restart feltd here instead")
             )
         }
     }
 
     static func unenforced(_ facts: Facts) -> Finding? {
-        facts.accessProblem.map { problem in
+        facts.status?.dataplane.failures.first { $0.subject == "access" }.map { note in
             Finding(
-                "access-unenforced", what: problem,
+                .unenforced, what: note.message,
                 why: "A machine that cannot tell allowed packets from forbidden ones accepts neither.",
-                fix: cure(for: problem, facts))
+                cure: cure(for: note, facts))
         }
     }
 
     /// feltd tries again within 30 s, so no cure restarts it.
-    private static func cure(for firewallProblem: String, _ facts: Facts) -> String {
-        if firewallProblem.contains("upgrade nftables") {
-            return facts.packages.upgrade(.nft)
-                + "   # nft crashes on sets that a later nft has made: if there is no update, use the same nft everywhere"
+    private static func cure(for note: StatusInfo.Note, _ facts: Facts) -> Cure {
+        guard let package = note.crashedPackage else {
+            return note.missingPackage.map { facts.packages.install(package: $0) } ?? .readLog
         }
-        let missing = ["nftables", "iptables", "firewalld"].first { firewallProblem.contains("install \($0)") }
-        return missing.map { facts.packages.install(package: $0) } ?? "journalctl -u feltd -p warning -n 20"
+        let upgrade = facts.packages.upgrade(package: package)
+        guard package == "nftables" else { return upgrade }
+        return upgrade.noting(
+            "nft crashes on sets that a later nft has made: if there is no update, use the same nft everywhere")
     }
 
     static func refused(_ facts: Facts) -> [Finding] {
-        (facts.status?.dataplane.failures ?? []).filter { $0.subject != "access" }.prefix(8).map { note in
+        (facts.status?.dataplane.failures ?? []).filter { $0.subject != "access" }.map { note in
             if ["firewall", "filter"].contains(note.subject) {
                 return Finding(
-                    "dataplane-refused", subject: note.subject, what: "the firewall: \(note.message)",
+                    .dataplane, subject: note.subject, what: "the firewall: \(note.message)",
                     why: note.subject == "filter"
                         ? "Without the filter, every host that reaches this machine can send to its containers."
                         : "The firewall's rules are not as planned.",
-                    fix: cure(for: note.message, facts))
+                    cure: cure(for: note, facts))
             }
-            let other = facts.otherTunnels.first { note.message.contains(quoted($0)) }
+            let other = note.subject == "dataplane" ? facts.rivalTunnel : nil
             return Finding(
-                "dataplane-refused", subject: note.subject, what: "the kernel refused \(note.subject): \(note.message)",
+                .dataplane, subject: note.subject, what: "the kernel refused \(note.subject): \(note.message)",
                 why: "The subnet behind it cannot be reached from here.",
-                fix: other.map { "ip link del \($0.asShellWord)   # if nothing uses it" }
-                    ?? "journalctl -u feltd -p warning -n 20")
+                cure: other.map { Cure.run("ip link del \($0.asShellWord)", note: "if nothing uses it") } ?? .readLog)
         }
     }
 
@@ -232,17 +239,16 @@ enum DaemonChecks {
         let gone = facts.members.filter { $0.liveness.isLive != true }
         return (facts.status?.dataplane.skipped ?? []).filter { note in
             !gone.contains { $0.node == note.subject || $0.nodeID.hasPrefix(note.subject) }
-        }.prefix(8).map { note in
+        }.map { note in
             // An address: several nodes may have the same name.
             let subnet = facts.leases.first { $0.node == note.subject || $0.nodeID.hasPrefix(note.subject) }?.subnet
             let address = subnet?.split(separator: "/").first.map(String.init) ?? "ADDRESS"
-            let isBeyondLAN = note.message.hasSuffix("is not on-link")
             return Finding(
-                "peer-skipped", subject: note.subject, what: "\(note.subject) has no route: \(note.message)",
+                .peerSkipped, subject: note.subject, what: "\(note.subject) has no route: \(note.message)",
                 why: "Containers there cannot be reached from here.",
-                fix: isBeyondLAN
-                    ? "# plain routes need one LAN: put both machines into it, or give both --backend wireguard"
-                    : "leasectl trace \(address)")
+                cure: note.isBeyondLink == true
+                    ? .byHand("plain routes need one LAN: put both machines into it, or give both --backend wireguard")
+                    : .run("\(.leasectl) trace \(address)"))
         }
     }
 }
@@ -259,9 +265,8 @@ enum MachineChecks {
     static func clock(_ facts: Facts) -> Finding? {
         guard facts.wallClock < oldest else { return nil }
         return Finding(
-            "clock-unset", what: "the wall clock says \(1970 + max(0, facts.wallClock) / 31_556_952)",
-            why: "Felt does not need the clock, but certificates, logs and whatever runs in containers do.",
-            fix: "timedatectl set-ntp true   # without Internet: timedatectl set-time 'YYYY-MM-DD HH:MM'")
+            .clockUnset, what: "the wall clock says \(1970 + max(0, facts.wallClock) / 31_556_952)",
+            why: "Felt does not need the clock, but certificates, logs and whatever runs in containers do.")
     }
 
     static func checksums(_ facts: Facts) -> Finding? {
@@ -273,11 +278,12 @@ enum MachineChecks {
         }
         guard !wrong.isEmpty else { return nil }
         return Finding(
-            "checksum-errors", subject: facts.deviceName,
+            .checksumErrors, subject: facts.deviceName,
             what: "\(wrong.joined(separator: " and ")) came with wrong checksums",
             why: "A peer's network card does not finish checksums inside VXLAN: ping works, connections hang.",
-            fix: "ethtool -K \(facts.deviceName.asShellWord) tx-checksum-ip-generic off   "
-                + "# on the peers that send them; the count here then stops rising, and stays until the next boot"
+            cure: .run(
+                "ethtool -K \(facts.deviceName.asShellWord) tx-checksum-ip-generic off",
+                note: "on the peers that send them; the count here then stops rising, and stays until the next boot")
         )
     }
 }
@@ -296,24 +302,23 @@ enum StoreChecks {
         let store = facts.store
         guard !store.exists || store.failure != nil else { return nil }
         // Before its first start, a node has no database.
-        if !store.exists, facts.daemonProblem?.hasPrefix("feltd is starting") == true { return nil }
+        if !store.exists, facts.isStarting { return nil }
         let path = store.path.asShellWord
         // feltd leaves a file alone that may be somebody else's.
         let move =
             store.isForeign
             ? "for end in '' -wal -shm; do [ ! -e \(path)$end ] || mv \(path)$end \(path).old$end; done; " : ""
         return Finding(
-            "store-unreadable", subject: store.path, what: store.failure ?? "\(store.path) does not exist",
+            .storeUnreadable, subject: store.path, what: store.failure ?? "\(store.path) does not exist",
             why: "Without it a restart knows neither its lease nor its peers, until it has joined again.",
-            fix: move + "systemctl restart feltd   # it learns its peers anew")
+            cure: .run("\(move)\(.restart)", note: "it learns its peers anew"))
     }
 
     static func damaged(_ facts: Facts) -> Finding? {
         guard !facts.store.problems.isEmpty else { return nil }
         return Finding(
-            "store-damaged", subject: facts.store.path, what: facts.store.problems.listed(1),
-            why: "The next start moves damaged data away, and learns the peers again.",
-            fix: "systemctl restart feltd")
+            .storeDamaged, subject: facts.store.path, what: facts.store.problems.listed(1),
+            why: "The next start moves damaged data away, and learns the peers again.")
     }
 
     static func unwritable(_ facts: Facts) -> Finding? {
@@ -329,21 +334,23 @@ enum StoreChecks {
         } else {
             return nil
         }
+        let clean = facts.packages.clean.map { "; \($0)" } ?? ""
         return Finding(
-            "store-unwritable", subject: store.path, what: what,
+            .store, subject: store.path, what: what,
             why: "A new lease is not used before it is on disk; a restart loses changes that were not written.",
-            fix: store.isReadOnly
-                ? "mount -o remount,rw \"$(findmnt -no TARGET -T \(folder))\""
-                : "df -h \(folder); journalctl --vacuum-size=50M" + (facts.packages.clean.map { "; \($0)" } ?? ""))
+            cure: .run(
+                store.isReadOnly
+                    ? "mount -o remount,rw \"$(findmnt -no TARGET -T \(folder))\""
+                    : "df -h \(folder); journalctl --vacuum-size=50M\(clean)"))
     }
 
     static func slow(_ facts: Facts) -> Finding? {
         guard let seconds = facts.status?.store.writingSeconds, seconds >= longestWrite else { return nil }
         return Finding(
-            "store-slow", subject: facts.store.path,
+            .storeSlow, subject: facts.store.path,
             what: "the disk has not finished a write for \(Int(seconds)) s",
             why: "The node goes on routing; a new lease or key waits for the disk. Worn-out flash does this.",
-            fix: "dmesg --level=err,warn | tail   # is the disk failing?")
+            cure: .run("dmesg --level=err,warn | tail", note: "is the disk failing?"))
     }
 
     static func busy(_ facts: Facts) -> Finding? {
@@ -352,9 +359,8 @@ enum StoreChecks {
             return nil
         }
         return Finding(
-            "store-busy", subject: store.path,
+            .storeBusy, subject: store.path,
             what: "\(store.writes) writes to the database in \(Int(store.seconds.rounded(.up))) s",
-            why: "An idle cluster writes nothing: something changes all the time, and flash wears out.",
-            fix: "leasectl events --since 5m   # stop what keeps changing the cluster")
+            why: "An idle cluster writes nothing: something changes all the time, and flash wears out.")
     }
 }

@@ -15,7 +15,7 @@ extension PingResults {
     var answeringHost: AnyIPAddress? { !isIndirect && (answers || gossip == .closed) ? address : nil }
 
     /// The machine in a sentence.
-    var words: String { Remote(node: node, host: host?.description).words }
+    var words: String { Cure.Peer(node: node, host: host?.description).words }
 
     /// Replaces the address in the peer's record by the one to which its packets go.
     mutating func locate(in site: Site) {
@@ -39,6 +39,9 @@ extension PingResults {
 
     /// Whether feltd runs here and misses the peer's answers.
     var isInDoubt: Bool { verdict.map { !isIndirect && (!isLive || $0.cause == .testing) } ?? false }
+
+    /// Whether feltd does not hear the machine, for whatever reason.
+    var isUnheard: Bool { isExpected && !isLive }
 
     /// Whether the machine is up, but no gossip comes from it.
     var lacksGossip: Bool { isExpected && gossip != .closed && !isLive && answers }
@@ -74,6 +77,11 @@ extension PingResults {
 }
 
 extension Facts {
+    /// Whether a firewall of this machine drops gossip from or to the peer.
+    fileprivate func dropsGossip(of path: PingResults) -> Bool {
+        drops.contains { $0.traffic == .gossip && $0.machine == path.address }
+    }
+
     /// Whether gossip arrives from any machine beyond this LAN.
     fileprivate var hearsBeyondLAN: Bool {
         paths.contains { $0.isLive && $0.isBeyondLAN } || members.contains { $0.path?.cause == .nat }
@@ -82,25 +90,23 @@ extension Facts {
 
 /// The ways to the peers. Tells faults of the machine, gossip port, VXLAN port and MTU apart.
 enum PeerChecks {
-    private static let maxNamed = 8
-
     /// An absence that is no longer an outage, in seconds.
     private static let longAbsence = 3.0 * 86_400
     private static let separated = "The two feltd hear each other, but the containers do not reach each other."
 
     /// Keeps one finding of each remedy: one rule may affect many peers.
     private static func distinct(_ findings: [Finding]) -> [Finding] {
-        var remedies: Set<String> = []
-        return findings.filter { remedies.insert($0.fix).inserted }
+        var cures: Set<Cure> = []
+        return findings.filter { cures.insert($0.cure).inserted }
     }
 
     /// This machine has lost the address at which the others reach it.
     static func ownAddress(_ facts: Facts) -> Finding? {
         guard let address = facts.lostAddress, let interface = facts.underlay?.name else { return nil }
         return Finding(
-            "address-lost", subject: interface, what: "\(interface) has lost the address \(address)",
+            .addressLost, subject: interface, what: "\(interface) has lost the address \(address)",
             why: "This machine reaches no other one, and neither do its containers.",
-            fix: "ip address add \(address) dev \(interface.asShellWord)   # and find out what removed it")
+            cure: .run("ip address add \(address) dev \(interface.asShellWord)", note: "and find out what removed it"))
     }
 
     /// No machine beyond the LAN is heard. Some answer pings, and none of them shows that a datagram has arrived.
@@ -113,57 +119,63 @@ enum PeerChecks {
         else { return nil }
         let ports = Set([first.gossipPort, first.vxlanPort]).filter { $0 != 0 }.sorted().map { "port \($0)" }
         return Finding(
-            "udp-blocked",
+            .udpBlocked,
             what: "pings pass between this site and \(pinged.map(\.node).listed(3)), but no UDP does",
             why: "Felt has no other transport. This site's network blocks UDP, as guest and office networks do, or a "
                 + "firewall before each of those machines does.",
-            fix:
-                "# let UDP to \(ports.joined(separator: " and ")), and the answers, pass those firewalls, or use another uplink"
+            cure: .byHand(
+                """
+                let UDP to \(ports.joined(separator: " and ")), and the answers, pass those firewalls, or \
+                use another uplink
+                """)
         )
     }
 
     static func unreachable(_ facts: Facts) -> [Finding] {
-        // Then the peers are not at fault.
-        guard facts.lostAddress == nil else { return [] }
         let lacksUDP = udp(facts) != nil
         let silent = facts.paths.filter { $0.isExpected && !$0.isLive && !$0.answers && $0.gossip != .closed }
             .filter { !$0.isIndirect || facts.isRunning && $0.answersTunnel != true }
-            .filter { !$0.isLossy && !($0.isIndirect && lacksUDP) }
+            .filter { !$0.isLossy && !($0.isIndirect && lacksUDP) && !facts.dropsGossip(of: $0) && !$0.rejectsPings }
         if let path = silent.first(where: { !$0.isRouted }) {
             return [
                 Finding(
-                    "route-missing", subject: path.node,
+                    .routeMissing, subject: path.node,
                     what: "the kernel has no route to \(path.words)",
                     why: "This machine reaches only its own LAN: its default route is gone.",
-                    fix: "ip route   # restart the service that configures \(facts.underlay?.name ?? "the network")")
+                    cure: .run(
+                        "ip route", needsRoot: false,
+                        note: "restart the service that configures \(facts.underlay?.name ?? "the network")"))
             ]
         }
         let renumbering = facts.forwardedAddress.map {
-            " If this site's public address is no longer \($0), the others cannot find it: `feltd up --public-ip NAME` "
-                + "follows dynamic DNS."
+            " If this site's public address is no longer \($0), the others cannot find it: "
+                + facts.mention("\(.up) --public-ip NAME") + " follows dynamic DNS."
         }
-        return silent.prefix(maxNamed).map { path in
+        return silent.map { path in
             let doubt = path.isIndirect ? " Or only its feltd is stopped, or its site blocks UDP." : ""
             let hint = path.isBeyondLAN && !facts.hearsBeyondLAN ? renumbering : nil
             return Finding(
-                "peer-unreachable", subject: path.node,
+                .down, subject: path.node,
                 what: "\(path.words) is \(path.liveness)"
                     + (path.isIndirect ? ", and has no address that doctor could probe" : " and answers no ping"),
                 why:
                     "Its containers cannot be reached. The machine is off or has a new address, or the network between "
                     + "is broken.\(doubt)\(hint ?? "")\(farewell(to: path, facts) ?? "")",
-                fix: "# switch \(path.node.shown) on and check its network; it returns by itself. "
-                    + "If it has a new address, run here: feltd up --join ADDRESS")
+                cure: .byHand(
+                    """
+                    switch \(path.node.shown) on and check its network; it returns by itself. If it has a new \
+                    address, run here: \(.up) --join ADDRESS
+                    """))
         }
     }
 
     /// How to give up a machine, which cannot be undone. Nil unless feltd has missed it for days.
     private static func farewell(to path: PingResults, _ facts: Facts) -> String? {
         guard let seconds = path.heardSeconds, seconds >= longAbsence else { return nil }
-        let command =
-            facts.status?.access == nil
-            ? "`leasectl node forget \(path.nodeID)`" : "`leasectl node remove \(path.nodeID)` on the admin"
-        return " It was last heard \(shortAge(seconds)) ago. Only if it is gone for good, \(command) frees its subnet."
+        let (command, place) = facts.authorityText(
+            "node \(facts.status?.access == nil ? "forget" : "remove") \(path.nodeID)")
+        return
+            " It was last heard \(shortAge(seconds)) ago. Only if it is gone for good, `\(command)`\(place) frees its subnet."
     }
 
     static func gossip(_ facts: Facts) -> [Finding] {
@@ -174,47 +186,55 @@ enum PeerChecks {
         let isDropped = facts.drops.contains { $0.traffic == .gossip }
         // A machine that should have stayed removed has a finding of its own.
         let restored = facts.status?.access?.restored ?? []
-        let findings = facts.paths.filter { $0.isExpected && $0.gossip == .closed || $0.lacksGossip }
-            .filter { !restored.contains($0.nodeID) }
-            .filter { !$0.isLossy || $0.gossip != .silent || isDropped }
-            .filter { $0.gossip == .closed || !incompatible.contains("\($0.gossipAddress)") }
-            .prefix(maxNamed).map { path in
-                if path.gossip == .closed {
-                    return Finding(
-                        "peer-daemon-down", subject: path.node,
-                        what: "\(path.words) is up, but nobody listens on its UDP port \(path.gossipPort)",
-                        why: "feltd does not run there; its routes stay as they are.",
-                        fix: facts.login(to: path).command("systemctl start feltd"))
-                }
+        let findings = facts.paths.filter { $0.isExpected && !restored.contains($0.nodeID) }.compactMap {
+            path -> Finding? in
+            let isDroppedHere = !path.isLive && facts.dropsGossip(of: path)
+            let isRejected = isDroppedHere || path.rejectsPings && !path.isLive
+            if path.gossip == .closed, !isRejected {
                 return Finding(
-                    "gossip-blocked", subject: path.node,
-                    what: "\(path.words) is up, but its feltd is not heard on UDP port \(path.gossipPort)"
-                        + (path.gossip == .forbidden ? " (a firewall refuses our packets)" : "")
-                        + advice.place(.gossip, path),
-                    why: "The two machines miss each other's changes: a firewall blocks UDP in one or both directions.",
-                    fix: advice.remedy(.gossip, path))
+                    .peerDaemonDown, subject: path.node,
+                    what: "\(path.words) is up, but nobody listens on its UDP port \(path.gossipPort)",
+                    why:
+                        "feltd does not run there, or a firewall there rejects that port. Its routes stay as they are.",
+                    cure: Cure.run("\(.systemctl) start \(.unit)").on(facts.login(to: path)))
             }
+            guard path.lacksGossip || isRejected, !incompatible.contains("\(path.gossipAddress)"),
+                !path.isLossy || path.gossip != .silent || isDropped
+            else { return nil }
+            let isRefused = path.gossip == .forbidden || path.rejectsPings
+            return Finding(
+                .gossipBlocked, subject: path.node,
+                what:
+                    "\(path.words)\(path.answers ? " is up, but its feltd" : "") is not heard on UDP port \(path.gossipPort)"
+                    + (isRefused && !isDroppedHere ? " (a firewall refuses our packets)" : "")
+                    + advice.place(.gossip, path),
+                why: "The two machines miss each other's changes: "
+                    + (isRefused || isDroppedHere
+                        ? "a firewall blocks UDP in one or both directions."
+                        : "feltd hangs there, or a firewall blocks UDP. Both look the same from here, and doctor there tells which."),
+                cure: advice.remedy(.gossip, path))
+        }
         // The drop may concern a machine of --from, which is no member.
         guard findings.isEmpty, facts.silentSeeds.isEmpty,
             let drop = facts.drops.first(where: { $0.traffic == .gossip })
         else { return distinct(findings) }
         return [
             Finding(
-                "gossip-blocked", subject: drop.chain,
+                .gossipBlocked, subject: drop.chain,
                 what: "\(drop.chain) drops feltd's packets to UDP port \(drop.port): \(drop.words)",
-                why: "The machines whose packets it drops cannot join.", fix: FirewallDrop.remedy(for: [drop], facts))
+                why: "The machines whose packets it drops cannot join.", cure: FirewallDrop.remedy(for: [drop], facts))
         ]
     }
 
     /// The peers behind NAT whose kernel still answers.
     static func stopped(_ facts: Facts) -> [Finding] {
         guard facts.isRunning else { return [] }
-        return facts.paths.filter(\.answersOnlyInTunnel).prefix(maxNamed).map { path in
+        return facts.paths.filter { $0.answersOnlyInTunnel && !facts.dropsGossip(of: $0) }.map { path in
             Finding(
-                "peer-daemon-down", subject: path.node,
+                .peerDaemonDown, subject: path.node,
                 what: "\(path.words) answers through \(path.tunnelTitle), but its feltd is not heard",
-                why: "feltd probably does not run there; its routes stay as they are.",
-                fix: facts.login(to: path).command("systemctl start feltd"))
+                why: "feltd probably hangs or does not run there; its routes stay as they are.",
+                cure: Cure.run(.restart).on(facts.login(to: path)))
         }
     }
 
@@ -225,30 +245,29 @@ enum PeerChecks {
         guard facts.isRunning || !facts.differences.contains(where: { $0.actual == nil }) else { return [] }
         let advice = PathAdvice(facts)
         let blocked = facts.paths.filter { $0.lacksTunnel && ($0.vxlan == .closed || !isExplained) }
-        let findings = blocked.prefix(maxNamed).map { path in
-            let (id, tunnel) = (path.tunnelKind, path.tunnelTitle)
+        let findings = blocked.map { path in
+            let (isVXLAN, tunnel) = (path.tunnelKind == "vxlan", path.tunnelTitle)
             if path.vxlan == .closed {
                 return Finding(
-                    "\(id)-closed", subject: path.node,
+                    isVXLAN ? .vxlanClosed : .wireGuardClosed, subject: path.node,
                     what: "\(path.words) has no \(tunnel) device on UDP port \(path.vxlanPort)",
                     why: "Packets for its containers are refused.",
-                    fix: facts.login(to: path).command("systemctl restart feltd"))
+                    cure: Cure.run(.restart).on(facts.login(to: path)))
             }
             let target = path.tunnelAddress.map { "\($0)" } ?? "its device"
             let loss = path.verdict.flatMap { $0.cause == .blocked ? $0.message : nil }.map { "; \($0)" } ?? ""
             return Finding(
-                "\(id)-blocked", subject: path.node,
+                isVXLAN ? .vxlanBlocked : .wireGuardBlocked, subject: path.node,
                 what: "\(path.words) is up, but \(target) does not answer through \(tunnel), "
                     + "UDP port \(path.vxlanPort)" + (path.vxlan == .forbidden ? " (a firewall refuses it)" : "")
                     + loss + advice.place(.vxlan, path),
-                why: separated, fix: advice.remedy(.vxlan, path))
+                why: separated, cure: advice.remedy(.vxlan, path))
         }
-        return distinct(Array(findings))
+        return distinct(findings)
     }
 
     /// The paths that feltd reports as failed, unless another check says more about them.
     static func failed(_ facts: Facts) -> [Finding] {
-        guard facts.accessProblem == nil else { return [] }
         let isDropped = facts.drops.contains(where: \.traffic.isForwarded)
         let explained = Set(facts.paths.filter { $0.lacksTunnel || $0.isBlocked && isDropped }.map(\.nodeID))
         let findings = facts.members.compactMap { member -> Finding? in
@@ -256,11 +275,11 @@ enum PeerChecks {
                 return nil
             }
             return Finding(
-                path.cause == .nat ? "path-nat" : path.cause == .diverted ? "path-diverted" : "path-none",
+                path.cause == .nat ? .pathNAT : path.cause == .diverted ? .pathDiverted : .noPath,
                 subject: member.node, what: "no path to \(member.node): \(path.message ?? "")",
-                why: separated, fix: PathAdvice(facts).remedy(for: path, to: member))
+                why: separated, cure: PathAdvice(facts).remedy(for: path, to: member))
         }
-        return Array(findings.prefix(maxNamed))
+        return findings
     }
 
     /// The peers whose packets to the containers never came, although feltd sees no fault in the path.
@@ -273,10 +292,10 @@ enum PeerChecks {
                 ? "A firewall between the machines drops them, though it may pass Felt's ports and pings."
                 : "A firewall or a route on that machine loses them, or the tunnel is blocked in this direction."
             return Finding(
-                "test-packet-lost", subject: path.node,
+                .testPacketLost, subject: path.node,
                 what: "\(path.words) sent test packets to the containers here \(way), and none arrived",
                 why: "Packets of its containers do not reach this machine. \(cause)",
-                fix: path.usesPlainRoute ? "# " + advice.openPlainRoute(to: path.node) : advice.remedy(.vxlan, path))
+                cure: path.usesPlainRoute ? .byHand(advice.openPlainRoute(to: path.node)) : advice.remedy(.vxlan, path))
         }
     }
 
@@ -292,62 +311,64 @@ enum PeerChecks {
                 what: "the loss on the path to \(path.node)",
                 reason: "fast pings are lost, and slow ones do not confirm it; a firewall may limit their rate")
         }
-        return Array((untested + hidden + limited).prefix(maxNamed))
+        return untested + hidden + limited
     }
 
     /// Peers that offer WireGuard, and that are reached without it.
     static func wireGuard(_ facts: Facts) -> [Finding] {
         let advice = PathAdvice(facts)
         let silent = facts.paths.filter(\.isLive).compactMap { path in path.silentWireGuard.map { (path, $0) } }
-        return silent.prefix(maxNamed).map { path, endpoint in
+        return silent.map { path, endpoint in
             let offer = path.host == nil ? ", but does not answer" : " at \(endpoint), but does not answer there"
             return Finding(
-                "wireguard-silent", subject: path.node,
+                .wireGuardSilent, subject: path.node,
                 what: "\(path.node) offers WireGuard\(offer)" + advice.place(.vxlan, path),
                 why: "Packets to its containers are not encrypted: a firewall blocks the UDP port.",
-                fix: advice.remedy(.vxlan, path))
+                cure: advice.remedy(.vxlan, path))
         }
     }
 
     static func oneWay(_ facts: Facts) -> [Finding] {
         let advice = PathAdvice(facts)
-        return facts.paths.filter { $0.isOneWay(members: facts.members.count) }.prefix(maxNamed).map { path in
+        return facts.paths.filter { $0.isOneWay(members: facts.members.count) }.map { path in
             let silence =
                 path.verdict?.gossipVia.map { "hears it only through \($0)" }
                 ?? "has not heard it for \(Int(path.heardSeconds ?? 0)) s"
             return Finding(
-                "one-way", subject: path.node,
+                .oneWay, subject: path.node,
                 what: "others hear \(path.node), but this machine \(silence)" + advice.place(.gossip, path),
                 why: "Packets from or to \(path.words) are lost, so the two machines depend on a third.",
-                fix: advice.remedy(.gossip, path))
+                cure: advice.remedy(.gossip, path))
         }
     }
 
     static func loss(_ facts: Facts) -> [Finding] {
         let interface = facts.underlay?.name.asShellWord ?? "eth0"
-        return facts.paths.filter(\.isLossy).prefix(maxNamed).compactMap { path in
+        return facts.paths.filter(\.isLossy).compactMap { path in
             guard let loss = path.loss else { return nil }
             let tunnel = loss.isInTunnel ? " through \(path.tunnelTitle)" : ""
             let search = path.host.map { "mtr \($0) shows where" } ?? "test the uplinks of both sites"
             return Finding(
-                "packet-loss", subject: path.node,
+                .packetLoss, subject: path.node,
                 what: "\(loss.lost) of \(loss.sent) small pings\(tunnel) to \(path.words) got no answer",
                 why: "Connections are slow or stall. A link is faulty or overloaded, or a provider throttles it.",
-                fix: "ip -s link show dev \(interface)   # if it counts no errors or drops, \(search)")
+                cure: .run(
+                    "ip -s link show dev \(interface)", needsRoot: false,
+                    note: "if it counts no errors or drops, \(search)"))
         }
     }
 
     static func pathMTU(_ facts: Facts) -> [Finding] {
-        facts.paths.filter { $0.answers && $0.answersLarge == false && !$0.isLossy }.prefix(maxNamed).map { path in
+        facts.paths.filter { $0.answers && $0.answersLarge == false && !$0.isLossy }.map { path in
             let found = path.largestBytes.map { "; \($0) come through" } ?? ""
             let interface = facts.underlay?.name.asShellWord ?? "eth0"
             return Finding(
-                "mtu-path", subject: path.node,
+                .mtuPath, subject: path.node,
                 what: "packets of \(path.largeBytes) bytes do not reach \(path.words)\(found)",
                 why: "Small packets pass and large ones vanish: connections open, then hang.",
-                fix:
-                    "ip link set \(interface) mtu \(path.largestBytes ?? 1_280)   # on both machines, and in their network's "
-                    + "settings; feltd follows")
+                cure: .run(
+                    "ip link set \(interface) mtu \(path.largestBytes ?? 1_280)",
+                    note: "on both machines, and in their network's settings; feltd follows"))
         }
     }
 }
@@ -360,14 +381,14 @@ enum FirewallChecks {
         let drops = facts.drops.filter(\.traffic.isForwarded)
         var seen: Set<String> = []
         let places = drops.filter { seen.insert("\($0.chain) \($0.rule ?? "")").inserted }
-        return places.prefix(8).map { place in
+        return places.map { place in
             let drops = drops.filter { $0.chain == place.chain && $0.rule == place.rule }
             let ways = [(Traffic.toContainers, "from other machines"), (.fromContainers, "to other machines")]
                 .filter { traffic, _ in drops.contains { $0.traffic == traffic } }.map(\.1)
             return Finding(
-                "forward-drop", subject: place.chain,
+                .forwardDrop, subject: place.chain,
                 what: "\(place.chain) drops containers' packets \(ways.joined(separator: " and ")): \(place.words)",
-                why: why, fix: FirewallDrop.remedy(for: drops, facts))
+                why: why, cure: FirewallDrop.remedy(for: drops, facts))
         }
     }
 
@@ -382,20 +403,20 @@ enum FirewallChecks {
         let isTraced = facts.isTraced
         let ending =
             isTraced ? "no rule of iptables or of an nftables chain for ip drops them" : "nft cannot trace them"
-        let search =
+        let search: Cure =
             isTraced
-            ? "nft list ruleset; tc filter show dev \(facts.deviceName.asShellWord) ingress"
-            : facts.packages.install(.nft) + "   # or upgrade it; then doctor can name the rule"
+            ? .run("nft list ruleset; tc filter show dev \(facts.deviceName.asShellWord) ingress")
+            : facts.packages.install(.nft).noting("or upgrade it; then doctor can name the rule")
         return [Traffic.toContainers, .fromContainers].filter(unexplained.contains).map { traffic in
             let isComing = traffic == .toContainers
             return Finding(
-                "forward-lost", subject: "\(subnet)",
+                .forwardLost, subject: "\(subnet)",
                 what:
                     "packets \(isComing ? "from other machines to" : "to other machines from") the containers here arrive at "
                     + "this machine and go no further, and \(ending)",
                 why: why,
-                fix: isDiverted
-                    ? "\(command)   # precedes \(quoted(facts.routingRules[0])), as VPNs make them"
+                cure: isDiverted
+                    ? .run("\(command)", note: "precedes \(quoted(facts.routingRules[0])), as VPNs make them")
                     : search)
         }
     }

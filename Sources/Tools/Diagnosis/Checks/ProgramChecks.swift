@@ -7,12 +7,13 @@ enum ProgramChecks {
             guard let version = facts.versions[program], version < program.oldest else { return nil }
             let isSystem = program == .linux || program == .systemd
             return Finding(
-                "program-too-old", subject: program.rawValue,
+                .programTooOld, subject: program.rawValue,
                 what: "\(program.rawValue) \(version) is older than \(program.oldest), the oldest that Felt supports",
                 why: consequence(of: program),
-                fix: isSystem
-                    ? "# upgrade the operating system"
-                    : facts.packages.upgrade(program) + "   # if it has no later release, upgrade the operating system")
+                cure: isSystem
+                    ? .byHand("upgrade the operating system")
+                    : facts.packages.upgrade(program).noting("if it has no later release, upgrade the operating system")
+            )
         }
     }
 
@@ -33,9 +34,9 @@ enum ProgramChecks {
         let missing = cni.plugins.filter(\.value.isEmpty).keys.sorted()
         if !missing.isEmpty, !cni.hasContainers {
             return Finding(
-                "cni-plugin-missing", subject: cni.file,
+                .cniPluginMissing, subject: cni.file,
                 what: "\(cni.file) needs CNI plugins that are not installed: \(missing.listed(4))", why: why,
-                fix: packages.install(.cni) + "   # if they are in an unusual folder, give doctor CNI_PATH=FOLDER")
+                cure: packages.install(.cni).noting("if they are in an unusual folder, give doctor CNI_PATH=FOLDER"))
         }
         let refusing = cni.plugins.filter { !$0.value.isEmpty && !$0.value.contains(cni.version) }.keys.sorted()
         if !refusing.isEmpty {
@@ -43,15 +44,15 @@ enum ProgramChecks {
             let knowsUsual = refusing.allSatisfy { cni.plugins[$0]?.contains(usual) == true }
             let edit = #"s/"cniVersion" *: *"[^"]*"/"cniVersion": "\#(usual)"/"#
             return Finding(
-                "cni-version", subject: cni.file,
+                .cniVersion, subject: cni.file,
                 what: "\(cni.file) asks for CNI \(cni.version), which these plugins lack: \(refusing.listed(4))",
                 why: why,
-                fix: knowsUsual ? "sed -i \(edit.asShellWord) \(cni.file.asShellWord)" : packages.upgrade(.cni))
+                cure: knowsUsual ? .run("sed -i \(edit.asShellWord) \(cni.file.asShellWord)") : packages.upgrade(.cni))
         }
         // Plugins that know the specification 1.1.0 may be new enough to use nftables instead.
         guard cni.lacksIPTables, cni.plugins["bridge"]?.contains("1.1.0") != true else { return nil }
         return Finding(
-            "cni-no-iptables", subject: cni.file, what: "\(cni.file) masquerades with iptables, which is not installed",
-            why: why, fix: packages.install(package: "iptables"))
+            .cniNoIPTables, subject: cni.file, what: "\(cni.file) masquerades with iptables, which is not installed",
+            why: why, cure: packages.install(package: "iptables"))
     }
 }

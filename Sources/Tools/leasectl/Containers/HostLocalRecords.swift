@@ -2,6 +2,7 @@ internal import Addressing
 internal import ControlAPI
 internal import Diagnosis
 internal import Glibc
+internal import Inspection
 internal import POSIX
 
 /// Keeps the guests' addresses from the containers of a podman that uses CNI.

@@ -3,6 +3,7 @@ import ArgumentParser
 internal import ControlAPI
 internal import Diagnosis
 internal import Glibc
+internal import Inspection
 internal import POSIX
 
 struct NetworkCommand: ParsableCommand {

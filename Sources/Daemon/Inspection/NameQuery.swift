@@ -1,15 +1,15 @@
-internal import Addressing
+package import Addressing
 internal import Glibc
 internal import POSIX
 
 /// The settings of a resolver that matter for Felt's names (resolv.conf(5)).
-struct ResolverSettings: Sendable {
-    private(set) var listedServers: [String] = []
+package struct ResolverSettings: Sendable {
+    package private(set) var listedServers: [String] = []
     private var searchList: [String] = []
     /// With fewer dots than this, a name is tried in the search list first.
     private var minDots = 1
 
-    init(_ text: String) {
+    package init(_ text: String) {
         for words in text.split(whereSeparator: \.isNewline).map({ $0.split(whereSeparator: \.isWhitespace) }) {
             let values = words.dropFirst().map { $0.lowercased() }
             switch words.first {
@@ -23,17 +23,17 @@ struct ResolverSettings: Sendable {
     }
 
     /// A resolver uses the first three servers, or its own machine if there is none.
-    var servers: [String] { listedServers.isEmpty ? ["127.0.0.1"] : Array(listedServers.prefix(3)) }
+    package var servers: [String] { listedServers.isEmpty ? ["127.0.0.1"] : Array(listedServers.prefix(3)) }
 
     /// Whether a name without a dot is looked up in this domain before it is looked up as it is.
-    func searchesFirst(_ domain: String) -> Bool {
+    package func searchesFirst(_ domain: String) -> Bool {
         minDots > 0 && searchList.contains { $0 == domain || $0 == domain + "." }
     }
 }
 
 /// A DNS query that has been sent (RFC 1035 §4.1).
-final class NameQuery {
-    enum Kind: UInt8 {
+package final class NameQuery {
+    package enum Kind: UInt8 {
         case address = 1
         case text = 16
     }
@@ -44,14 +44,8 @@ final class NameQuery {
     private let isSent: Bool
 
     /// Nil if there is no route to the server.
-    init?(_ kind: Kind = .address, of name: String, to server: String, port: UInt16 = 53) {
-        var hints = addrinfo()
-        (hints.ai_flags, hints.ai_socktype) = (AI_NUMERICHOST, Int32(SOCK_DGRAM.rawValue))
-        var found: UnsafeMutablePointer<addrinfo>?
-        guard getaddrinfo(server, "\(port)", &hints, &found) == 0, let place = found?.pointee else { return nil }
-        defer { freeaddrinfo(found) }
-        let socket = Descriptor(owning: Socket.open(place.ai_family, SOCK_DGRAM))
-        guard connect(socket.number, place.ai_addr, place.ai_addrlen) == 0 else { return nil }
+    package init?(_ kind: Kind = .address, of name: String, to server: String, port: UInt16 = 53) {
+        guard let socket = Self.connected(to: server, port: port) else { return nil }
         var query: [UInt8] = [0, 1, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0]
         for label in name.split(separator: ".") { query += [UInt8(clamping: label.utf8.count)] + label.utf8 }
         query += [0, 0, kind.rawValue, 0, 1]
@@ -60,8 +54,25 @@ final class NameQuery {
         self.socket = socket
     }
 
+    /// Whether a query to the server could be sent. It sends none.
+    static func hasRoute(to server: String) -> Bool {
+        guard let socket = connected(to: server, port: 53) else { return false }
+        return socket.number >= 0
+    }
+
+    private static func connected(to server: String, port: UInt16) -> Descriptor? {
+        var hints = addrinfo()
+        (hints.ai_flags, hints.ai_socktype) = (AI_NUMERICHOST, Int32(SOCK_DGRAM.rawValue))
+        var found: UnsafeMutablePointer<addrinfo>?
+        guard getaddrinfo(server, "\(port)", &hints, &found) == 0, let place = found?.pointee else { return nil }
+        defer { freeaddrinfo(found) }
+        let socket = Descriptor(owning: Socket.open(place.ai_family, SOCK_DGRAM))
+        guard connect(socket.number, place.ai_addr, place.ai_addrlen) == 0 else { return nil }
+        return socket
+    }
+
     /// Waits until a second after the query. Nil without an answer.
-    func answer() -> [UInt8]? {
+    package func answer() -> [UInt8]? {
         var waited = pollfd(fd: socket.number, events: Int16(POLLIN), revents: 0)
         guard isSent, poll(&waited, 1, Int32(max(0, (deadline - .now) / .milliseconds(1)))) > 0 else { return nil }
         var answer = [UInt8](repeating: 0, count: 2_048)
@@ -70,7 +81,7 @@ final class NameQuery {
     }
 
     /// Whether the answer's last record has one of the addresses.
-    func isAnswered(withOneOf addresses: [IPv4Address]) -> Bool {
+    package func isAnswered(withOneOf addresses: [IPv4Address]) -> Bool {
         guard let answer = answer(), answer.count > length else { return false }
         return addresses.contains { $0.networkBytes[...] == answer.suffix(4) }
     }

@@ -1,3 +1,5 @@
+package import Addressing
+package import ControlAPI
 internal import Glibc
 internal import POSIX
 
@@ -9,14 +11,15 @@ package struct MadeNetwork: Equatable, Sendable {
     package init(runtime: String, name: String) { (self.runtime, self.name) = (runtime, name) }
 
     package init?(beside database: String) {
-        let words = HostFiles().text(Self.path(beside: database))?.split(whereSeparator: \.isWhitespace) ?? []
+        let bytes = (try? Files.read(Self.path(beside: database), limit: 4_096)) ?? []
+        let words = String(decoding: bytes, as: UTF8.self).split(whereSeparator: \.isWhitespace)
         guard words.count == 2, ["docker", "podman", "incus", "lxd"].contains(words[0]), !words[1].hasPrefix("-") else {
             return nil
         }
         self.init(runtime: String(words[0]), name: String(words[1]))
     }
 
-    static func path(beside database: String) -> String { Files.parent(of: database) + "/runtime-network" }
+    package static func path(beside database: String) -> String { Files.parent(of: database) + "/runtime-network" }
 
     /// Does nothing for a user who may not write there.
     package func remember(beside database: String) {
@@ -27,12 +30,29 @@ package struct MadeNetwork: Equatable, Sendable {
     package static func forget(beside database: String) { unlink(path(beside: database)) }
 
     /// Whether the runtime answers that it has no such network.
-    var isMissing: Bool {
+    package var isMissing: Bool {
         let verb = runtime == "docker" || runtime == "podman" ? "inspect" : "show"
         let command = [runtime == "lxd" ? "lxc" : runtime, "network", verb, name]
         guard let run = try? ChildProcess.run(command, limit: .seconds(5)), run.end != .exited(status: 0) else {
             return false
         }
         return ["not found", "no such network"].contains { run.output.lowercased().contains($0) }
+    }
+}
+
+extension NameFiles {
+    /// The runtimes whose watchers should run and do not.
+    /// - Parameters:
+    ///   - wanted: the network whose containers should have names, even if its watcher has never run.
+    ///   - root: a prefix of the path of systemd's files.
+    package func deadWatchers(of instance: Instance, wanted: MadeNetwork?, root: String = "") -> [String] {
+        ["docker", "podman", "incus", "lxd", "cni"].filter { runtime in
+            if let file = try? Descriptor(opening: lock(of: runtime), flags: O_RDONLY | O_NONBLOCK) {
+                guard lockf(file.number, F_TEST, 0) == 0 else { return false }
+                if Files.exists("\(sources)/\(runtime)") { return true }
+            }
+            let unit = "\(root)/etc/systemd/system/\(instance.nameWatcherUnit(runtime)).service"
+            return wanted?.runtime == runtime && Files.target(ofLink: unit) != "/dev/null"
+        }
     }
 }

@@ -1,0 +1,145 @@
+internal import Addressing
+internal import ControlAPI
+internal import Glibc
+import Testing
+
+extension Node {
+    /// Waits until `status --all` here shows exactly these problems of a machine, and checks the exit codes on both.
+    func expectProblems(_ problems: [Problem], on machine: Node) async throws {
+        try await waitUntil("\(name) sees \(problems) on \(machine.name)", reports()[machine.name]?.ownProblems) {
+            $0 == problems
+        }
+        let code: Int32 = problems.contains(where: \.failsStatus) ? 5 : 0
+        try await waitUntil("status --all exits with \(code)", leasectl.run("status", "--all")) {
+            $0.status == .exited(code)
+        }
+        try await waitUntil("status exits with \(code)", machine.leasectl.run("status")) { $0.status == .exited(code) }
+    }
+}
+
+extension Integration {
+    /// A fault that stops traffic on one machine shows on another, under the code that doctor gives it.
+    @Suite(.serialized) struct ProblemTests {
+        @Test func `a container of the former subnet is found after its bridge has moved on`() async throws {
+            let lab = try await Lab.cluster(nodes: 2)
+            let (hq, shop) = (lab.nodes[0], lab.nodes[1])
+            let (near, old) = (try hq.addPod(), try shop.addPod())
+            let former = try shop.subnetEnv().subnet
+            try await hq.expectProblems([], on: shop)
+            try shop.leasectl.must("move", "--force", "--wait")
+            try await waitUntil("subnet.env follows", shop.subnetEnv().subnet) { $0 != former }
+            // The bridge plugin does this for the next container.
+            try shop.namespace.ip("addr flush dev cni0", "addr add \(shop.subnetEnv().gateway)/24 dev cni0")
+            let new = try shop.addPod()
+            try await waitUntil("the new container works", new.ping(near)) { $0.succeeded }
+            #expect(try !old.ping(near, limit: 1).succeeded)
+            try await hq.expectProblems([.containersStale], on: shop)
+            try lab.administrator.find("containers-stale", of: "cni0", saying: [old.address], isAlone: true, on: shop)
+            try old.namespace.ip("link del eth0")
+            try await hq.expectProblems([], on: shop)
+        }
+
+        @Test func `a bridge without its address and a route to a part of a subnet fail the fleet`() async throws {
+            let lab = try await Lab.cluster(nodes: 2)
+            let (hq, shop) = (lab.nodes[0], lab.nodes[1])
+            let (near, far) = (try hq.addPod(), try shop.addPod())
+            let gateway = "\(try shop.subnetEnv().gateway)/24"
+            let cases: [(breakage: String, cure: String, problem: Problem)] = [
+                ("addr flush dev cni0", "addr add \(gateway) dev cni0", .containersCut),
+                ("route add \(near.address) dev eth0", "route del \(near.address)", .overlapRoute),
+                ("route add \(far.address) via \(hq.address)", "route del \(far.address)", .hiddenSubnet),
+            ]
+            for (breakage, cure, problem) in cases {
+                try shop.namespace.ip(breakage)
+                #expect(try !near.ping(far, limit: 1).succeeded)
+                try await hq.expectProblems([problem], on: shop)
+                try shop.namespace.ip(cure)
+                try await waitUntil("the pods reach each other", near.ping(far)) { $0.succeeded }
+                try await hq.expectProblems([], on: shop)
+            }
+        }
+
+        @Test func `names that nothing answers or publishes fail the fleet`() async throws {
+            let lab = try await Lab.cluster(nodes: 2)
+            let (hq, shop) = (lab.nodes[0], lab.nodes[1])
+            let (resolvers, dns) = (try Resolvers(in: lab), try lab.startDNS())
+            var server = try shop.serveNames()
+            let address = try hq.publish("web")
+            try await resolvers.expect("web.felt.internal", [address], in: shop.namespace)
+            try await hq.expectProblems([], on: shop)
+            try server.stop()
+            try await hq.expectProblems([.namesUnanswered], on: shop)
+            #expect(try hq.reports()["n2"]?.problems == [.names])
+            server = try shop.serveNames()
+            try await resolvers.expect("web.felt.internal", [address], in: shop.namespace)
+            try await hq.expectProblems([], on: shop)
+            // A watcher that has ended leaves these files.
+            let files = NameFiles(runDirectory: shop.runFolder)
+            for path in [files.lock(of: "docker"), "\(files.sources)/docker"] {
+                try writeText("", to: path, mode: 0o644)
+            }
+            try await hq.expectProblems([.namesWatcherDown], on: shop)
+            withExtendedLifetime((dns, server)) {}
+        }
+
+        @Test(arguments: [true, false])
+        func `a cure names the instance of the machine on which it runs`(isHubNamed: Bool) async throws {
+            let lab = try Lab(nodes: 2)
+            let (hub, shop) = (lab.nodes[0], lab.nodes[1])
+            (isHubNamed ? hub : shop).options.extra = ["--instance", "shop"]
+            try await lab.nodes.bringUp()
+            try shop.addPod()
+            try shop.namespace.ip("link set cni0 down")
+            let all = (isHubNamed ? ["--instance", "shop"] : []) + ["status", "--all"]
+            let doctor = "leasectl \(isHubNamed ? "" : "--instance shop ")doctor"
+            try await waitUntil("root gets the cure", hub.leasectl.run(all)) {
+                $0.lines.contains("do: ssh \(shop.address) \(doctor)")
+            }
+            let ofUser = try hub.leasectl.run(all, environment: ["SUDO_UID": "1000"])
+            #expect(ofUser.lines.contains("do: ssh -t \(shop.address) sudo \(doctor)"), "\(ofUser)")
+        }
+    }
+
+    @Suite(.serialized) struct ReinstallationTests {
+        @Test func `feltd up starts the watcher of names again after the package was removed and installed`()
+            async throws
+        {
+            let lab = try Lab(nodes: 1)
+            let machine = try await InstalledMachine("shop", on: lab.nodes[0], home: lab.folder)
+            try machine.paste("feltd up; leasectl network docker")
+            let isWatched = "systemctl is-active felt-names@docker"
+            try await waitUntil("the watcher runs", try? machine.paste(isWatched)) { $0 != nil }
+            // As the package's prerm does.
+            try machine.paste("kill $(cat /run/systemd/felt-names@docker.pid); systemctl stop feltd; leasectl cleanup")
+            try await waitUntil("the watcher has ended", try? machine.paste(isWatched)) { $0 == nil }
+            try machine.paste("feltd up")
+            try await waitUntil("the watcher runs again", try? machine.paste(isWatched)) { $0 != nil }
+        }
+    }
+
+    /// doctor says why feltd does not hear a peer whose machine is up.
+    @Suite(.serialized) struct DoctorSilenceTests {
+        @Test func `a frozen feltd is not taken for a firewall`() async throws {
+            let lab = try await Lab.cluster(nodes: 2)
+            let (hq, shop) = (lab.nodes[0], lab.nodes[1])
+            kill(try #require(shop.daemon).pid, SIGSTOP)
+            defer { if let daemon = shop.daemon { kill(daemon.pid, SIGCONT) } }
+            try await waitUntil("n1 misses n2", hq.leasectl.members()) { $0.contains { $0.liveness != "alive" } }
+            let finding = try lab.administrator.find("gossip-blocked", of: "n2")
+            #expect(finding.why.contains("feltd hangs there"), "\(finding)")
+            #expect(finding.fix.hasPrefix("ssh \(shop.address) leasectl doctor"), "\(finding)")
+        }
+
+        @Test(arguments: ["input priority 0; ip saddr @banned drop", "output priority 0; ip daddr @banned reject"])
+        func `a set of this machine that bans a peer is named`(rule: String) async throws {
+            let lab = try await Lab.cluster(nodes: 2)
+            let (hq, shop) = (lab.nodes[0], lab.nodes[1])
+            let set = "set banned { type ipv4_addr; elements = { \(shop.address) }; }"
+            try hq.namespace.run("nft", "table inet mine { \(set); chain c { type filter hook \(rule); }; }")
+            try await waitUntil("n1 misses n2", hq.leasectl.members()) { $0.contains { $0.liveness != "alive" } }
+            let report = try hq.doctor()
+            #expect(report.finding("gossip-blocked")?.what.contains("@banned") == true, "\(report)")
+            #expect(!report.ids.contains { $0.hasPrefix("peer-") }, "\(report)")
+        }
+    }
+}

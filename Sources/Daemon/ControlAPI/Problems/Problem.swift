@@ -1,0 +1,115 @@
+/// Something that can be wrong with a machine. `Catalogue.swift` declares each problem once, and `status`, doctor, the
+/// page, the metrics and the reference's tables all come from that declaration. In JSON, a problem is its code.
+package final class Problem: Sendable {
+    package enum Severity: Sendable {
+        /// Traffic stops, and the fault is Felt's or the machine's. `leasectl status` exits with 5.
+        case failure
+        /// It is shown, and fails nothing.
+        case warning
+    }
+
+    /// Who finds the problem.
+    package enum Source: Sendable {
+        /// The machine's feltd. The number travels in its report, so it is never changed or used again.
+        case report(UInt16, Severity)
+        /// Any other machine.
+        case peers(Severity)
+        /// doctor, as a more exact form of a problem that `status --all` shows.
+        case form(of: Problem)
+        /// Only doctor.
+        case doctor(Obstacle)
+    }
+
+    /// Why `status --all` does not show a problem.
+    package enum Obstacle: String, Sendable {
+        case harmless = "it stops no traffic of the cluster"
+        case effectOnly = "only its effect shows, as `no-path` or `down`"
+        case needsPackets = "it takes test packets"
+        case insideContainer = "feltd may not enter containers"
+        case needsRuntime = "it takes the runtime's programs or settings"
+        case pastOnly = "the kernel's count does not tell whether it lasts"
+    }
+
+    /// Unique among all declarations.
+    package let name: String
+    package let source: Source
+    /// Completes a sentence that begins with the machine's name.
+    package let text: String
+    /// What helps in general. doctor often knows a more exact cure.
+    package let cure: Cure
+    /// The problems from which this one follows. While a machine has one of them, this one is not shown.
+    package let causes: [Problem]
+    /// The `id` in doctor's output.
+    package let findingID: String
+    /// False if doctor has no check for it, and only repeats what feltd says.
+    package let hasCheck: Bool
+    /// The wider problem that released scripts and earlier releases know in its place.
+    private let group: Problem?
+
+    init(
+        _ name: String, _ source: Source, _ text: String, cure: Cure, causes: [Problem] = [],
+        findingID: String? = nil, hasCheck: Bool = true, group: Problem? = nil
+    ) {
+        self.name = name
+        self.source = source
+        self.text = text
+        self.cure = cure
+        self.causes = causes
+        self.findingID = findingID ?? name
+        self.hasCheck = hasCheck
+        self.group = group
+    }
+
+    /// The one name that every view gives the problem.
+    package var code: String { if case .form(let problem) = source { problem.code } else { name } }
+
+    /// What stands for it in the key `problems` and in the metrics.
+    package var released: Problem { group ?? self }
+
+    /// Nil unless feltd reports it.
+    package var number: UInt16? { if case .report(let number, _) = source { number } else { nil } }
+
+    package var failsStatus: Bool {
+        switch source {
+        case .report(_, let severity), .peers(let severity): severity == .failure
+        case .form(let problem): problem.failsStatus
+        case .doctor: false
+        }
+    }
+
+    /// Whether one of the machine's other problems explains this one.
+    package func follows(from others: [Problem]) -> Bool { causes.contains(where: others.contains) }
+}
+
+extension Problem: Hashable, CustomStringConvertible {
+    package static func == (left: Problem, right: Problem) -> Bool { left === right }
+    package func hash(into hasher: inout Hasher) { hasher.combine(name) }
+    package var description: String { name }
+}
+
+extension [Problem] {
+    /// Each problem once, without those that follow from another.
+    package var roots: [Problem] { distinct.filter { !$0.follows(from: self) } }
+
+    /// The list for the key `problems` and for the metrics.
+    package var released: [Problem] { map(\.released).distinct }
+
+    private var distinct: [Problem] {
+        var seen: Set<Problem> = []
+        return filter { seen.insert($0).inserted }
+    }
+}
+
+/// A list of problems in JSON: their codes. The code of a later release is read as `Problem.unknown`.
+package struct ProblemList: Codable, Hashable, Sendable, ExpressibleByArrayLiteral {
+    package let all: [Problem]
+
+    package init(_ all: [Problem]) { self.all = all }
+    package init(arrayLiteral all: Problem...) { self.all = all }
+
+    package init(from decoder: any Decoder) throws {
+        all = try [String](from: decoder).map { code in Problem.all.first { $0.name == code } ?? .unknown }
+    }
+
+    package func encode(to encoder: any Encoder) throws { try all.map(\.code).encode(to: encoder) }
+}

@@ -1,0 +1,31 @@
+extension StatusInfo {
+    /// `state` and `ready` for a person.
+    package var stateWords: String {
+        let what =
+            switch state {
+            case LeaseClass.pinned.rawValue: "its subnet is reserved for it"
+            case LeaseClass.used.rawValue: "containers have used its subnet"
+            case LeaseClass.confirmed.rawValue: "no container has used its subnet yet"
+            case LeaseClass.isolated.rawValue: "no peer has confirmed its subnet"
+            case LeaseClass.tentative.rawValue, "claiming": "claiming a subnet"
+            case "joining", "listening": "looking for its cluster"
+            case "exhausted": "no subnet is free"
+            case "observer": "an observer: it reaches the others, and holds no subnet"
+            case "released": "it has given its subnet back"
+            case "departed": "it has left the cluster"
+            default: state
+            }
+        return state == "departed" ? what : "\(ready ? "ready" : "not ready"); \(what)"
+    }
+
+    /// The backend as the operator chose it. `backend` is vxlan in a cluster that was made with auto or WireGuard.
+    package var chosenBackend: String { dataplane.automatic == true ? "auto" : backend }
+}
+
+extension StatusInfo.Peers {
+    /// Such as "3 alive, 1 stopped".
+    package var words: String {
+        let others = [(suspect, Liveness.suspect), (unreachable, .unreachable), (left, .left)].filter { $0.0 > 0 }
+        return (["\(alive) alive"] + others.map { "\($0) \($1.words)" }).joined(separator: ", ")
+    }
+}

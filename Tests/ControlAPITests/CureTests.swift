@@ -1,0 +1,67 @@
+import Addressing
+import ControlAPI
+import POSIX
+import Testing
+
+@Suite struct CureTests {
+    private let root = OperatorShell()
+    private let user = OperatorShell(usesSudo: true)
+
+    @Test func `each machine's command names that machine's own instance`() throws {
+        let hub = OperatorShell(instance: try Instance(parsing: "shop"))
+        let peers = [Cure.Peer(node: "a", host: "192.0.2.1"), Cure.Peer(node: "b", host: "192.0.2.2", instance: "hq")]
+        #expect(
+            Cure.doctor.on(peers, andHere: true).text(for: hub)
+                == "leasectl --instance shop doctor; ssh 192.0.2.1 leasectl doctor; "
+                + "ssh 192.0.2.2 leasectl --instance hq doctor")
+        #expect(Cure.run(.restart).on(peers[1]).text(for: root) == "ssh 192.0.2.2 systemctl restart feltd@hq")
+    }
+
+    @Test func `feltd up is never run for a named instance`() throws {
+        let cure = Cure.run("\(.up) --ipv6")
+        #expect(cure.text(for: user) == "sudo feltd up --ipv6")
+        #expect(cure.text(for: OperatorShell(instance: try Instance(parsing: "shop"))).hasPrefix("# restart "))
+        #expect(cure.on(Cure.Peer(node: "b", host: "192.0.2.2", instance: "hq")).text(for: root).hasPrefix("# on b: "))
+    }
+
+    @Test func `a command for a machine without an address is a comment of one line, after those for the others`() {
+        let peers = [Cure.Peer(node: "far\nreboot", instance: "$(id)"), Cure.Peer(node: "near", host: "192.0.2.3")]
+        #expect(
+            Cure.doctor.on(peers).text(for: root) == "ssh 192.0.2.3 leasectl doctor   # on far_reboot: leasectl doctor")
+    }
+
+    @Test func `only a command that needs root gets sudo`() {
+        #expect(Cure.run("ip route", needsRoot: false).text(for: user) == "ip route")
+        #expect(
+            Cure.byHand("correct it, then run: \(.restart)").text(for: user).hasSuffix("sudo systemctl restart feltd"))
+    }
+
+    /// The scripts stand in for ssh and sudo. `role` prints who runs it.
+    @Test(arguments: [false, true])
+    func `an ordinary user's paste runs every part of the command as root`(isRemote: Bool) throws {
+        let folder = "/tmp/felt-cure-\(UInt64.random(in: .min ... .max))"
+        try Files.makeDirectories(folder)
+        defer { _ = try? ChildProcess.run(["rm", "-rf", folder], limit: .seconds(10)) }
+        let scripts = [
+            "sudo": #"ROLE=root exec "$@""#, "ssh": #"[ "$1" = -t ] && shift 2 && exec sh -c "$*""#,
+            "role": #"echo "${ROLE:-user} $*""#,
+        ]
+        for (name, text) in scripts {
+            try Files.write(Array("#!/bin/sh\n\(text)\n".utf8), to: "\(folder)/\(name)", mode: 0o755)
+        }
+        let cases: [(command: Wording, output: String)] = [
+            ("role 'a  b'", "root a  b\n"), ("role a && role 'b; c'", "root a\nroot b; c\n"),
+            ("role \"$(role a)\" | cat", "root root a\n"), ("if role a; then role b; fi", "root a\nroot b\n"),
+        ]
+        for (command, output) in cases {
+            let cure = Cure.run(command, note: "it's a note").on(isRemote ? Cure.Peer(node: "b", host: "b") : nil)
+            let line = "PATH=\(folder):/usr/bin:/bin; \(cure.text(for: user))"
+            #expect(try ChildProcess.run(["sh", "-c", line], limit: .seconds(10)).output == output, "\(line)")
+        }
+    }
+
+    @Test func `a cure keeps its terms in JSON`() throws {
+        let cure = Cure.run("\(.leasectl) doctor", note: "or \(.restart)").on(Cure.Peer(node: "b", instance: "hq"))
+        #expect(try JSONLine.decode(Cure.self, from: JSONLine.encode(cure)) == cure)
+    }
+}

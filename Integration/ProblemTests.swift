@@ -87,7 +87,7 @@ extension Integration {
             let lab = try Lab(nodes: 2)
             let (hub, shop) = (lab.nodes[0], lab.nodes[1])
             (isHubNamed ? hub : shop).options.extra = ["--instance", "shop"]
-            try await lab.nodes.bringUp()
+            try await lab.startCluster()
             try shop.addPod()
             try shop.namespace.ip("link set cni0 down")
             let all = (isHubNamed ? ["--instance", "shop"] : []) + ["status", "--all"]

@@ -196,6 +196,14 @@ import Testing
         #expect(ids == ["address-lost"])
     }
 
+    @Test func `a finding keeps its id in JSON, and has the code that status gives its problem`() throws {
+        var facts = Facts()
+        facts.forwards = false
+        let json = String(decoding: try JSONLine.encode(Diagnosis.findings(of: facts)), as: UTF8.self)
+        #expect(json.contains(#""id":"ip-forward""#))
+        #expect(json.contains(#""code":"forwarding-off""#))
+    }
+
     @Test func `without a backend in the kernel there are no findings about the kernel`() {
         #expect(
             Self.ids { facts in

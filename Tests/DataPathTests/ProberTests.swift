@@ -151,6 +151,22 @@ import Testing
         #expect(prober.outcome(for: Network.id(1))?.hasPassed == false)
     }
 
+    @Test(arguments: [false, true])
+    func `a broken metered path rests when it takes a relay, but not when an uplink changes`(isNewUplink: Bool) {
+        var (prober, now) = (Prober(nodeID: Network.id(0), seed: 1), Instant.zero + .seconds(100))
+        let endpoint = Endpoint(address: .v4(Network.subnet(1).base), port: 1)
+        var target = Prober.Target(subnet: Network.subnet(1), endpoint: endpoint, mtu: 1_450)
+        target.isMetered = true
+        _ = prober.handle(.targets([Network.id(1): target], routed: []), at: now)
+        while let due = prober.nextDeadline, due < .zero + .seconds(300) {
+            now = max(now, due)
+            _ = prober.handle(.tick, at: now)
+        }
+        if isNewUplink { target.uplinks = [endpoint.address] } else { target.underlay = [endpoint] }
+        _ = prober.handle(.targets([Network.id(1): target], routed: []), at: now)
+        #expect(prober.isTesting(Network.id(1)) == isNewUplink)
+    }
+
     @Test func `new paths are tested in turn, more slowly by a node that is behind, and at once for an operator`() {
         #expect((30...36).contains(pathsTested()))
         #expect((3...5).contains(pathsTested(timersLateBy: .milliseconds(60))))

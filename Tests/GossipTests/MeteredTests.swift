@@ -270,7 +270,18 @@ import Testing
             seen.insert(list(of: author, on: reader, in: cluster))
         }
         #expect((3...8).contains(seen.count))
-        cluster.run(for: .seconds(1_500))
+        cluster.run(for: .seconds(50))
         #expect(list(of: author, on: reader, in: cluster) == [180])
+    }
+
+    @Test(arguments: [(2, 3), (3, 2), (3, 4)])
+    func `the names of containers that start one by one arrive within a minute`(author: Int, reader: Int) throws {
+        var cluster = try chain()
+        for number in 1...UInt8(6) {
+            cluster.run(for: .seconds(7))
+            cluster.give(.publish(.names, [number]), to: author)
+        }
+        cluster.run(for: .seconds(60))
+        #expect(list(of: author, on: reader, in: cluster) == [6])
     }
 }

@@ -67,8 +67,8 @@ import Testing
         var (challenges, random) = (Challenges(), SplitMix64(seed: 1))
         let now = Instant(nanoseconds: 1 << 40)
         let number = challenges.open(.challenge(router), to: peer.nodeID, now, using: &random) ?? 0
-        #expect(challenges.close(number, by: peer.nodeID, now) == .challenge(router))
-        #expect(challenges.close(number, by: peer.nodeID, now) == nil)
+        #expect(challenges.close(number, by: peer.nodeID, now)?.question == .challenge(router))
+        #expect(challenges.close(number, by: peer.nodeID, now)?.question == nil)
         #expect((0..<5_000).count { _ in challenges.spendSignature(now) } == Challenges.maxSignatures)
     }
 

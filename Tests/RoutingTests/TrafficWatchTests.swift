@@ -7,12 +7,12 @@ import Testing
 @Suite struct TrafficWatchTests {
     private let node = NodeID(bits: 1)
 
-    /// Reads the counters every four seconds for ten minutes.
+    /// Reads the counters every second for ten minutes.
     /// - Returns: the effects, by the second.
     private func watch(_ counters: (_ second: UInt64) -> TrafficCounters) -> [(UInt64, TrafficWatch.Effect)] {
         var watch = TrafficWatch()
         _ = watch.notePacket(of: node, at: .zero)
-        return stride(from: UInt64(4), through: 600, by: 4).flatMap { second in
+        return (UInt64(1)...600).flatMap { second in
             watch.follow({ _ in counters(second) }, at: .zero + .seconds(second)).map { (second, $0) }
         }
     }
@@ -24,14 +24,27 @@ import Testing
     }
 
     @Test func `data without an answer cast doubt on the path, and do not keep it in use`() {
-        let effects = watch { TrafficCounters(sent: 10 * $0, received: 0) }
-        #expect(effects.first?.0 == 20)
-        #expect(effects.first?.1 == .invalidate(node))
+        let effects = watch { TrafficCounters(sent: 40 * $0, received: 0) }
+        #expect(effects.prefix(2).map(\.0) == [3, 14])
+        #expect(effects.prefix(2).map(\.1) == [.stalled(node), .invalidate(node)])
         #expect(effects.last?.1 == .ended(node))
     }
 
+    @Test func `a stream that stops is checked once, after two seconds`() {
+        let effects = watch { TrafficCounters(sent: 0, received: 100 * min($0, 10)) }
+        #expect(effects.map(\.0) == [12, 190])
+        #expect(effects.map(\.1) == [.stalled(node), .ended(node)])
+    }
+
+    @Test func `a short call each minute draws no ping`() {
+        let effects = watch {
+            TrafficCounters(sent: 100 * ($0 / 60) + 100 * (($0 + 1) / 60), received: 100 * (($0 + 1) / 60))
+        }
+        #expect(effects.isEmpty)
+    }
+
     @Test func `only a busy path is tested often`() {
-        #expect(watch { TrafficCounters(sent: 1_000 * $0, received: 1_000 * $0) }.count == 29)
+        #expect(watch { TrafficCounters(sent: 1_000 * $0, received: 1_000 * $0) }.count == 33)
         #expect(watch { TrafficCounters(sent: 5 * $0, received: 5 * $0) }.map(\.1) == [.test(node)])
     }
 

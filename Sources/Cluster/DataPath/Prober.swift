@@ -22,6 +22,8 @@ package struct Prober: Sendable {
         package var mtu: Int
         /// Both ends of the path on the underlay. Only their changes matter.
         package var underlay: [Endpoint] = []
+        /// The addresses at which the two uplinks of a metered path appear. Unlike `underlay`, they outlast idle times.
+        package var uplinks: [AnyIPAddress?] = []
 
         package init(subnet: IPv4Block, endpoint: Endpoint, mtu: Int) {
             (self.subnet, self.endpoint, self.mtu) = (subnet, endpoint, mtu)
@@ -87,6 +89,13 @@ package struct Prober: Sendable {
         var isIdle: Bool { test == nil && search == nil }
     }
 
+    /// What a metered path was like when it was measured.
+    private struct Measurement {
+        let uplinks: [AnyIPAddress?]
+        let theirLimit: Int
+        let at: Instant
+    }
+
     /// The MTUs of the paths that are narrower than their tunnel. They stay while a peer is down.
     package private(set) var routeMTUs: [IPv4Block: UInt32]
     /// No `handle(.tick)` is due earlier.
@@ -96,8 +105,8 @@ package struct Prober: Sendable {
     private var random: SplitMix64
     private var peers: [NodeID: Peer] = [:]
     private var heard: [NodeID: Instant] = [:]
-    /// When each path across a metered uplink was last measured. This outlasts the times when it is idle.
-    private var measuredAt: [NodeID: Instant] = [:]
+    /// The last one of each path across a metered uplink. It outlasts the times when the path is idle.
+    private var measurements: [NodeID: Measurement] = [:]
     private var readsTargetsAt: Instant?
     /// Answers must not speed the probes up.
     private var steps = WorkBudget(burst: 8, interval: .microseconds(6_250))
@@ -141,7 +150,9 @@ package struct Prober: Sendable {
         }
     }
 
-    package mutating func handle(_ input: Input, at now: Instant) -> [Effect] {
+    package mutating func handle(
+        _ input: Input, at now: Instant, roundTrip: (NodeID) -> RoundTrip = { _ in RoundTrip() }
+    ) -> [Effect] {
         if let due = nextDeadline {
             steps.noteDelay(now - due, at: now)
             queuedTests.noteDelay(now - due, at: now)
@@ -162,7 +173,7 @@ package struct Prober: Sendable {
         case .unanswered(let node): if peers[node]?.nextTest == nil { retest(node, now) }
         case .busy(let node): if peers[node]?.nextTest == nil { retest(node, now) } else { reschedule(node, now) }
         case .retest(nil):
-            measuredAt = [:]
+            measurements = [:]
             for node in Array(peers.keys) {
                 // A search for the path's width rests on a test from before the request.
                 if peers[node]?.search.take() != nil { peers[node]?.number = nil }
@@ -177,7 +188,7 @@ package struct Prober: Sendable {
             reschedule(node, now)
             callWitnesses(besides: node, now)
         case .reported(let node, let here, let there): acceptReport(of: node, here, there, now)
-        case .tick: advance(now)
+        case .tick: advance(now, roundTrip)
         }
         defer { effects = [] }
         return effects
@@ -202,11 +213,20 @@ package struct Prober: Sendable {
     private mutating func follow(_ targets: [NodeID: Target], _ now: Instant) {
         peers = peers.filter { targets[$0.key] != nil }
         heard = heard.filter { now - $0.value < Self.recently }
-        measuredAt = measuredAt.filter { now - $0.value < Self.meteredSearchInterval }
+        measurements = measurements.filter { now - $0.value.at < Self.meteredSearchInterval }
         for (node, target) in targets where peers[node]?.target != target {
+            // The ends of a broken metered path become idle one after the other, which can change the path. A new
+            // series would wake the idle end, and the two would keep each other going.
+            if let peer = peers[node], target.isMetered, peer.unansweredTests > Self.meteredRetries,
+                peer.target.uplinks == target.uplinks
+            {
+                peers[node]?.target = target
+                continue
+            }
             var peer = Peer(target: target, due: now, mayProbe: !target.mayLackAddress)
             // A proof holds only for its path. A failure stands until a test says otherwise.
             if let previous = peers[node]?.outcome, previous.hasFailed { peer.outcome = previous }
+            peer.theirLimit = measurements[node]?.theirLimit ?? 0
             peers[node] = peer
             retest(node, now)
         }
@@ -248,7 +268,7 @@ package struct Prober: Sendable {
         }
     }
 
-    private mutating func advance(_ now: Instant) {
+    private mutating func advance(_ now: Instant, _ roundTrip: (NodeID) -> RoundTrip) {
         if let due = readsTargetsAt, due <= now {
             readsTargetsAt = nil
             effects.append(.readTargets)
@@ -258,7 +278,11 @@ package struct Prober: Sendable {
             if peers[node]?.isQueued == true, !queuedTests.spend(at: now) { continue }
             _ = steps.spend(at: now)
             peers[node]?.isQueued = false
-            if peers[node]?.search == nil { advanceTest(of: node, now) } else { advanceSearch(of: node, now) }
+            if peers[node]?.search == nil {
+                advanceTest(of: node, roundTrip(node), now)
+            } else {
+                advanceSearch(of: node, roundTrip(node), now)
+            }
         }
         nextDeadline = readsTargetsAt
         let nextQueued = queuedTests.nextStep
@@ -279,7 +303,7 @@ package struct Prober: Sendable {
         effects.append(.send(probe, to: peer.target.endpoint))
     }
 
-    private mutating func advanceTest(of node: NodeID, _ now: Instant) {
+    private mutating func advanceTest(of node: NodeID, _ roundTrip: RoundTrip, _ now: Instant) {
         guard let peer = peers[node] else { return }
         if peer.test == nil, let next = peer.nextTest, now < next {
             peers[node]?.testedAt = now
@@ -302,7 +326,7 @@ package struct Prober: Sendable {
             effects.append(.ask(node))
             if missed > 4 { callWitnesses(besides: node, now) }
         }
-        schedule(node, at: now + ReachTest.pause)
+        schedule(node, at: now + test.pause(roundTrip))
     }
 
     /// Whether one more test may go on after its first probes were missed. Overloaded machines miss many at once, and
@@ -333,8 +357,7 @@ package struct Prober: Sendable {
             peer.nextTest = now + (mustSpare ? Self.meteredInterval : wait)
             (peer.nextSearch, peer.unansweredTests) = (nil, peer.unansweredTests + 1)
         }
-        let isMeasured = peer.target.isMetered && measuredAt[node].map { now - $0 < Self.meteredSearchInterval } == true
-        if outcome.hasPassed, !isMeasured, peer.nextSearch.map({ $0 <= now }) ?? true {
+        if outcome.hasPassed, !isMeasured(node, peer, now), peer.nextSearch.map({ $0 <= now }) ?? true {
             peer.search = SizeSearch(widest: peer.target.mtu, expected: limit(to: node))
             pause = .zero
         }
@@ -375,8 +398,16 @@ package struct Prober: Sendable {
 
     // MARK: Measuring
 
-    private mutating func advanceSearch(of node: NodeID, _ now: Instant) {
-        guard let step = peers[node]?.search?.nextRound(), let target = peers[node]?.target else { return }
+    /// A metered path is measured rarely, unless an uplink has changed or the peer has found another width.
+    private func isMeasured(_ node: NodeID, _ peer: Peer, _ now: Instant) -> Bool {
+        guard peer.target.isMetered, let last = measurements[node] else { return false }
+        let isSamePath = last.uplinks == peer.target.uplinks && last.theirLimit == peer.theirLimit
+        return isSamePath && now - last.at < Self.meteredSearchInterval
+    }
+
+    private mutating func advanceSearch(of node: NodeID, _ roundTrip: RoundTrip, _ now: Instant) {
+        guard let step = peers[node]?.search?.nextRound(), let peer = peers[node] else { return }
+        let target = peer.target
         // All searches together send about 30 bytes a second.
         var (untilSearch, untilTest) = (
             jittered(.seconds(peers.count * target.mtu / 28)), jittered(interval(for: target))
@@ -384,10 +415,12 @@ package struct Prober: Sendable {
         switch step {
         case .send(let sizes):
             for size in sizes { send(to: node, size: size) }
-            return schedule(node, at: now + Self.roundLimit)
+            return schedule(node, at: now + max(Self.roundLimit, roundTrip.timeout * 2))
         case .abandoned: (untilSearch, untilTest) = (interval * 4, .zero)
         case .found(let size):
-            if target.isMetered { measuredAt[node] = now }
+            if target.isMetered {
+                measurements[node] = Measurement(uplinks: target.uplinks, theirLimit: peer.theirLimit, at: now)
+            }
             let mtu = size < target.mtu ? size : nil
             guard mtu != limit(to: node) else { break }
             // The cause may be this machine's uplink, so the first path that changes has the others measured.

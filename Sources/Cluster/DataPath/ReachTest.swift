@@ -37,12 +37,17 @@ struct ReachTest: Sendable {
     private(set) var probes = 0
     private var reports: [(here: EndReport, there: EndReport, probes: Int)] = []
 
-    static let pause = Duration.milliseconds(250)
+    private static let minPause = Duration.milliseconds(250)
     /// Together they take longer than the five seconds after which WireGuard repeats a handshake.
     private static let maxProbes = 28
     private static let minReports = 4
 
     var isOver: Bool { probes >= Self.maxProbes }
+
+    /// The wait after the latest probe. The first one may have to wait for WireGuard's handshake.
+    func pause(_ roundTrip: RoundTrip) -> Duration {
+        max(Self.minPause, probes == 1 ? roundTrip.timeout * 2 : roundTrip.timeout / 4)
+    }
 
     /// - Returns: how many probes were missed before this one.
     mutating func countProbe() -> Int {

@@ -60,7 +60,8 @@ struct CommandRelay: Sendable {
     private struct Pending {
         var request: PeerRequest
         var target: NodeID
-        var attempts = 0
+        var attemptsLeft: Int
+        let interval: Duration
         var nextAttempt: Instant
     }
 
@@ -76,19 +77,22 @@ struct CommandRelay: Sendable {
 
     private static let maxPending = 64
     private static let maxCarriedOut = 64
-    private static let maxAttempts = 12
-    private static let retry = Duration.milliseconds(250)
+    private static let minInterval = Duration.milliseconds(250)
+    private static let minTimeout = Duration.seconds(3)
 
     // MARK: Requests of this node
 
-    /// - Parameter liveness: the target's. Nil if it is no member.
+    /// - Parameter member: the target. Nil if it is no member.
     mutating func send(
-        _ request: PeerRequest, number: UInt64, to target: NodeID, liveness: Liveness?, _ now: Instant
+        _ request: PeerRequest, number: UInt64, to target: NodeID, _ member: Member?, _ now: Instant
     ) -> [Effect] {
-        guard let liveness else { return [.ended(number, .unknown)] }
-        guard liveness.isLive else { return [.ended(number, .absent)] }
+        guard let member else { return [.ended(number, .unknown)] }
+        guard member.liveness.isLive else { return [.ended(number, .absent)] }
         guard pending.count < Self.maxPending, pending[number] == nil else { return [.ended(number, .unanswered)] }
-        pending[number] = Pending(request: request, target: target, nextAttempt: now)
+        let interval = max(Self.minInterval, member.roundTrip.timeout)
+        let attempts = Int((max(Self.minTimeout, member.roundTrip.failureTimeout) / interval).rounded(.up))
+        pending[number] = Pending(
+            request: request, target: target, attemptsLeft: attempts, interval: interval, nextAttempt: now)
         return advance(now)
     }
 
@@ -96,13 +100,13 @@ struct CommandRelay: Sendable {
     mutating func advance(_ now: Instant) -> [Effect] {
         var effects: [Effect] = []
         for (number, request) in pending where request.nextAttempt <= now {
-            guard request.attempts < Self.maxAttempts else {
+            guard request.attemptsLeft > 0 else {
                 pending[number] = nil
                 effects.append(.ended(number, .unanswered))
                 continue
             }
-            pending[number]?.attempts += 1
-            pending[number]?.nextAttempt = now + Self.retry
+            pending[number]?.attemptsLeft -= 1
+            pending[number]?.nextAttempt = now + request.interval
             effects.append(.send(request.request, number: number, to: request.target))
         }
         return effects
@@ -123,7 +127,7 @@ struct CommandRelay: Sendable {
 
     /// The peers whose requests `advance` is about to give up.
     func failingTargets(_ now: Instant) -> [NodeID] {
-        pending.values.filter { $0.nextAttempt <= now && $0.attempts >= Self.maxAttempts }.map(\.target).sorted()
+        pending.values.filter { $0.nextAttempt <= now && $0.attemptsLeft == 0 }.map(\.target).sorted()
     }
 
     mutating func receive(_ answer: PeerAnswer, number: UInt64, from sender: NodeID) -> [Effect] {

@@ -8,7 +8,7 @@ internal import Paths
 /// In each period it pings one member, and each member once a round (SWIM §4.1, §4.3). A member that does not answer is
 /// pinged again, also by other members, and then suspected. If it does not refute the suspicion, it is declared
 /// `unreachable`. Pings are repeated within the period, because there is no TCP to fall back on. A node that is slow
-/// itself waits longer (Lifeguard).
+/// itself waits longer (Lifeguard). So does the probe of a member on a slow link, while the others' probes go on.
 ///
 /// Down members are pinged every few seconds for as long as their records exist. That heals partitions.
 ///
@@ -29,7 +29,8 @@ struct FailureDetector: Sendable {
         case rumours([Rumour])
         case acknowledgement(sequence: UInt32, by: NodeID)
         /// Whether a path to the member works now. `isNear`: on the LAN, although one of the two is metered.
-        case path(NodeID, works: Bool, isNear: Bool = false)
+        case path(NodeID, works: Bool, isNear: Bool, RoundTrip)
+        case roundTrip(NodeID, RoundTrip)
         case negativeAcknowledgement(sequence: UInt32)
         /// The node at `origin` asks whether a metered node, whose contact this node is, is live.
         case inquiry(sequence: UInt32, subject: NodeID, origin: Destination)
@@ -125,7 +126,8 @@ struct FailureDetector: Sendable {
     /// When to look for metered members that nobody vouches for. Nil if there are none.
     private var nextReview: Instant?
     private var nextProbe: Instant?
-    private var probe: Probe?
+    /// At most one for each member. On a LAN, each ends before the next begins.
+    private var probes: [Probe] = []
     private var pings: [UInt32: OutstandingPing] = [:]
     private var suspicions: [NodeID: Suspicion] = [:]
     /// The member that last reported each member as unresponsive, first hand.
@@ -148,8 +150,11 @@ struct FailureDetector: Sendable {
     /// Collected while an input is handled.
     private var effects: [Effect] = []
 
+    /// A modem's queue can fill at any moment, and the refutation has to pass it.
+    private static let minDistantSuspicion = RoundTrip.limit + .seconds(1)
     /// The most pings on behalf of others or to check a rumour. The node's own probes are few.
     static let maxPings = 1_024
+    private static let maxProbes = 16
     static let maxContacts = 4_096
     /// Each update goes to each of them. Further ones find it with their next check-in.
     private static let maxClients = 512
@@ -189,10 +194,12 @@ struct FailureDetector: Sendable {
         case .heard(let header, let source): heard(header, from: source, now)
         case .rumours(let rumours): for rumour in rumours where rumour.isCredible { merge(rumour.update, now) }
         case .acknowledgement(let sequence, let sender): acknowledged(sequence, by: sender, now)
-        case .path(let subject, let works, let isNear):
+        case .path(let subject, let works, let isNear, let roundTrip):
+            members[subject]?.roundTrip = roundTrip
             members[subject]?.hasPath = works
             members[subject]?.isNear = isNear
             refile(subject, now)
+        case .roundTrip(let subject, let roundTrip): members[subject]?.roundTrip = roundTrip
         case .negativeAcknowledgement(let sequence): denied(sequence, now)
         case .inquiry(let sequence, let subject, let origin): vouch(for: subject, sequence, to: origin)
         case .hasContact(let hasContact): setHasContact(hasContact, now)
@@ -203,7 +210,9 @@ struct FailureDetector: Sendable {
         case .portUnreachable(let endpoint): portUnreachable(endpoint, now)
         case .higherIncarnationSeen(let seen, let signed):
             if seen > incarnation, seen <= signed + Rumour.farthest { raiseIncarnation(above: seen) }
-        case .behindNAT: nextKeepalive = now
+        case .behindNAT:
+            nextKeepalive = now
+            for subject in members.all.keys { members[subject]?.roundTrip.isRemote = true }
         case .synchronised:
             isSynchronised = true
             if nextKeepalive != nil { nextKeepalive = now }
@@ -213,7 +222,7 @@ struct FailureDetector: Sendable {
         case .tick: break
         }
         advance(now)
-        assert(pings.count <= Self.maxPings + 1 && contacts.count <= Self.maxContacts)
+        assert(pings.count <= Self.maxPings + Self.maxProbes && contacts.count <= Self.maxContacts)
         defer { effects = [] }
         return effects
     }
@@ -230,7 +239,8 @@ struct FailureDetector: Sendable {
     /// The latest time for the next `handle(.tick)`. Nil if only another input can change anything.
     var nextDeadline: Instant? {
         [
-            nextProbe, probe?.nextStep, nextReconnect, nextContacts, nextKeepalive, suspicions.earliestDeadline,
+            nextProbe, probes.lazy.map(\.nextStep).min(), nextReconnect, nextContacts, nextKeepalive,
+            suspicions.earliestDeadline,
             pings.earliestDeadline, nextReview,
         ].lazy.compactMap { $0 }.min()
     }
@@ -245,7 +255,7 @@ struct FailureDetector: Sendable {
         contacts.removeAll { $0 == subject }
         unasked.removeAll { $0 == subject }
         pings = pings.filter { $0.value.target != subject }
-        if probe?.target == subject { probe = nil }
+        probes.removeAll { $0.target == subject }
     }
 
     // MARK: Queries
@@ -474,7 +484,8 @@ struct FailureDetector: Sendable {
         case .unreachable, .left:
             let counts = update.incarnation >= member.incarnation && member.liveness < update.liveness
             guard counts, member.liveness.isLive || update.liveness == .left else { return }
-            if update.liveness == .unreachable, let heard = member.lastHeard, now - heard < Self.freshProof {
+            let freshness = max(Self.freshProof, member.roundTrip.smoothed ?? .zero)
+            if update.liveness == .unreachable, let heard = member.lastHeard, now - heard < freshness {
                 // The peer has not heard what this node has. A suspicion is enough, because the member can refute it.
                 return suspect(update, now)
             }
@@ -538,7 +549,7 @@ struct FailureDetector: Sendable {
             liveness == .suspect
             ? Suspicion(
                 accuser: accuser ?? nodeID, at: now, peers: member.isWatched ? order.members.count : liveCount,
-                interval: timing.suspicion * min(healthScore + 1, Self.longestSuspicionFactor)) : nil
+                interval: suspicionTime(of: member)) : nil
         if previous.isLive, !liveness.isLive {
             uncountLive(subject)
             countDown(subject, now)
@@ -553,10 +564,15 @@ struct FailureDetector: Sendable {
         if liveness.isLive, !previous.isLive, !wasAssumed { reprobeDownMembers(now) }
     }
 
+    private func suspicionTime(of member: Member) -> Duration {
+        let usual = timing.suspicion * min(healthScore + 1, Self.longestSuspicionFactor)
+        return member.roundTrip.isDistant ? max(Self.minDistantSuspicion, member.roundTrip.failureTimeout) : usual
+    }
+
     private mutating func expireSuspicions(_ now: Instant) {
         for (subject, suspicion) in suspicions.due(now) {
             guard let member = members[subject] else { continue }
-            let timeout = scaled(timing.probeTimeout)
+            let timeout = probeTimeout(of: subject)
             let wasHeard = member.lastHeard.map { $0 > suspicion.started } ?? false
             if wasHeard, member.hasAnswered {
                 // It is alive, whatever others report. It has received the suspicion and will refute it.
@@ -576,8 +592,7 @@ struct FailureDetector: Sendable {
     }
 
     private mutating func paused(for span: Duration, _ now: Instant) {
-        let deadline = now + scaled(timing.probeTimeout)
-        probe?.deadline = deadline
+        for (index, probe) in probes.enumerated() { probes[index].deadline = now + probeTimeout(of: probe.target) }
         pings.delayAll(by: span)
         suspicions.delayAll(by: span)
         for subject in unwatched { members[subject]?.excuse(span) }
@@ -586,27 +601,45 @@ struct FailureDetector: Sendable {
     // MARK: Probes
 
     private mutating func advanceProbe(_ now: Instant) {
-        if let running = probe, running.nextStep <= now {
-            if running.deadline <= now { failProbe(running, now) } else { repeatProbe(now) }
+        for index in probes.indices.reversed() where probes[index].nextStep <= now {
+            if probes[index].deadline <= now {
+                failProbe(probes.remove(at: index), now)
+            } else {
+                repeatProbe(index, now)
+            }
         }
         guard let due = nextProbe, due <= now else { return }
         nextProbe = order.members.isEmpty ? nil : now + scaled(timing.probeInterval)
-        guard probe == nil, let target = order.nextMember(using: &random), let member = members[target] else { return }
+        guard probes.count < Self.maxProbes, let target = order.nextMember(using: &random),
+            let member = members[target],
+            !probes.contains(where: { $0.target == target })
+        else { return }
         counters[.probes, default: 0] += 1
         let sequence = newSequence()
-        let timeout = scaled(timing.probeTimeout)
-        probe = Probe(
-            target: target, incarnation: member.incarnation, sequence: sequence, deadline: now + timeout,
-            nextStep: min(now + member.roundTrip.timeout, now + timeout))
-        ping(target, sequence, .probe, deadline: now + timeout, now)
+        let deadline = now + probeTimeout(of: target)
+        probes.append(
+            Probe(
+                target: target, incarnation: member.incarnation, sequence: sequence, deadline: deadline,
+                nextStep: min(now + member.roundTrip.timeout, deadline)))
+        ping(target, sequence, .probe, deadline: deadline, now)
     }
 
-    private mutating func repeatProbe(_ now: Instant) {
-        guard var running = probe, let member = members[running.target] else { return }
+    private func probeTimeout(of subject: NodeID) -> Duration {
+        wait(for: subject, atLeast: scaled(timing.probeTimeout))
+    }
+
+    /// How long a ping of a member may go unanswered.
+    private func wait(for subject: NodeID, atLeast least: Duration) -> Duration {
+        max(least, members[subject]?.roundTrip.failureTimeout ?? .zero)
+    }
+
+    private mutating func repeatProbe(_ index: Int, _ now: Instant) {
+        var running = probes[index]
+        guard let member = members[running.target] else { return }
         running.repetitions += 1
         let wait = Backoff(first: member.roundTrip.timeout, doublings: 3).delay(after: running.repetitions)
         running.nextStep = min(now + wait, running.deadline)
-        effects.append(.ping(running.target, sequence: running.sequence, rumour: nil))
+        effects.append(.ping(running.target, sequence: running.sequence &+ UInt32(running.repetitions), rumour: nil))
         if running.repetitions <= 2 {
             var helpers = member.isBehindNAT ? fixedHelpers(of: running.target) : []
             let others = randomLive(timing.indirectProbes - helpers.count, except: running.target)
@@ -614,11 +647,10 @@ struct FailureDetector: Sendable {
             for helper in helpers { ask(helper, toPing: running.target, running.sequence) }
             running.helpers = max(running.helpers, helpers.count)
         }
-        probe = running
+        probes[index] = running
     }
 
     private mutating func failProbe(_ failed: Probe, _ now: Instant) {
-        probe = nil
         pings[failed.sequence] = nil
         counters[.probesFailed, default: 0] += 1
         // If helpers do not answer either, this node is more likely at fault than the target.
@@ -636,7 +668,7 @@ struct FailureDetector: Sendable {
     ) {
         guard let member = members[target] else { return }
         pings[sequence] = OutstandingPing(
-            target: target, incarnation: member.incarnation, purpose: purpose, sent: now, deadline: deadline)
+            target: target, incarnation: member.incarnation, purpose: purpose, deadline: deadline)
         if !member.isReachable, !purpose.isForOthers {
             let helper = fixedHelpers(of: target).randomElement(using: &random)
             if let helper { return ask(helper, toPing: target, sequence) }
@@ -667,7 +699,7 @@ struct FailureDetector: Sendable {
         guard let due = nextKeepalive, due <= now else { return }
         nextKeepalive = now + Self.keepaliveInterval
         for helper in fixedHelpers(of: nodeID) where members[helper]?.hasPath == false && pings.count < Self.maxPings {
-            ping(helper, newSequence(), .contact, deadline: now + .seconds(1), now)
+            ping(helper, newSequence(), .contact, deadline: now + wait(for: helper, atLeast: .seconds(1)), now)
         }
     }
 
@@ -677,25 +709,23 @@ struct FailureDetector: Sendable {
         return sequence
     }
 
-    private mutating func acknowledged(_ sequence: UInt32, by sender: NodeID, _ now: Instant) {
+    private mutating func acknowledged(_ answered: UInt32, by sender: NodeID, _ now: Instant) {
+        let probe = probes.first { answered &- $0.sequence <= $0.repetitions }
+        let sequence = probe?.sequence ?? answered
         guard let ping = pings[sequence] else { return }
         if ping.target == sender { members[sender]?.noteAnswer() }
         if let member = members[ping.target], !member.liveness.isLive, ping.target != sender {
             // It has just answered a helper. A member that is not reached directly may never hear that it must refute.
             change(ping.target, to: .alive, member.incarnation, accuser: nil, now)
         }
-        if ping.isTimed, ping.target == sender, probe?.sequence != sequence || probe?.repetitions == 0 {
-            // Karn's algorithm: the answer to a repeated ping does not measure the round trip.
-            members[sender]?.roundTrip.measured(now - ping.sent)
-        }
         switch ping.purpose {
         case .probe:
-            if let running = probe, running.sequence == sequence {
+            if let running = probe {
                 adjustHealth(by: -1)
                 if sender != running.target, members[running.target]?.liveness == .suspect {
                     contactSoon(running.target, now)
                 }
-                probe = nil
+                probes.removeAll { $0.sequence == sequence }
             }
         case .relay(let origin, let theirSequence): effects.append(.acknowledge(sequence: theirSequence, to: origin))
         case .check, .contact, .inquiry: break
@@ -708,7 +738,7 @@ struct FailureDetector: Sendable {
         guard !hasContact || member.isWatched else {
             return effects.append(.acknowledgeNegatively(sequence: sequence, to: origin))
         }
-        let timeout = scaled(timing.probeTimeout) / 2
+        let timeout = max(scaled(timing.probeTimeout) / 2, member.roundTrip.timeout)
         ping(target, newSequence(), .relay(origin: origin, sequence: sequence), deadline: now + timeout, now)
     }
 
@@ -717,7 +747,7 @@ struct FailureDetector: Sendable {
         guard members[subject]?.isWatched == true, !order.members.isEmpty,
             Int.random(in: 0..<order.members.count, using: &random) < 4, pings.count < Self.maxPings
         else { return }
-        ping(subject, newSequence(), .check, deadline: now + scaled(timing.probeTimeout), now)
+        ping(subject, newSequence(), .check, deadline: now + probeTimeout(of: subject), now)
     }
 
     private mutating func expirePings(_ now: Instant) {
@@ -734,11 +764,11 @@ struct FailureDetector: Sendable {
 
     /// The target of the probe is probably dead: asks the helpers at once, and shortens the probe.
     private mutating func portUnreachable(_ endpoint: Endpoint, _ now: Instant) {
-        guard let running = probe, let member = members[running.target], member.endpoint == endpoint,
-            running.repetitions == 0
-        else { return }
-        probe?.nextStep = now
-        probe?.deadline = min(running.deadline, now + member.roundTrip.timeout * 4)
+        for (index, probe) in probes.enumerated() where probe.repetitions == 0 {
+            guard let member = members[probe.target], member.endpoint == endpoint else { continue }
+            probes[index].nextStep = now
+            probes[index].deadline = min(probe.deadline, now + member.roundTrip.timeout * 4)
+        }
     }
 
     // MARK: Members that do not answer
@@ -817,7 +847,7 @@ struct FailureDetector: Sendable {
         members[subject] = member
         // A metered member calls by itself, but it cannot know that its contact has restarted.
         if member.isWatched || member.contact == nodeID && member.isAssumed {
-            ping(subject, newSequence(), .contact, deadline: now + .seconds(1), now)
+            ping(subject, newSequence(), .contact, deadline: now + wait(for: subject, atLeast: .seconds(1)), now)
         } else {
             inquire(about: subject, now)
         }
@@ -876,7 +906,8 @@ struct FailureDetector: Sendable {
         else { return }
         let sequence = newSequence()
         pings[sequence] = OutstandingPing(
-            target: subject, incarnation: member.incarnation, purpose: .inquiry, sent: now, deadline: now + .seconds(1))
+            target: subject, incarnation: member.incarnation, purpose: .inquiry,
+            deadline: now + wait(for: contact, atLeast: .seconds(1)))
         effects.append(.inquire(of: contact, sequence: sequence, subject: subject))
     }
 
@@ -889,7 +920,7 @@ struct FailureDetector: Sendable {
 
     /// A helper has not reached the target of a ping, or a contact says that a metered member is down.
     private mutating func denied(_ sequence: UInt32, _ now: Instant) {
-        if probe?.sequence == sequence { probe?.negatives += 1 }
+        if let index = probes.firstIndex(where: { $0.sequence == sequence }) { probes[index].negatives += 1 }
         guard let ping = pings[sequence], case .inquiry = ping.purpose else { return }
         pings[sequence] = nil
         guard let member = members[ping.target], member.liveness.isLive || member.isAssumed,
@@ -966,6 +997,7 @@ package struct Member: Sendable {
 
     /// Whether the liveness is only assumed: the peer comes from the store and was not heard yet.
     fileprivate(set) var isAssumed: Bool
+    /// A copy of the estimate in the `PathTable`.
     fileprivate(set) var roundTrip = RoundTrip()
     fileprivate(set) var window: ReplayWindow?
     /// The instance of the member that has answered one of our pings.
@@ -1011,11 +1043,12 @@ package struct Member: Sendable {
     }
 }
 
-/// The probe of one member in the present period.
+/// The probe of one member.
 private struct Probe: Sendable {
     let target: NodeID
     /// The target's incarnation when the probe began.
     let incarnation: UInt64
+    /// Of the first ping. The repetitions count on from it.
     let sequence: UInt32
     /// When the probe fails.
     var deadline: Instant

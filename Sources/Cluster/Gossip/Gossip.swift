@@ -112,6 +112,7 @@ package struct Gossip: Sendable {
     package func path(to node: NodeID, at now: Instant) -> PathStatus? { paths.status(of: node, at: now) }
     /// Grows when `path(to:)` changes without a `pathChanged`, other than by the age of a proof.
     package var minorPathChanges: UInt64 { paths.minorChanges }
+    package func roundTrip(to node: NodeID) -> RoundTrip { paths.roundTrip(to: node) }
     /// The translated endpoints at which peers see this node, the latest first.
     package var observedEndpoints: [Endpoint] { paths.observedEndpoints }
     /// The endpoints that searches have found. With them, a restart needs no third member to find its peers.
@@ -144,8 +145,7 @@ package struct Gossip: Sendable {
             feedPaths(.traffic(node, isActive: isActive), now)
             if isActive { metered.needContact(now) }
         case .request(let request, let peer, let number):
-            let liveness = members[peer]?.liveness
-            carryOut(relay.send(request, number: number, to: peer, liveness: liveness, now), now)
+            carryOut(relay.send(request, number: number, to: peer, members[peer], now), now)
         case .publish(let kind, let body): feedDocuments(.publish(kind, body), now)
         case .document(let document): feedDocuments(.add(document), now)
         case .access(let input): feedAccess(input, now)
@@ -184,7 +184,7 @@ package struct Gossip: Sendable {
         introduceNewcomers(now)
         broadcast(now)
         if let deadline = exchange.nextDeadline, deadline <= now { feedDocuments(.tick, now) }
-        carryOut(metered.sendUpdates(now, using: &random), now)
+        carryOut(metered.sendUpdates(detector, now, using: &random), now)
     }
 
     private func deadline() -> Instant? {
@@ -417,13 +417,14 @@ package struct Gossip: Sendable {
             case .changed(let node):
                 effects.append(.pathChanged(node))
                 showPath(to: node, now)
+            case .measured(let node, let roundTrip): feedDetector(.roundTrip(node, roundTrip), now)
             case .translated(let endpoint): translated(as: endpoint, now)
             }
         }
     }
 
     private mutating func showPath(to node: NodeID, _ now: Instant) {
-        feedDetector(.path(node, works: paths.works(node), isNear: paths.isNear(node)), now)
+        feedDetector(.path(node, works: paths.works(node), isNear: paths.isNear(node), roundTrip(to: node)), now)
     }
 
     private mutating func carryOut(_ wanted: [TableSync.Effect], _ now: Instant) {
@@ -535,7 +536,7 @@ package struct Gossip: Sendable {
             case .move(let node, let subnet):
                 let request = PeerRequest.command(.pin(subnet), dryRun: false)
                 carryOut(
-                    relay.send(request, number: random.next(), to: node, liveness: members[node]?.liveness, now), now)
+                    relay.send(request, number: random.next(), to: node, members[node], now), now)
             case .show: if let shown = access?.shown { feedLedger(.access(shown), now) }
             case .spread(let toAll):
                 let fanout = RosterOffers.fanout(members: liveCount)
@@ -660,7 +661,7 @@ package struct Gossip: Sendable {
             clusterTime = ledger?.time(at: now) ?? clusterTime
         }
         if joiner.consumeWelcome(from: header.sender), let table = ledger?.table {
-            carryOut(sync.start(with: header.sender, table, now), now)
+            carryOut(sync.start(with: header.sender, roundTrip(to: header.sender), table, now), now)
         }
     }
 
@@ -753,7 +754,7 @@ package struct Gossip: Sendable {
         case .answer(let answer, let number): carryOut(relay.receive(answer, number: number, from: sender), now)
         case .document(let message):
             guard metered.admit(message, from: sender, detector, now) else { break }
-            feedDocuments(.message(message, from: sender), now)
+            feedDocuments(.message(message, from: sender, roundTrip(to: sender)), now)
         case .joinRequest, .welcome, .announcement, .forward, .twinChallenge, .twinProof, .door: break
         }
     }
@@ -864,6 +865,7 @@ package struct Gossip: Sendable {
         guard let table = ledger?.table, let member = members[peer] else { return }
         guard !isSynchronised || metered.mayCompare(with: peer, member, now) else { return }
         carryOut(sync.compare(theirHash, with: peer, member, table, massStartState(now), now), now)
+        if theirHash != tableHash, !sync.isActive { metered.noteDifference(with: peer, now) }
     }
 
     /// In a mass start, tells the nodes that have read this node's table which nodes have joined since.
@@ -1022,7 +1024,7 @@ package struct Gossip: Sendable {
         guard broadcasts.isEmpty, let table = ledger?.table,
             sync.isCheckDue(massStartState(now), now, using: &random), let peer = detector.randomLive(1).first
         else { return }
-        carryOut(sync.start(with: peer, isCheck: true, table, now), now)
+        carryOut(sync.start(with: peer, roundTrip(to: peer), isCheck: true, table, now), now)
     }
 
     /// Sends messages that fit one datagram, and fills the remaining space with updates.

@@ -61,6 +61,7 @@ struct Joiner: Sendable {
     private let verifyRecord: @Sendable (SignedRecord) -> Bool
     /// When the join times out.
     private var deadline = Instant.zero
+    private var startedAt = Instant.zero
     private let hasSeeds: Bool
     private let founding: Founding
     /// Whether the last instance was metered and had a contact. Then `CheckIns` looks for the cluster, too.
@@ -81,6 +82,8 @@ struct Joiner: Sendable {
     /// The peer that has sent a welcome before its record arrived.
     private var welcomedBy: NodeID?
 
+    /// From a welcome until the table of a small cluster is read.
+    private static let roundTripsForTable = 6
     /// How long a seed gets no join request after a live member has answered for it.
     private static let seedAnswered = Duration.seconds(60)
 
@@ -112,6 +115,7 @@ struct Joiner: Sendable {
 
     /// - Parameter isAlone: the node has neither seeds nor stored members.
     mutating func start(isAlone: Bool, _ now: Instant) -> [Effect] {
+        startedAt = now
         if !isAlone { search = Search(nextAttempt: now, until: isSettled ? nil : deadline) }
         return hasSeeds ? [.resolveSeeds] : []
     }
@@ -220,11 +224,15 @@ struct Joiner: Sendable {
     /// Decides between the offers of two nodes. Settings in use win; otherwise those with more explicitly chosen
     /// values, then those of the lower nodeID.
     mutating func agree(on theirs: SettingsOffer, from sender: NodeID, _ now: Instant) -> Agreement {
+        if !isSettled, theirs.agreed {
+            // However late the member answers, the node reads its table before it claims a subnet. The round trip is
+            // at most as long as the answer has taken.
+            if awaitsMember { restartTimeout(now) }
+            deadline = max(deadline, now + min(now - startedAt, RoundTrip.limit) * Self.roundTripsForTable)
+        }
         if awaitsMember {
             guard theirs.agreed else { return .lead }
             hasUsedToken = true
-            // However late the member answers, the node reads its table before it claims a subnet.
-            restartTimeout(now)
             return follow(theirs)
         }
         if theirs.settings.agrees(with: offer.settings) {

@@ -42,7 +42,6 @@ struct TableSync: Sendable {
     private var nextCheck: Instant?
     private var checksLeft = 0
 
-    private static let timeout = Duration.milliseconds(250)
     private static let maxTimeouts = 4
     private static let pauseAfterTimeouts = Duration.seconds(5)
     private static let checkPause = Duration.milliseconds(50)
@@ -88,20 +87,24 @@ struct TableSync: Sendable {
             lastAgreement = now
             return !isSynchronised && member.liveness.isLive && !massStart.expectsMore ? synchronised() : []
         }
-        // On a cluster that never stops changing, `maxSettling` limits how long to wait.
-        let isDue = now - lastChange >= timing.settling || now - lastAgreement >= timing.maxSettling
+        // The hash is as old as the link is slow.
+        let delay = (member.roundTrip.smoothed ?? .zero) * 2
+        // On a cluster that never stops changing, `maxSettling` limits how long to wait. Across a metered uplink, the
+        // last agreement is always minutes ago.
+        let isOverdue = member.isWatched && now - lastAgreement >= timing.maxSettling + delay
+        let isDue = now - lastChange >= timing.settling + delay || isOverdue
         let isSlow = abandoned.map { $0.peer == peer && now < $0.until } ?? false
         guard !isSynchronised || isDue && !isSlow else { return [] }
-        return start(with: peer, table, now)
+        return start(with: peer, member.roundTrip, table, now)
     }
 
     /// - Parameter isCheck: entries that this exchange finds were broadcast recently, so they are not broadcast again.
     mutating func start(
-        with peer: NodeID, isCheck: Bool = false, _ table: RecordTable, _ now: Instant
+        with peer: NodeID, _ roundTrip: RoundTrip, isCheck: Bool = false, _ table: RecordTable, _ now: Instant
     ) -> [Effect] {
         guard session == nil else { return [] }
         counters[.exchanges, default: 0] += 1
-        session = Session(peer: peer, deadline: now + Self.timeout, isCheck: isCheck)
+        session = Session(peer: peer, roundTrip, isCheck: isCheck, now)
         return [.began(with: peer), buckets(of: table, to: peer)]
     }
 
@@ -161,7 +164,7 @@ struct TableSync: Sendable {
             }
         }
         session.push(pushes, besides: revocations.count)
-        session.deadline = now + Self.timeout
+        session.deadline = now + session.timeout
         self.session = session
         return [.pushRevocations(revocations, to: session.peer)]
     }
@@ -195,7 +198,7 @@ struct TableSync: Sendable {
             counters[.exchangesAborted, default: 0] += 1
             return []
         }
-        session.deadline = now + Self.timeout
+        session.deadline = now + session.timeout
         if session.isFetching, !session.wanted.isEmpty {
             let window = session.nextWindow()
             self.session = session
@@ -274,6 +277,8 @@ struct TableSync: Sendable {
 private struct Session: Sendable {
     let peer: NodeID
     let isCheck: Bool
+    /// The wait for each answer.
+    let timeout: Duration
     var deadline: Instant
     private(set) var round = 0
     /// How many timeouts have passed in a row without an answer.
@@ -298,6 +303,7 @@ private struct Session: Sendable {
     /// How many entries to request at once. Doubles with each window that arrives completely.
     private var window = Self.smallestWindow
 
+    private static let minTimeout = Duration.milliseconds(250)
     private static let smallestWindow = 24
     private static let largestWindow = 96
     /// The most entries in one request.
@@ -307,9 +313,10 @@ private struct Session: Sendable {
     /// After this many attempts the peer is assumed to refuse the entry: losses do not last that long.
     private static let maxAttempts = 3
 
-    init(peer: NodeID, deadline: Instant, isCheck: Bool) {
+    init(peer: NodeID, _ roundTrip: RoundTrip, isCheck: Bool, _ now: Instant) {
         self.peer = peer
-        self.deadline = deadline
+        timeout = max(Self.minTimeout, roundTrip.timeout)
+        deadline = now + timeout
         self.isCheck = isCheck
     }
 

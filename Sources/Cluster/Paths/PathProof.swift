@@ -93,15 +93,21 @@ struct Challenges: Sendable {
         case endpoint(of: NodeID, relayed: Bool)
     }
 
-    /// Two generations. A question stays open for at least one.
-    private var recent: [UInt64: (asked: NodeID, question: Question)] = [:]
-    private var earlier: [UInt64: (asked: NodeID, question: Question)] = [:]
-    private var recentSince = Instant.zero
-    private var signatures = WorkBudget(burst: maxSignatures, interval: generation / maxSignatures)
+    private struct Open {
+        let asked: NodeID
+        let question: Question
+        let sentAt: Instant
+    }
 
-    private static let generation = Duration.seconds(2)
-    /// For each generation: enough for a search for 250 peers at once.
-    static let maxQuestions = 4_096
+    /// Two generations. A question stays open for at least one.
+    private var recent: [UInt64: Open] = [:]
+    private var earlier: [UInt64: Open] = [:]
+    private var recentSince = Instant.zero
+    private var signatures = WorkBudget(burst: maxSignatures, interval: .seconds(2) / maxSignatures)
+
+    private static let generation = SentPings.lifetime
+    /// For each generation: enough for a search for 250 peers every two seconds.
+    static let maxQuestions = 16_384
     static let maxSignatures = 1_024
 
     /// - Returns: the random number that the answer must repeat. Nil if too many questions were asked.
@@ -113,16 +119,16 @@ struct Challenges: Sendable {
         var number = random.next()
         // A ping's sequence number has 32 bits.
         if case .ping = question { number >>= 32 }
-        recent[number] = (peer, question)
+        recent[number] = Open(asked: peer, question: question, sentAt: now)
         return number
     }
 
     /// - Returns: the question that `peer` answers. Nil if it was not asked, has answered already, or is too late.
-    mutating func close(_ number: UInt64, by peer: NodeID, _ now: Instant) -> Question? {
+    mutating func close(_ number: UInt64, by peer: NodeID, _ now: Instant) -> (question: Question, sentAt: Instant)? {
         age(now)
         guard let open = recent[number] ?? earlier[number], open.asked == peer else { return nil }
         (recent[number], earlier[number]) = (nil, nil)
-        return open.question
+        return now - open.sentAt <= Self.generation ? (open.question, open.sentAt) : nil
     }
 
     /// - Returns: whether this node may sign one more answer now.

@@ -13,6 +13,8 @@ package import LeaseLedger
 /// stays in use until then, unless the peer's own record withdraws the address. The two nodes of a pair choose
 /// independently: every proof is a round trip, so they need not agree.
 ///
+/// Every answer measures the path's `RoundTrip`, which all waits for the peer follow.
+///
 /// Peers of a release without probes (`NodeRecord.provesPaths`) get pings and `pathChallenge` instead. Such members
 /// forward nothing, but say where they see a peer, and may relay its packets on ports of their own.
 ///
@@ -65,6 +67,8 @@ package struct PathTable: Sendable {
         case changed(NodeID)
         /// A peer sees this node at an address that is not its own.
         case translated(Endpoint)
+        /// The estimate for the peer has changed.
+        case measured(NodeID, RoundTrip)
     }
 
     /// Counts the changes of a `PathStatus` that are not worth a `changed`, such as the first proof of a plain address.
@@ -82,6 +86,9 @@ package struct PathTable: Sendable {
     /// The metered peers whose contact this node is.
     private var beacons: [Beacon: NodeID] = [:]
     private var challenges = Challenges()
+    private var pings = SentPings()
+    /// When this process last stalled. The answers to earlier questions say nothing about the round trip.
+    private var stalledAt = Instant.zero
     private var checks: [NodeID: Revalidation] = [:]
     private var searches: [NodeID: HolePunchSchedule] = [:]
     /// No search is due earlier.
@@ -135,7 +142,7 @@ package struct PathTable: Sendable {
         case .answered(let endpoint, let number, let node): answered(endpoint, number: number, by: node, now)
         case .message(let message, let node, let source, let isSeed):
             receive(message, by: node, from: source, isSeed: isSeed, now)
-        case .doubted(let node): if peers[node]?.isLost == false { check(node, now) }
+        case .doubted(let node): if let peer = peers[node], !peer.isLost { check(node, isAwake: peer.isInUse, now) }
         case .named(let endpoints, let node):
             guard let peer = peers[node] else { break }
             for endpoint in endpoints.filter(surroundings.mayBePeer).prefix(PathTableRow.maxCandidates)
@@ -148,6 +155,7 @@ package struct PathTable: Sendable {
             peers[node]?.isInUse = isActive
             updateKeepalive(of: node, after: previous, now)
         case .paused(let span):
+            stalledAt = now
             checks.delayAll(by: span)
             searches.delayAll(by: span)
         case .delayed(let delay):
@@ -209,6 +217,12 @@ package struct PathTable: Sendable {
         let published = peer.published.isBehindNAT ? [] : peer.published.endpoints
         let endpoint = peer.lastDirect ?? published.first(where: surroundings.mayBePeer)
         return endpoint.flatMap { isOnLAN(.direct($0), to: peer) ? nil : $0 }
+    }
+
+    package func roundTrip(to node: NodeID) -> RoundTrip {
+        var roundTrip = peers[node]?.roundTrip ?? RoundTrip()
+        if surroundings.isBehindNAT { roundTrip.isRemote = true }
+        return roundTrip
     }
 
     package func works(_ node: NodeID) -> Bool { peers[node]?.works == true }
@@ -321,6 +335,7 @@ package struct PathTable: Sendable {
         let (previous, published) = (peer.published, PathTableRow.Published(record))
         guard previous != published else { return }
         peer.published = published
+        peer.roundTrip.isRemote = published.isRemote
         let isWithdrawn = { (endpoint: Endpoint?) in
             endpoint.map { ($0.port == 0 || previous.endpoints.contains($0)) && !published.endpoints.contains($0) }
                 == true
@@ -462,25 +477,27 @@ package struct PathTable: Sendable {
 
     private mutating func pinged(_ node: NodeID, _ sequence: UInt32, _ now: Instant) {
         guard let peer = peers[node], !peer.isDormant else { return }
-        let pings = peer.isLive && !peer.isLost ? Revalidation.pings : 0
-        checks[node, default: Revalidation(pingsLeft: pings, deadline: now + peer.timeout)].add(sequence)
+        pings.add(sequence, to: node, on: peer.path, now)
+        guard checks[node] == nil else { return }
+        let count = peer.isLive && !peer.isLost ? Revalidation.pings : 0
+        checks[node] = Revalidation(pingsLeft: count, deadline: now + peer.timeout(isAwake: false))
     }
 
-    private mutating func check(_ node: NodeID, _ start: Instant) {
+    private mutating func check(_ node: NodeID, isAwake: Bool = false, _ start: Instant) {
         guard checks[node] == nil, peers[node]?.isDormant == false else { return }
-        checks[node] = Revalidation(pingsLeft: Revalidation.pings, deadline: start)
+        checks[node] = Revalidation(pingsLeft: Revalidation.pings, deadline: start, isAwake: isAwake)
     }
 
     private mutating func advance(_ check: Revalidation, of node: NodeID, _ now: Instant) {
-        guard check.pingsLeft > 0, let destination = destination(of: node) else {
+        guard check.pingsLeft > 0, let peer = peers[node], let destination = destination(of: node) else {
             checks[node] = nil
             return lose(node, now)
         }
         let sequence = UInt32(truncatingIfNeeded: random.next())
-        checks[node]?.add(sequence)
+        pings.add(sequence, to: node, on: peer.path, now)
         checks[node]?.pingsLeft -= 1
-        let timeout = peers[node]?.timeout ?? Revalidation.timeout
-        checks[node]?.deadline = now + (check.pingsLeft > 1 ? Revalidation.interval : timeout)
+        let interval = max(Revalidation.interval, peer.roundTrip.timeout / Revalidation.pings)
+        checks[node]?.deadline = now + (check.pingsLeft > 1 ? interval : peer.timeout(isAwake: check.isAwake))
         effects.append(.ping(node, sequence: sequence, to: destination))
     }
 
@@ -515,14 +532,19 @@ package struct PathTable: Sendable {
         if let peer = peers[node], peer.isLive, peer.lacksDetour { search(for: node, now) }
     }
 
-    /// The peer has answered on `path`.
-    private mutating func prove(_ path: Path, to node: NodeID, _ now: Instant) {
+    /// The peer has answered a question that was sent on `path` at `sentAt`.
+    private mutating func prove(_ path: Path, to node: NodeID, sentAt: Instant, _ now: Instant) {
         guard let previous = peers[node], path == previous.path || isBetter(path, for: previous),
             mayTry(path, to: previous), destination(of: node, on: path) != nil
         else { return }
         if !previous.works || hasOldProof(previous, now) { minorChanges += 1 }
         var peer = previous
         peer.hasMoved = false
+        if sentAt >= stalledAt {
+            let sample = now - sentAt
+            if path == previous.path { peer.roundTrip.addSample(sample) } else { peer.roundTrip.restart(with: sample) }
+            effects.append(.measured(node, peer.roundTrip))
+        }
         (peer.path, peer.evidence, peer.lastDirect) = (path, .proven(at: now), path.endpoint ?? previous.lastDirect)
         // The two nodes may no longer share a LAN.
         if peer.keepalivePolicy == .near, path.relay != nil { peer.lastDirect = nil }
@@ -553,9 +575,9 @@ package struct PathTable: Sendable {
         let isFirstDirect = path.endpoint != nil && found.source?.relay != nil
         if let last = found.sourceTested, now - last < Self.sourcePause, !isFirstDirect { return }
         findings[node, default: found].sourceTested = now
-        if path == peer.path { return peer.isLive ? check(node, now) : () }
+        if path == peer.path { return peer.isLive ? check(node, isAwake: true, now) : () }
         findings[node]?.source = path
-        if isPromising { probe(node, on: path, now) } else { check(node, now) }
+        if isPromising { probe(node, on: path, now) } else { check(node, isAwake: true, now) }
     }
 
     // MARK: Searches
@@ -583,7 +605,7 @@ package struct PathTable: Sendable {
         guard search.round < (peer.lacksDetour ? HolePunchSchedule.maxRounds : rounds) else {
             return finishSearch(for: node, peer, now)
         }
-        searches[node]?.finishRound(now)
+        searches[node]?.finishRound(peer.roundTrip, now)
         for endpoint in peer.candidates(findings[node], in: surroundings) {
             let path = Path.direct(endpoint)
             if isBetter(path, for: peer) || lacksAddress && path == peer.path { probe(node, on: path, now) }
@@ -604,7 +626,7 @@ package struct PathTable: Sendable {
         let paths = peer.candidates(nil, in: surroundings).map(Path.direct).filter { isOnLAN($0, to: peer) }
         guard !paths.isEmpty else { return searches[node] = nil }
         for path in paths { probe(node, on: path, now) }
-        searches[node]?.finishRound(now)
+        searches[node]?.finishRound(peer.roundTrip, now)
         let longest = Duration.seconds(max(60, searches.count * 6))
         searches[node]?.finish(longestPause: longest, now, using: &random)
     }
@@ -710,24 +732,27 @@ package struct PathTable: Sendable {
             effects.append(.send(.response(number: number, signature: signature), to: target))
         case .response(let number, let signature):
             let signed = PathProof.responseBytes(number: number, endpoint: source.endpoint)
-            guard challenges.close(number, by: node, now) == .challenge(source.endpoint),
+            guard let open = challenges.close(number, by: node, now), open.question == .challenge(source.endpoint),
                 verify(signature, signed, peer.published.publicKey)
             else { return }
-            prove(.direct(source.endpoint), to: node, now)
+            prove(.direct(source.endpoint), to: node, sentAt: open.sentAt, now)
         }
     }
 
     private mutating func acknowledged(_ sequence: UInt32, by node: NodeID, from source: Destination, _ now: Instant) {
         guard let peer = peers[node] else { return }
-        if checks[node]?.sequences.contains(sequence) == true, source.path.relay == peer.path.relay {
-            prove(peer.path, to: node, now)
-        } else if challenges.close(UInt64(sequence), by: node, now) == .ping(source.endpoint) {
-            prove(source.path, to: node, now)
+        if let ping = pings.remove(sequence, answeredBy: node, now) {
+            guard ping.path == peer.path, source.path.relay == peer.path.relay else { return }
+            prove(peer.path, to: node, sentAt: ping.sentAt, now)
+        } else if let open = challenges.close(UInt64(sequence), by: node, now), open.question == .ping(source.endpoint)
+        {
+            prove(source.path, to: node, sentAt: open.sentAt, now)
         }
     }
 
     private mutating func answered(_ endpoint: Endpoint, number: UInt64, by node: NodeID, _ now: Instant) {
-        guard peers[node] != nil, case .endpoint(let subject, let relayed) = challenges.close(number, by: node, now),
+        guard peers[node] != nil,
+            case .endpoint(let subject, let relayed) = challenges.close(number, by: node, now)?.question,
             peers[subject] != nil, surroundings.mayBePeer(endpoint)
         else { return }
         let previous = status(of: subject, at: now)?.fallback
@@ -748,8 +773,8 @@ package struct PathTable: Sendable {
         if isRelayed {
             noteReported(probe.candidates, of: node, now)
             // The peer has no direct path, whatever this node believes.
-            if !peer.isLost, peer.path.endpoint != nil { check(node, now) }
-            searches[node]?.join(now)
+            if !peer.isLost, peer.path.endpoint != nil { check(node, isAwake: true, now) }
+            searches[node]?.join(peer.roundTrip, now)
             nextSearch = searches.isEmpty ? nil : now
         } else {
             noteSeen(at: probe.sentTo, by: node, now)
@@ -768,14 +793,16 @@ package struct PathTable: Sendable {
     private mutating func accept(
         _ proof: PathProof, by node: NodeID, _ peer: PathTableRow, from source: Destination, _ now: Instant
     ) {
-        guard case .probe(let probed) = challenges.close(proof.number, by: node, now) else { return }
+        guard let open = challenges.close(proof.number, by: node, now), case .probe(let probed) = open.question else {
+            return
+        }
         // A machine with several addresses may answer from another one.
         let isPublished = probed.path.endpoint.map(peer.published.endpoints.contains) == true
         let signed = proof.signedBytes(prover: node, challenger: identity.nodeID, sentTo: probed.endpoint)
         guard source.path == probed.path || isPublished && source.forwarding == nil,
             verify(proof.signature, signed, peer.published.publicKey)
         else { return }
-        prove(probed.path, to: node, now)
+        prove(probed.path, to: node, sentAt: open.sentAt, now)
         if probed.forwarding == nil {
             if peers[node]?.path == probed.path { noteSeen(at: proof.seenAt, by: node, now) }
         } else {

@@ -27,6 +27,9 @@ package struct PathTableRow: Sendable {
             pausesPaths = record.pausesPaths
             contact = record.contact
         }
+
+        /// A private address without NAT is probably on the same site.
+        var isRemote: Bool { isBehindNAT || contact != nil || endpoints.first?.address.isPrivate != true }
     }
 
     /// What only a search finds out. Most peers never need one.
@@ -63,6 +66,8 @@ package struct PathTableRow: Sendable {
     var evidence = PathStatus.Evidence.untested
     var lastDirect: Endpoint?
     var isLive: Bool
+    /// Of the path in use.
+    var roundTrip = RoundTrip()
     /// Whether the peer's record has withdrawn the address in use, and no other is proven yet.
     var hasMoved = false
     /// The paths that do not carry the containers' packets.
@@ -79,6 +84,7 @@ package struct PathTableRow: Sendable {
         path = .direct(stored ?? record.endpoint)
         lastDirect = stored
         self.isLive = isLive
+        roundTrip.isRemote = published.isRemote
     }
 
     var works: Bool { if case .proven = evidence { true } else { false } }
@@ -88,7 +94,9 @@ package struct PathTableRow: Sendable {
     var isDormant: Bool { goBetween != nil && !isInUse }
     var crossesMeteredUplink: Bool { keepalivePolicy == .contact || goBetween != nil }
     /// How long to wait for the answer to a ping. A modem that has been idle needs a second or two to wake up.
-    var timeout: Duration { crossesMeteredUplink ? .seconds(3) : Revalidation.timeout }
+    func timeout(isAwake: Bool) -> Duration {
+        max(crossesMeteredUplink && !isAwake ? .seconds(3) : Revalidation.timeout, roundTrip.timeout)
+    }
     var worksDirectly: Bool { works && path.endpoint != nil }
     var lacksDetour: Bool { detour == nil && avoids(path) }
     /// Whether the containers' packets have no path until a relay is found.
@@ -121,19 +129,15 @@ package struct PathTableRow: Sendable {
 
 /// The test of the path in use: pings until one is answered.
 struct Revalidation: Sendable, Expiring {
-    /// The sequence numbers of the latest pings.
-    var sequences: [UInt32] = []
     var pingsLeft: Int
     var deadline: Instant
+    /// Whether packets have just passed the modems on the path.
+    var isAwake = false
 
     static let pings = 4
     static let interval = Duration.milliseconds(200)
-    /// How long to wait for the answer to the failure detector's ping, and to the last ping of a check.
+    /// The shortest wait for the answer to the failure detector's ping, and to the last ping of a check.
     static let timeout = Duration.milliseconds(600)
-
-    mutating func add(_ sequence: UInt32) {
-        if !sequences.contains(sequence) { sequences = sequences.suffix(2 * Self.pings) + [sequence] }
-    }
 
     mutating func delay(by span: Duration) { deadline = deadline + span }
 }
@@ -160,9 +164,11 @@ struct HolePunchSchedule: Sendable, Expiring {
 
     static var maxRounds: Int { waits.count }
 
-    mutating func finishRound(_ now: Instant) {
+    /// A round waits at least for the answers on the previous path. Only the last one allows for an unknown slow link.
+    mutating func finishRound(_ roundTrip: RoundTrip, _ now: Instant) {
         if round == 0 { began = now }
-        deadline = now + Self.waits[round]
+        let isLast = round == Self.maxRounds - 1
+        deadline = now + max(Self.waits[round], isLast ? roundTrip.timeout : roundTrip.smoothed ?? .zero)
         round += 1
     }
 
@@ -181,8 +187,9 @@ struct HolePunchSchedule: Sendable, Expiring {
     }
 
     /// The peer searches now, so this node does, too.
-    mutating func join(_ now: Instant) {
-        if round == 0, began.map({ now - $0 >= Self.quietTime }) ?? true { deadline = now }
+    mutating func join(_ roundTrip: RoundTrip, _ now: Instant) {
+        let quietTime = max(Self.quietTime, (roundTrip.smoothed ?? .zero) * 2 * Self.maxRounds)
+        if round == 0, began.map({ now - $0 >= quietTime }) ?? true { deadline = now }
     }
 
     mutating func delay(by span: Duration) { if round > 0 { deadline = deadline + span } }

@@ -74,6 +74,8 @@ struct PathJudge: Sendable {
         /// One bit for each probe.
         var answers: UInt64 = 0
         var due: Instant
+        /// The wait for the last answer.
+        var timeout = Duration.zero
 
         /// The most probes that were lost in a row.
         var longestGap: Int {
@@ -97,11 +99,11 @@ struct PathJudge: Sendable {
     private static let flapDamping = Backoff(first: .seconds(300), limit: .seconds(4 * 3_600), factor: 3)
     /// Longer than two tests, so that the two nodes cannot keep starting each other's retries.
     private static let relayRetries = Backoff(first: .seconds(30), limit: flapDamping.first)
-    /// The time to find a relay and measure it.
+    /// The shortest time to find a relay and measure it.
     private static let trialTime = Duration.seconds(20)
     private static let maxAvoided = 3
     private static let length = 64
-    private static let pause = Duration.milliseconds(50)
+    private static let minPause = Duration.milliseconds(50)
     /// A series ends early if its first probes are all answered, or after a hold-down if so many get no answer at all.
     private static let cleanStart: UInt64 = 0xFF
     private static let silentProbes = 20
@@ -112,7 +114,9 @@ struct PathJudge: Sendable {
 
     private(set) var nextDeadline: Instant?
 
-    mutating func handle(_ input: Input, at now: Instant) -> [Effect] {
+    mutating func handle(_ input: Input, at now: Instant, roundTrip: (NodeID) -> RoundTrip = { _ in RoundTrip() })
+        -> [Effect]
+    {
         switch input {
         case .targets(let targets): follow(targets, now)
         case .blocked(let node):
@@ -125,7 +129,9 @@ struct PathJudge: Sendable {
         case .asked(let node, let span): obey(node, for: min(span, Self.flapDamping.limit), now)
         case .moved:
             for node in peers.keys.sorted() where peers[node]?.until != nil { release(node, restingFor: .zero, now) }
-        case .tick: advance(now)
+        case .tick:
+            if let node = series?.node { series?.timeout = roundTrip(node).timeout }
+            advance(now)
         }
         if series == nil { measureWaiting(now) }
         let ends = peers.values.lazy.flatMap { [$0.until, $0.asked?.until] }.compactMap(\.self)
@@ -181,7 +187,9 @@ struct PathJudge: Sendable {
         }
         effects.append(.probe(current.node, number: current.firstNumber &+ UInt64(current.sent)))
         series?.sent += 1
-        series?.due = now + (current.sent + 1 < Self.length ? Self.pause : .seconds(1))
+        // The first answers have time to arrive before the series counts as silent.
+        let pause = max(Self.minPause, current.timeout / (Self.silentProbes - 4))
+        series?.due = now + (current.sent + 1 < Self.length ? pause : max(.seconds(1), current.timeout))
     }
 
     // MARK: Measuring
@@ -212,6 +220,8 @@ struct PathJudge: Sendable {
     private mutating func judge(_ node: NodeID, lost: Int, _ now: Instant) {
         // One long gap is an outage, as while the peer learns a new address. It does not make a path lossy.
         let gap = series?.longestGap ?? 0
+        // A series lasts five time-outs, and the first time-out of a new path is long.
+        let trialTime = max(Self.trialTime, (series?.timeout ?? .zero) * 16)
         let scattered = gap > Self.tolerableLoss ? lost - gap : lost
         series = nil
         nextSeries = now + .seconds(1)
@@ -228,7 +238,7 @@ struct PathJudge: Sendable {
         } else if scattered > Self.tolerableLoss {
             peers[node]?.directLoss = lost
             peers[node]?.avoided = [peer.target.path]
-            keepAvoiding(node, for: Self.trialTime, now)
+            keepAvoiding(node, for: trialTime, now)
         } else {
             peers[node]?.restsUntil = now + .seconds(lost == 0 ? 0 : 15)
         }

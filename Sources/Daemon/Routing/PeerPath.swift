@@ -163,7 +163,8 @@ struct PeerPath {
     /// The subnet at which the peer answers probes. Nil if its release answers none.
     private var probedSubnet: IPv4Block? { peer.provesPaths ? planned?.subnet : nil }
 
-    func probeTarget(in plan: NetworkPlan) -> Prober.Target? {
+    /// - Parameter uplink: the address at which peers see this node, if a router translates it.
+    func probeTarget(in plan: NetworkPlan, uplink: AnyIPAddress? = nil) -> Prober.Target? {
         guard isLive, !isIdle, let subnet = probedSubnet, let route, plan.canProbe(route),
             peer.claim?.claimClass != .tentative
         else { return nil }
@@ -171,6 +172,7 @@ struct PeerPath {
         var target = Prober.Target(subnet: subnet, endpoint: endpoint, mtu: Int(route.endsMTU))
         target.mayLackAddress = plan.probesBridges
         target.isMetered = isOnDemand
+        if isOnDemand { target.uplinks = [plan.underlay.address, uplink, status?.lastDirect?.address] }
         target.underlay = [
             Endpoint(address: plan.underlay.address, port: 0),
             Endpoint(address: route.address ?? .unspecified, port: route.port ?? 0),

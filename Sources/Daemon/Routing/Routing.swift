@@ -120,7 +120,7 @@ package struct Routing: Sendable {
             func countersOf(_ node: NodeID) -> TrafficCounters? {
                 gossip.ledger?.table[node]?.record.wireGuard.flatMap { counters[$0.publicKey] }
             }
-            carryOut(traffic.follow(countersOf, at: now), moment)
+            carryOut(traffic.follow(countersOf, at: now, roundTrip: gossip.roundTrip), moment)
         case .probe(let probe, let source): receive(probe, from: source, moment)
         case .kernelAnswer(let probe, let answer): receive(answer, to: probe, moment)
         case .heard(let node, let source): feedUnderlayTrial(.heard(node, from: source), moment)
@@ -452,6 +452,7 @@ package struct Routing: Sendable {
             case .invalidate(let node):
                 effects.append(.gossip(.invalidatePath(node)))
                 feedProber(.unanswered(node), moment)
+            case .stalled(let node): effects.append(.gossip(.invalidatePath(node)))
             case .test(let node): feedProber(.busy(node), moment)
             }
         }
@@ -594,7 +595,7 @@ package struct Routing: Sendable {
 
     private mutating func feedProber(_ input: Prober.Input, _ moment: Moment) {
         guard !isStopping else { return }
-        for effect in prober.handle(input, at: moment.now) {
+        for effect in prober.handle(input, at: moment.now, roundTrip: { moment.gossip.roundTrip(to: $0) }) {
             switch effect {
             case .readTargets: readTargets(moment)
             case .send(let probe, let endpoint): effects.append(.sendProbe(probe, to: endpoint))
@@ -623,7 +624,9 @@ package struct Routing: Sendable {
         for node in planned.keys { paths[node] = peerPath(to: node, moment) }
         let neighbours = paths.compactMapValues { $0.laneTarget(in: plan) }
         feedLanes(.targets(neighbours, initial: plan.configuration.firstPlainRouteState), moment)
-        let targets = paths.compactMapValues { $0.probeTarget(in: plan) }
+        let contactPath = moment.gossip.contact.flatMap { moment.gossip.path(to: $0, at: moment.now) }
+        let uplink = contactPath?.seenAs ?? moment.gossip.observedEndpoints.first
+        let targets = paths.compactMapValues { $0.probeTarget(in: plan, uplink: uplink?.address) }
         feedProber(.targets(targets, routed: Set(plan.peers.map(\.subnet))), moment)
         feedJudge(.targets(paths.compactMapValues { $0.judgeTarget(in: plan) }), moment)
     }
@@ -716,7 +719,7 @@ package struct Routing: Sendable {
 
     private mutating func feedJudge(_ input: PathJudge.Input, _ moment: Moment) {
         guard !isStopping else { return }
-        for effect in judge.handle(input, at: moment.now) {
+        for effect in judge.handle(input, at: moment.now, roundTrip: { moment.gossip.roundTrip(to: $0) }) {
             switch effect {
             case .probe(let node, let number):
                 guard let (probe, endpoint) = prober.probe(for: node, number: number) else { continue }

@@ -14,13 +14,16 @@ package struct TrafficCounters: Hashable, Sendable {
 /// Knows which paths on demand are in use.
 ///
 /// The first packet on an idle path passes through feltd. Later ones do not, so their end shows only in WireGuard's
-/// counters. These also stand in for gossip's pings: WireGuard answers any data within ten seconds.
+/// counters. These also stand in for gossip's pings: WireGuard answers any data within ten seconds. Most
+/// traffic is answered much sooner, so a short silence is worth one ping.
 struct TrafficWatch: Sendable {
     enum Effect: Equatable {
         case readCounters
         case began(NodeID)
         case ended(NodeID)
-        /// Packets leave, and none return.
+        /// Packets have stopped arriving, although they were expected.
+        case stalled(NodeID)
+        /// Packets leave, and not even a keepalive returns.
         case invalidate(NodeID)
         /// So much has passed since the last test that another one costs little beside it.
         case test(NodeID)
@@ -31,20 +34,33 @@ struct TrafficWatch: Sendable {
         var receivedAt: Instant
         /// Since when sent data have been without an answer.
         var unansweredSince: Instant?
+        /// The readings that have shown sent data since the last packet arrived.
+        var unansweredReadings = 0
+        /// The readings in a row that have shown received data, until the last packet arrived.
+        var streak = 0
+        var stalledAt: Instant?
         var lastTest: (bytes: UInt64, at: Instant)?
+
+        /// The last packet of a call gets no answer, and a single packet is no stream.
+        var expectsPackets: Bool { unansweredReadings >= 2 || streak >= 3 }
     }
 
     private var uses: [NodeID: Use] = [:]
     private(set) var nextDeadline: Instant?
 
     private static let idleTime = Duration.seconds(180)
-    private static let readInterval = Duration.seconds(4)
+    private static let readInterval = Duration.seconds(1)
+    /// A stream of one packet a second may miss a reading.
+    private static let minSilence = Duration.milliseconds(1_500)
+    /// A stream in one direction seems to stall all the time.
+    private static let stallInterval = Duration.seconds(20)
     private static let timeout = Duration.seconds(12)
     private static let testInterval = Duration.seconds(18)
     /// Far more than the tests of both ends add, so that they cannot keep each other going.
     private static let bytesPerTest: UInt64 = 4_096
     /// The size of WireGuard's keepalive, which gets no answer.
     private static let keepaliveSize: UInt64 = 32
+    private static let keepaliveDelay = Duration.seconds(10)
 
     mutating func notePacket(of node: NodeID, at now: Instant) -> [Effect] {
         uses[node, default: Use(receivedAt: now)].receivedAt = now
@@ -58,18 +74,33 @@ struct TrafficWatch: Sendable {
     }
 
     /// Only what arrives keeps a path in use. Otherwise the probes of a dead path would.
-    mutating func follow(_ countersOf: (NodeID) -> TrafficCounters?, at now: Instant) -> [Effect] {
+    mutating func follow(
+        _ countersOf: (NodeID) -> TrafficCounters?, at now: Instant,
+        roundTrip: (NodeID) -> RoundTrip = { _ in RoundTrip() }
+    ) -> [Effect] {
         var effects: [Effect] = []
         for (node, var use) in uses.sorted(by: { $0.key < $1.key }) {
             let counters = countersOf(node) ?? TrafficCounters()
             if let previous = use.counters, counters.received != previous.received {
+                let isData = counters.received > previous.received &+ Self.keepaliveSize
+                let isStreak = now - use.receivedAt < Self.readInterval * 2.5
+                use.streak = !isData ? 0 : isStreak ? use.streak + 1 : 1
                 use.receivedAt = now
                 use.unansweredSince = nil
+                use.unansweredReadings = 0
             } else if let previous = use.counters, counters.sent > previous.sent &+ Self.keepaliveSize {
                 use.unansweredSince = use.unansweredSince ?? now
+                use.unansweredReadings += 1
             }
             use.counters = counters
-            if let since = use.unansweredSince, now - since >= Self.timeout {
+            let timeout = roundTrip(node).timeout
+            let isSilent = now - use.receivedAt >= max(Self.minSilence, timeout)
+            let hasStalledLately = use.stalledAt.map { $0 > use.receivedAt || now - $0 < Self.stallInterval } ?? false
+            if isSilent, use.expectsPackets, !hasStalledLately {
+                use.stalledAt = now
+                effects.append(.stalled(node))
+            }
+            if let since = use.unansweredSince, now - since >= max(Self.timeout, Self.keepaliveDelay + timeout) {
                 use.unansweredSince = nil
                 effects.append(.invalidate(node))
             }

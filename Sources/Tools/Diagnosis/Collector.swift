@@ -376,11 +376,17 @@ package struct Collector {
 
     // MARK: Paths to the peers
 
+    /// How much longer than on a LAN the slowest live peer may take to answer. A first packet waits for a handshake.
+    private func answerDelay(_ facts: Facts) -> Duration {
+        let slowest = facts.members.filter { $0.liveness.isLive == true }.compactMap(\.rttMilliseconds).max() ?? 0
+        return min(.milliseconds(min(max(slowest, 0), 1e6)), RoundTrip.limit) * 2
+    }
+
     /// Has feltd test its paths now, and waits for the results. A path that has no answers already is given a moment only.
     private func testPaths(_ facts: inout Facts, _ progress: (String) -> Void) {
         guard let client = try? connect(), (try? client.call(ControlMethods.testPaths)) != nil else { return }
         progress("testing the paths to the peers")
-        let deadline = ContinuousClock.now + .seconds(10)
+        let deadline = ContinuousClock.now + .seconds(10) + answerDelay(facts) * 4
         func isAwaited(_ path: PathInfo) -> Bool { path.testing && (path.isProven || path.cause == .testing) }
         repeat {
             usleep(200_000)
@@ -394,7 +400,7 @@ package struct Collector {
         guard !reports.isEmpty else { return }
         progress("probing \(min(reports.count, PeerPinger.maxPeers)) peers")
         do {
-            facts.paths = try PeerPinger.run(reports).map(\.withVerdict)
+            facts.paths = try PeerPinger.run(reports, delay: answerDelay(facts)).map(\.withVerdict)
         } catch {
             facts.unknown.append(.init(what: "the ways to the peers", reason: "\(error); run leasectl as root"))
         }
@@ -419,7 +425,7 @@ package struct Collector {
         }
         guard !reports.isEmpty else { return }
         do {
-            facts.seedPaths = try PeerPinger.run(reports)
+            facts.seedPaths = try PeerPinger.run(reports, delay: answerDelay(facts))
         } catch {
             facts.unknown.append(.init(what: "the machines of --join", reason: "\(error); run leasectl as root"))
         }

@@ -8,8 +8,8 @@ internal import POSIX
 struct PeerPinger: ~Copyable {
     /// More peers are not probed.
     static let maxPeers = 256
-    /// The time for all probes, and then for the search of the MTU.
-    private static let limit = Duration.seconds(2)
+    /// The time for all probes on a LAN, and then for the search of the MTU.
+    private static let minLimit = Duration.seconds(2)
     /// Each ping gets eight tries, so that a lossy path does not look like a blocked or a narrow one.
     private static let resendAfter = Duration.milliseconds(250)
     /// After this time a closed port has certainly refused.
@@ -44,6 +44,7 @@ struct PeerPinger: ~Copyable {
     }
 
     private var reports: [PingResults]
+    private let limit: Duration
     /// A kernel without IPv6 gives none for that.
     private let sockets: [IPFamily: PingSocket]
     /// The target of each ping that has no answer yet, by sequence number.
@@ -58,19 +59,21 @@ struct PeerPinger: ~Copyable {
     /// The ports that their machines have reported as closed, to doctor or to feltd.
     private var closedPorts: Set<Endpoint> = []
 
+    /// - Parameter delay: how much longer than on a LAN the slowest answer may take.
     /// - Throws: if no packet can be sent.
-    static func run(_ reports: [PingResults]) throws(DoctorFailure) -> [PingResults] {
+    static func run(_ reports: [PingResults], delay: Duration = .zero) throws(DoctorFailure) -> [PingResults] {
         var sockets: [IPFamily: PingSocket] = [:]
         do { sockets[.v4] = try PingSocket(.v4) } catch { throw DoctorFailure("no ping can be sent: \(error.reason)") }
         sockets[.v6] = try? PingSocket(.v6)
-        var prober = PeerPinger(reports, sockets: sockets)
+        var prober = PeerPinger(reports, delay: delay, sockets: sockets)
         prober.probe()
         prober.searchMTU()
         prober.measureLoss()
         return prober.reports
     }
 
-    private init(_ reports: [PingResults], sockets: [IPFamily: PingSocket]) {
+    private init(_ reports: [PingResults], delay: Duration, sockets: [IPFamily: PingSocket]) {
+        limit = Self.minLimit + delay
         for socket in sockets.values { socket.forbidFragments() }
         self.sockets = sockets
         self.reports = Array(reports.prefix(Self.maxPeers))
@@ -146,7 +149,7 @@ struct PeerPinger: ~Copyable {
     /// Sends datagrams to a port on which nobody listens, until one of the machines refuses one.
     private mutating func provokeRefusal(from addresses: [AnyIPAddress]) {
         receive(waiting: 0)
-        let deadline = ContinuousClock.now + Self.limit
+        let deadline = ContinuousClock.now + limit
         while !addresses.isEmpty, refusers.isDisjoint(with: addresses), .now < deadline {
             for address in addresses { _ = PortProbe(address, TestPacket.port) }
             usleep(100_000)
@@ -197,7 +200,7 @@ struct PeerPinger: ~Copyable {
         awaited = [:]
         let fast = 0..<Self.fastPings
         for round in fast { sendRound(round, to: targets, lasting: .milliseconds(20)) }
-        let deadline = ContinuousClock.now + Self.limit
+        let deadline = ContinuousClock.now + limit
         while !awaited.isEmpty, .now < deadline { receive(waiting: 50) }
         var lossy = targets.filter { losses(of: $0.key, in: fast) > Self.toleratedLosses }
         for (index, target) in lossy {
@@ -206,7 +209,7 @@ struct PeerPinger: ~Copyable {
                 isConfirmed: false)
         }
         for round in fast.upperBound..<fast.upperBound + Self.slowPings where !lossy.isEmpty {
-            sendRound(round, to: lossy, lasting: Self.slowInterval)
+            sendRound(round, to: lossy, lasting: Self.slowInterval + limit - Self.minLimit)
             let slow = fast.upperBound..<round + 1
             // A peer that answers none has just gone down.
             for index in lossy.keys where (1..<slow.count).contains(losses(of: index, in: slow)) {
@@ -238,7 +241,7 @@ struct PeerPinger: ~Copyable {
                 nextSending = .now + Self.resendAfter
             }
             receive(waiting: 50)
-        } while .now < begin + (awaited.isEmpty ? minimum : Self.limit)
+        } while .now < begin + (awaited.isEmpty ? minimum : limit)
     }
 
     /// Sends a ping, and reads the answers so far: a full socket would lose some.

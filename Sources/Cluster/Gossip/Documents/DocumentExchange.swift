@@ -14,7 +14,7 @@ struct DocumentExchange: Sendable {
         case publish(DocumentKind, [UInt8])
         /// A document from the daemon's storage, or from a signer other than this node.
         case add(SignedDocument)
-        case message(DocumentMessage, from: NodeID)
+        case message(DocumentMessage, from: NodeID, RoundTrip = RoundTrip())
         case tick
     }
 
@@ -75,7 +75,8 @@ struct DocumentExchange: Sendable {
             if body.count <= kind.longestBody { ownBodies[kind] = body }
             reviewOwn(kind)
         case .add(let document): effects = merge(document, from: nil, table)
-        case .message(let message, let peer): effects = receive(message, from: peer, table, now)
+        case .message(let message, let peer, let roundTrip):
+            effects = receive(message, from: peer, roundTrip, table, now)
         case .tick: break
         }
         // About ln n + 3, with which an update reaches all n members 19 times in 20 (see `Broadcasts`).
@@ -101,7 +102,7 @@ struct DocumentExchange: Sendable {
     // MARK: Messages
 
     private mutating func receive(
-        _ message: DocumentMessage, from peer: NodeID, _ table: RecordTable, _ now: Instant
+        _ message: DocumentMessage, from peer: NodeID, _ roundTrip: RoundTrip, _ table: RecordTable, _ now: Instant
     ) -> [Effect] {
         if allowance.until <= now { allowance = (Self.answersPerSecond, now + .seconds(1)) }
         switch message {
@@ -116,7 +117,7 @@ struct DocumentExchange: Sendable {
             return answer(stamps.sorted { $0.id.author < $1.id.author }.map { .offer($0) }, to: peer)
         case .offer(let stamp):
             if stamp.supersedes(held[stamp.id]?.stamp), stamp.id.signer(in: table) != nil {
-                fetcher.add(stamp, offeredBy: peer)
+                fetcher.add(stamp, offeredBy: peer, roundTrip)
             }
         case .want(let stamp, let pages):
             guard allowance.messages > 0, let document = held[stamp.id], !stamp.supersedes(document.stamp) else {

@@ -9,12 +9,14 @@ struct DocumentFetcher: Sendable {
     private struct Fetch {
         let peer: NodeID
         var stamp: DocumentStamp
+        /// The wait for the answer to the first request. It doubles with each further one.
+        let timeout: Duration
         var pages: [Int: [UInt8]] = [:]
         var requests = 0
         var due = Instant.zero
     }
 
-    private var waiting: [(peer: NodeID, stamp: DocumentStamp)] = []
+    private var waiting: [(peer: NodeID, stamp: DocumentStamp, timeout: Duration)] = []
     private var active: [Fetch] = []
 
     /// Further offers are dropped. Comparing digests finds them again.
@@ -22,16 +24,15 @@ struct DocumentFetcher: Sendable {
     /// No fetch begins while so many pages are under way, or half as many from its peer.
     private static let maxPages = 48
     private static let maxRequests = 3
-    /// The wait for the answer to the first request. It doubles with each further one.
-    private static let timeout = Duration.milliseconds(250)
+    private static let minTimeout = Duration.milliseconds(250)
 
     var nextDeadline: Instant? { active.lazy.map(\.due).min() }
 
-    mutating func add(_ stamp: DocumentStamp, offeredBy peer: NodeID) {
+    mutating func add(_ stamp: DocumentStamp, offeredBy peer: NodeID, _ roundTrip: RoundTrip) {
         if let place = waiting.firstIndex(where: { $0.peer == peer && $0.stamp.id == stamp.id }) {
             if stamp.supersedes(waiting[place].stamp) { waiting[place].stamp = stamp }
         } else if waiting.count < Self.maxWaiting, waiting.count(where: { $0.peer == peer }) < Self.maxWaiting / 2 {
-            waiting.append((peer, stamp))
+            waiting.append((peer, stamp, max(Self.minTimeout, roundTrip.timeout)))
         }
     }
 
@@ -68,7 +69,7 @@ struct DocumentFetcher: Sendable {
         var requests: [(request: DocumentMessage, peer: NodeID)] = []
         for (place, fetch) in active.enumerated() where fetch.due <= now {
             active[place].due =
-                now + Backoff(first: Self.timeout, doublings: Self.maxRequests).delay(after: fetch.requests)
+                now + Backoff(first: fetch.timeout, doublings: Self.maxRequests).delay(after: fetch.requests)
             active[place].requests += 1
             let missing = fetch.pages.keys.reduce(UInt64.max) { $0 & ~(1 << UInt64($1)) }
             requests.append((.want(fetch.stamp, pages: missing), fetch.peer))
@@ -82,14 +83,14 @@ struct DocumentFetcher: Sendable {
         var total = pages.values.reduce(0, +)
         var place = 0
         while place < waiting.count, total < Self.maxPages {
-            let (peer, stamp) = waiting[place]
+            let (peer, stamp, timeout) = waiting[place]
             guard pages[peer, default: 0] < Self.maxPages / 2, !active.contains(where: { $0.stamp.id == stamp.id })
             else {
                 place += 1
                 continue
             }
             waiting.remove(at: place)
-            active.append(Fetch(peer: peer, stamp: stamp, due: now))
+            active.append(Fetch(peer: peer, stamp: stamp, timeout: timeout, due: now))
             pages[peer, default: 0] += stamp.pageCount
             total += stamp.pageCount
         }

@@ -22,15 +22,9 @@ struct OutstandingPing: Sendable, Expiring {
     /// The target's incarnation when the ping was sent.
     let incarnation: UInt64
     let purpose: Purpose
-    let sent: Instant
     var deadline: Instant
-    /// Whether the answer measures the round trip.
-    var isTimed = true
 
-    mutating func delay(by span: Duration) {
-        deadline = deadline + span
-        isTimed = false
-    }
+    mutating func delay(by span: Duration) { deadline = deadline + span }
 }
 
 /// The live members in the order in which they are probed: each once a round (SWIM §4.3), in a new random order each

@@ -17,6 +17,8 @@ struct CheckIns: Sendable {
         var others: [NodeID] = []
         /// When a member beyond the LAN was last heard.
         var lastHeard: Instant?
+        /// The longest wait for a candidate's answer.
+        var timeout = Duration.zero
     }
 
     enum Effect: Equatable {
@@ -80,6 +82,11 @@ struct CheckIns: Sendable {
         nextDeadline = now
     }
 
+    /// The contact has another table, but an update may still be under way.
+    mutating func compareSoon(_ now: Instant) {
+        if misses == 0 { nextDeadline = nextDeadline.map { min($0, now + recheckPause) } }
+    }
+
     /// The contact was down, and has been heard again.
     mutating func callNow(_ now: Instant) { nextDeadline = now }
 
@@ -91,7 +98,7 @@ struct CheckIns: Sendable {
 
     mutating func advance(_ situation: Situation, _ now: Instant) -> [Effect] {
         called = called.filter { now - $0.value < Self.hasteLimit }
-        nextDeadline = now + Self.pauses[min(misses, Self.pauses.count - 1)]
+        nextDeadline = now + max(Self.pauses[min(misses, Self.pauses.count - 1)], situation.timeout)
         if contact != nil, situation.candidates.isEmpty || isBetterOffAlone(situation, now) {
             contact = nil
             return [.adopt(nil)]
@@ -167,6 +174,7 @@ extension CheckIns.Situation {
         for (node, member) in detector.members.all where member.contact == nil {
             guard let record = table[node]?.record, let endpoint = paths.directEndpoint(of: node) else { continue }
             if record.canBeContact {
+                if member.hasPath { timeout = max(timeout, member.roundTrip.timeout) }
                 let rank = FailureDetector.rank(of: node, asHelperOf: nodeID)
                 ranked.append(((member.liveness.isLive ? 0 : 1, endpoint.address.isPrivate ? 1 : 0, rank), node))
             } else {

@@ -133,7 +133,12 @@ struct MeteredLinks: Sendable {
         guard contact == nil || source == nodeID else { return }
         if contact != nil, case .document(let id) = item, id.author != nodeID { return }
         let receivers = partners(detector).filter { $0 != source }
-        if !receivers.isEmpty { outboxes.add(item, for: receivers, now) }
+        guard !receivers.isEmpty else { return }
+        // Another metered node has debounced its document already.
+        if case .document(let id) = item, detector.members[id.author]?.contact == nil {
+            guard outboxes.admitChange(of: id, from: source, now) else { return }
+        }
+        outboxes.add(item, for: receivers, now)
     }
 
     /// A metered node must refute rumours about itself, and it is the first to miss a neighbour. It gets the liveness
@@ -152,8 +157,11 @@ struct MeteredLinks: Sendable {
         }
     }
 
-    mutating func sendUpdates(_ now: Instant, using random: inout SplitMix64) -> [Effect] {
-        outboxes.takeDue(now, using: &random).map(Effect.send)
+    mutating func sendUpdates(_ detector: FailureDetector, _ now: Instant, using random: inout SplitMix64) -> [Effect] {
+        for (id, source) in outboxes.takeSettled(now) {
+            outboxes.add(.document(id), for: partners(detector).filter { $0 != source }, now)
+        }
+        return outboxes.takeDue(detector, now, using: &random).map(Effect.send)
     }
 
     mutating func acknowledged(_ sequence: UInt32, by node: NodeID) { outboxes.acknowledged(sequence, by: node) }
@@ -161,6 +169,11 @@ struct MeteredLinks: Sendable {
     /// Across a metered uplink, only the metered node begins an exchange of tables, and only when it has called.
     func mayCompare(with peer: NodeID, _ member: Member, _ now: Instant) -> Bool {
         member.isWatched || checkIns?.isCalling(peer, at: now) == true
+    }
+
+    /// A peer's table differs from this node's, and no exchange has begun.
+    mutating func noteDifference(with peer: NodeID, _ now: Instant) {
+        if peer == contact { checkIns?.compareSoon(now) }
     }
 
     /// Across a metered uplink, only a node and its contact compare their documents, and they do so rarely.

@@ -4,6 +4,8 @@ internal import LeaseLedger
 ///
 /// A broadcast reaches a node many times. Here an update is sent once, with a ping, and is repeated only until that is
 /// answered. The hashes in the next check-in find what was still lost.
+///
+/// A document that keeps changing is debounced: after a few offers, only a version that has settled is offered.
 struct Outboxes: Sendable {
     enum Item: Hashable, Sendable {
         case update(Broadcasts.Update)
@@ -20,6 +22,7 @@ struct Outboxes: Sendable {
     private struct Outbox: Expiring {
         var waiting: [Item] = []
         var unanswered: [Item] = []
+        /// Of the first ping. The repetitions count on from it.
         var sequence: UInt32 = 0
         var attempts = 0
         var deadline: Instant
@@ -37,25 +40,27 @@ struct Outboxes: Sendable {
 
     private var outboxes: [NodeID: Outbox] = [:]
     private var documentChanges: [DocumentID: Changes] = [:]
+    /// When the debounced documents count as settled, and the peer that has sent each.
+    private var settling: [DocumentID: (at: Instant, source: NodeID)] = [:]
     private var comparisons: [NodeID: Instant] = [:]
 
     private static let maxItems = 64
     private static let maxAttempts = 4
-    private static let backoff = Backoff(first: .seconds(1), doublings: maxAttempts)
+    private static let minTimeout = Duration.seconds(1)
     /// A node that starts publishes several records in a row, and containers start one after another.
     private static let updateDelay = Duration.milliseconds(50)
     private static let documentDelay = Duration.seconds(5)
     private static let documentInterval = Duration.seconds(600)
     private static let maxOffers = 4
+    /// With the delays of two uplinks, a version arrives within a minute.
+    private static let settlingTime = Duration.seconds(40)
 
-    var nextDeadline: Instant? { outboxes.earliestDeadline }
+    var nextDeadline: Instant? {
+        [outboxes.earliestDeadline, settling.values.lazy.map(\.at).min()].lazy.compactMap(\.self).min()
+    }
 
     mutating func add(_ item: Item, for receivers: [NodeID], _ now: Instant) {
-        var due = now + Self.updateDelay
-        if case .document(let id) = item {
-            guard admitChange(of: id, now) else { return }
-            due = now + Self.documentDelay
-        }
+        let due = if case .document = item { now + Self.documentDelay } else { now + Self.updateDelay }
         for receiver in receivers {
             var outbox = outboxes[receiver] ?? Outbox(deadline: due)
             guard outbox.waiting.count < Self.maxItems, !outbox.waiting.contains(item) else { continue }
@@ -65,8 +70,8 @@ struct Outboxes: Sendable {
         }
     }
 
-    /// - Returns: whether to offer the new version. A document that keeps changing waits for the comparison of digests.
-    private mutating func admitChange(of id: DocumentID, _ now: Instant) -> Bool {
+    /// - Returns: whether to offer the new version now. Otherwise `takeSettled` returns it later.
+    mutating func admitChange(of id: DocumentID, from source: NodeID, _ now: Instant) -> Bool {
         var changes =
             documentChanges[id].flatMap { now - $0.last < Self.documentInterval ? $0 : nil } ?? Changes(last: now)
         changes.last = now
@@ -75,10 +80,18 @@ struct Outboxes: Sendable {
             changes.offeredAt = now + Self.documentDelay
         }
         documentChanges[id] = changes
-        return changes.offeredAt >= now
+        guard changes.offeredAt < now else { return true }
+        settling[id] = (now + Self.settlingTime, source)
+        return false
     }
 
-    mutating func takeDue(_ now: Instant, using random: inout SplitMix64) -> [Parcel] {
+    mutating func takeSettled(_ now: Instant) -> [(id: DocumentID, source: NodeID)] {
+        let settled = settling.filter { $0.value.at <= now }.map { (id: $0.key, source: $0.value.source) }
+        for (id, _) in settled { settling[id] = nil }
+        return settled.sorted { $0.id.author < $1.id.author }
+    }
+
+    mutating func takeDue(_ detector: FailureDetector, _ now: Instant, using random: inout SplitMix64) -> [Parcel] {
         var parcels: [Parcel] = []
         for (receiver, var outbox) in outboxes.due(now) {
             if !outbox.waiting.isEmpty {
@@ -88,8 +101,10 @@ struct Outboxes: Sendable {
                 outbox.sequence = UInt32(truncatingIfNeeded: random.next())
                 outbox.attempts = 0
             }
-            parcels.append(Parcel(receiver: receiver, items: outbox.unanswered, sequence: outbox.sequence))
-            outbox.deadline = now + Self.backoff.delay(after: outbox.attempts)
+            let sequence = outbox.sequence &+ UInt32(outbox.attempts)
+            parcels.append(Parcel(receiver: receiver, items: outbox.unanswered, sequence: sequence))
+            let timeout = max(Self.minTimeout, detector.members[receiver]?.roundTrip.timeout ?? .zero)
+            outbox.deadline = now + Backoff(first: timeout, doublings: Self.maxAttempts).delay(after: outbox.attempts)
             outbox.attempts += 1
             outboxes[receiver] = outbox.attempts < Self.maxAttempts ? outbox : nil
         }
@@ -97,7 +112,7 @@ struct Outboxes: Sendable {
     }
 
     mutating func acknowledged(_ sequence: UInt32, by receiver: NodeID) {
-        guard let outbox = outboxes[receiver], outbox.sequence == sequence else { return }
+        guard let outbox = outboxes[receiver], sequence &- outbox.sequence < outbox.attempts else { return }
         outboxes[receiver]?.unanswered = []
         if outbox.waiting.isEmpty { outboxes[receiver] = nil }
     }
@@ -115,6 +130,9 @@ struct Outboxes: Sendable {
     mutating func remove(_ node: NodeID) {
         outboxes[node] = nil
         comparisons[node] = nil
-        for kind in DocumentKind.allCases { documentChanges[DocumentID(kind, author: node)] = nil }
+        for kind in DocumentKind.allCases {
+            documentChanges[DocumentID(kind, author: node)] = nil
+            settling[DocumentID(kind, author: node)] = nil
+        }
     }
 }

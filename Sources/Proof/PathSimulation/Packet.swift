@@ -57,8 +57,8 @@ extension Packet.Payload {
         case .probe(let probe): probe.bytes.count
         case .kernelProbe, .refusal, .data: 32
         case .vxlan(let inner): 22 + inner.length
-        // WireGuard pads to 16 bytes.
-        case .wireGuard(let inner, _, _): 32 + (inner.length + 15) / 16 * 16
+        // WireGuard pads to 16 bytes, but not beyond its device's MTU.
+        case .wireGuard(let inner, _, _): 32 + max(inner.length, min((inner.length + 15) / 16 * 16, 1_440))
         case .wireGuardKeepalive(let length): length
         case .frame(_, let inner): Int(FrameRouter.overhead) + inner.length
         }

@@ -19,6 +19,12 @@ final class PacketNetwork {
         case input(Routing.Input)
     }
 
+    /// A packet on a slow link.
+    private enum Transit {
+        case leaving(Packet, from: Host, Site)
+        case entering(Packet, from: Host, Site)
+    }
+
     var now = Instant.zero
     private(set) var sites: [Site] = []
     private(set) var hosts: [Host] = []
@@ -33,6 +39,9 @@ final class PacketNetwork {
     private let mutant: PathMutant?
     private var random: SplitMix64
     private var arrivals: [(Machine, Arrival)] = []
+    private var transits = EventQueue<Transit>()
+    /// Whether a test is under way, whose packets take no time.
+    private var isTesting = false
     private var publicAddresses: UInt32 = 0
     private var siteIndexes: [AnyIPAddress: Int] = [:]
     /// The machine at which the last packet reached a container.
@@ -50,6 +59,15 @@ final class PacketNetwork {
     func takeArrivals() -> [(Machine, Arrival)] {
         defer { arrivals = [] }
         return arrivals
+    }
+
+    /// When the next packet reaches the end of a slow link.
+    var nextTransit: Instant? { transits.nextTime }
+
+    func finishTransit() {
+        guard let (time, transit) = transits.next() else { return }
+        now = time
+        finish(transit)
     }
 
     // MARK: Sites and hosts
@@ -134,7 +152,11 @@ final class PacketNetwork {
         guard let from = one.kernel.ownSubnet, let to = other.kernel.ownSubnet else { return false }
         let caller = Endpoint(address: .v4(from.base.advanced(by: 2)), port: 50_000)
         let called = Endpoint(address: .v4(to.base.advanced(by: 3)), port: 80)
-        defer { other.spokenAddresses.remove(called.address) }
+        isTesting = true
+        defer {
+            isTesting = false
+            other.spokenAddresses.remove(called.address)
+        }
         return [(one, caller, other, called), (other, called, one, caller)].allSatisfy {
             sender, source, receiver, target in
             reached = nil
@@ -264,14 +286,31 @@ final class PacketNetwork {
         guard site.router.hasUplink, destination.address != site.router.address else { return }
         var packet = packet
         packet.source = site.router.send(from: packet.source, to: destination, at: now)
-        guard let other = self.site(at: destination.address), !loses(loss) else { return }
-        other.uplinkBytes[packet.payload.kind, default: 0] += packet.length
-        if case .wireGuard = packet.payload, loses(wireGuardLoss[[site.index, other.index]] ?? 0) { return }
-        guard let index = other.router.receiver(at: destination.port, from: packet.source, at: now),
-            hosts[index].hasCarrier
-        else { return }
-        packet.destination = hosts[index].endpoint
-        receive(packet, from: host, at: hosts[index])
+        cross(site, .up, packet, as: .leaving(packet, from: host, site))
+    }
+
+    private func cross(_ site: Site, _ direction: SlowLink.Direction, _ packet: Packet, as transit: Transit) {
+        guard packet.length <= site.mtu else { return }
+        guard site.link != nil, !isTesting else { return finish(transit) }
+        if let time = site.link?.carry(packet.length, direction, at: now, using: &random) {
+            transits.add(transit, at: time)
+        }
+    }
+
+    private func finish(_ transit: Transit) {
+        switch transit {
+        case .leaving(let packet, let host, let site):
+            guard let other = self.site(at: packet.destination.address), !loses(loss) else { return }
+            other.uplinkBytes[packet.payload.kind, default: 0] += packet.length
+            if case .wireGuard = packet.payload, loses(wireGuardLoss[[site.index, other.index]] ?? 0) { return }
+            cross(other, .down, packet, as: .entering(packet, from: host, other))
+        case .entering(var packet, let host, let site):
+            guard let index = site.router.receiver(at: packet.destination.port, from: packet.source, at: now),
+                hosts[index].hasCarrier
+            else { return }
+            packet.destination = hosts[index].endpoint
+            receive(packet, from: host, at: hosts[index])
+        }
     }
 
     private func loses(_ share: Double) -> Bool { share > 0 && Double.random(in: 0..<1, using: &random) < share }

@@ -6,7 +6,7 @@ internal import LeaseLedger
 internal import Netlink
 internal import Paths
 internal import Routing
-internal import Simulation
+package import Simulation
 
 /// Plays a `PathScenario`, and checks three properties by packets:
 ///
@@ -29,6 +29,7 @@ package final class PathExperiment {
 
     private let scenario: PathScenario
     private let isMetered: Bool
+    private let link: SlowLink?
     private let world: World
     private var random: SplitMix64
     private var strangers: [Host] = []
@@ -40,9 +41,16 @@ package final class PathExperiment {
     private var network: PacketNetwork { world.network }
     private static let hubName = "hub.example"
 
-    /// - Parameter isMetered: whether about half of the machines have --metered.
-    package init(_ scenario: PathScenario, mutant: PathMutant? = nil, isMetered: Bool = false, seed: UInt64) throws {
-        self.isMetered = isMetered && scenario != .metered && scenario != .meteredBroken
+    /// - Parameters:
+    ///   - isMetered: whether about half of the machines have --metered.
+    ///   - link: the last site's uplink.
+    package init(
+        _ scenario: PathScenario, mutant: PathMutant? = nil, isMetered: Bool = false, link: SlowLink? = nil,
+        seed: UInt64
+    ) throws {
+        self.isMetered =
+            isMetered && ![.metered, .meteredBroken, .meteredFailover, .meteredSlow, .slowLink].contains(scenario)
+        self.link = link
         self.scenario = scenario
         random = SplitMix64(seed: seed)
         var settings = NetworkSettings(pool: try SubnetPool(network: try IPv4Block(parsing: "10.244.0.0/16")))
@@ -64,6 +72,9 @@ package final class PathExperiment {
         case .mixed: mixFaults()
         case .metered: spareUplinks()
         case .meteredBroken: callOnBrokenPaths()
+        case .meteredFailover: failOver()
+        case .meteredSlow: callSlowSite()
+        case .slowLink: changeRoundTrip()
         case .massStart, .changes: overload()
         }
         let found = network.violations + violations
@@ -97,6 +108,7 @@ package final class PathExperiment {
     }
 
     private func startAll() {
+        if let link { network.sites.last?.link = link }
         for machine in world.machines.dropFirst() where isMetered { machine.isMetered = chance(1, in: 2) }
         for machine in world.machines { world.start(machine) }
         pass(seconds: 25)
@@ -377,6 +389,50 @@ package final class PathExperiment {
         }
     }
 
+    private func failOver() {
+        let machines = build([(.filtering, 1), (.filtering, 1)]).flatMap(\.self)
+        let (office, shop) = (machines[0], machines[1])
+        shop.isMetered = true
+        shop.site.link = SlowLink(roundTrip: .milliseconds(60))
+        startAll()
+        world.run(for: .seconds(300))
+        // Only this pair talks, so no other path shows the contact the new address.
+        func call(for seconds: Int) -> Int {
+            (0..<seconds).count { _ in
+                world.run(for: .seconds(1))
+                return !network.connects(office, to: shop)
+            }
+        }
+        _ = call(for: Int.random(in: 60...90, using: &random))
+        shop.site.mtu = 1_300
+        shop.site.router.restart(at: network.newPublicAddress())
+        let lost = call(for: 60)
+        recovery = .seconds(lost)
+        if !(1...5).contains(lost) { fail("the path was dead for \(lost) s") }
+        for (sender, receiver) in [(office, shop), (shop, office)] {
+            let route = receiver.kernel.ownSubnet.flatMap { sender.kernel.route(to: .v4($0.base.advanced(by: 2))) }
+            // WireGuard adds 60 bytes, and pads.
+            let mtu = route?.mtu ?? .max
+            if !(1_200...1_240).contains(mtu) { fail("\(sender.name)'s route has the MTU \(mtu)") }
+        }
+    }
+
+    private func callSlowSite() {
+        let machines = build([(.filtering, 1), (.filtering, 1)]).flatMap(\.self)
+        let (office, shop) = (machines[0], machines[1])
+        shop.isMetered = true
+        shop.site.link = SlowLink(roundTrip: .milliseconds(700))
+        startAll()
+        world.run(for: UplinkExperiment.settling)
+        shop.site.uplinkBytes = [:]
+        for _ in 0..<40 {
+            if !network.connects(office, to: shop) { fail("a call is lost") }
+            world.run(for: .seconds(60))
+        }
+        let bytesPerDay = shop.site.uplinkBytes.values.reduce(0, +) * 36
+        if bytesPerDay > 3_000_000 { fail("\(shop.name) uses \(bytesPerDay) bytes a day: \(shop.site.uplinkBytes)") }
+    }
+
     private func expectIdle(_ metered: [Machine]) {
         for (one, other) in pairs where one.site !== other.site && (one.isMetered || other.isMetered) {
             let path = report(of: one, on: other)
@@ -396,6 +452,42 @@ package final class PathExperiment {
         {
             fail("the first packet from \(one.name) to \(other.name) is lost")
         }
+    }
+
+    // MARK: Slow links
+
+    private func changeRoundTrip() {
+        let machines = build([(.filtering, 1), (.filtering, 1)]).flatMap(\.self)
+        let (healthy, slow) = (machines[0], machines[1])
+        let usual = SlowLink(roundTrip: .milliseconds(60))
+        var congested = usual
+        congested.backlog = .milliseconds(2_800)
+        func cost() -> [Int] {
+            for machine in machines { machine.site.uplinkBytes = [:] }
+            world.run(for: .seconds(240))
+            return machines.map { $0.site.uplinkBytes.values.reduce(0, +) }
+        }
+        slow.site.link = usual
+        startAll()
+        world.run(for: .seconds(60))
+        let usualCost = cost()
+        let slower = [700, 2_000, 2_700].map { SlowLink(roundTrip: .milliseconds($0)) }
+        for link in slower + [usual, congested] {
+            slow.site.link = link
+            expect("the path stays direct", for: 60) {
+                let status = healthy.process?.gossip.path(to: slow.nodeID, at: world.now)
+                return status?.path.relay == nil && status?.detour == nil && network.connects(healthy, to: slow)
+            }
+            let (suspicions, name) = (world.suspicions, "at \(link.delay * 2 + link.backlog)")
+            for (machine, (bytes, usualBytes)) in zip(machines, zip(cost(), usualCost))
+            where 10 * bytes > 12 * usualBytes {
+                fail("\(name), \(machine.name) uses \(bytes) bytes in place of \(usualBytes)")
+            }
+            if world.suspicions > suspicions { fail("\(name), there are \(world.suspicions - suspicions) suspicions") }
+        }
+        if world.falseFailures > 0 { fail("live machines were declared down \(world.falseFailures) times") }
+        powerOff(slow)
+        expect("a power cut is noticed", within: 40) { healthy.process?.gossip.isLive(slow.nodeID) == false }
     }
 
     // MARK: Random faults

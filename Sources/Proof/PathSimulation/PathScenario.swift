@@ -24,6 +24,12 @@ package enum PathScenario: String, CaseIterable, Sendable {
     case metered
     /// A metered machine is called once, on a path whose tests keep failing.
     case meteredBroken = "metered-broken"
+    /// A metered site in use fails over to a narrower uplink with another address.
+    case meteredFailover = "metered-failover"
+    /// A metered site on a slow link is called once a minute.
+    case meteredSlow = "metered-slow"
+    /// A site's round trip changes between 60 ms and 3 s.
+    case slowLink = "slow-link"
     /// 64 slow machines start at once, with VXLAN.
     case massStart = "mass-start"
     /// Ten of them change their addresses in 3.5 s.

@@ -11,6 +11,10 @@ final class Site {
     var passesOnlyFeltPorts = false
     /// The switch drops packets whose source is not the host's address.
     var checksSources = false
+    /// Nil if the uplink takes no time.
+    var link: SlowLink?
+    /// The uplink drops larger packets without a word.
+    var mtu = 1_500
     /// What has left or reached the router's uplink, by the kind of packet.
     var uplinkBytes: [String: Int] = [:]
 

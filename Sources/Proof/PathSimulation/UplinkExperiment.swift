@@ -2,7 +2,7 @@ internal import Addressing
 internal import Gossip
 internal import LeaseLedger
 internal import Routing
-internal import Simulation
+package import Simulation
 
 /// Counts an idle site's bytes at its router, as Benchmarks/uplink.py does with real daemons.
 ///
@@ -15,6 +15,8 @@ package final class UplinkExperiment {
         package var metered = 0
         /// How often in a day each machine boots.
         package var reboots = 0.0
+        /// The measured site's uplink. Nil if it takes no time.
+        package var link: SlowLink?
         package var span = Duration.seconds(2_400)
         package var seed: UInt64 = 1
 
@@ -47,6 +49,7 @@ package final class UplinkExperiment {
             if isPublic { machine.publicAddress = machine.site.router.address }
             machine.isMetered = !isPublic && index >= configuration.machines - configuration.metered
         }
+        world.network.sites.last?.link = configuration.link
     }
 
     package func run() -> Result {

@@ -54,6 +54,8 @@ final class World {
     private(set) var work = Duration.zero
     /// How often a machine whose feltd runs was declared unreachable.
     private(set) var falseFailures = 0
+    /// How often any machine was suspected.
+    private(set) var suspicions = 0
 
     private var queue = EventQueue<(machine: Machine, process: Machine.Process, event: Event)>()
 
@@ -106,9 +108,14 @@ final class World {
     func run(for span: Duration) {
         let end = now + span
         collectArrivals()
-        while let time = queue.nextTime, time <= end, let (_, (machine, process, event)) = queue.next() {
+        while let time = [queue.nextTime, network.nextTransit].compactMap(\.self).min(), time <= end {
             now = time
             network.now = time
+            guard time != network.nextTransit, let (_, (machine, process, event)) = queue.next() else {
+                network.finishTransit()
+                collectArrivals()
+                continue
+            }
             guard machine.process === process else { continue }
             switch event {
             case .input(let input): process.inputs.append(input)
@@ -246,6 +253,7 @@ final class World {
             post(.gossip(.seeds([seed].compactMap(\.self))), to: machine, after: .milliseconds(1))
         case .event(.liveness(let node, .unreachable)):
             if machines.contains(where: { $0.nodeID == node && $0.process != nil }) { falseFailures += 1 }
+        case .event(.liveness(_, .suspect)): suspicions += 1
         case .peersChanged where mutant == .lacksBudgets:
             charge(Cost.process, to: machine)
             post(.routing(.testPaths), to: machine)

@@ -11,6 +11,8 @@ package struct Experiment {
         package var loss = 0.0
         package var duplication = 0.0
         package var latency: ClosedRange<Duration> = .microseconds(200) ... .microseconds(800)
+        /// The last node's uplink. Nil if it is as fast as the others.
+        package var link: SlowLink?
         /// The virtual duration of the scenario, without the start and the end.
         package var span = Duration.seconds(60)
         /// Whether, in addition to the scenario, one node in ten is stopped for seconds at a time.
@@ -28,7 +30,8 @@ package struct Experiment {
         /// Whether the experiment begins with a cluster that has been running for a long time. A start of thousands of
         /// nodes would be another experiment, and their tables would share no memory.
         var beginsSettled: Bool {
-            translated == 0 && metered == 0 && (scenario.beginsSettled || (scenario == .churn && nodes > 256))
+            translated == 0 && metered == 0 && link == nil
+                && (scenario.beginsSettled || (scenario == .churn && nodes > 256))
         }
     }
 
@@ -73,6 +76,7 @@ package struct Experiment {
         cluster.network.latency = configuration.latency
         random = SplitMix64(seed: Mixing.mix(configuration.seed))
         for _ in 0..<nodes { cluster.addNode() }
+        cluster.network.links[nodes - 1] = configuration.link
         for index in (nodes - Int(Double(nodes) * configuration.metered))..<nodes { cluster.meter(index) }
         if configuration.scenario == .routers {
             buildSites()

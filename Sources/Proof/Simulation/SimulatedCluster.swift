@@ -172,7 +172,8 @@ package struct SimulatedCluster {
             guard let (target, source) = carry(from: index, to: destination), let beacon, !network.loses(&random) else {
                 break
             }
-            queue.add(.beacon(beacon, from: source, to: target), at: now + network.delay(&random))
+            guard let time = arrival(of: beacon.bytes.count, from: index, to: target, at: destination) else { break }
+            queue.add(.beacon(beacon, from: source, to: target), at: time)
         case .commit(let commit):
             queue.add(.committed(index, run: nodes[index].run, commit), at: now + commitTime)
         case .peersChanged(let changed):
@@ -206,7 +207,15 @@ package struct SimulatedCluster {
         let datagram = IncomingDatagram(bytes: bytes, source: source, isAtDoor: key == nil)
         for _ in 0..<(network.duplicates(&random) ? 2 : 1) where !network.loses(&random) {
             let event = Event.datagram(datagram, key: key, from: Int32(index), to: Int32(target))
-            queue.add(event, at: now + network.delay(&random))
+            if let time = arrival(of: length, from: index, to: target, at: destination) { queue.add(event, at: time) }
         }
+    }
+
+    /// When a datagram of this length arrives. Nil if a queue drops it.
+    private mutating func arrival(of length: Int, from index: Int, to target: Int, at endpoint: Endpoint) -> Instant? {
+        let delay = network.delay(&random)
+        guard !Self.isOnLAN(endpoint) else { return now + delay }
+        return network.cross(length + Self.packetOverhead, from: index, to: target, at: now, using: &random)
+            .map { $0 + delay }
     }
 }

@@ -1,6 +1,7 @@
 import ArgumentParser
 internal import LeaseLedger
 internal import PathSimulation
+internal import Simulation
 
 /// Plays scenarios with whole nodes, and judges them by the containers' packets.
 struct Paths: ParsableCommand {
@@ -14,6 +15,7 @@ struct Paths: ParsableCommand {
     @Option(help: "How many seeds for each scenario.") var runs: UInt16 = 1
     @Flag(help: "Give about half of the machines --metered.") var metered = false
     @Flag(help: "Play each mutant instead; exit 5 if one is not found.") var mutants = false
+    @OptionGroup var uplink: LinkOptions
 
     func run() throws {
         let scenarios = PathScenario.allCases.filter { scenario == nil || $0.rawValue == scenario }
@@ -28,7 +30,7 @@ struct Paths: ParsableCommand {
     private func holds(_ scenario: PathScenario) throws -> Bool {
         var (failed, slowest) = (0, Duration.zero)
         for seed in (0..<runs).map({ seed &+ UInt64($0) }) {
-            let result = try PathExperiment(scenario, isMetered: metered, seed: seed).run()
+            let result = try PathExperiment(scenario, isMetered: metered, link: uplink.link, seed: seed).run()
             slowest = max(slowest, result.recovery)
             guard !result.violations.isEmpty else { continue }
             failed += 1

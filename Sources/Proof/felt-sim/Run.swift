@@ -22,6 +22,7 @@ struct Run: ParsableCommand {
     @Option(help: "The share of the nodes that a partition cuts off, 0 to 1.") var cut = 0.5
     @Option(help: "The share of the nodes that are behind NAT, 0 to 1.") var nat = 0.0
     @Option(help: "The share of the nodes that have --metered, 0 to 1.") var metered = 0.0
+    @OptionGroup var uplink: LinkOptions
     @Option(name: [.customShort("o"), .customLong("output")], help: "table or json.") var output = Output.table
 
     func run() throws {
@@ -63,6 +64,7 @@ struct Run: ParsableCommand {
         configuration.duplication = duplication
         configuration.latency = try latencyRange()
         configuration.span = .milliseconds(Int64(minutes * 60_000))
+        configuration.link = uplink.link
         configuration.pauses = pauses
         configuration.cut = cut
         configuration.translated = nat

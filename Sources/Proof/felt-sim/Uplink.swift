@@ -1,5 +1,6 @@
 import ArgumentParser
 internal import PathSimulation
+internal import Simulation
 
 /// Prints what an idle site costs.
 struct Uplink: ParsableCommand {
@@ -14,6 +15,7 @@ struct Uplink: ParsableCommand {
     @Option(help: "Virtual minutes of counting.") var minutes = 40
     @Option(help: "The most megabytes a day that pass.") var limit = Double.infinity
     @Option(help: "The seed.") var seed: UInt64 = 1
+    @OptionGroup var uplink: LinkOptions
 
     func validate() throws {
         guard (2...250).contains(machines) else { throw ValidationError("--machines must be from 2 to 250") }
@@ -32,6 +34,7 @@ struct Uplink: ParsableCommand {
         configuration.reboots = reboots
         configuration.span = .seconds(60 * minutes)
         configuration.seed = seed
+        configuration.link = uplink.link
         let result = try UplinkExperiment(configuration).run()
         let total = result.bytesPerDay.values.reduce(0, +)
         for (kind, bytes) in result.bytesPerDay.sorted(by: { ($0.value, $0.key) > ($1.value, $1.key) }) + [

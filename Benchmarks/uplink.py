@@ -82,6 +82,8 @@ class Site:
         for number in range(2, options.machines):
             Machine(world, f"n{number}", router=Router(world, options.routers, lan=f"192.168.{number}"))
         self.router = Router(world, options.routers)
+        if options.round_trip:
+            self.router.slow_down(options.round_trip)
         self.machine = Machine(world, "site", *shlex.split(options.flags), router=self.router)
         self.cipher = ChaCha20Poly1305(base64.b64decode(world.key.read_bytes()))
         self.sent: Counter[str] = Counter()
@@ -143,6 +145,7 @@ def main() -> None:
     parser.add_argument("--routers", default="filtering", choices=["filtering", "symmetric"])
     parser.add_argument("--backend", default="auto", choices=["auto", "wireguard"])
     parser.add_argument("--flags", default="", help="more flags for the site's feltd, as in --flags=--no-relay")
+    parser.add_argument("--round-trip", type=int, default=0, help="of the site's uplink, in milliseconds")
     parser.add_argument("--settle", type=float, default=200, help="seconds before the counting begins")
     parser.add_argument("--seconds", type=float, default=600, help="best a multiple of WireGuard's two minutes")
     options = parser.parse_args()

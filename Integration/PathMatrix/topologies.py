@@ -135,6 +135,13 @@ def narrow(world: World, build: Callable[[World], None]) -> None:
         world.internet.nft(f"add rule ip narrow f {side} {(last.router or last).port} ip length > 1492 drop")
 
 
+def slow(world: World, build: Callable[[World], None]) -> None:
+    """The last site is behind a satellite."""
+    build(world)
+    last = world.machines[-1]
+    (last.router or last).slow_down(700)
+
+
 def blocked(world: World) -> None:
     """A security group that opens only gossip's port."""
     public(world)
@@ -192,10 +199,12 @@ TOPOLOGIES = {
     "auto-lossy": Topology("auto", sites, trial=partial(trials.unkind_provider, share=30)),
     "auto-named": Topology("auto", named, "relayed", trial=trials.dynamic_address),
     "auto-sites": Topology("auto", sites, "direct"),
+    "auto-slow": Topology("auto", partial(slow, build=sites), "direct", trial=trials.calm),
     "auto-neighbours": Topology("auto", neighbours, "lan"),
     "metered-sites": metered("auto", metered_sites, "direct", trial=trials.silence),
     "metered-symmetric": metered("wireguard", partial(metered_sites, kind="symmetric"), "relayed", trial=trials.silence),
     "metered-failover": metered("auto", metered_sites, "direct", trial=trials.contact_off),
+    "metered-narrowed": metered("auto", metered_sites, "direct", trial=trials.narrower_uplink),
     "metered-one-contact": metered("auto", partial(sites, flags="--metered"), "direct"),
     "metered-neighbours": metered("auto", partial(neighbours, flags="--metered"), "lan"),
     "metered-no-contact": metered("auto", partial(sites, first="--no-relay", flags="--metered"), "direct"),

@@ -218,6 +218,50 @@ def idle(world: World) -> None:
     wait_for(keepalives, 100)
 
 
+def daily_bytes(router: Router, seconds: int) -> int:
+    """Counts what passes the router's uplink in both directions, and extrapolates it to a day."""
+    router.nft("""table ip bill {
+        counter uplink {}
+        chain inward { type filter hook prerouting priority -450; iifname eth0 counter name uplink; }
+        chain outward { type filter hook postrouting priority 450; oifname eth0 counter name uplink; }
+    }""")
+    time.sleep(seconds)
+    words = run(*router.prefix, "nft", "list", "counter", "ip", "bill", "uplink").split()
+    router.nft("delete table ip bill")
+    return int(words[words.index("bytes") + 1]) * 86_400 // seconds
+
+
+def calm(world: World) -> None:
+    """A slow link costs about as much as a fast one."""
+    router = world.machines[-1].router
+    assert router
+    costs = {}
+    for round_trip in (60, 2000, 700):
+        router.slow_down(round_trip)
+        time.sleep(30)
+        costs[round_trip] = daily_bytes(router, 120)
+    assert 0 < max(costs.values()) <= 1.2 * costs[60], f"the bytes a day, by the round trip, are {costs}"
+
+
+def narrower_uplink(world: World) -> None:
+    """The last site fails over to an uplink that has another address, and drops large packets without a word."""
+    one, other = world.machines[-2:]
+    assert other.router
+    stays(partial(lane, one, other, "flannel-wg"), 30)
+    for side in ("iifname", "oifname"):
+        world.internet.nft(f"""add table ip narrow
+            add chain ip narrow f {{ type filter hook forward priority 0; }}
+            add rule ip narrow f {side} {other.router.port} ip length > 1300 drop""")
+    other.router.host += 1
+    other.router.configure()
+    run(*other.router.prefix, "conntrack", "-F")
+    wait_for(partial(lane, other, one, "flannel-wg"), 8)
+    stays(partial(lane, one, other, "flannel-wg"), 30)
+    for sender, receiver in ((one, other), (other, one)):
+        assert sender.sends_to(receiver), f"large packets of {sender.name} are lost"
+    world.internet.nft("delete table ip narrow")
+
+
 def fall_silent(world: World) -> None:
     def idleness() -> str:
         metered = [machine for machine in world.machines if "--metered" in machine.flags]
@@ -248,14 +292,7 @@ def silence(world: World) -> None:
     last = world.machines[-1]
     assert last.router
     fall_silent(world)
-    last.router.nft("""table ip bill {
-        counter uplink {}
-        chain inward { type filter hook prerouting priority -450; iifname eth0 counter name uplink; }
-        chain outward { type filter hook postrouting priority 450; oifname eth0 counter name uplink; }
-    }""")
-    time.sleep(120)
-    words = run(*last.router.prefix, "nft", "list", "counter", "ip", "bill", "uplink").split()
-    daily = int(words[words.index("bytes") + 1]) * 720
+    daily = daily_bytes(last.router, 120)
     assert 0 < daily < 1e6, f"{last.name} uses {daily} bytes a day"
     first_datagrams(world.machines)
 

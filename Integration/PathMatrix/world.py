@@ -90,6 +90,13 @@ class Host(Space):
             f"route add default via {self.network}.1",
         )
 
+    def slow_down(self, round_trip: int) -> None:
+        """Gives the link this round trip in milliseconds, a jitter of a tenth, 8 Mbit/s and a queue."""
+        shape = f"root netem delay {round_trip / 2}ms {round_trip / 20}ms rate 8mbit limit 2000".split()
+        run(*self.prefix, "tc", "qdisc", "replace", "dev", "eth0", *shape)
+        run(*self.upstream.prefix, "tc", "qdisc", "replace", "dev", self.port, *shape)
+        self.world.round_trip = round_trip / 1000
+
 
 class Router(Host):
     """A filtering router keeps one port for all destinations; a symmetric one does not. Both admit only answers, forget
@@ -183,13 +190,15 @@ class Machine(Host):
         with peer.container.inside(socket.socket) as listener, self.container.inside(socket.socket) as sender:
             listener.bind((peer.container_address, 0))
             listener.listen()
-            listener.settimeout(5)
-            sender.settimeout(0.9)
+            # A first packet may wait for WireGuard's handshake, and pass the slow link twice on its way to a relay.
+            delay = 4 * self.world.round_trip
+            listener.settimeout(5 + delay)
+            sender.settimeout(0.9 + delay)
 
             def receive() -> None:
                 try:
                     with listener.accept()[0] as connection:
-                        connection.settimeout(5)
+                        connection.settimeout(5 + delay)
                         while part := connection.recv(1 << 16):
                             received.update(part)
                 except OSError:
@@ -229,6 +238,8 @@ class World:
         self.machines: list[Machine] = []
         # The address to join, if the first machine does not have it itself.
         self.seed = ""
+        # Of the slowest link, in seconds.
+        self.round_trip = 0.0
         self.hosts = folder / "hosts"
         self.internet = Space(self)
 

@@ -37,8 +37,10 @@ import Testing
     }
 
     @Test func `a short call each minute draws no ping`() {
-        let effects = watch {
-            TrafficCounters(sent: 100 * ($0 / 60) + 100 * (($0 + 1) / 60), received: 100 * (($0 + 1) / 60))
+        let effects = watch { second in
+            // The call's last packet leaves a second later, and only WireGuard's keepalive answers it.
+            let (calls, lastPackets, keepalives) = ((second + 1) / 60, second / 60, (second + 50) / 60)
+            return TrafficCounters(sent: 100 * (calls + lastPackets), received: 100 * calls + 32 * keepalives)
         }
         #expect(effects.isEmpty)
     }

@@ -123,6 +123,14 @@ struct Surroundings: Sendable {
         endpoints.isEmpty || endpoints.contains { $0.address.family == endpoint.address.family }
     }
 
+    /// False for an address of another range than this node's. A joiner publishes its private address before it knows
+    /// that it is behind NAT.
+    func mayShareSite(with endpoint: Endpoint) -> Bool {
+        guard !isBehindNAT else { return false }
+        guard let own = endpoints.first?.address.v4, let other = endpoint.address.v4 else { return true }
+        return own.bits >> 24 == other.bits >> 24
+    }
+
     /// Whether another machine can be at the endpoint. Private addresses repeat, so a peer may have this machine's.
     func mayBePeer(_ endpoint: Endpoint) -> Bool {
         guard endpoint.port != 0, endpoint.port != endpoints.first?.port || !isOwn(endpoint.address) else {

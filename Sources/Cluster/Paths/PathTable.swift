@@ -221,7 +221,8 @@ package struct PathTable: Sendable {
 
     package func roundTrip(to node: NodeID) -> RoundTrip {
         var roundTrip = peers[node]?.roundTrip ?? RoundTrip()
-        if surroundings.isBehindNAT { roundTrip.isRemote = true }
+        let mayBeNear = peers[node]?.published.endpoints.first.map(surroundings.mayShareSite) ?? true
+        if !mayBeNear { roundTrip.isRemote = true }
         return roundTrip
     }
 

@@ -25,9 +25,9 @@ package struct WaitingMachine: Hashable, Sendable {
 /// The refused machines, for the admin to approve. Each member keeps those that it has heard, and reports them to the
 /// admin, which keeps all.
 ///
-/// A thief can knock under any number of identities, forge source addresses, and send reports from a stolen member. So
-/// an address has only a few places, and a full room gives up an entry of the member that has filled it most, one with
-/// an unproven address first.
+/// A thief can knock under any number of identities, forge source addresses, and send reports from a stolen member. So a
+/// full room first takes a place from an address that has more than its share. Among the entries in question, it gives
+/// up one of the member that has filled it most, one with an unproven address first.
 struct WaitingRoom: Sendable {
     private struct Entry {
         var machine: WaitingMachine
@@ -41,8 +41,9 @@ struct WaitingRoom: Sendable {
     /// When `reports` must be called next.
     private(set) var nextReport: Instant?
     private var lastReport: Instant?
+    private var lastEviction: Instant?
 
-    private static let maxOfOneSender = 16
+    private static let shareOfOneSender = 16
     private static let maxEntries = 256
     private static let memory = Duration.seconds(86_400)
     /// The least time between two batches of reports, and between two reports of one machine.
@@ -73,14 +74,23 @@ struct WaitingRoom: Sendable {
         }
         if let reportedAt = entry.reportedAt, now - reportedAt >= Self.repeatPause { entry.reportedAt = nil }
         entries.append(entry)
-        makeRoom(among: entries.indices.filter { entries[$0].sender == entry.sender }, limit: Self.maxOfOneSender)
-        makeRoom(among: Array(entries.indices), limit: Self.maxEntries)
+        if entries.count > Self.maxEntries {
+            makeRoom()
+            lastEviction = now
+        }
         if entry.reportedAt == nil { planReport(now) }
         return isNew
     }
 
-    private mutating func makeRoom(among places: [Int], limit: Int) {
-        guard places.count > limit else { return }
+    /// Whether a machine has lately lost its place to another.
+    func isOverflowing(at now: Instant) -> Bool { lastEviction.map { now - $0 < .seconds(600) } ?? false }
+
+    private mutating func makeRoom() {
+        let counts = Dictionary(entries.map { ($0.sender, 1) }, uniquingKeysWith: +)
+        let highest = counts.values.max() ?? 0
+        let places = entries.indices.filter {
+            highest <= Self.shareOfOneSender || counts[entries[$0].sender] == highest
+        }
         let shares = Dictionary(places.map { (entries[$0].machine.witness, 1) }, uniquingKeysWith: +)
         let most = shares.values.max()
         let largest = places.filter { shares[entries[$0].machine.witness] == most }

@@ -31,6 +31,15 @@ import Testing
         expectKept(shop)
     }
 
+    @Test mutating func `all machines behind one NAT have a place, and a full room says that more wait`() {
+        for _ in 0..<256 { knock(from: 1) }
+        #expect(room.machines.count == 256)
+        #expect(!room.isOverflowing(at: .zero))
+        let shop = knock(from: 2, isProven: false)
+        expectKept(shop)
+        #expect(room.isOverflowing(at: .zero))
+    }
+
     @Test mutating func `forged source addresses displace no machine that has proven its own`() {
         let shop = knock(from: 1)
         for host: UInt32 in 0..<1_000 { knock(from: host % 2 == 0 ? 1 : host, isProven: false) }

@@ -67,5 +67,19 @@ struct Invitation: CustomStringConvertible {
         return nil
     }
 
+    /// A member keeps its groups when it joins again. Nil unless the invitation would have given it others.
+    static func warning(about id: String, _ status: StatusInfo, _ roster: AccessInfo) -> String? {
+        guard let own = roster.machines.first(where: { $0.nodeID == status.nodeID }), own.invitation != id,
+            let invitation = roster.invitations.first(where: { $0.id == id })
+        else { return nil }
+        let missing = invitation.groups.filter { !own.groups.contains($0) }
+        guard !missing.isEmpty else { return nil }
+        return """
+            this machine was a member already, so the invitation has not put it into \(missing.joined(separator: ",")). \
+            To do that, run on \((roster.admin ?? "the admin").shown):
+              sudo leasectl node groups \(status.nodeID.prefix(8)) \((own.groups + missing).joined(separator: ","))
+            """
+    }
+
     private static func list(_ seeds: [Endpoint]) -> String { seeds.map(\.description).joined(separator: ", ") }
 }

@@ -12,13 +12,15 @@ struct Up: AsyncParsableCommand {
         abstract: "Run feltd as a service, and wait until containers can reach the other machines.",
         discussion: """
             Stores the given flags in /etc/felt/feltd.json, starts the service now and at each boot, and prints the command \
-            that adds the next machine. Without systemd, feltd runs in the foreground.
+            that adds the next machine. With nothing to change, it restarts nothing. Without systemd, feltd runs in the foreground.
 
             First machine:  feltd up --backend auto
             Next machines:  echo TOKEN | feltd up --join -
             """)
 
     @OptionGroup var arguments: Arguments
+
+    private static let unchanged = "\nNo setting has changed, so feltd was not restarted."
 
     static func run(_ given: [Setting: [String]]) async throws {
         guard geteuid() == 0 else {
@@ -31,7 +33,7 @@ struct Up: AsyncParsableCommand {
         let newcomer = Newcomer(settings, given: given)
         if given.isEmpty, case .success(let greeting) = newcomer.look() {
             SystemdService.startNames(settings, anew: false)
-            return print(greeting)
+            return print(greeting + (files.areRead(by: settings) ? unchanged : ""))
         }
         guard SystemdService.isInstalled else {
             guard !newcomer.isRunning else {
@@ -59,8 +61,17 @@ struct Up: AsyncParsableCommand {
             }
             let previous = files.contents
             let (wasInUse, wasMember) = (SystemdService.isInUse, newcomer.isMember)
-            do { try files.keep(given, joins: settings.joins) } catch { throw StartFailure("\(error)") }
-            try SystemdService.restart()
+            let hasChanged: Bool
+            do {
+                hasChanged = try files.keep(
+                    given, joins: settings.joins, isListed: newcomer.isListed,
+                    environment: ServiceVariables(path: ServiceFiles.environment).environment)
+            } catch {
+                throw StartFailure("\(error)")
+            }
+            let isCurrent =
+                !hasChanged && files.areRead(by: settings) && newcomer.runsThisRelease && SystemdService.isActive
+            if isCurrent { try SystemdService.enable() } else { try SystemdService.restart() }
             var refusal: String?
             do throws(StartFailure) {
                 let greeting = try newcomer.awaitPeers {
@@ -68,14 +79,16 @@ struct Up: AsyncParsableCommand {
                     return refusal
                 }
                 if newcomer.access?.version != nil { files.eraseInvitation() }
-                SystemdService.startNames(settings, anew: given["dns-port"] != nil || !settings.hasNames)
-                print(greeting)
+                let namesMayDiffer = given["dns-port"] != nil || !settings.hasNames
+                SystemdService.startNames(settings, anew: namesMayDiffer && !isCurrent)
+                print(greeting + (isCurrent ? unchanged : ""))
             } catch {
                 // feltd refuses these settings, or the cluster this machine.
                 guard refusal != nil else { throw error }
                 guard wasMember || newcomer.access?.refusal == nil else {
                     throw StartFailure("\(error). feltd keeps asking, and joins once it is approved")
                 }
+                guard !isCurrent else { throw error }
                 guard wasInUse else {
                     // Before the settings are gone: without them, feltd would start a cluster of its own.
                     try SystemdService.disable()
@@ -161,6 +174,17 @@ struct Newcomer {
     var isRunning: Bool { (try? connect()) != nil }
     var access: AccessStatus? { status?.access }
 
+    var runsThisRelease: Bool { (try? connect().call(ControlMethods.version))?.version == ControlProtocol.release }
+
+    /// Whether a managed cluster's roster lists the machine, and it has not left.
+    var isListed: Bool {
+        guard let status, status.state != "departed", let info = try? connect().call(ControlMethods.access) else {
+            return false
+        }
+        return info.refusal == nil
+            && info.machines.contains { $0.nodeID == status.nodeID && ["listed", "admin"].contains($0.state) }
+    }
+
     /// Whether the machine holds a subnet in a cluster with others, so that its settings are worth going back to.
     var isMember: Bool {
         guard let status, status.ready, status.lease != nil else { return false }
@@ -183,16 +207,13 @@ struct Newcomer {
 
     /// Why the cluster does not let this machine in. The first answer may come from a member that is behind.
     func refusal() -> String? {
-        guard access?.refusal != nil, !awaitsRecovery(access) else { return nil }
+        guard !hasRecoveryLine, access?.refusal != nil else { return nil }
         sleep(2)
         return access?.refusal
     }
 
-    /// Whether the machine has come with a recovery line. The members refuse it until it has been made the admin.
-    private func awaitsRecovery(_ access: AccessStatus?) -> Bool {
-        guard let access else { return false }
-        return isJoining && settings.token?.isRecoveryLine == true && access.version == nil
-    }
+    /// The members refuse such a machine until it has been made the admin, so their refusal is no failure.
+    private var hasRecoveryLine: Bool { isJoining && settings.token?.isRecoveryLine == true }
 
     /// - Parameter failure: why feltd cannot start. Nil if it runs or may still start.
     /// - Returns: what the operator should know now.
@@ -218,7 +239,9 @@ struct Newcomer {
         do throws(ControlClientError) {
             let client = try connect()
             let status = try client.call(ControlMethods.status)
-            if awaitsRecovery(status.access), status.access?.refusal != nil || !awaitsTests {
+            if hasRecoveryLine, let access = status.access,
+                access.refusal != nil || access.version == nil && !awaitsTests
+            {
                 return .success(
                     "feltd runs, and is no member yet. To make this machine the admin, run:\n  sudo leasectl access recover -"
                 )
@@ -236,7 +259,11 @@ struct Newcomer {
             }
             let reach = Reach(peers)
             if let problem = reach.problem { return .failure(StartFailure(problem)) }
-            return .success(greeting(status, reach, invitation))
+            var unusedInvitation: String?
+            if isJoining, let id = settings.token?.invitationID {
+                unusedInvitation = Invitation.warning(about: id, status, try client.call(ControlMethods.access))
+            }
+            return .success(greeting(status, reach, invitation, warning: unusedInvitation))
         } catch {
             return .failure(StartFailure("\(error)."))
         }
@@ -255,13 +282,14 @@ struct Newcomer {
         return nil
     }
 
-    private func greeting(_ status: StatusInfo, _ reach: Reach, _ invitation: Invitation) -> String {
+    private func greeting(_ status: StatusInfo, _ reach: Reach, _ invitation: Invitation, warning: String?) -> String {
         let reported = (status.settingWarnings ?? []) + (status.dataplane.notes ?? [])
         // A file may have changed since feltd started.
         let unreported = settings.warnings.filter { warning in !reported.contains { $0.subject == warning.input } }
         let sentences = reported.map { "\($0.subject) \($0.message)" } + unreported.map { "\($0.input) \($0.problem)" }
         let notes = sentences.map { "\nNote: \($0)" }.joined()
-        let warnings = status.dataplane.failures.map { "\nWarning: \($0.subject): \($0.message)" }.joined()
+        let failures = status.dataplane.failures.map { "\($0.subject): \($0.message)" }
+        let warnings = (failures + [warning].compactMap(\.self)).map { "\nWarning: \($0)" }.joined()
         let lease = (status.lease ?? "none") + (status.pool.ipv6Subnet.map { " (IPv6: \($0))" } ?? "")
         let encryption = status.dataplane.encryption.map { "\nEncryption: \($0)." } ?? ""
         let dnsmasq = (status.names == nil ? nil : Dnsmasq.problem).map {
@@ -290,12 +318,17 @@ private enum SystemdService {
         ["is-active", "is-enabled"].contains { (try? run("systemctl", $0, "--quiet", unit)) != nil }
     }
 
+    static var isActive: Bool { (try? run("systemctl", "is-active", "--quiet", unit)) != nil }
+
+    /// Makes the service start at each boot.
+    static func enable() throws(StartFailure) { try run("systemctl", "enable", "--quiet", unit) }
+
     /// Starts the service with its present settings, now and at each boot. Returns while it starts.
     static func restart() throws(StartFailure) {
         // A package manager has done the first two already; an unpacked archive has not.
         try run("systemd-sysusers", "felt.conf")
         try run("systemctl", "daemon-reload")
-        try run("systemctl", "enable", "--quiet", unit)
+        try enable()
         // `restart --no-block` would leave the previous process running for a moment, and it would answer.
         try run("systemctl", "stop", unit)
         try run("systemctl", "start", "--no-block", unit)

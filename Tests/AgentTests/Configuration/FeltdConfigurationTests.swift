@@ -1,4 +1,5 @@
 import Addressing
+import ControlAPI
 import Glibc
 import LeaseLedger
 import Logging
@@ -162,5 +163,33 @@ import Testing
         let changed = try configure(config: kept)
         #expect(changed.request.vni == 8 && changed.joins == wanted.joins, "other settings stay")
         #expect(changed.keyFile?.hasPrefix("/") == true && changed.keyFile?.hasSuffix("/keys") == true)
+    }
+
+    @Test func `feltd up stores no key that holds its default`() throws {
+        let scratch = try Scratch()
+        let files = ServiceFiles(directory: "\(scratch.path)/felt")
+        func keys() throws -> [String] { try ConfigurationFile(path: files.settings).members.map(\.key) }
+        #expect(try files.keep(["metered": ["true"], .backend: ["auto"]], joins: []))
+        #expect(try keys() == ["backend", "metered"])
+        #expect(try files.keep(["metered": ["false"], "client-port": ["8471"], "no-names": ["false"]], joins: []))
+        #expect(try keys() == ["backend"])
+        #expect(try !files.keep(["metered": ["false"], .backend: ["auto"]], joins: []))
+
+        let netConf = "\(scratch.path)/net-conf.json"
+        try Files.write(Array(#"{"Network":"10.9.0.0/16","Backend":{"Type":"vxlan","GBP":true}}"#.utf8), to: netConf)
+        try files.keep([.netConf: [netConf], "gbp": ["false"]], joins: [])
+        #expect(try keys().contains("gbp"), "it overrides another file")
+    }
+
+    @Test(arguments: [true, false]) func `only a listed machine does without its invitation`(isListed: Bool) throws {
+        let scratch = try Scratch()
+        let files = ServiceFiles(directory: "\(scratch.path)/felt")
+        var token = JoinToken(key: ClusterKey(), clusterID: 7, seeds: [])
+        token.invitation = JoinToken.Invitation(anchor: NodeID(bits: 1), seed: ClusterKey().bytes)
+        let flags: [Setting: [String]] = [.join: ["-"]]
+        try files.keep(flags, joins: [.token(token)])
+        #expect(try !files.keep(flags, joins: [.token(token)]))
+        files.eraseInvitation()
+        #expect(try files.keep(flags, joins: [.token(token)], isListed: isListed) == !isListed)
     }
 }

@@ -25,6 +25,9 @@ struct ConfigurationFile {
         (self.path, self.input, self.members) = (path, input, members)
     }
 
+    /// A file that has yet to be written.
+    init(path: String, members: [JSONValue.Member]) { (self.path, self.input, self.members) = (path, path, members) }
+
     init(path: String) throws(ConfigurationError) {
         try self.init(ConfigurationReader(named: NamedValue(input: "the file", values: [path])))
     }

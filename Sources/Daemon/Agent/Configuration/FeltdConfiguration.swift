@@ -7,7 +7,7 @@ internal import POSIX
 
 /// feltd's validated configuration. Each setting comes from the first source that has it: flag, environment, --config
 /// file, --net-conf file, flannel's imported configuration, default.
-package struct FeltdConfiguration: Sendable {
+package struct FeltdConfiguration: Equatable, Sendable {
     /// A value of --join.
     package enum JoinTarget: Hashable, Sendable {
         case host(HostPort)

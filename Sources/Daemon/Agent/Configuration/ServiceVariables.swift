@@ -16,6 +16,9 @@ package struct ServiceVariables {
         file.variables[setting.environmentName].flatMap { $0.trimmed.isEmpty ? nil : $0 }
     }
 
+    /// The settings that the service gets from the file.
+    package var environment: [String: String] { file.variables }
+
     /// A variable with which feltd would not start.
     package var unknown: ConfigurationError? {
         let known = Set(Setting.allCases.map(\.environmentName))

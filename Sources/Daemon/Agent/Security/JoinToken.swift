@@ -2,6 +2,7 @@ package import Addressing
 internal import ControlAPI
 internal import Crypto
 internal import LeaseLedger
+internal import LeaseStore
 
 /// What a new node needs to join: the cluster's key, its identity, and the addresses of members. Keep it secret.
 ///
@@ -30,6 +31,12 @@ package struct JoinToken: Hashable, Sendable {
 
     /// Whether it leads to a managed cluster, but admits no machine.
     package var isRecoveryLine: Bool { invitation != nil && invitation?.seed == nil }
+
+    /// As `leasectl access` shows it. Nil unless the token is an invitation.
+    package var invitationID: String? {
+        guard let seed = invitation?.seed, let key = NodeIdentity(privateKeyBytes: seed)?.publicKey else { return nil }
+        return Roster.Invitation.id(ofKey: key).hexadecimal
+    }
 
     static let maxSeeds = 8
     private static let prefixes = ["felt1-", "felt2-"]

@@ -2,9 +2,33 @@ internal import ControlAPI
 internal import Glibc
 import Testing
 
+/// The rows of the guide's table "Replace the admin". Each has a test below.
+private enum Situation: String, CaseIterable {
+    case lostWithoutBackup = "lost, and you have no backup"
+    case lostWithBackup = "lost, and you have a backup"
+    case memberTakesOver = "lost or stolen, and a member is to take over"
+    case stolenWithBackup = "stolen or broken into, and you have a backup"
+
+    static func rows() throws -> [[String]] {
+        try DocumentationPage(topic: "guide/access").rows(under: "Replace the admin")
+    }
+
+    /// Runs the row's command in a lab whose admin is n1.
+    func recover(on node: Node, code: String) throws -> Command {
+        let cell = try #require(try Self.rows().first { $0[0] == rawValue }?.last)
+        let words = cell.replacing("`", with: "").split(separator: " ").map { $0 == "hq" ? "n1" : String($0) }
+        try #require(words.first == "leasectl")
+        return try Command.run(["sh", "-c", #"printf %s "$0" | "$@""#, code] + node.leasectl.base + words.dropFirst())
+    }
+}
+
 extension Integration {
     /// The operator logs in on the admin's replacement, and nowhere else.
     @Suite(.serialized) struct LostAdminTests {
+        @Test func `every situation in the guide's table has a test`() throws {
+            #expect(try Situation.rows().map { $0[0] } == Situation.allCases.map(\.rawValue))
+        }
+
         @Test func `an old backup on other hardware undoes no removal and no rule, and cuts off no newer shop`()
             async throws
         {
@@ -34,7 +58,7 @@ extension Integration {
             try await waitUntil("it says what to do", up.log) { $0.contains("sudo leasectl access recover -") }
             let wrong = try admin.leasectl.run("access", "recover", "-", input: String(repeating: "0", count: 32))
             #expect(wrong.status == .exited(5) && wrong.errors.contains("typing error"), "\(wrong)")
-            let recovery = try admin.leasectl.run("access", "recover", "-", input: code)
+            let recovery = try Situation.lostWithoutBackup.recover(on: admin, code: code)
             #expect(recovery.succeeded && recovery.output.contains("it replaces \"n1\""), "\(recovery)")
             for shop in lab.nodes.dropFirst() {
                 try await waitUntil("\(shop.name) follows hq", shop.leasectl.roster().admin) { $0 == "hq" }
@@ -95,7 +119,7 @@ extension Integration {
             try admin.start()
             try await admin.waitRefused("leasectl access recover -")
 
-            let recovery = try admin.leasectl.run("access", "recover", "--local", "-", input: code)
+            let recovery = try Situation.stolenWithBackup.recover(on: admin, code: code)
             #expect(recovery.succeeded, "\(recovery)")
             for change in [
                 "`allow all all` is added", "`allow all all` is removed", "was removed, and is a member again",
@@ -105,6 +129,47 @@ extension Integration {
             try await lab.expectMail(to: admin, from: shops, arrives: shops)
             try admin.leasectl.must("allow", "n1", "n2", "--wait", "--timeout", "30")
             try await lab.expectMail(to: shops[0], from: [admin, shops[1]], arrives: [admin])
+        }
+
+        @Test func `a backup with the same machine ID closes an intruder's ports, also after a restart`() async throws {
+            let (lab, code) = try await Lab.chain(nodes: 2)
+            let (admin, shop) = (lab.nodes[0], lab.nodes[1])
+            try lab.restrictShops()
+            try await admin.waitStored()
+            try admin.stop()
+            let restore = try admin.copyState()
+            try await admin.bringUp()
+            try admin.leasectl.must("allow", "all", "all", "--wait", "--timeout", "30")
+            try admin.stop()
+            try restore()
+            try await admin.bringUp()
+            try await waitUntil("it has the members' roster", admin.leasectl.roster().rules.count) { $0 == 2 }
+            try await lab.waitRoster()
+            try await admin.restart()
+            try await lab.waitRoster()
+            try await lab.expectMail(to: shop, from: [admin], arrives: [admin])
+
+            let recovery = try Situation.stolenWithBackup.recover(on: admin, code: code)
+            #expect(recovery.output.contains("`allow all all` is removed"), "\(recovery)")
+            try await waitUntil("n2 follows", shop.leasectl.roster()) { $0.generation == 2 && $0.applying == nil }
+            try await lab.expectMail(to: shop, from: [admin, shop], arrives: [shop])
+            #expect(!fileExists("\(admin.stateFolder)/roster.backup"))
+        }
+
+        @Test func `a shop that takes over keeps its containers connected, until the printed command moves it`()
+            async throws
+        {
+            let (lab, code) = try await Lab.chain(nodes: 3)
+            let (stolen, heir, shop) = (lab.nodes[0], lab.nodes[1], lab.nodes[2])
+            try lab.restrictShops()
+            let subnet = try stolen.leasectl.status().lease
+            let recovery = try Situation.memberTakesOver.recover(on: heir, code: code)
+            #expect(recovery.output.contains("n3 gains udp/\(Mailbox.port) to n2"), "\(recovery)")
+            try await stolen.waitRefused("removed")
+            try await lab.expectMail(to: heir, from: [stolen, shop], arrives: [shop])
+            let printed = try #require(recovery.output.firstMatch(of: /`(leasectl reserve .*?)`/), "\(recovery)").1
+            try await lab.administrator.carryOut(String(printed), on: heir)
+            try await waitUntil("it has the subnet", heir.leasectl.status().lease) { $0 == subnet }
         }
 
         @Test func `a member that has become the admin takes the lost one's place with the printed command`()
@@ -199,7 +264,9 @@ extension Lab {
         let own: Set = ["\(admin.namespace)"]
         #expect(try await Mailbox.deliver(letters, to: [box], awaiting: own) == own, "the old roster opens nothing")
         _ = consume box
-        let recovery = try await administrator.carryOut("echo \(code) | " + administrator.find("access-refused").fix)
+        let cure = try administrator.find("access-refused").fix
+        #expect(cure.contains("leasectl access recover -"))
+        let recovery = try Situation.lostWithBackup.recover(on: admin, code: code)
         #expect(recovery.output.contains("`allow all all` is removed"), "\(recovery)")
         try await expectMail(to: admin, from: [member, removed, newer], arrives: [member, newer])
         try admin.leasectl.must("allow", "n1", "n2", "--wait", "--timeout", "30")

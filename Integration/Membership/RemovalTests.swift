@@ -81,7 +81,7 @@ extension Integration {
             try await waitUntil("the new name is known", admin.roster().machines.last?.presentName) { $0 == "n2" }
             #expect(
                 try admin.run("node", "remove", "n2").status == .exited(5) && admin.run("leave").status == .exited(5))
-            #expect(try admin.must("node", "remove", "n3").output.contains("`allow n3 n1 tcp/22` goes with it"))
+            #expect(try admin.must("node", "remove", "n3").output.contains("`allow n3 n1 tcp/22` is removed"))
             try await lab.nodes[2].waitRefused("the admin has removed it")
             #expect(try lab.nodes[2].doctor().ids == ["access-refused"])
         }

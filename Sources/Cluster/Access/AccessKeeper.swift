@@ -76,6 +76,9 @@ package struct AccessKeeper: Sendable {
     /// The machines that this one knew as removed, and that a recovery has listed again.
     package private(set) var restored: Set<NodeID> = []
 
+    /// The records that the roster did not list when it began to apply. The table may have dropped them since.
+    package private(set) var unlistedRecords: [NodeRecord] = []
+
     package private(set) var savedStamp: RosterStamp?
     private var shownStamp: RosterStamp?
     private var saving: (edition: Edition, isProposal: Bool)?
@@ -93,6 +96,9 @@ package struct AccessKeeper: Sendable {
 
     /// On the admin: the versions of its generation from which it has nothing to take over.
     private var examined: Set<RosterStamp> = []
+    private var backup: BackupRoster?
+    /// Whether the admin has met versions that its disk had lost, since its start.
+    private var isRestored = false
     private var reviewsAt: Instant?
     private var callsAt: Instant?
     /// A cluster time since which the admin has had a majority, and when that was.
@@ -117,6 +123,7 @@ package struct AccessKeeper: Sendable {
         guard let stored, let found = SignedRoster(verifying: stored.signedRoster, crypto), found.stamp.anchor == anchor
         else { return }
         (signed, savedStamp, shownStamp) = (found, found.stamp, found.stamp)
+        backup = BackupRoster(encoded: stored.backupRoster, crypto).flatMap { $0.precedes(found.stamp) ? $0 : nil }
         // A copied disk has another identity, and a new invitation has yet to be counted: both go through a door.
         if isUsable(Edition(found, keys: stored.keys), with: hasNewInvitation ? nil : stored.voucher) {
             keys = stored.keys
@@ -161,6 +168,9 @@ package struct AccessKeeper: Sendable {
     package func refusal(at now: Instant) -> (reason: Refusal.Reason, by: Endpoint)? {
         knocker.refusal(at: now)
     }
+
+    /// Whether more machines wait than the waiting room shows.
+    package func isWaitingRoomFull(at now: Instant) -> Bool { room.isOverflowing(at: now) }
 
     /// A member that has lately offered an unrelated roster, because access was enabled twice.
     package func rival(at now: Instant) -> NodeID? { lastRival.flatMap { now - $0.at < .seconds(300) ? $0.node : nil } }
@@ -325,12 +335,22 @@ package struct AccessKeeper: Sendable {
             roster.map(theirs.roster.hasCodes) != false
         else { return }
         if let own = signed, own.stamp.hasSameAdmin(as: theirs.stamp) {
-            if isAdmin, let edition, let merged = merge(edition, theirs) { return save(merged, isProposal: true) }
+            if isAdmin, let edition, let merged = merge(edition, theirs) {
+                keepBackup(own)
+                return save(merged, isProposal: true)
+            }
             markExamined(theirs.stamp)
             guard theirs.stamp >= own.stamp, theirs.roster.covers(own.roster) else { return }
+            if isAdmin, theirs.stamp > own.stamp { keepBackup(own) }
         }
         apply(theirs, from: source, situation, now)
         savesAt = now
+    }
+
+    private mutating func keepBackup(_ own: SignedRoster) {
+        guard !isRestored || backup == nil else { return }
+        isRestored = true
+        backup = BackupRoster(own)
     }
 
     private mutating func apply(_ new: Edition, from source: Endpoint?, _ situation: Situation?, _ now: Instant) {
@@ -338,6 +358,8 @@ package struct AccessKeeper: Sendable {
         if let signed { markExamined(signed.stamp) }
         (anchor, signed, keys) = (new.stamp.anchor, new.signed, new.keys)
         knocker.forgetRefusal()
+        if backup?.precedes(new.stamp) == false { backup = nil }
+        unlistedRecords = situation?.table.all.filter { new.roster.machines[$0.nodeID] == nil }.map(\.record) ?? []
         restored = restored.union(former.map(new.roster.undoneRemovals) ?? []).filter { new.roster.machines[$0] != nil }
         fetcher.cancel(upTo: new.stamp)
         for machine in door.follow(new.roster, situation?.table ?? RecordTable(), now) { room.add(machine, at: now) }
@@ -357,6 +379,7 @@ package struct AccessKeeper: Sendable {
         saving = (edition, isProposal)
         var state = AccessState(anchor: edition.stamp.anchor, voucher: knocker.voucher)
         (state.keys, state.signedRoster) = (edition.keys, edition.signed.bytes)
+        if let backup, backup.precedes(edition.stamp) { state.backupRoster = backup.encoded }
         effects.append(.save(state))
     }
 
@@ -381,7 +404,7 @@ package struct AccessKeeper: Sendable {
             let appointment = Roster.Appointment(of: identity, generation: 1, seed: seed, crypto)
             draft = RosterDraft(Roster(appointment), keys: nil, table: table, waiting: [])
         case .recover(let seed, _, let options):
-            let plan = try recoveryPlan(seed, usesLocalCopy: options.usesLocalCopy)
+            let plan = try recoveryPlan(seed, usesLocalCopy: options.usesLocalCopy, at: options.time)
             let roster = plan.roster(appointing: identity, newSeed: options.newSeed)
             draft = RosterDraft(roster, keys: nil, table: table, waiting: waiting)
         default:
@@ -394,8 +417,11 @@ package struct AccessKeeper: Sendable {
         return draft.roster == roster && draft.keys == keys ? nil : try draft.sign(as: identity, crypto)
     }
 
-    package func recoveryPlan(_ seed: [UInt8], usesLocalCopy: Bool) throws(AccessError) -> RecoveryPlan {
-        try RecoveryPlan(seed: seed, own: signed, survey, usesLocalCopy: usesLocalCopy, crypto)
+    package func recoveryPlan(
+        _ seed: [UInt8], usesLocalCopy: Bool, at time: ClusterTime = .zero
+    ) throws(AccessError) -> RecoveryPlan {
+        let kept = backup.flatMap { isAdmin && !$0.hasExpired(at: time) ? $0.signed : nil }
+        return try RecoveryPlan(seed: seed, own: signed, backup: kept, survey, usesLocalCopy: usesLocalCopy, crypto)
     }
 
     /// On the admin: the removals that were taken back.
@@ -416,6 +442,7 @@ package struct AccessKeeper: Sendable {
     private mutating func review(_ situation: Situation, _ now: Instant) {
         guard isAdmin, let edition else { return }
         guard situation.isSynchronised, !isSaving else { return noteChange(now) }
+        reviewBackup(at: situation.time, now)
         let expiredBy = connected.flatMap { situation.hasMajority && now - $0.at >= Self.grace ? $0.time : nil }
         if !situation.hasMajority {
             connected = nil
@@ -438,6 +465,12 @@ package struct AccessKeeper: Sendable {
             effects.append(.move(node, to: subnet))
             reviewsAt = now + Self.grace
         }
+    }
+
+    private mutating func reviewBackup(at time: ClusterTime, _ now: Instant) {
+        guard let kept = backup, kept.expires == nil || kept.hasExpired(at: time) else { return }
+        if kept.expires == nil { backup?.expires = time + BackupRoster.lifetime } else { backup = nil }
+        savesAt = now
     }
 
     /// Nil if the higher version holds all that counts of the lower one.

@@ -7,10 +7,51 @@ package struct RecoveryOptions: Sendable {
     package var replacing: NodeID?
     /// Begins with this machine's copy of the roster, and not with the newest.
     package var usesLocalCopy = false
+    /// Leaves this machine in its subnet, even if it replaces another.
+    package var keepsSubnet = false
     /// That of a code which replaces the present one.
     package var newSeed: [UInt8]?
+    /// Tells whether the `BackupRoster` has expired.
+    package var time = ClusterTime.zero
 
     package init() {}
+}
+
+/// The roster that a restored admin had on its disk before it took over the members' later versions. If an intruder has
+/// signed those, the operator needs this one for a recovery.
+///
+///     expiry 4 (0: not set yet) · the admin's signature 64 · roster
+struct BackupRoster: Sendable {
+    let signed: SignedRoster
+    /// Nil until the admin has learned the cluster's time: that of its disk is as old as the backup.
+    var expires: ClusterTime?
+
+    /// Later, a recovery from it would undo more than the operator remembers.
+    static let lifetime = Duration.seconds(7 * 86_400)
+
+    init(_ signed: SignedRoster) { self.signed = signed }
+
+    init?(encoded: [UInt8], _ crypto: any AccessCryptography) {
+        var reader = ByteReader(encoded)
+        guard let seconds = try? reader.integer(UInt32.self), let bytes = try? reader.slice(reader.remaining),
+            let signed = SignedRoster(verifying: Array(bytes), crypto)
+        else { return nil }
+        self.signed = signed
+        expires = seconds == 0 ? nil : ClusterTime(seconds: seconds)
+    }
+
+    var encoded: [UInt8] {
+        var writer = ByteWriter()
+        writer.integer(expires?.seconds ?? 0)
+        return writer.bytes + signed.bytes
+    }
+
+    func hasExpired(at time: ClusterTime) -> Bool { expires.map { $0 <= time } ?? false }
+
+    /// Whether it is an earlier version of the same generation.
+    func precedes(_ stamp: RosterStamp) -> Bool {
+        signed.stamp.anchor == stamp.anchor && signed.stamp.hasSameAdmin(as: stamp) && signed.stamp < stamp
+    }
 }
 
 /// Asks the members for their rosters before a recovery. A new generation replaces all that the former admin has signed,
@@ -81,7 +122,9 @@ struct RosterSurvey: Sendable {
 package struct RecoveryPlan: Sendable {
     /// The latest that is known here, with the removals of all versions of its admin.
     package let newest: Roster
-    /// `newest`, or this machine's copy.
+    /// This machine's copy. On a restored admin, that is the backup's.
+    package let local: Roster?
+    /// `newest` or `local`.
     package let base: Roster
     /// The machines that have answered, and whose rosters are known here or are older.
     package let witnesses: Set<NodeID>
@@ -92,7 +135,8 @@ package struct RecoveryPlan: Sendable {
     private let crypto: any AccessCryptography
 
     init(
-        seed: [UInt8], own: SignedRoster?, _ survey: RosterSurvey, usesLocalCopy: Bool, _ crypto: any AccessCryptography
+        seed: [UInt8], own: SignedRoster?, backup: SignedRoster?, _ survey: RosterSurvey, usesLocalCopy: Bool,
+        _ crypto: any AccessCryptography
     ) throws(AccessError) {
         let all = survey.rosters + [own].compactMap(\.self)
         guard !all.isEmpty, own != nil || !usesLocalCopy else { throw .notManaged }
@@ -106,7 +150,9 @@ package struct RecoveryPlan: Sendable {
             merged.merge(own: merged.roster, theirs: other.roster)
         }
         newest = merged.roster
-        base = (usesLocalCopy ? own?.roster : nil) ?? newest
+        let copy = (backup ?? own)?.roster
+        local = copy
+        base = (usesLocalCopy ? copy : nil) ?? merged.roster
         let known = Set(all.map(\.stamp))
         ahead = Set(survey.witnesses.filter { $0.value > latest.stamp && !known.contains($0.value) }.keys)
         witnesses = Set(survey.witnesses.keys).subtracting(ahead)
@@ -119,6 +165,14 @@ package struct RecoveryPlan: Sendable {
     /// - Parameter newSeed: that of a code which replaces the present one.
     func roster(appointing identity: LeaseLedger.Identity, newSeed: [UInt8]?) -> Roster {
         var roster = base
+        // The machines stay in the subnets that they have now.
+        let held = Set(newest.machines.filter { base.machines[$0.key] != nil }.compactMap(\.value.subnet))
+        for (node, machine) in base.machines {
+            let current = newest.machines[node]
+            let previous = machine.subnet.flatMap { held.contains($0) ? nil : $0 }
+            roster.machines[node]?.subnet = current == nil ? previous : current?.subnet
+            roster.machines[node]?.isMoving = current?.isMoving ?? false
+        }
         let firstSeed = newest.laterCodes?.links.last.map { toggleLock(of: $0.lockedSeed, with: seed) } ?? seed
         roster.appointment = Roster.Appointment(of: identity, generation: generation, seed: firstSeed, crypto)
         var codes = newest.laterCodes ?? LaterCodes()

@@ -33,6 +33,7 @@ package enum AccessError: Error, Hashable, Sendable {
     case wrongRecoveryCode
     case removesItself
     case wasRemoved(NodeID)
+    case wasReplaced(NodeID, by: NodeID)
     case notMember(NodeID)
     case noSuchInvitation
     case noSuchRule
@@ -71,7 +72,7 @@ struct RosterDraft {
             listSubnets()
             listAddresses()
             roster.isRecoveryLineShown = true
-        case .recover(_, let removed, let options): try recover(removing: removed, replacing: options.replacing)
+        case .recover(_, let removed, let options): try recover(removing: removed, options)
         case .showRecoveryLine: roster.isRecoveryLineShown = true
         case .invite(let invitation, let time): invite(invitation, at: time)
         case .cancel(let id):
@@ -98,12 +99,19 @@ struct RosterDraft {
         }
     }
 
-    private mutating func recover(removing removed: NodeID?, replacing previous: NodeID?) throws(AccessError) {
+    /// Applies nothing that an earlier removal has kept for an undo, because the operator may have closed it since.
+    private mutating func recover(removing removed: NodeID?, _ options: RecoveryOptions) throws(AccessError) {
         (roster.version, roster.earlierRemovals) = (0, 0)
         (roster.edits, roster.earlierEdits) = ([], 0)
         roster.dropUnknownFields()
+        let admin = roster.admin
+        if roster.hasRemoved(admin), let removal = roster.removal(of: admin) { relist(removal, in: []) }
+        list(admin)
+        if let previous = options.replacing, previous != admin {
+            if !roster.hasRemoved(previous) { try succeed(previous, by: admin) }
+            if !options.keepsSubnet { passSubnet(of: previous, to: admin) }
+        }
         if let removed { try remove(removed) }
-        try approve(roster.admin, replacing: previous)
         let listed = roster.machines
         // The table may be that of an old backup, so names and subnets wait for the next review.
         reviewInvitations(expiredBy: nil)
@@ -140,22 +148,58 @@ struct RosterDraft {
 
     private mutating func approve(_ node: NodeID, replacing previous: NodeID?) throws(AccessError) {
         if roster.hasRemoved(node), let removal = roster.removal(of: node) {
-            roster.machines[node] = removal.machine
-            roster.machines[node]?.subnet = nil
-            newEdits.append(.undoRemoval(node))
-            try inherit(removal, by: node)
+            let (groups, rules) = restorable(removal)
+            relist(removal, in: groups)
+            try pass(groups, rules, from: node, to: node)
+            passSubnet(of: node, to: node)
         }
         list(node)
         guard let previous, previous != node else { return }
-        guard machine(previous) != nil || roster.hasRemoved(previous) else { throw .notMember(previous) }
-        try remove(previous)
-        if let removal = roster.removal(of: previous) { try inherit(removal, by: node) }
+        // A repeated command must not bring back the rules that the operator has removed since.
+        if roster.hasRemoved(previous), let successor = roster.removal(of: previous)?.successor {
+            guard successor == node else { throw .wasReplaced(previous, by: successor) }
+            return
+        }
+        try succeed(previous, by: node)
+        passSubnet(of: previous, to: node)
     }
 
-    /// Gives a listed machine the groups, rules and subnet that a removed one had.
-    private mutating func inherit(_ removal: Roster.Removal, by heir: NodeID) throws(AccessError) {
-        try pass(removal.machine.groups, removal.rules, from: removal.nodeID, to: heir)
-        guard let subnet = removal.machine.subnet, !roster.machines.values.contains(where: { $0.subnet == subnet })
+    private mutating func relist(_ removal: Roster.Removal, in groups: [String]) {
+        var machine = removal.machine
+        machine.groups = groups
+        machine.subnet = nil
+        roster.machines[removal.nodeID] = machine
+        newEdits.append(.undoRemoval(removal.nodeID))
+    }
+
+    /// What a removed machine gets back. Of what it has passed on, that is only as much as its successor still has.
+    private func restorable(_ removal: Roster.Removal) -> (groups: [String], rules: [AllowRule]) {
+        guard let successor = roster.successor(of: removal.nodeID) else {
+            return (removal.machine.groups, removal.rules)
+        }
+        let kept = roster.hasRemoved(successor) ? roster.removal(of: successor) : nil
+        let groups = (kept?.machine ?? roster.machines[successor])?.groups ?? []
+        let current = (kept?.rules ?? roster.rules).map { $0.moved(from: successor, to: removal.nodeID) }
+        return (
+            removal.machine.groups.filter(groups.contains),
+            removal.rules.subtracting(removal.rules.subtracting(current))
+        )
+    }
+
+    /// Removes a machine, and gives its groups and rules to a listed one.
+    private mutating func succeed(_ previous: NodeID, by heir: NodeID) throws(AccessError) {
+        guard machine(previous) != nil || roster.hasRemoved(previous) else { throw .notMember(previous) }
+        try remove(previous)
+        guard let place = roster.removals.lastIndex(where: { $0.nodeID == previous }) else { return }
+        roster.removals[place].successor = heir
+        let removal = roster.removals[place]
+        try pass(removal.machine.groups, removal.rules, from: previous, to: heir)
+    }
+
+    /// Gives a listed machine the subnet that another had at its removal, if that is still free.
+    private mutating func passSubnet(of previous: NodeID, to heir: NodeID) {
+        guard let subnet = roster.removal(of: previous)?.machine.subnet,
+            !roster.machines.values.contains(where: { $0.subnet == subnet })
         else { return }
         if let owner = table.owner(of: subnet)?.nodeID, owner != heir, !roster.hasRemoved(owner) { return }
         roster.machines[heir]?.subnet = subnet
@@ -173,8 +217,7 @@ struct RosterDraft {
         throws(AccessError)
     {
         if !groups.isEmpty { setGroups(of: new, groups) }
-        func moved(_ party: AllowRule.Party) -> AllowRule.Party { party == .machine(old) ? .machine(new) : party }
-        for rule in rules.map({ AllowRule(from: moved($0.from), to: moved($0.to), services: $0.services) }) {
+        for rule in rules.map({ $0.moved(from: old, to: new) }) {
             // A rule between two removed machines returns with the second one.
             let other = roster.removals.lastIndex { rule.names($0.nodeID) && roster.machines[$0.nodeID] == nil }
             if let other {
@@ -483,6 +526,14 @@ struct RosterDraft {
             roster.removals[place].rules = []
             roster.removals[place].machine.groups = []
             roster.removals[place].machine.subnet = nil
+            roster.removals[place].successor = nil
         }
+    }
+}
+
+extension AllowRule {
+    fileprivate func moved(from old: NodeID, to new: NodeID) -> AllowRule {
+        func moved(_ party: Party) -> Party { party == .machine(old) ? .machine(new) : party }
+        return AllowRule(from: moved(from), to: moved(to), services: services)
     }
 }

@@ -75,7 +75,7 @@ package enum ControlMethods {
     package static let invite = ControlMethod<InvitationRequest, AccessResult>("invite")
     package static let inviteCancel = ControlMethod<InvitationChoice, AccessResult>("inviteCancel")
     package static let nodeApprove = ControlMethod<MachineRequest, AccessResult>(
-        "nodeApprove", without: "groups", "recoveryCode", "local", "force")
+        "nodeApprove", without: "groups", "recoveryCode", "local")
     package static let nodeRemove = ControlMethod<MachineRequest, AccessResult>(
         "nodeRemove", without: "groups", "replace", "undoRemoval")
     package static let nodeGroups = ControlMethod<MachineRequest, AccessResult>(

@@ -27,6 +27,22 @@ package enum KeysFile {
         do { try copy.replace(with: bytes) } catch { unlink(copy.path) }
     }
 
+    /// Holds `AccessState.backupRoster`, on a restored admin.
+    package static func backupRoster(in stateDirectory: String) -> SecretFile {
+        SecretFile(path: stateDirectory + "/roster.backup", longest: 2 * Roster.longest)
+    }
+
+    /// Saves a managed cluster's keys. The backup's roster is on the disk before the later one replaces it, and goes
+    /// only after that.
+    package static func write(_ bytes: [UInt8], backupRoster: [UInt8], in stateDirectory: String)
+        throws(SecretFileError)
+    {
+        let backup = self.backupRoster(in: stateDirectory)
+        if !backupRoster.isEmpty, (try? backup.read()) != backupRoster { try backup.replace(with: backupRoster) }
+        try write(bytes, in: stateDirectory)
+        if backupRoster.isEmpty { unlink(backup.path) }
+    }
+
     package static func writeHeader(_ access: AccessState?, to writer: inout ByteWriter) {
         writer.raw(magic + [access == nil ? 1 : 2])
         guard let bytes = access?.encoded else { return }

@@ -99,7 +99,7 @@ enum ClusterMetrics {
             fleet.rows.distinct.count { $0.has(.oldRoster) })
         metrics.add(
             "felt_roster_machines_waiting", .gauge, "On the admin: machines that wait for approval.",
-            status.access?.waiting?.count ?? 0)
+            status.access?.waitingCount ?? status.access?.waiting?.count ?? 0)
         metrics.add("felt_roster_invitations_open", .gauge, "Invitations that are open.", access.invitations.count)
     }
 

@@ -15,7 +15,9 @@ enum VerdictView {
         let counts = machines.countsByHealth.filter { $0.count > 0 }
         var parts = counts.map { "<span class=\"count\">\($0.health.icon())\($0.count) \($0.health.rawValue)</span>" }
         if let waiting = status.access?.waiting {
-            parts.append("<a class=\"count\" href=\"#access\">\(waiting.count) waiting for approval</a>")
+            parts.append(
+                "<a class=\"count\" href=\"#access\">\(status.access?.waitingCount ?? waiting.count) waiting for approval</a>"
+            )
         }
         let banner = snapshot.problem.map { "<p class=\"banner\">\(sentence($0).html) The rest is shown.</p>" } ?? ""
         // A new revision changes this section, upon which the script reads the names again.

@@ -132,7 +132,8 @@ struct FleetStatus {
             parts.append(text(fleet.faults))
         }
         if node == nil, let waiting = status.access?.waiting {
-            parts.append("\(waiting.count) refused machines wait for approval; see `leasectl access`\n")
+            let count = status.access?.waitingCount ?? waiting.count
+            parts.append("\(count) refused machines wait for approval; see `leasectl access`\n")
         }
         parts.append(
             """

@@ -312,7 +312,9 @@ struct ShowStatus: ParsableCommand {
                 ?? "waiting for the roster"
             facts.append(("Access", access.refusal ?? text, access.refusal == nil ? .plain : .bad))
             if let waiting = access.waiting {
-                let places = waiting.compactMap(\.address).listed(3)
+                let shown = waiting.compactMap(\.address).prefix(3)
+                let rest = (access.waitingCount ?? waiting.count) - shown.count
+                let places = shown.joined(separator: ", ") + (rest > 0 ? " and \(rest) more" : "")
                 facts.append(("Waiting", "refused machines knock from \(places); see `leasectl access`", .doubtful))
             }
         }

@@ -10,6 +10,8 @@ package struct AccessState: Hashable, Sendable, CustomReflectable {
     package var keys: [[UInt8]] = []
     /// The admin's signature, then the encoded roster. Empty until the first one has arrived.
     package var signedRoster: [UInt8] = []
+    /// On a restored admin: the encoded `BackupRoster`, otherwise empty. It has a file of its own, so `encoded` lacks it.
+    package var backupRoster: [UInt8] = []
 
     package init(anchor: NodeID, voucher: Voucher? = nil) { (self.anchor, self.voucher) = (anchor, voucher) }
 

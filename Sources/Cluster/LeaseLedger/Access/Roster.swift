@@ -83,6 +83,8 @@ package struct Roster: Hashable, Sendable {
         package var machine: Machine
         /// The rules that named it. They return with it, or pass to its successor.
         package var rules: [AllowRule] = []
+        /// The machine to which its groups and rules have passed. Earlier releases drop it.
+        package var successor: NodeID?
 
         package init(_ nodeID: NodeID, name: String, invitation: Invitation.ID? = nil) {
             self.nodeID = nodeID
@@ -136,6 +138,17 @@ package struct Roster: Hashable, Sendable {
 
     /// The latest removal of a machine, even if it was taken back.
     package func removal(of node: NodeID) -> Removal? { removals.last { $0.nodeID == node } }
+
+    /// The machine that has a removed one's place now, after any number of replacements. It may be removed too.
+    package func successor(of node: NodeID) -> NodeID? {
+        var line = [node]
+        while let last = line.last, machines[last] == nil, let next = removal(of: last)?.successor,
+            !line.contains(next)
+        {
+            line.append(next)
+        }
+        return line.dropFirst().last
+    }
 
     /// The latest removal of each machine that is still removed, the oldest first.
     package var standingRemovals: [Removal] {

@@ -8,7 +8,8 @@ internal import Addressing
 ///     [former names, is moving 1, count 1, endpoints] ·
 ///     3 invitation: key 32, groups, uses 2, expiry? 4, state 1 ·
 ///     4 rule: two parties (kind 1, name or nodeID), services (count 1, each as text) ·
-///     5 removal: nodeID 16, name, invitation? 4, [former names, groups, subnet? 5, count 1, endpoints, fields of rules] ·
+///     5 removal: nodeID 16, name, invitation? 4, [former names, groups, subnet? 5, count 1, endpoints, fields of rules,
+///     a field 2 with the successor's nodeID] ·
 ///     6 later recovery codes: see `LaterCodes` · 7 the recovery line was shown: empty ·
 ///     8 edits: earlier ones 4, then fields of kind 1 · length 2 · id 8, a rule or a nodeID, groups
 ///
@@ -160,6 +161,7 @@ extension ByteWriter {
         optional(removal.machine.subnet) { $0.block($1) }
         endpoints(removal.machine.endpoints)
         for named in removal.rules { field(Roster.Tag.rule.rawValue) { $0.rule(named) } }
+        if let successor = removal.successor { field(Roster.Tag.machine.rawValue) { $0.nodeID(successor) } }
     }
 
     fileprivate mutating func endpoints(_ endpoints: [Endpoint]) {
@@ -230,6 +232,7 @@ extension ByteReader {
             let (tag, bytes) = try field()
             var value = ByteReader(bytes)
             if tag == Roster.Tag.rule.rawValue, let rule = try? value.rule() { removal.rules.append(rule) }
+            if tag == Roster.Tag.machine.rawValue { removal.successor = try? value.nodeID() }
         }
         return removal
     }

@@ -1,58 +1,151 @@
-internal import Addressing
+package import Addressing
 
-/// What changes from one roster to another, in an operator's words.
-package struct RosterDifference {
+/// What a change of the roster does to the cluster. Every command, its dry run and the event print this value.
+package struct RosterDifference: Sendable {
+    /// A member has to leave its subnet.
+    package struct Move: Hashable, Sendable {
+        package let node: NodeID
+        package let from: IPv4Block
+        /// Nil if it chooses one itself.
+        package let to: IPv4Block?
+    }
+
+    /// One phrase for each consequence, the gravest first.
+    package struct Words: Hashable, Sendable {
+        package let all: [String]
+        /// Those that say who gains and loses which traffic.
+        package let traffic: [String]
+
+        package var withoutTraffic: [String] {
+            let traffic = Set(traffic)
+            return all.filter { !traffic.contains($0) }
+        }
+    }
+
     private let old: Roster
     private let new: Roster
     private let table: RecordTable
+    private let recordNames: [NodeID: String]
+    /// The members with their groups, including the invited ones that only the records know.
+    private let before: [NodeID: [String]]
+    private let after: [NodeID: [String]]
+    /// The members that the change replaces, with their successors.
+    private let successors: [NodeID: NodeID]
 
-    /// - Parameter table: has the invited machines that are not listed yet.
-    package init(from old: Roster, to new: Roster, table: RecordTable) {
+    /// - Parameter dropped: the records that the table has lost, if the new roster applies to it already.
+    package init(from old: Roster, to new: Roster, table: RecordTable, dropped: [NodeRecord] = []) {
+        let records = table.all.map(\.record)
+        // The table holds this machine's own record, even if its voucher is that of a previous identity.
+        let invited = dropped + records.filter { table.authority?.admits($0) != false }
+        let (before, after) = (old.members(with: invited), new.members(with: invited))
+        var successors: [NodeID: NodeID] = [:]
+        for node in before.keys where after[node] == nil {
+            if let successor = new.successor(of: node), after[successor] != nil { successors[node] = successor }
+        }
         (self.old, self.new, self.table) = (old, new, table)
+        (self.before, self.after, self.successors) = (before, after, successors)
+        recordNames = Dictionary((dropped + records).map { ($0.nodeID, $0.name) }, uniquingKeysWith: { $1 })
     }
 
-    /// One phrase for each change, the gravest first.
-    package var changes: [String] {
-        let key = old.keyDigests == new.keyDigests ? [] : ["the cluster's keys change"]
-        return appointment + membership + details + rules + invitations + key
+    /// The members that the change shuts out.
+    package var cutOff: [NodeID] { before.keys.filter { after[$0] == nil }.sorted() }
+
+    package var moves: [Move] {
+        new.machines.sorted { $0.key < $1.key }.compactMap { node, machine in
+            let previous = old.machines[node]
+            let listed = previous?.subnet ?? (old.hasRemoved(node) ? old.removal(of: node)?.machine.subnet : nil)
+            guard let held = table.standingClaim(of: node)?.claim.subnet ?? listed else { return nil }
+            if !machine.isMoving, let awaited = table[node]?.record.pin, awaited != held, frees(awaited) {
+                return Move(node: node, from: held, to: awaited)
+            }
+            guard held != machine.subnet else { return nil }
+            if machine.isMoving {
+                let wasOnItsWay = previous?.isMoving == true && previous?.subnet == machine.subnet
+                return wasOnItsWay ? nil : Move(node: node, from: held, to: machine.subnet)
+            }
+            let returnsTooLate = before[node] == nil && new.machines.values.contains { $0.subnet == held }
+            return returnsTooLate ? Move(node: node, from: held, to: nil) : nil
+        }
     }
 
+    /// A machine that is pinned to a subnet moves there as soon as it is free.
+    private func frees(_ subnet: IPv4Block) -> Bool {
+        guard let holder = table.owner(of: subnet)?.nodeID ?? table.reservation(of: subnet) else { return false }
+        return after[holder] == nil && !new.machines.values.contains { $0.subnet == subnet }
+    }
+
+    /// - Parameter losses: what the running containers lose, for machines that are cut off or move.
+    package func words(losses: [NodeID: String] = [:]) -> Words {
+        func loss(of node: NodeID) -> String { losses[node].map { "; \($0)" } ?? "" }
+        let (traffic, moves) = (traffic, moves)
+        let departures = cutOff.map { departure(of: $0) + loss(of: $0) }
+        let moving = moves.map {
+            "\(label(of: $0.node)) moves from \($0.from) to \($0.to?.description ?? "another subnet")\(loss(of: $0.node))"
+        }
+        let keys = old.keyDigests == new.keyDigests ? [] : ["the cluster's keys change"]
+        let all: [[String]] = [
+            appointment, arrivals, traffic.gains, departures, moving, traffic.isolation, endedInvitations,
+            traffic.losses, rules, details(moving: Set(moves.map(\.node))), bookkeeping, keys,
+        ]
+        return Words(all: all.flatMap(\.self), traffic: traffic.gains + traffic.losses)
+    }
+
+    // MARK: Names
+
+    private func rosterName(of node: NodeID) -> String? {
+        let names = [new, old].compactMap { $0.machines[node]?.name ?? $0.removal(of: node)?.name }
+        return names.first { !$0.isEmpty }
+    }
+
+    /// The name that lists show, unless the roster knows a later one.
     private func name(of node: NodeID) -> String {
-        let names = [new, old].map { $0.machines[node]?.name ?? $0.removal(of: node)?.name }
-        return (names + [table[node]?.record.name]).compactMap(\.self).first { !$0.isEmpty } ?? node.short
+        if let name = recordNames[node], new.machines[node]?.formerNames.contains(name) != true { return name }
+        return rosterName(of: node) ?? node.short
     }
 
     private func label(of node: NodeID) -> String { "\(name(of: node)) (\(node.short))" }
 
+    // MARK: Machines
+
     private var appointment: [String] {
         var changes = old.admin == new.admin ? [] : ["\(label(of: new.admin)) becomes the admin"]
         if old.recoveryKey != new.recoveryKey { changes.append("the recovery code is replaced") }
-        if !old.isRecoveryLineShown, new.isRecoveryLineShown { changes.append("the recovery line was shown") }
         return changes
     }
 
-    private var membership: [String] {
-        let removed = new.standingRemovals.map(\.nodeID).filter { !old.hasRemoved($0) }
-        let dropped = old.machines.keys.filter { new.machines[$0] == nil && !new.hasRemoved($0) }
-        let added = new.machines.keys.filter { old.machines[$0] == nil }.sorted()
+    private var arrivals: [String] {
+        let added = after.keys.filter { before[$0] == nil }.sorted()
+        let heirs = Set(successors.values)
         return added.filter(old.hasRemoved).map { "\(label(of: $0)) was removed, and is a member again" }
-            + removed.map { "\(label(of: $0)) is removed" }
-            + dropped.sorted().map { "\(label(of: $0)) is no longer listed, and waits for approval" }
-            + added.filter { !old.hasRemoved($0) }.map { "\(label(of: $0)) is listed" }
+            + added.filter { !old.hasRemoved($0) && !heirs.contains($0) }.map { "\(label(of: $0)) joins" }
     }
 
-    private var details: [String] {
+    private func departure(of node: NodeID) -> String {
+        if let successor = successors[node] {
+            return "\(label(of: node)) is removed, and \(label(of: successor)) takes its place"
+        }
+        return label(of: node) + (new.hasRemoved(node) ? " is removed" : " is cut off, and waits for approval")
+    }
+
+    /// The member whose place a newcomer takes. To everybody else the two are one machine.
+    private func predecessor(of node: NodeID) -> NodeID? {
+        before[node] == nil ? successors.filter { $0.value == node }.keys.min() : nil
+    }
+
+    private func details(moving: Set<NodeID>) -> [String] {
         new.machines.sorted { $0.key < $1.key }.flatMap { node, machine in
-            let (previous, name) = (old.machines[node], name(of: node))
+            let (name, previous) = (name(of: node), old.machines[node])
+            let earlier = predecessor(of: node) ?? node
             var changes: [String] = []
-            if let previous, !previous.name.isEmpty, previous.name != machine.name {
-                changes.append("\(previous.name) is now called \(name)")
-            }
-            if previous?.groups ?? [] != machine.groups {
+            if before[earlier] ?? [] != machine.groups {
                 let groups = machine.groups.isEmpty ? "no group" : machine.groups.joined(separator: ",")
                 changes.append("\(name) is in \(groups)")
             }
-            if previous?.subnet != machine.subnet || previous?.isMoving == true && !machine.isMoving {
+            if let previous, !previous.name.isEmpty, previous.name != machine.name {
+                changes.append("\(previous.name) is now called \(machine.name)")
+            }
+            let hasArrived = previous?.isMoving == true && !machine.isMoving
+            if !moving.contains(node), old.machines[earlier]?.subnet != machine.subnet || hasArrived {
                 let verb = machine.isMoving ? "gets" : "has"
                 changes.append("\(name) \(verb) \(machine.subnet?.description ?? "no subnet")")
             }
@@ -60,108 +153,94 @@ package struct RosterDifference {
         }
     }
 
+    /// Changes that cost nobody a packet.
+    private var bookkeeping: [String] {
+        let barred = new.standingRemovals.map(\.nodeID).filter { before[$0] == nil && !old.hasRemoved($0) }
+        let listed = new.machines.keys.filter { old.machines[$0] == nil && before[$0] != nil }.sorted()
+        var changes = barred.map { "\(label(of: $0)) is removed" } + listed.map { "\(label(of: $0)) is listed" }
+        changes += newInvitations.map { "invitation \($0.id.hexadecimal) is open" }
+        if !old.isRecoveryLineShown, new.isRecoveryLineShown { changes.append("the recovery line was shown") }
+        return changes
+    }
+
+    // MARK: Invitations and rules
+
+    private var newInvitations: [Roster.Invitation] {
+        new.invitations.filter { $0.state == .open && old.invitation($0.id)?.state != .open }
+    }
+
+    private var endedInvitations: [String] {
+        old.invitations.filter { $0.state == .open }.compactMap { invitation in
+            let subject = "invitation \(invitation.id.hexadecimal)"
+            switch new.invitation(invitation.id)?.state {
+            case .open?: return nil
+            case .cancelled?, nil: return "\(subject) is cancelled, so further machines need a new one"
+            case let state?: return "\(subject) is \(state)"
+            }
+        }
+    }
+
+    /// A rule that passes to a successor has not changed, and neither have the services that a rule keeps.
     private var rules: [String] {
+        func passed(_ party: AllowRule.Party) -> AllowRule.Party {
+            guard case .machine(let node) = party else { return party }
+            return .machine(successors[node] ?? node)
+        }
+        let previous = old.rules.map { AllowRule(from: passed($0.from), to: passed($0.to), services: $0.services) }
+        let (removed, added) = (previous.subtracting(new.rules), new.rules.subtracting(previous))
         var policy = AccessPolicy()
-        for case .machine(let node) in (old.rules + new.rules).flatMap({ [$0.from, $0.to] }) {
-            policy.names[node] = name(of: node)
+        for case .machine(let node) in (removed + added).flatMap({ [$0.from, $0.to] }) {
+            policy.names[node] = rosterName(of: node)
         }
-        let (before, after) = (Set(old.rules), Set(new.rules))
-        return old.rules.filter { !after.contains($0) }.map { "`\(policy.words(of: $0))` is removed" }
-            + new.rules.filter { !before.contains($0) }.map { "`\(policy.words(of: $0))` is added" }
+        return added.map { "`\(policy.words(of: $0))` is added" }
+            + removed.map { "`\(policy.words(of: $0))` is removed" }
     }
 
-    private var invitations: [String] {
-        func open(in roster: Roster) -> Set<Roster.Invitation.ID> {
-            Set(roster.invitations.filter { $0.state == .open }.map(\.id))
-        }
-        let (before, after) = (open(in: old), open(in: new))
-        return after.subtracting(before).sorted().map { "invitation \($0.hexadecimal) is open" }
-            + before.subtracting(after).sorted().map { id in
-                "invitation \(id.hexadecimal) is \(new.invitation(id).map { "\($0.state)" } ?? "closed")"
-            }
-    }
-
-    // MARK: Who reaches whom
-
-    /// The rules of one roster that apply to a machine, as indexes.
-    private struct Role: Hashable {
-        var sends: Set<Int> = []
-        var receives: Set<Int> = []
-    }
-
-    /// Who gains and loses which traffic. Machines to which the same rules apply share a line.
-    package var traffic: [String] {
-        let nodes = Set(old.machines.keys).union(new.machines.keys).union(table.all.map(\.nodeID))
+    private var traffic: TrafficDifference {
+        let merged = Set(successors.values.compactMap(predecessor))
+        let nodes = Set(before.keys).union(after.keys).subtracting(merged)
         let counts = Dictionary(nodes.map { (name(of: $0), 1) }, uniquingKeysWith: +)
-        func word(_ node: NodeID) -> String { counts[name(of: node)] == 1 ? name(of: node) : label(of: node) }
-        var machines = nodes.map { (name: word($0), roles: [role(of: $0, in: old), role(of: $0, in: new)]) }
-        for invitation in new.invitations where invitation.state == .open && old.invitation(invitation.id) == nil {
-            machines.append(("an invited machine", [Role(), role(of: NodeID(bits: 0), invitation.groups, in: new)]))
+        var machines = nodes.map { node in
+            let earlier = predecessor(of: node) ?? node
+            return TrafficDifference.Machine(
+                name: counts[name(of: node)] == 1 ? name(of: node) : label(of: node),
+                before: before[earlier].map { old.rules.role(of: earlier, in: $0) },
+                after: after[node].map { new.rules.role(of: node, in: $0) })
         }
-        let classes = Dictionary(grouping: machines, by: \.roles)
-            .map { (roles: $0.key, names: $0.value.map(\.name).sorted()) }
-            .sorted { $0.names.lexicographicallyPrecedes($1.names) }
-        var lines: [String] = []
-        for (place, sender) in classes.enumerated() {
-            var receivers: [String: [String]] = [:]
-            for (other, receiver) in classes.enumerated() where other != place || sender.names.count > 1 {
-                let before = sender.roles[0].sends.intersection(receiver.roles[0].receives).map { old.rules[$0] }
-                let after = sender.roles[1].sends.intersection(receiver.roles[1].receives).map { new.rules[$0] }
-                let ending = sender.names.count == 1 ? "s" : ""
-                for (verb, services) in [
-                    ("gain", after.traffic(beyond: before)), ("lose", before.traffic(beyond: after)),
-                ] {
-                    if let services { receivers["\(verb)\(ending) \(services)", default: []] += receiver.names }
-                }
-            }
-            lines += receivers.sorted { $0.key < $1.key }.map {
-                "\(Self.list(sender.names)) \($0.key) to \(Self.list($0.value.sorted()))"
-            }
+        machines += newInvitations.map {
+            TrafficDifference.Machine(
+                name: "an invited machine", before: nil, after: new.rules.role(of: NodeID(bits: 0), in: $0.groups))
         }
-        return lines
+        return TrafficDifference(machines, from: old.rules, to: new.rules)
     }
+}
 
-    private func role(of node: NodeID, in roster: Roster) -> Role {
-        let record = table[node]?.record
-        let invitation = roster.invitation(record?.access?.voucher?.invitation)
-        let isInvited = invitation?.state == .open && !roster.hasRemoved(node)
-        let groups = roster.machines[node]?.groups ?? (isInvited ? invitation?.groups : nil)
-        return groups.map { role(of: node, $0, in: roster) } ?? Role()
-    }
-
-    private func role(of node: NodeID, _ groups: [String], in roster: Roster) -> Role {
-        let policy = AccessPolicy(groups: [node: groups])
-        return Role(
-            sends: Set(roster.rules.indices.filter { policy.includes(roster.rules[$0].from, node) }),
-            receives: Set(roster.rules.indices.filter { policy.includes(roster.rules[$0].to, node) }))
-    }
-
-    private static func list(_ names: [String]) -> String {
-        names.prefix(12).joined(separator: ", ") + (names.count > 12 ? " and \(names.count - 12) more" : "")
+extension Roster {
+    /// The groups of each member.
+    /// - Parameter records: with vouchers that have been verified.
+    fileprivate func members(with records: [NodeRecord]) -> [NodeID: [String]] {
+        var members = machines.mapValues(\.groups)
+        for record in records where members[record.nodeID] == nil && !hasRemoved(record.nodeID) {
+            guard let invitation = invitation(record.access?.voucher?.invitation), invitation.state == .open else {
+                continue
+            }
+            members[record.nodeID] = invitation.groups
+        }
+        return members
     }
 }
 
 extension [AllowRule] {
-    /// The traffic that these rules allow and the others do not. Nil if there is none.
-    fileprivate func traffic(beyond others: [AllowRule]) -> String? {
-        let (own, theirs) = (Grant(self), Grant(others))
-        guard case .only(let otherTCP, let otherUDP, let otherICMP) = theirs else { return nil }
-        guard case .only(let tcp, let udp, let icmp) = own else {
-            return theirs.words.map { "all traffic but \($0)" } ?? "all traffic"
+    /// These rules, without the services that the others name for the same two parties.
+    package func subtracting(_ others: [AllowRule]) -> [AllowRule] {
+        var known = Set(others)
+        for rule in others {
+            known.formUnion(rule.services.map { AllowRule(from: rule.from, to: rule.to, services: [$0]) })
         }
-        return Grant.only(tcp: tcp.subtracting(otherTCP), udp: udp.subtracting(otherUDP), icmp: icmp && !otherICMP)
-            .words
-    }
-}
-
-extension Grant {
-    /// The services as a rule lists them. Nil for everything and for nothing.
-    fileprivate var words: String? {
-        guard case .only(let tcp, let udp, let icmp) = self else { return nil }
-        func ranges(_ ports: RangeSet<Int>) -> [ClosedRange<UInt16>] {
-            ports.ranges.map { UInt16($0.lowerBound)...UInt16($0.upperBound - 1) }
+        return filter { !known.contains($0) }.compactMap { rule in
+            var rest = rule
+            rest.services.removeAll { known.contains(AllowRule(from: rule.from, to: rule.to, services: [$0])) }
+            return rest.services.isEmpty && !rule.services.isEmpty ? nil : rest
         }
-        let services = ranges(tcp).map(AllowRule.Service.tcp) + ranges(udp).map { .udp($0) } + (icmp ? [.icmp] : [])
-        return services.isEmpty ? nil : services.map(\.description).joined(separator: ",")
     }
 }

@@ -1,10 +1,11 @@
 /// What each word means in a roster. Case does not matter.
 ///
 /// Machines name themselves, so a name belongs to the machine that was listed with it, also after a rename or a removal.
-/// Only a newcomer can share a name: a successor often has its predecessor's.
+/// Only a newcomer or a successor can share a name: it often has its predecessor's.
 package struct RosterNames: Sendable {
     private var listedByName: [String: Set<NodeID>] = [:]
     private var removedByName: [String: Set<NodeID>] = [:]
+    private var successorsByName: [String: Set<NodeID>] = [:]
     private var groups: Set<String>
 
     package init(_ roster: Roster) {
@@ -12,7 +13,10 @@ package struct RosterNames: Sendable {
             for name in machine.names { listedByName[name.lowercased(), default: []].insert(node) }
         }
         for removal in roster.standingRemovals {
-            for name in removal.machine.names { removedByName[name.lowercased(), default: []].insert(removal.nodeID) }
+            for name in removal.machine.names.map({ $0.lowercased() }) {
+                removedByName[name, default: []].insert(removal.nodeID)
+                if let successor = removal.successor { successorsByName[name, default: []].insert(successor) }
+            }
         }
         let invited = roster.invitations.filter { $0.state == .open }.flatMap(\.groups)
         groups = roster.groupsInRules.union(roster.machines.values.flatMap(\.groups) + invited)
@@ -25,10 +29,11 @@ package struct RosterNames: Sendable {
 
     package func isGroup(_ name: String) -> Bool { groups.contains(name.lowercased()) }
 
-    /// Whether a machine may take the name: it has had it before, or the word means nothing else.
+    /// Whether a machine may take the name: it or its predecessor has had it, or the word means nothing else.
     package func isFree(_ name: String, for node: NodeID) -> Bool {
         if listed(name).contains(node) { return true }
-        return listed(name).isEmpty && removed(name).isEmpty && !isGroup(name)
+        let isInherited = successorsByName[name.lowercased()]?.contains(node) == true
+        return listed(name).isEmpty && (removed(name).isEmpty || isInherited) && !isGroup(name)
             && !["all", "self"].contains(name.lowercased())
     }
 }

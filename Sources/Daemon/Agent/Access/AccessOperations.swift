@@ -20,7 +20,8 @@ struct AccessOperations: Sendable {
         let code = try request.recoveryCode.map { try RecoveryCode(foundIn: $0) } ?? generated
         let seed = try seed(of: code)
         try view.checkEnabling()
-        return try change(.enable(recoverySeed: seed), dryRun: request.dryRun).amended { result, view in
+        let proposal = try RosterProposal(.enable(recoverySeed: seed), in: view, dryRun: request.dryRun)
+        return proposal.decision.amended { result, view in
             result.message = "\(view.label(of: view.nodeID)) becomes the admin; old tokens and key files admit nobody"
             if !result.dryRun { (result.recoveryCode, result.recoveryLine) = (code.text, view.recoveryLine) }
             if !result.behind.isEmpty {
@@ -58,12 +59,13 @@ struct AccessOperations: Sendable {
         let invitation = Roster.Invitation(
             key: key, groups: groups, uses: UInt16(uses), expires: validity.map { time + $0 })
         let id = invitation.id.hexadecimal
-        return try change(.invite(invitation, at: time), dryRun: request.dryRun).amended { result, view in
-            result.message =
-                "invitation \(id) admits \(uses) machine\(uses == 1 ? "" : "s")"
-                + (groups.isEmpty ? "" : " into \(groups.joined(separator: ","))")
-                + (validity == nil ? " until it is cancelled" : " within \(expires)")
-            result.notes += view.notes(onGroups: groups)
+        var proposal = try RosterProposal(.invite(invitation, at: time), in: view, dryRun: request.dryRun)
+        proposal.result.message =
+            "invitation \(id) admits \(uses) machine\(uses == 1 ? "" : "s")"
+            + (groups.isEmpty ? "" : " into \(groups.joined(separator: ","))")
+            + (validity == nil ? " until it is cancelled" : " within \(expires)")
+        proposal.result.notes += view.notes(onGroups: groups)
+        return proposal.decision.amended { result, view in
             guard !result.dryRun, let token = view.token(withSeed: seed) else { return }
             (result.invitation, result.token, result.command) = (id, token.text, view.joinCommand(token))
         }
@@ -87,10 +89,11 @@ struct AccessOperations: Sendable {
             // The message must not contain a token.
             throw ControlError(.badRequest, "an invitation's id has eight hexadecimal digits; see: leasectl access")
         }
-        return try change(.cancel(id), dryRun: choice.dryRun).amended { result, view in
-            result.message = "invitation \(id.hexadecimal) is \(result.changed ? "cancelled" : "closed already")"
-            result.notes += view.notes(onUsersOf: id, besides: nil)
-        }
+        var proposal = try RosterProposal(.cancel(id), in: view, dryRun: choice.dryRun)
+        let state = proposal.result.changed ? "cancelled" : "closed already"
+        proposal.result.message = "invitation \(id.hexadecimal) is \(state)"
+        if let roster = proposal.roster { proposal.result.notes += view.notes(onUsersOf: id, in: roster) }
+        return proposal.decision
     }
 
     // MARK: Machines
@@ -99,63 +102,67 @@ struct AccessOperations: Sendable {
         try view.checkAdmin()
         let node = try view.machineToApprove(request.node)
         let replaced = try view.machine(replacedBy: node, request)
-        let label = view.label(of: node)
+        var proposal = try RosterProposal(
+            .approve(node, replacing: replaced, undoingRemoval: request.undoRemoval == true), in: view,
+            dryRun: request.dryRun, sparesContainers: request.force != true)
         let claimed = view.gossip.access?.waiting.last { $0.nodeID == node }?.former
-        let approval = AccessChange.approve(node, replacing: replaced, undoingRemoval: request.undoRemoval == true)
-        return try change(approval, dryRun: request.dryRun).amended { result, view in
-            result.message = "\(label) is listed\(result.changed ? "" : " already")"
-            if let replaced {
-                result.message += " in place of \(view.label(of: replaced)), which is removed"
-            } else if let claimed, view.roster?.machines[claimed] != nil {
-                result.notes.append(
-                    "it claims to have been \(view.label(of: claimed)); to pass on that machine's subnet, groups and rules, "
-                        + "run this with --replace \(claimed.short)")
-            }
-            if result.changed, !result.dryRun, let roster = view.roster, !roster.rules.contains(.everything),
-                roster.machines[node]?.groups == [], !roster.rules.contains(where: { $0.names(node) })
-            {
-                result.notes.append("it is in no group, and no rule names it; see `leasectl node groups`")
-            }
+        var result = proposal.result
+        result.message = "\(view.label(of: node)) is listed\(result.changed ? "" : " already")"
+        if let replaced {
+            result.message += " in place of \(view.label(of: replaced)), which is removed"
+        } else if let claimed, view.roster?.machines[claimed] != nil {
+            result.notes.append(
+                "it claims to have been \(view.label(of: claimed)); to pass on that machine's subnet, groups and rules, "
+                    + "run this with --replace \(claimed.short)")
         }
+        if result.changed, let roster = proposal.roster, !roster.rules.contains(.everything),
+            roster.machines[node]?.groups == [], !roster.rules.contains(where: { $0.names(node) })
+        {
+            result.notes.append("it is in no group, and no rule names it; see `leasectl node groups`")
+        }
+        proposal.result = result
+        return proposal.decision
     }
 
     func remove(_ request: MachineRequest) throws -> Decision<AccessResult> {
-        let node = try view.machineToRemove(request)
+        try remove(view.machine(request.node, for: .removal), request)
+    }
+
+    private func remove(_ node: NodeID, _ request: MachineRequest) throws -> Decision<AccessResult> {
+        try view.checkRemoval(of: node, request)
         let label = view.label(of: node)
-        var loss: String?
-        if request.force != true, let claim = try view.claim(of: node) {
-            loss = try view.loss(of: claim, by: node)
-            if request.dryRun != true { try Consent.sparingContainers.check(loss) }
+        var proposal: RosterProposal
+        if view.roster?.admin == node {
+            var recovery = RecoveryRequest(
+                recoveryCode: request.recoveryCode, force: request.force, dryRun: request.dryRun)
+            recovery.local = request.local
+            proposal = try RecoveryOperations(view: view).propose(recovery, removing: node)
+            proposal.result.message = "\(label) is removed, and \(proposal.result.message)"
+        } else {
+            proposal = try RosterProposal(
+                .remove(node), in: view, dryRun: request.dryRun, sparesContainers: request.force != true)
+            let ending = proposal.result.changed ? ", and the cluster gets a new key" : " already"
+            proposal.result.message = "\(label) is removed\(ending)"
         }
-        let notes = view.notes(onRemoving: node) + [loss].compactMap(\.self) + view.notes(onUndoingRemovalOf: node)
-        guard view.roster?.admin == node else {
-            return try change(.remove(node), dryRun: request.dryRun).amended { result, _ in
-                result.message =
-                    "\(label) is removed\(result.changed ? ", and the cluster gets a new key" : " already")"
-                result.notes += notes
-            }
-        }
-        var recovery = RecoveryRequest(recoveryCode: request.recoveryCode, force: request.force, dryRun: request.dryRun)
-        recovery.local = request.local
-        return try RecoveryOperations(view: view).recover(recovery, removing: node).amended { result, _ in
-            result.message = "\(label) is removed, and \(result.message)"
-            result.notes += notes
-        }
+        if let roster = proposal.roster { proposal.result.notes += view.notes(onRemoving: node, in: roster) }
+        proposal.result.notes += view.notes(onUndoingRemovalOf: node)
+        return proposal.decision
     }
 
     /// `node ban` in a managed cluster.
     func ban(_ request: LeaseRequest) throws -> Decision<BanInfo> {
         try view.checkAdmin()
-        let node = try view.machineToShutOut(request.node ?? "")
-        let plain = try view.ban(LeaseRequest(node: "\(node)", dryRun: request.dryRun)).2
+        let node = try view.machine(request.node ?? "", for: .removal)
+        let (plain, name) = (try view.ban(node, dryRun: request.dryRun).info, view.name(of: node))
         let removal = MachineRequest(node: "\(node)", force: request.force, dryRun: request.dryRun)
-        return try remove(removal).map { result, view in
-            let behind =
-                result.behind.isEmpty ? [] : ["not heard yet by \(result.behind.map(\.node).joined(separator: ", "))"]
-            let traffic = result.dryRun ? Array((result.traffic ?? []).prefix(8)) : []
+        return try remove(node, removal).map { result, _ in
+            var phrases = [result.message] + (result.effects ?? []) + result.notes
+            if !result.behind.isEmpty {
+                phrases.append("not heard yet by \(result.behind.map(\.node).joined(separator: ", "))")
+            }
             var info = plain
-            (info.node, info.alreadyBanned) = (view.name(of: node), !result.changed)
-            info.advice = ([result.message] + traffic + result.notes + behind).joined(separator: "; ").shown
+            (info.node, info.alreadyBanned) = (name, !result.changed)
+            info.advice = phrases.joined(separator: "; ").shown
             return info
         }
     }
@@ -165,12 +172,12 @@ struct AccessOperations: Sendable {
         guard let given = request.groups else { throw ControlError(.badRequest, "name the groups, or none with []") }
         let (node, groups) = (try view.machine(request.node), try Self.groups(given))
         let lost = (view.gossip.ledger?.table.policy?.groups[node] ?? []).filter { !groups.contains($0) }
-        return try change(.groups(node, groups), dryRun: request.dryRun).amended { result, view in
-            if !lost.isEmpty { result.notes.append("it leaves \(lost.joined(separator: ","))") }
-            result.notes += view.notes(onGroups: groups)
-            let list = groups.isEmpty ? "no group" : groups.joined(separator: ",")
-            result.message = "\(view.label(of: node)) is in \(list)"
-        }
+        var proposal = try RosterProposal(.groups(node, groups), in: view, dryRun: request.dryRun)
+        if !lost.isEmpty { proposal.result.notes.append("it leaves \(lost.joined(separator: ","))") }
+        proposal.result.notes += view.notes(onGroups: groups)
+        let list = groups.isEmpty ? "no group" : groups.joined(separator: ",")
+        proposal.result.message = "\(view.label(of: node)) is in \(list)"
+        return proposal.decision
     }
 
     private static func groups(_ texts: [String]) throws(ControlError) -> [String] {
@@ -193,30 +200,30 @@ struct AccessOperations: Sendable {
     func allow(_ request: RuleRequest) throws -> Decision<AccessResult> {
         try view.checkAdmin()
         let (rule, isRemoval) = (try view.rule(request), request.remove == true)
-        return try change(isRemoval ? .disallow(rule) : .allow(rule), dryRun: request.dryRun).amended { result, view in
-            var policy = AccessPolicy()
-            for case .machine(let node) in [rule.from, rule.to] {
-                policy.names[node] = view.rosterName(of: node) ?? view.name(of: node)
-            }
-            let verb = isRemoval ? "is removed" : result.changed ? "is added" : "stands already"
-            result.message = "`\(policy.words(of: rule))` \(verb)"
-            for word in Set([request.from, request.to].map { $0.trimmed.lowercased() }).sorted()
-            where !isRemoval && (try? view.meanings(of: word).count) ?? 0 > 1 {
-                result.notes.append("\(word) means the group here; \(view.disambiguation(word))")
-            }
-            if view.gossip.settings?.backend.carriesPackets == false {
-                result.notes.append("this cluster's backend carries no packets, so no machine enforces the rules")
-            }
-            if isRemoval, let others = view.rulesThatOverlap(rule, isDryRun: result.dryRun) {
-                result.notes.append("some of that traffic is still allowed by \(others)")
-            }
-            if rule != .everything, view.roster?.rules.contains(.everything) == true {
-                result.notes.append(
-                    "`allow all all` still lets everything through; end that with: leasectl allow all all --remove")
-            } else if isRemoval, view.roster?.rules.allSatisfy({ $0 == rule }) == true {
-                result.notes.append("no rule is left, so no container reaches another machine's")
-            }
+        var proposal = try RosterProposal(isRemoval ? .disallow(rule) : .allow(rule), in: view, dryRun: request.dryRun)
+        var policy = AccessPolicy()
+        for case .machine(let node) in [rule.from, rule.to] {
+            policy.names[node] = view.rosterName(of: node) ?? view.name(of: node)
         }
+        var result = proposal.result
+        let verb = isRemoval ? "is removed" : result.changed ? "is added" : "stands already"
+        result.message = "`\(policy.words(of: rule))` \(verb)"
+        for word in Set([request.from, request.to].map { $0.trimmed.lowercased() }).sorted()
+        where !isRemoval && (try? view.meanings(of: word).count) ?? 0 > 1 {
+            result.notes.append("\(word) means the group here; \(view.disambiguation(word))")
+        }
+        if view.gossip.settings?.backend.carriesPackets == false {
+            result.notes.append("this cluster's backend carries no packets, so no machine enforces the rules")
+        }
+        if isRemoval, let roster = proposal.roster, let others = view.rulesThatOverlap(rule, in: roster) {
+            result.notes.append("some of that traffic is still allowed by \(others)")
+        }
+        if rule != .everything, proposal.roster?.rules.contains(.everything) == true {
+            result.notes.append(
+                "`allow all all` still lets everything through; end that with: leasectl allow all all --remove")
+        }
+        proposal.result = result
+        return proposal.decision
     }
 
     func changeKeys(dryRun: Bool?, _ edit: (inout KeyRingState) throws -> Void) throws -> Decision<AccessResult> {
@@ -225,60 +232,6 @@ struct AccessOperations: Sendable {
             throw view.describe(AccessError.notManaged)
         }
         try edit(&ring)
-        return try change(.keys(ring.ring.keys.map(\.bytes)), dryRun: dryRun)
-    }
-
-    /// Makes a change, and gives this node's kernel and the live members a moment to follow.
-    /// - Parameter given: the roster that the result is compared with. By default this node's.
-    func change(_ change: AccessChange, dryRun: Bool?, from given: Roster? = nil) throws -> Decision<AccessResult> {
-        let edition = try view.draft(change)
-        let new = edition?.roster
-        let version = (new ?? view.roster)?.version ?? 0
-        var result = AccessResult(dryRun: dryRun == true, changed: new != nil, version: version)
-        if let new, new.version == 1 {
-            result.listed = new.machines.map { "\($0.value.name) (\($0.key.short))" }.sorted()
-        }
-        if let old = given ?? view.roster, let new {
-            let difference = RosterDifference(from: old, to: new, table: view.gossip.ledger?.table ?? RecordTable())
-            (result.changes, result.traffic) = (difference.changes, difference.traffic)
-        }
-        if let refusal = view.accessStatus?.refusal, new?.version != 1 {
-            result.notes.append("others may ignore this, since \(refusal)")
-        }
-        guard !result.dryRun else { return Decision(result) }
-        let publishing = edition.map { [CommandEffect.publishRoster($0)] } ?? []
-        return Decision(result, effects: publishing + [.awaitRoster(version: version)]).amended { result, view in
-            result.behind = view.accessInfo.machines(behind: version)
-        }
-    }
-}
-
-extension Decision where Reply == AccessResult {
-    /// Completes the reply, once the effects have happened.
-    func amended(_ edit: @escaping @Sendable (inout AccessResult, ClusterView) -> Void) -> Decision {
-        map { reply, view in
-            var result = reply
-            edit(&result, view)
-            return result
-        }
-    }
-}
-
-extension ClusterView {
-    /// The version that a change leads to. Nil if it changes nothing.
-    func draft(_ change: AccessChange) throws -> Edition? {
-        guard let access = gossip.access else { return nil }
-        guard !access.isSaving else { throw Question.rosterSaved }
-        do {
-            return try access.draft(change, gossip.ledger?.table ?? RecordTable())
-        } catch {
-            throw describe(error)
-        }
-    }
-
-    /// Whether this node's kernel and all live members apply that version or a later one.
-    func isRosterInForce(_ version: UInt64) -> Bool {
-        let info = accessInfo
-        return info.applying != true && !info.machines(behind: version).contains { $0.liveness?.isLive == true }
+        return try RosterProposal(.keys(ring.ring.keys.map(\.bytes)), in: view, dryRun: dryRun).decision
     }
 }

@@ -36,7 +36,7 @@ extension ClusterView {
         // A disk that was moved again has left an identity behind that no longer runs.
         var seen: Set<[String?]> = []
         let latest = waiting.filter { seen.insert([$0.address, $0.node, $0.knock?.claimsToHaveBeen?.nodeID]).inserted }
-        if !latest.isEmpty { status.waiting = Array(latest.prefix(8)) }
+        if !latest.isEmpty { (status.waiting, status.waitingCount) = (Array(latest.prefix(8)), latest.count) }
         if roster?.isRecoveryLineShown == false { status.lacksRecoveryLine = true }
         if case let older = membersWithoutRecovery, !older.isEmpty, older.count + 1 == gossip.ledger?.table.count {
             status.unfitForRecovery = older.map(name).sorted()
@@ -70,6 +70,7 @@ extension ClusterView {
             })
         (info.managed, info.refusal) = (accessStatus != nil, accessStatus?.refusal)
         if gossip.access?.awaitsKernel == true { info.applying = true }
+        if gossip.access?.isWaitingRoomFull(at: now) == true { info.moreWaiting = true }
         let waiting = waitingMachines
         let knocking = Set(waiting.map(\.nodeID))
         info.machines = info.machines.filter { !knocking.contains($0.nodeID) } + waiting
@@ -133,7 +134,7 @@ extension ClusterView {
             switch reason {
             case .removed:
                 "the admin has removed it; to take that back, run on the admin: \(approval) --undo-removal; "
-                    + "if the admin is stolen, see `leasectl access recover --help`"
+                    + "if the admin is lost or stolen, see `leasectl access recover --help`"
             case .notInvited where setup.configuration.token?.isRecoveryLine == true:
                 "it has no invitation; to replace a lost admin, run here: leasectl access recover -; otherwise \(cure)"
             case .notInvited:
@@ -145,6 +146,15 @@ extension ClusterView {
             default: "its invitation is unknown there or was closed long ago; \(cure)"
             }
         return "\(member) refuses this machine: \((reason == .removed ? nil : newIdentity) ?? why)"
+    }
+
+    /// The event of a roster that has just begun to apply.
+    func describeRosterChange(from previous: Roster?, to roster: Roster) -> String {
+        let (table, dropped) = (gossip.ledger?.table ?? RecordTable(), gossip.access?.unlistedRecords ?? [])
+        let effects =
+            previous.map { RosterDifference(from: $0, to: roster, table: table, dropped: dropped).words().all } ?? []
+        let summary = effects.isEmpty ? "the admin is \(name(of: roster.admin))" : effects.summary
+        return "version \(roster.version) of the roster applies: \(summary)"
     }
 
     func describe(_ error: AccessError) -> ControlError {
@@ -170,6 +180,11 @@ extension ClusterView {
                 .conflict,
                 "\(label(of: node)) is removed; name a member, or if the removal was a mistake, run: "
                     + "leasectl node approve \(node) --undo-removal")
+        case .wasReplaced(let node, let successor):
+            ControlError(
+                .conflict,
+                "\(label(of: successor)) has taken the place of \(label(of: node)) already; to pass that on, give "
+                    + "--replace \(successor.short)")
         case .notMember(let node): ControlError(.notFound, "\(label(of: node)) is not a member; see: leasectl access")
         case .noSuchInvitation: ControlError(.notFound, "there is no such invitation; see: leasectl access")
         case .noSuchRule: ControlError(.notFound, "there is no such rule; write it as `leasectl access` shows it")

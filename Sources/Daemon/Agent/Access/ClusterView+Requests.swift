@@ -42,10 +42,8 @@ extension ClusterView {
         "echo \(token.text) | sudo feltd up\(usableIPv6Pool == nil ? "" : " --ipv6") --join -"
     }
 
-    func machineToRemove(_ request: MachineRequest) throws(ControlError) -> NodeID {
-        guard let roster else { throw describe(AccessError.notManaged) }
-        let node = try machineToShutOut(request.node)
-        if node != roster.admin {
+    func checkRemoval(of node: NodeID, _ request: MachineRequest) throws(ControlError) {
+        if node != roster?.admin {
             try checkAdmin()
         } else if node == gossip.nodeID {
             throw describe(AccessError.removesItself)
@@ -54,26 +52,17 @@ extension ClusterView {
                 .needsRecoveryCode,
                 "\(label(of: node)) is the admin: to remove it, give the recovery code on standard input")
         }
-        return node
     }
 
-    func notes(onRemoving node: NodeID) -> [String] {
-        guard let roster else { return [] }
-        let id =
-            roster.machines[node]?.invitation ?? roster.removal(of: node)?.invitation
-            ?? gossip.ledger?.table[node]?.record.access?.voucher?.invitation
-        let isUnknown = !memberIDs.contains(node) && !roster.hasRemoved(node) && rosterName(of: node) == nil
+    /// - Parameter roster: after the removal.
+    func notes(onRemoving node: NodeID, in roster: Roster) -> [String] {
+        let isUnknown =
+            !memberIDs.contains(node) && self.roster?.hasRemoved(node) != true && rosterName(of: node) == nil
         if isUnknown { return ["this machine is unknown here and may hold any invitation, so all are cancelled"] }
-        let policy = gossip.ledger?.table.policy ?? AccessPolicy()
-        let rules = roster.rules.filter { $0.names(node) }.map {
-            "`\(policy.words(of: $0))` goes with it"
-        }
-        let open = roster.invitations.filter { $0.state == .open && $0.id != id }.map(\.id.hexadecimal)
+        let open = roster.invitations.filter { $0.state == .open }.map(\.id.hexadecimal)
         let risk = "it can return with an open invitation that it has seen; if in doubt, cancel \(open.listed(8))"
-        let others = (open.isEmpty ? [] : [risk]) + notes(onLosingRelay: node)
-        guard let id else { return rules + others }
-        let closing = roster.invitation(id)?.state == .open ? ["its invitation \(id.hexadecimal) is cancelled"] : []
-        return rules + closing + notes(onUsersOf: id, besides: node) + others
+        let users = roster.removal(of: node)?.invitation.map { notes(onUsersOf: $0, in: roster) } ?? []
+        return users + (open.isEmpty ? [] : [risk]) + notes(onLosingRelay: node)
     }
 
     /// How to take a removal back, and when the machine learns of it.
@@ -85,8 +74,8 @@ extension ClusterView {
 
     /// What may surprise an operator who gives machines these groups.
     func notes(onGroups groups: [String]) -> [String] {
-        guard let roster, case let names = RosterNames(roster) else { return [] }
-        let shared = groups.filter { !names.listed($0).isEmpty }.map {
+        guard let roster else { return [] }
+        let shared = groups.filter { !namesakes(ofGroup: $0).isEmpty }.map {
             "a machine is called \($0) too; in rules, \(disambiguation($0))"
         }
         return shared + groups.filter { !roster.groupsInRules.contains($0) }.map { "no rule names the group \($0)" }
@@ -107,22 +96,21 @@ extension ClusterView {
         ]
     }
 
-    func notes(onUsersOf id: Roster.Invitation.ID, besides node: NodeID?) -> [String] {
-        guard let roster, let table = gossip.ledger?.table else { return [] }
-        let users = roster.users(of: id, in: table).filter { $0 != node }
-        return [(true, "stay members; check that they are yours"), (false, "wait for `leasectl node approve`")]
-            .compactMap { isListed, fate in
-                let names = users.filter { (roster.machines[$0] != nil) == isListed }.map(label).sorted()
-                return names.isEmpty
-                    ? nil
-                    : "these machines joined with invitation \(id.hexadecimal) and \(fate): \(names.joined(separator: ", "))"
-            }
+    /// - Parameter roster: after the invitation was closed.
+    func notes(onUsersOf id: Roster.Invitation.ID, in roster: Roster) -> [String] {
+        let names = roster.machines.filter { $0.value.invitation == id }.keys.map(label).sorted()
+        guard !names.isEmpty else { return [] }
+        return [
+            "these machines joined with invitation \(id.hexadecimal) and stay members; check that they are yours: "
+                + names.joined(separator: ", ")
+        ]
     }
 
     /// The other rules that allow some of a removed rule's traffic. Nil if there are none.
-    func rulesThatOverlap(_ removed: AllowRule, isDryRun: Bool) -> String? {
+    /// - Parameter roster: after the removal.
+    func rulesThatOverlap(_ removed: AllowRule, in roster: Roster) -> String? {
         guard let policy = gossip.ledger?.table.policy, removed != .everything else { return nil }
-        let remaining = policy.rules.filter { $0 != .everything && !(isDryRun && $0 == removed) }
+        let remaining = roster.rules.filter { $0 != .everything }
         let found = remaining.filter { policy.overlap($0, removed, among: memberIDs) }
         return found.isEmpty ? nil : found.map { "`\(policy.words(of: $0))`" }.listed(4)
     }

@@ -8,30 +8,67 @@ internal import LeaseLedger
 extension ClusterView {
     private static let groupPrefix = "group:"
 
-    /// Finds a machine by its nodeID or by a name that belongs to it. A nodeID precedes all names, which the machines
-    /// choose. The name of a waiting machine is only a claim, and leads nowhere.
+    /// What a command does to the machine that it names.
+    enum Use: Hashable {
+        case ordinary
+        /// The machine loses its place. The command may be a repetition, after a successor has taken the name.
+        case removal
+        /// The machine passes its place on. The successor often has the same name.
+        case replacement(by: NodeID)
+    }
+
+    /// The machine that a word means in a managed cluster. Every command finds its machines here.
+    ///
+    /// Lists show the name that a machine gives itself, while the roster knows whose name it is. If the two disagree, the
+    /// command is refused with both IDs. The name of a waiting machine is only a claim, and leads nowhere.
     /// - Parameters:
     ///   - given: by default this node's roster.
-    ///   - prefersLive: see `NodeChoice.pick`.
-    func machine(_ text: String, in given: Roster? = nil, prefersLive: Bool? = nil) throws(ControlError) -> NodeID {
+    ///   - prefersLive: see `NodeChoice.pick`. It only chooses among machines that rightly share the name.
+    /// - Returns: for a replacement, the successor if the name has passed to it.
+    func machine(
+        _ text: String, for use: Use = .ordinary, in given: Roster? = nil, prefersLive: Bool? = nil
+    ) throws(ControlError) -> NodeID {
         guard let roster = given ?? roster else { throw describe(AccessError.notManaged) }
-        if let node = try machine(identifiedBy: text, in: roster) { return node }
-        let (word, names) = (text.trimmed, RosterNames(roster))
-        let called = members(called: word)
-        var owners = names.listed(word).union(called.filter { roster.machines[$0] == nil })
-        // Only a successor takes a removed machine's name over, and not another machine that once shared it.
-        let hasSuccessor = owners.contains { (roster.machines[$0]?.name ?? word).lowercased() == word.lowercased() }
-        if !hasSuccessor { owners.formUnion(names.removed(word)) }
-        // The last are members whose new name the admin has yet to list.
-        for nodes in [owners, names.removed(word), names.isGroup(word) ? [] : called] where !nodes.isEmpty {
-            return try pick(word, from: nodes, prefersLive: prefersLive)
+        let word = text.trimmed
+        if word == NodeChoice.own { return nodeID }
+        let shown = members(called: word).filter { !roster.hasRemoved($0) }
+        if let node = try machine(identifiedBy: word, in: roster) {
+            guard let other = shown.subtracting([node]).min() else { return node }
+            throw ControlError(
+                .conflict,
+                "\(quoted(word)) is the ID of \(node), and the name of \(other); give another number of digits")
         }
-        throw ControlError(.notFound, "there is no machine \(quoted(text)); see: leasectl access")
+        let names = RosterNames(roster)
+        let (listed, removed) = (names.listed(word), names.removed(word))
+        var present = listed.union(shown)
+        var mayBeRepetition = use == .removal
+        if case .replacement(let successor) = use {
+            mayBeRepetition = removed.contains { roster.removal(of: $0)?.successor == successor }
+            let hasName = present.remove(successor) != nil
+            if present.isEmpty, mayBeRepetition || hasName && removed.isEmpty { return successor }
+        }
+        if present.isEmpty { return try pick(word, from: removed, prefersLive: nil) }
+
+        // A listed machine that has renamed itself owns the name only once the admin has listed that.
+        let owners = present.filter { listed.contains($0) || roster.machines[$0] == nil }
+        let ids = present.sorted().map(\.short).listed(4)
+        if owners.isEmpty, names.isGroup(word) {
+            throw ControlError(
+                .notFound, "\(quoted(word)) is a group; for the machine that calls itself so, give \(ids)")
+        }
+        let hasSuccessor = owners.contains { (roster.machines[$0]?.name ?? word).lowercased() == word.lowercased() }
+        if !removed.isEmpty, mayBeRepetition || !hasSuccessor && prefersLive != true {
+            throw ControlError(
+                .conflict,
+                "a machine called \(quoted(word)) (\(removed.sorted().map(\.short).listed(4))) is removed already; if you "
+                    + "mean the present one, give its ID: \(ids)")
+        }
+        let shareName = owners == present && present.allSatisfy { name(of: $0).lowercased() == word.lowercased() }
+        return try pick(word, from: present, prefersLive: shareName ? prefersLive : nil)
     }
 
     private func machine(identifiedBy text: String, in roster: Roster) throws(ControlError) -> NodeID? {
-        let word = text.trimmed.lowercased()
-        if text.trimmed == NodeChoice.own { return gossip.nodeID }
+        let word = text.lowercased()
         if let node = NodeID(hexadecimal: word) { return node }
         guard word.utf8.count >= 8 else { return nil }
         let others = roster.removals.map(\.nodeID) + (gossip.access?.waiting.map(\.nodeID) ?? [])
@@ -49,6 +86,11 @@ extension ClusterView {
         return Set(records.filter { $0.name.lowercased() == word }.map(\.nodeID).filter(isMember))
     }
 
+    /// The machines that have a group's name too, in the roster or in the lists.
+    func namesakes(ofGroup group: String) -> Set<NodeID> {
+        members(called: group).union(roster.map { RosterNames($0).listed(group) } ?? [])
+    }
+
     private func pick(_ word: String, from nodes: Set<NodeID>, prefersLive: Bool?) throws(ControlError) -> NodeID {
         let choices = nodes.map { NodeChoice(name: word, nodeID: "\($0)", isLive: gossip.isLive($0)) }
         guard let found = try NodeChoice.pick(word, from: choices, prefersLive: prefersLive),
@@ -57,45 +99,25 @@ extension ClusterView {
         return node
     }
 
-    /// Finds a machine that is to lose its place. A name must not mean any other machine, not even a removed one:
-    /// otherwise the command would hit the successor when it is repeated.
-    func machineToShutOut(_ text: String, prefersLive: Bool? = nil) throws(ControlError) -> NodeID {
-        guard let roster else { throw describe(AccessError.notManaged) }
-        if let node = try machine(identifiedBy: text, in: roster) { return node }
-        let (word, node) = (text.trimmed, try machine(text, prefersLive: prefersLive))
-        if roster.hasRemoved(node) { return node }
-        guard RosterNames(roster).removed(word).isEmpty else {
-            throw ControlError(
-                .conflict,
-                "a machine called \(quoted(text)) is removed already; if you mean the present one, give its ID: \(node.short)"
-            )
-        }
-        _ = try pick(word, from: members(called: word).union([node]), prefersLive: prefersLive)
-        return node
-    }
-
     /// Anybody can knock under any name, so only a listed machine is found by its name.
     func machineToApprove(_ text: String) throws(ControlError) -> NodeID {
         guard let roster else { throw describe(AccessError.notManaged) }
-        if let node = try machine(identifiedBy: text, in: roster) { return node }
         let (word, names) = (text.trimmed.lowercased(), RosterNames(roster))
+        let isID = try machine(identifiedBy: word, in: roster) != nil || text.trimmed == NodeChoice.own
         let waiting = gossip.access?.waiting.filter { $0.name.lowercased() == word }.map(\.nodeID) ?? []
         let unlisted = names.removed(word).union(waiting).union(members(called: word)).subtracting(roster.machines.keys)
-        guard !unlisted.isEmpty else { return try machine(text) }
+        guard !isID, !unlisted.isEmpty else { return try machine(text) }
         throw ControlError(
             .conflict,
             "any machine can call itself \(quoted(text)); check its address in `leasectl access`, and give its ID: "
-                + unlisted.sorted().map(\.description).listed(4))
+                + unlisted.union(names.listed(word)).union(members(called: word)).sorted().map(\.description).listed(4))
     }
 
     /// The machine of --replace. Nil without one, and if the name has passed to the successor.
     func machine(replacedBy successor: NodeID, _ request: MachineRequest) throws(ControlError) -> NodeID? {
-        guard let roster, let word = request.replace else { return nil }
-        let others = RosterNames(roster).listed(word.trimmed).subtracting([successor])
-        var node = try machine(identifiedBy: word, in: roster)
-        if node == nil, !others.isEmpty { node = try pick(word.trimmed, from: others, prefersLive: nil) }
-        if node == nil { node = try machine(word) }
-        guard let node, node != successor else { return nil }
+        guard let word = request.replace else { return nil }
+        let node = try machine(word, for: .replacement(by: successor))
+        guard node != successor else { return nil }
         guard !gossip.isLive(node) else {
             throw ControlError(
                 .conflict, "\(label(of: node)) is alive, so no machine has taken its place; stop or remove it first")
@@ -108,7 +130,7 @@ extension ClusterView {
         guard let roster else { throw describe(AccessError.notManaged) }
         let (word, names) = (text.trimmed.lowercased(), RosterNames(roster))
         if word == "all" { return [.all] }
-        if names.isGroup(word) { return [.group(word)] + names.listed(word).sorted().map { .machine($0) } }
+        if names.isGroup(word) { return [.group(word)] + namesakes(ofGroup: word).sorted().map { .machine($0) } }
         if word.hasPrefix(Self.groupPrefix), case let group = String(word.dropFirst(Self.groupPrefix.count)),
             names.isGroup(group)
         {
@@ -130,7 +152,7 @@ extension ClusterView {
     func party(_ text: String) throws(ControlError) -> AllowRule.Party {
         let meanings = try meanings(of: text)
         guard let roster, meanings.count > 1, case .group(let group) = meanings[0] else { return meanings[0] }
-        let machines = RosterNames(roster).listed(group)
+        let machines = namesakes(ofGroup: group)
         let inGroup = Set((gossip.ledger?.table.policy?.groups ?? [:]).filter { $0.value.contains(group) }.keys)
         let namesMachine = roster.rules.contains { rule in machines.contains(where: rule.names) }
         guard !namesMachine, roster.groupsInRules.contains(group) || inGroup == machines else { throw ambiguity(group) }
@@ -142,7 +164,7 @@ extension ClusterView {
     }
 
     func disambiguation(_ word: String) -> String {
-        let machines = roster.map { RosterNames($0).listed(word).sorted().map(\.short) } ?? []
+        let machines = namesakes(ofGroup: word).sorted().map(\.short)
         return "write \(Self.groupPrefix)\(word) for the group, or \(machines.listed(4)) for the machine"
     }
 }

@@ -23,7 +23,7 @@ extension Daemon {
         let directory = context.configuration.stateDirectory
         Task { [weak self] in
             do {
-                try await store.saveKeyRing(bytes, in: directory)
+                try await store.saveKeyRing(bytes, backupRoster: state.backupRoster, in: directory)
                 await self?.savedAccess(problem: nil)
             } catch {
                 await self?.savedAccess(problem: "\(error)")
@@ -52,11 +52,7 @@ extension Daemon {
     func rosterChanged(from previous: Roster?) {
         guard let roster = gossip.access?.roster else { return }
         let admin = name(of: roster.admin)
-        let table = gossip.ledger?.table ?? RecordTable()
-        let changes = previous.map { RosterDifference(from: $0, to: roster, table: table).changes } ?? []
-        let summary = changes.isEmpty ? "the admin is \(admin)" : changes.prefix(8).joined(separator: "; ")
-        let rest = changes.count > 8 ? "; and \(changes.count - 8) more changes" : ""
-        let message = "version \(roster.version) of the roster applies: \(summary)\(rest)"
+        let message = view.describeRosterChange(from: previous, to: roster)
         let isNewAdmin = previous?.appointment != roster.appointment
         log.log(isNewAdmin ? .notice : .info, message, id: "roster-changed", [:])
         store(EventInfo(kind: .rosterChanged, node: admin, nodeID: "\(roster.admin)", message: message))

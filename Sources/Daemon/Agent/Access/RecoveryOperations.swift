@@ -8,48 +8,96 @@ internal import LeaseLedger
 struct RecoveryOperations: Sendable {
     let view: ClusterView
 
-    func recover(_ request: RecoveryRequest, removing removed: NodeID? = nil) throws -> Decision<AccessResult> {
+    func recover(_ request: RecoveryRequest) throws -> Decision<AccessResult> {
+        try propose(request, removing: nil).decision
+    }
+
+    func propose(_ request: RecoveryRequest, removing removed: NodeID?) throws -> RosterProposal {
         let access = AccessOperations(view: view)
         let seed = try access.seed(of: RecoveryCode(foundIn: request.recoveryCode ?? ""))
         let newCode = try request.newRecoveryCode.map { text throws(ControlError) in try RecoveryCode(foundIn: text) }
         let plan = try plan(seed, usesLocalCopy: request.local == true)
-        let (local, doubt) = (view.roster, view.doubt(about: plan, request)?.text)
         try view.checkRecovery(plan, request)
-        let replaced = try view.machineToReplace(in: plan, request)
         var options = RecoveryOptions()
-        options.replacing = replaced
+        options.replacing = try view.machineToReplace(in: plan, request)
         options.usesLocalCopy = request.local == true
         options.newSeed = try newCode.map(access.seed)
-        let change = AccessChange.recover(recoverySeed: seed, removing: removed, options: options)
-        return try access.change(change, dryRun: request.dryRun, from: plan.newest).amended { result, view in
-            result.message =
-                "\(view.label(of: view.nodeID)) becomes the admin, with a new key; all invitations are closed"
-            if let local, case let since = RosterDifference(from: local, to: plan.newest, table: RecordTable()).changes,
-                !since.isEmpty
-            {
-                result.changesSinceLocalCopy = since
-            }
-            if let doubt { result.notes.append(doubt) }
-            if let replaced {
-                let label = view.label(of: replaced, in: plan.base)
-                result.notes.append("it replaces \(label), whose subnet, groups and rules pass on")
-            }
-            if case let previous = plan.base.admin, ![view.nodeID, removed, replaced].contains(previous) {
-                result.notes.append(
-                    "\(view.label(of: previous, in: plan.base)) is still a member; if it is lost or stolen, take over its subnet, "
-                        + "groups and rules with `leasectl access recover --replace \(previous.short) -`, or drop them with "
-                        + "`leasectl node remove \(previous.short) --force`")
-            }
-            if newCode != nil {
-                if !result.dryRun { result.recoveryCode = newCode?.text }
-                let older = view.membersWithoutRecovery.map(view.name).sorted()
-                if !older.isEmpty {
-                    result.notes.append("\(older.listed(8)) will accept the former code too, until upgraded")
-                }
-            }
-            result.notes.append(
-                "check the machines, groups and rules with `leasectl access`: a thief may have changed them")
+        options.time = view.clusterTime
+        func draft(_ options: RecoveryOptions, sparesContainers: Bool) throws -> RosterProposal {
+            try RosterProposal(
+                .recover(recoverySeed: seed, removing: removed, options: options), in: view, dryRun: request.dryRun,
+                sparesContainers: sparesContainers, from: plan.newest)
         }
+        // Here --force answers a doubt about the roster, so it cannot also give up this machine's containers.
+        let move = try draft(options, sparesContainers: false).displaced.first { $0.node == view.nodeID }
+        options.keepsSubnet = move?.to != nil
+        var proposal = try draft(options, sparesContainers: removed != nil && request.force != true)
+
+        var result = proposal.result
+        result.message = "\(view.label(of: view.nodeID)) becomes the admin, with a new key; all invitations are closed"
+        let since = plan.local.map { RosterDifference(from: $0, to: plan.newest, table: RecordTable()).words().all }
+        if since?.isEmpty == false { result.changesSinceLocalCopy = since }
+        if let doubt = view.doubt(about: plan, request) { result.notes.append(doubt.text) }
+        if options.usesLocalCopy { result.notes += notes(onLocalCopyIn: plan) }
+        result.notes += notes(
+            on: plan, replacing: options.replacing, removing: removed, keepsSubnet: options.keepsSubnet)
+        if let move, let subnet = move.to, !proposal.displaced.contains(where: { $0.node == move.node }) {
+            result.notes.append(
+                "this machine stays in \(move.from), where containers run; to move it to \(subnet), run `leasectl reserve "
+                    + "self \(subnet) --force`, and restart them")
+        }
+        if let newCode {
+            if !result.dryRun { result.recoveryCode = newCode.text }
+            let older = view.membersWithoutRecovery.map(view.name).sorted()
+            if !older.isEmpty {
+                result.notes.append("\(older.listed(8)) will accept the former code too, until upgraded")
+            }
+        }
+        result.notes.append(
+            "check the machines, groups and rules with `leasectl access`: a thief may have changed them")
+        proposal.result = result
+        return proposal
+    }
+
+    private func notes(onLocalCopyIn plan: RecoveryPlan) -> [String] {
+        guard plan.base != plan.newest else {
+            return ["this machine's copy is the newest roster that it knows, so --local undoes nothing"]
+        }
+        guard plan.newest.admin == view.nodeID else { return [] }
+        return [
+            "--local goes back to version \(plan.base.version), which the restored disk had",
+            "this machine has the same identity as before, so an intruder who has copied it can still sign rosters; to end "
+                + "that, run `leasectl node remove \(view.nodeID.short) --force` on another member, or restore the backup "
+                + "without /etc/machine-id and recover again",
+        ]
+    }
+
+    /// What becomes of the previous admin, and of the groups and rules that this machine might expect.
+    private func notes(on plan: RecoveryPlan, replacing replaced: NodeID?, removing removed: NodeID?, keepsSubnet: Bool)
+        -> [String]
+    {
+        var notes: [String] = []
+        if plan.base.hasRemoved(view.nodeID) {
+            notes.append("this machine was removed, and does not get the groups and rules back that it had then")
+        }
+        if let replaced, plan.base.hasRemoved(replaced) {
+            let heir = plan.base.successor(of: replaced)
+            let cure =
+                heir == nil ? "; to take them over, run: leasectl node approve self --replace \(replaced.short)" : ""
+            notes.append(
+                "\(view.label(of: replaced, in: plan.base)) was removed earlier, so its groups and rules do not pass on\(cure)"
+            )
+        } else if let replaced {
+            let inheritance = keepsSubnet ? "groups and rules" : "subnet, groups and rules"
+            notes.append("it replaces \(view.label(of: replaced, in: plan.base)), whose \(inheritance) pass on")
+        }
+        if case let previous = plan.base.admin, ![view.nodeID, removed, replaced].contains(previous) {
+            notes.append(
+                "\(view.label(of: previous, in: plan.base)) is still a member; if it is lost or stolen, take over its subnet, "
+                    + "groups and rules with `leasectl access recover --replace \(previous.short) -`, or drop them with "
+                    + "`leasectl node remove \(previous.short) --force`")
+        }
+        return notes
     }
 
     /// Fetches the members' rosters first, unless this node hears them and so has the newest.
@@ -66,7 +114,7 @@ struct RecoveryOperations: Sendable {
         guard let roster = view.roster else { throw view.describe(AccessError.notManaged) }
         let decision =
             roster.admin == view.nodeID
-            ? try AccessOperations(view: view).change(.showRecoveryLine, dryRun: request.dryRun)
+            ? try RosterProposal(.showRecoveryLine, in: view, dryRun: request.dryRun).decision
             : Decision(AccessResult(dryRun: request.dryRun == true, changed: false, version: roster.version))
         return decision.amended { result, view in
             result.message = "the line admits no machine, and stays valid when the admin or the key changes"
@@ -82,6 +130,8 @@ extension ClusterView {
         return doubt(about: plan) == nil
     }
 
+    fileprivate var clusterTime: ClusterTime { gossip.ledger?.time(at: now) ?? .zero }
+
     /// Whether this node gossips with the cluster as a member, or is all of it.
     fileprivate var isInTouch: Bool {
         guard let roster, accessStatus?.refusal == nil, gossip.access?.isOutside == false else { return false }
@@ -91,7 +141,7 @@ extension ClusterView {
     fileprivate func recoveryPlan(_ seed: [UInt8], usesLocalCopy: Bool) throws(ControlError) -> RecoveryPlan {
         guard let access = gossip.access else { throw describe(AccessError.notManaged) }
         do {
-            return try access.recoveryPlan(seed, usesLocalCopy: usesLocalCopy)
+            return try access.recoveryPlan(seed, usesLocalCopy: usesLocalCopy, at: clusterTime)
         } catch .notManaged where access.isManaged {
             let problem =
                 if usesLocalCopy {
@@ -165,9 +215,14 @@ extension ClusterView {
     /// answers keeps its place, except after a theft.
     fileprivate func machineToReplace(in plan: RecoveryPlan, _ request: RecoveryRequest) throws(ControlError) -> NodeID?
     {
-        if let word = request.replace { return try machine(word, in: plan.base) }
-        let isFresh = gossip.access?.isOutside == true && plan.base.machines[gossip.nodeID] == nil
-        let candidates = [gossip.access?.formerSelf, isFresh ? plan.base.admin : nil].compactMap(\.self)
+        if let word = request.replace {
+            let node = try machine(word, for: .replacement(by: nodeID), in: plan.base)
+            return node == nodeID ? nil : node
+        }
+        let isFresh = gossip.access?.isOutside == true && plan.base.machines[nodeID] == nil
+        // A backup from before the admin was rebuilt takes the place of the rebuilt one.
+        let rebuilt = plan.base.successor(of: nodeID) == plan.base.admin
+        let candidates = [gossip.access?.formerSelf, isFresh || rebuilt ? plan.base.admin : nil].compactMap(\.self)
         guard let previous = candidates.first(where: { plan.base.machines[$0] != nil }) else { return nil }
         return hasHeard(previous, plan) && request.local != true ? nil : previous
     }

@@ -117,13 +117,14 @@ struct ClusterView: Sendable {
     /// - Parameter prefersLive: see `NodeChoice.pick`.
     func node(_ text: String, prefersLive: Bool?) throws(ControlError) -> NodeID {
         if text.trimmed == NodeChoice.own { return gossip.nodeID }
-        // In a managed cluster, no machine gets another's commands by taking its name.
-        let listed = try roster.map { _ throws(ControlError) in try machine(text, prefersLive: prefersLive) }
-        if let listed, roster?.hasRemoved(listed) == true, try ledger.table[listed] == nil {
-            throw ControlError(.notFound, "\(label(of: listed)) was removed from the cluster; see: leasectl access")
+        let table = try ledger.table
+        guard let roster else { return try table.node(called: text, isLive: gossip.isLive, prefersLive: prefersLive) }
+        let node = try machine(text, prefersLive: prefersLive)
+        if table[node] != nil, !table.isForgotten(node) { return node }
+        if roster.hasRemoved(node) {
+            throw ControlError(.notFound, "\(label(of: node)) was removed from the cluster; see: leasectl access")
         }
-        let word = listed?.description ?? text
-        return try ledger.table.node(called: word, isLive: gossip.isLive, prefersLive: prefersLive)
+        throw ControlError(.notFound, "there is no node \(quoted("\(node)")); see `leasectl members`")
     }
 
     /// Finds a node to ban. One that is unknown here can be banned by its full nodeID.

@@ -89,8 +89,8 @@ struct KeyOperations: Sendable {
 
     func ban(_ request: LeaseRequest) throws -> Decision<BanInfo> {
         if view.gossip.isManaged { return try AccessOperations(view: view).ban(request) }
-        let (nodeID, claim, plain) = try view.ban(request)
-        var info = plain
+        let nodeID = try view.nodeToBan(request.node ?? "")
+        var (claim, info) = try view.ban(nodeID, dryRun: request.dryRun)
         if let claim, let loss = try view.loss(of: claim, by: nodeID) {
             try Consent(request).check(loss)
             info.advice = "\(loss); \(info.advice)"
@@ -108,9 +108,8 @@ struct KeyOperations: Sendable {
 }
 
 extension ClusterView {
-    /// The node to ban, the claim that it loses, and the answer to the operator.
-    func ban(_ request: LeaseRequest) throws(ControlError) -> (NodeID, Claim?, BanInfo) {
-        let nodeID = try nodeToBan(request.node ?? "")
+    /// The claim that a banned node loses, and the answer to the operator.
+    func ban(_ nodeID: NodeID, dryRun: Bool?) throws(ControlError) -> (claim: Claim?, info: BanInfo) {
         guard nodeID != gossip.nodeID else {
             throw ControlError(.conflict, "this is \(name(of: nodeID)) itself: ban it from another node")
         }
@@ -119,13 +118,13 @@ extension ClusterView {
         let claim = wasBanned ? nil : gossip.ledger?.table.standingClaim(of: nodeID)?.claim
         let info = BanInfo(
             node: member?.node ?? nodeID.short, nodeID: nodeID.description, subnet: claim?.subnet.description,
-            liveness: member?.liveness ?? .unreachable, alreadyBanned: wasBanned, dryRun: request.dryRun == true,
+            liveness: member?.liveness ?? .unreachable, alreadyBanned: wasBanned, dryRun: dryRun == true,
             advice: keyKeeper.state == nil
                 ? "the cluster has no key: the machine can come back under a new identity"
                 : "it still knows the cluster key and could come back under a new identity: rotate the key now with "
                     + "`leasectl key add --generate`, `key use`, `key remove`. Only `leasectl access enable` "
                     + "also keeps it from returning through a machine that is off now")
-        return (nodeID, claim, info)
+        return (claim, info)
     }
 }
 

@@ -106,7 +106,7 @@ struct LeaseOperations: Sendable {
         }
         guard let roster = view.roster else { return try forgetRecord(request) }
         try view.checkAdmin()
-        let node = try view.machineToShutOut(word, prefersLive: false)
+        let node = try view.machine(word, for: .removal, prefersLive: false)
         if roster.hasRemoved(node) { return try forgetAddresses(of: node, dryRun: dryRun) }
         if roster.machines[node] != nil, view.gossip.ledger?.table[node] == nil {
             throw ControlError(
@@ -167,9 +167,8 @@ struct LeaseOperations: Sendable {
     /// The reply has what the operator should know of it.
     private func passRules(from old: NodeID, to new: NodeID, dryRun: Bool) throws -> Decision<[String]> {
         guard view.gossip.isManaged else { return Decision([]) }
-        return try AccessOperations(view: view).change(.replace(old, with: new), dryRun: dryRun).map { result, _ in
-            let traffic = dryRun ? Array((result.traffic ?? []).prefix(8)) : []
-            return traffic + ["groups and rules pass on too. Next: leasectl node remove \(old.short)"]
+        return try RosterProposal(.replace(old, with: new), in: view, dryRun: dryRun).decision.map { result, _ in
+            (result.effects ?? []) + ["groups and rules pass on too. Next: leasectl node remove \(old.short)"]
         }
     }
 }
@@ -195,14 +194,14 @@ enum Consent {
 
 extension ClusterView {
     /// Describes what running containers lose if the node loses this claim. Nil if there are none, or if the node is
-    /// absent and its containers are unknown.
-    func loss(of claim: Claim, by node: NodeID) throws -> String? {
+    /// absent and its containers do not count.
+    func loss(of claim: Claim, by node: NodeID, evenIfAbsent: Bool = false) throws -> String? {
         let place = NodeSubnet(node: node, subnet: claim.subnet)
         switch answers.containers[place] {
         case nil: throw Question.containers([place])
         case .unknown(let wasLive):
             // The claim shows whether a container was ever attached.
-            guard wasLive, claim.claimClass >= .used else { return nil }
+            guard wasLive || evenIfAbsent, claim.claimClass >= .used else { return nil }
             return "containers on \(label(of: node)) may use \(claim.subnet), and lose their network until restarted"
         case .counted(let count):
             guard count > 0 else { return nil }

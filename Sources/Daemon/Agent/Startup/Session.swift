@@ -213,8 +213,10 @@ extension Launcher {
         gossipConfiguration.storedPaths = context.storedPaths.endpoints
         let former = formerSelf(session, context, earlier: earlier)
         if let file = context.keyRing, let crypto = context.cryptography {
+            var stored = file.access
+            stored?.backupRoster = (try? KeysFile.backupRoster(in: configuration.stateDirectory).read()) ?? []
             gossipConfiguration.access = AccessKeeper(
-                identity: ledgerIdentity, name: configuration.name, crypto: crypto, stored: file.access,
+                identity: ledgerIdentity, name: configuration.name, crypto: crypto, stored: stored,
                 invited: token?.invitation?.seed.map { crypto.voucher(for: identity.nodeID, invitationSeed: $0) },
                 former: former?.identity)
         }

@@ -78,6 +78,10 @@ actor StoreWriter {
         try KeysFile.write(bytes, in: stateDirectory)
     }
 
+    func saveKeyRing(_ bytes: [UInt8], backupRoster: [UInt8], in stateDirectory: String) throws {
+        try KeysFile.write(bytes, backupRoster: backupRoster, in: stateDirectory)
+    }
+
     /// Only commands read the options. If the disk refuses them, commands infer them from the kernel.
     func save(_ options: DataplaneOptions) { try? OptionsFile(besideDatabase: path).write(options) }
 

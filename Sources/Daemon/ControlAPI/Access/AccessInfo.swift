@@ -76,6 +76,8 @@ package struct AccessInfo: Codable, Hashable, Sendable {
     /// True while this node's kernel has yet to follow the roster, otherwise nil.
     package var applying: Bool?
     package var machines: [Machine] = []
+    /// True if more machines wait for approval than `machines` shows, otherwise nil.
+    package var moreWaiting: Bool?
     /// The open ones.
     package var invitations: [Invitation] = []
     package var rules: [Rule] = []
@@ -105,6 +107,8 @@ package struct AccessStatus: Codable, Hashable, Sendable {
     package var restored: [String]?
     /// On the admin: the latest machines that wait for approval, the latest first.
     package var waiting: [AccessInfo.Machine]?
+    /// How many there are in all. Nil from an earlier release.
+    package var waitingCount: Int?
     /// On the admin: true until the recovery line was shown.
     package var lacksRecoveryLine: Bool?
     /// On the admin: the other members, if all run a release that hands no roster to a fresh machine.
@@ -134,6 +138,8 @@ package struct AccessResult: Codable, Hashable, Sendable {
     package var recoveryCode: String?
     /// The line with which a fresh machine reaches the members, to replace a lost admin.
     package var recoveryLine: String?
+    /// All that the change does, the gravest first: `changes` and `traffic` in one list.
+    package var effects: [String]?
     /// What changes in the roster.
     package var changes: [String]?
     /// Who gains and loses which traffic.

@@ -233,6 +233,7 @@ struct ApproveNode: ParsableCommand {
             address and the time fit a machine of yours. Example: leasectl node approve 3f2a9c01 --replace shop3
             """)
     @OptionGroup var operation: OperationOptions
+    @OptionGroup var consent: ForceOption
     @Option(help: ArgumentHelp("Remove that machine, and pass on its subnet, groups and rules.", valueName: "node"))
     var replace: String?
     @Flag(help: "Take the machine's removal back. It gets its subnet, groups and rules again.")
@@ -240,7 +241,7 @@ struct ApproveNode: ParsableCommand {
     @Argument(help: ArgumentHelp("Its nodeID, or eight or more digits of that.", valueName: "node")) var node: String
 
     func run() throws {
-        var request = MachineRequest(node: node, dryRun: operation.dryRun)
+        var request = MachineRequest(node: node, force: consent.force ? true : nil, dryRun: operation.dryRun)
         (request.replace, request.undoRemoval) = (replace, undoRemoval ? true : nil)
         try operation.run(ControlMethods.nodeApprove, request)
     }

@@ -38,12 +38,11 @@ extension GlobalOptions {
         try print(result, names: [secret ?? "\(result.version)"]) { _ in
             var lines = [(result.dryRun ? "would: " : "") + result.message]
             if let listed = result.listed { lines.append("listed: \(listed.joined(separator: ", "))") }
+            // An earlier feltd has no `effects`.
+            let effects = result.effects ?? (result.changes ?? []) + (result.traffic ?? [])
+            let calm = result.traffic == [] ? ["nobody gains or loses any traffic"] : []
+            lines += Self.section("changes", effects.filter { $0 != result.message } + calm)
             lines += Self.section("since this machine's copy of the roster", result.changesSinceLocalCopy)
-            if result.dryRun || result.listed != nil {
-                lines += Self.section("changes", result.changes)
-                lines += Self.section(
-                    "traffic", result.traffic?.isEmpty == true ? ["nobody gains or loses any"] : result.traffic)
-            }
             lines += result.notes.map { "note: \($0)" }
             if !result.behind.isEmpty {
                 let names = result.behind.map { "\($0.node) (\($0.liveness?.rawValue ?? "-"))" }
@@ -72,8 +71,8 @@ extension GlobalOptions {
     }
 
     /// The refused machines. Their whole IDs are shown, because a thief can make one that begins like another.
-    private func text(waiting machines: [AccessInfo.Machine]) -> String {
-        let rows = machines.compactMap { machine in
+    private func text(waitingIn info: AccessInfo) -> String {
+        let rows = info.machines.compactMap { machine in
             machine.knock.map { knock in
                 let previous = knock.claimsToHaveBeen.map { "\($0.node) (\($0.nodeID.prefix(8)))" }
                 return [
@@ -88,7 +87,8 @@ extension GlobalOptions {
                 "WAITING", .init("CLAIMED NAME", longest: 24), "CLAIMS TO HAVE BEEN", "ADDRESS", "REASON", "HEARD",
             ],
             rows: rows)
-        return text(table) + "To let one in: leasectl node approve ID [--replace NODE | --undo-removal]\n"
+        let more = info.moreWaiting == true ? "More machines wait than these. They appear as you approve others.\n" : ""
+        return text(table) + more + "To let one in: leasectl node approve ID [--replace NODE | --undo-removal]\n"
     }
 
     func text(_ info: AccessInfo, isWide: Bool) -> String {
@@ -129,7 +129,7 @@ extension GlobalOptions {
         let rules = info.rules.map { "allow \($0.from) \($0.to) \(list($0.services, or: ""))".trimmed.shown + "\n" }
         return [
             refusal + "Admin: \(admin.shown)\(recovered). Roster version: \(version)\n", text(machines),
-            text(waiting: info.machines), info.invitations.isEmpty ? "" : text(invitations),
+            text(waitingIn: info), info.invitations.isEmpty ? "" : text(invitations),
             rules.isEmpty ? "No rule allows any traffic between machines.\n" : rules.joined(),
             info.unusedGroups.map { "warning: no rule names these groups: \($0.joined(separator: ", "))\n" } ?? "",
         ].filter { !$0.isEmpty }.joined(separator: "\n")

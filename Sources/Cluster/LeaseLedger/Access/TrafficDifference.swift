@@ -1,0 +1,103 @@
+internal import Addressing
+
+/// Who gains and loses which traffic when rules, groups or members change. Machines to which the same rules apply share
+/// a line.
+struct TrafficDifference {
+    /// The rules that apply to a machine, as indexes.
+    struct Role: Hashable {
+        let sends: Set<Int>
+        let receives: Set<Int>
+    }
+
+    struct Machine {
+        let name: String
+        /// Nil while it is no member.
+        let before: Role?
+        let after: Role?
+    }
+
+    private(set) var gains: [String] = []
+    private(set) var losses: [String] = []
+    /// Names the members that lose the last of their traffic. Empty if there are none.
+    private(set) var isolation: [String] = []
+
+    /// Every member compares each pair of kinds for its event, so their number has a limit.
+    private static let maxKinds = 256
+
+    init(_ machines: [Machine], from old: [AllowRule], to new: [AllowRule]) {
+        guard old != new || machines.contains(where: { $0.before != $0.after }) else { return }
+        let kinds = Dictionary(grouping: machines) { [$0.before, $0.after] }.values
+            .map { (before: $0[0].before, after: $0[0].after, names: $0.map(\.name).sorted()) }
+            .sorted { $0.names.lexicographicallyPrecedes($1.names) }
+        guard kinds.count <= Self.maxKinds else {
+            gains = ["traffic may change; the rules tell more than \(Self.maxKinds) kinds of machines apart"]
+            return
+        }
+        var (hadTraffic, hasTraffic) = (Set<Int>(), Set<Int>())
+        for (place, sender) in kinds.enumerated() {
+            var (gained, lost) = ([String: [String]](), [String: [String]]())
+            for (other, receiver) in kinds.enumerated() where other != place || sender.names.count > 1 {
+                let before = old.rules(from: sender.before, to: receiver.before)
+                let after = new.rules(from: sender.after, to: receiver.after)
+                if !before.isEmpty { hadTraffic.formUnion([place, other]) }
+                if !after.isEmpty { hasTraffic.formUnion([place, other]) }
+                guard before != after else { continue }
+                if let services = after.traffic(beyond: before) { gained[services, default: []] += receiver.names }
+                if let services = before.traffic(beyond: after) { lost[services, default: []] += receiver.names }
+            }
+            gains += Self.lines(sender.names, "gain", gained)
+            losses += Self.lines(sender.names, "lose", lost)
+        }
+        let isolated = hadTraffic.subtracting(hasTraffic).filter { kinds[$0].after != nil }.flatMap { kinds[$0].names }
+        guard !isolated.isEmpty, machines.count(where: { $0.after != nil }) > 1 else { return }
+        isolation = ["no rule is left that connects \(Self.list(isolated.sorted())) to another machine"]
+    }
+
+    /// - Parameter receivers: by the services.
+    private static func lines(_ senders: [String], _ verb: String, _ receivers: [String: [String]]) -> [String] {
+        receivers.sorted { $0.key < $1.key }.map {
+            "\(list(senders)) \(verb)\(senders.count == 1 ? "s" : "") \($0.key) to \(list($0.value.sorted()))"
+        }
+    }
+
+    private static func list(_ names: [String]) -> String {
+        names.prefix(12).joined(separator: ", ") + (names.count > 12 ? " and \(names.count - 12) more" : "")
+    }
+}
+
+extension [AllowRule] {
+    func role(of node: NodeID, in groups: [String]) -> TrafficDifference.Role {
+        let policy = AccessPolicy(groups: [node: groups])
+        return TrafficDifference.Role(
+            sends: Set(indices.filter { policy.includes(self[$0].from, node) }),
+            receives: Set(indices.filter { policy.includes(self[$0].to, node) }))
+    }
+
+    fileprivate func rules(from sender: TrafficDifference.Role?, to receiver: TrafficDifference.Role?) -> [AllowRule] {
+        guard let sender, let receiver else { return [] }
+        return sender.sends.intersection(receiver.receives).sorted().map { self[$0] }
+    }
+
+    /// The traffic that these rules allow and the others do not. Nil if there is none.
+    fileprivate func traffic(beyond others: [AllowRule]) -> String? {
+        let (own, theirs) = (Grant(self), Grant(others))
+        guard case .only(let otherTCP, let otherUDP, let otherICMP) = theirs else { return nil }
+        guard case .only(let tcp, let udp, let icmp) = own else {
+            return theirs.words.map { "all traffic but \($0)" } ?? "all traffic"
+        }
+        return Grant.only(tcp: tcp.subtracting(otherTCP), udp: udp.subtracting(otherUDP), icmp: icmp && !otherICMP)
+            .words
+    }
+}
+
+extension Grant {
+    /// The services as a rule lists them. Nil for everything and for nothing.
+    fileprivate var words: String? {
+        guard case .only(let tcp, let udp, let icmp) = self else { return nil }
+        func ranges(_ ports: RangeSet<Int>) -> [ClosedRange<UInt16>] {
+            ports.ranges.map { UInt16($0.lowerBound)...UInt16($0.upperBound - 1) }
+        }
+        let services = ranges(tcp).map(AllowRule.Service.tcp) + ranges(udp).map { .udp($0) } + (icmp ? [.icmp] : [])
+        return services.isEmpty ? nil : services.map(\.description).joined(separator: ",")
+    }
+}

@@ -185,9 +185,8 @@ let package = Package(
         .testTarget(
             name: "AgentTests",
             dependencies: [
-                "Agent", "Routing", "Gossip", "Paths", "LeaseLedger", "LeaseStore", "Dataplane", "Addressing",
-                "ControlAPI", "POSIX",
-                logging, crypto,
+                "Agent", "Routing", "Gossip", "Access", "Paths", "LeaseLedger", "LeaseStore", "Dataplane", "Addressing",
+                "ControlAPI", "POSIX", "Simulation", logging, crypto,
             ]),
         .testTarget(name: "DiagnosisTests", dependencies: ["Diagnosis", "Addressing", "ControlAPI", "POSIX"]),
         .testTarget(

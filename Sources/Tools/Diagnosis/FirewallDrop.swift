@@ -183,7 +183,12 @@ struct FirewallDrop: Equatable {
         guard let port = match.port else {
             let ends = zip(match.sources, match.destinations).map { "source address=\($0) destination address=\($1)" }
             let policy = "firewall-cmd --permanent --policy=felt"
-            return [
+            // firewalld 2 skips such a policy for packets between two interfaces that are in the default zone only by
+            // default. This names one of them there.
+            let binding = (match.input ?? match.output).map(\.asShellWord).map {
+                "firewall-cmd --get-zone-of-interface=\($0) >/dev/null 2>&1 || firewall-cmd --permanent --add-interface=\($0)"
+            }
+            return [binding].compactMap(\.self) + [
                 "firewall-cmd --permanent --new-policy=felt",
                 "\(policy) --add-ingress-zone=ANY", "\(policy) --add-egress-zone=ANY",
             ] + ends.map { "\(policy) --add-rich-rule='\(rule) \($0) accept' && firewall-cmd --reload" }

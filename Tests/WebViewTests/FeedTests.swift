@@ -1,3 +1,4 @@
+import Addressing
 import Glibc
 import Synchronization
 import TestSupport
@@ -83,7 +84,8 @@ import Testing
 
     @Test func `events are followed across feltd's restarts, and each outage is reported once`() async throws {
         let path = "/tmp/felt-web-\(getpid())-\(UInt64.random(in: 0 ... .max))"
-        var news = EventWatcher(path: path, shortestWait: 0.01, longestWait: 0.02).start().makeAsyncIterator()
+        let backoff = Backoff(first: .milliseconds(10), limit: .milliseconds(20))
+        var news = EventWatcher(path: path, backoff: backoff).start().makeAsyncIterator()
         guard case .lost(let reason)? = await news.next() else { throw Missing() }
         #expect(reason.contains("not running"))
         for round in 0..<2 {

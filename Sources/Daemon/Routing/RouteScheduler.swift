@@ -1,3 +1,4 @@
+internal import Addressing
 internal import Dataplane
 internal import LeaseLedger
 internal import Netlink

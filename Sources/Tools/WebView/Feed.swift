@@ -1,3 +1,4 @@
+internal import Addressing
 internal import ControlAPI
 internal import Dispatch
 internal import Glibc
@@ -218,9 +219,8 @@ struct EventWatcher: Sendable {
     }
 
     let path: String
-    /// Seconds before the first attempt to connect again. Each wait is twice the one before.
-    var shortestWait = 0.25
-    var longestWait = 10.0
+    /// Between the attempts to connect again.
+    var backoff = Backoff(first: .milliseconds(250), limit: .seconds(10))
 
     /// Starts a thread, which ends at the next event after the stream was dropped.
     /// - Returns: the updates. A slow reader misses the oldest.
@@ -237,12 +237,12 @@ struct EventWatcher: Sendable {
         func report(_ update: Update) throws(Dropped) {
             if case .terminated = continuation.yield(update) { throw Dropped() }
         }
-        var wait = shortestWait
+        var wait = backoff.first
         var isLost = false
         while true {
             do {
                 try ControlClient(path: path, timeout: 5).watch { event in
-                    (wait, isLost) = (shortestWait, false)
+                    (wait, isLost) = (backoff.first, false)
                     try report(event.kind == .watching ? .connected : .happened(event))
                     return true
                 }
@@ -252,8 +252,8 @@ struct EventWatcher: Sendable {
                 if !isLost, (try? report(.lost("\(error)"))) == nil { return }
                 isLost = true
             }
-            usleep(UInt32(wait * 1e6))
-            wait = min(wait * 2, longestWait)
+            usleep(UInt32(wait / .microseconds(1)))
+            wait = backoff.next(after: wait)
         }
     }
 }

@@ -1,3 +1,4 @@
+internal import Addressing
 internal import LeaseLedger
 
 /// Fetches the documents that peers offer, and puts their pages together.

@@ -1,3 +1,4 @@
+internal import Addressing
 internal import LeaseLedger
 
 /// Carries updates between a metered node and its contact, in both directions.

@@ -1,3 +1,4 @@
+internal import Addressing
 internal import Glibc
 internal import Synchronization
 
@@ -63,10 +64,11 @@ final class WriteQueue: Sendable {
     /// Waits until all messages have been written, or the time is over.
     func flush(within limit: Duration) {
         let deadline = ContinuousClock.now + limit
-        var microseconds: UInt32 = 50
+        let backoff = Backoff(first: .microseconds(50), limit: .milliseconds(2))
+        var wait = backoff.first
         while !isIdle, ContinuousClock.now < deadline {
-            usleep(microseconds)
-            microseconds = min(2 * microseconds, 2_000)
+            usleep(UInt32(wait / .microseconds(1)))
+            wait = backoff.next(after: wait)
         }
     }
 

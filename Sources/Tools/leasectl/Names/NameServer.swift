@@ -1,3 +1,4 @@
+internal import Addressing
 internal import ControlAPI
 internal import Glibc
 internal import POSIX
@@ -41,7 +42,8 @@ struct NameServer {
     /// The relay listens on all addresses, so it must not start before feltd's table keeps other machines away from it.
     private func awaitDiversion() throws -> (suffix: String, port: UInt16) {
         var (hasAsked, isWaiting) = (false, false)
-        var microseconds: UInt32 = 50_000
+        let backoff = Backoff(first: .milliseconds(50), limit: .microseconds(999_999))
+        var wait = backoff.first
         while true {
             do {
                 let client = try options.connect()
@@ -62,8 +64,8 @@ struct NameServer {
                 if !isWaiting { Console.note("waiting for feltd at \(options.socket)") }
                 isWaiting = true
             }
-            usleep(microseconds)
-            microseconds = min(2 * microseconds, 999_999)
+            usleep(UInt32(wait / .microseconds(1)))
+            wait = backoff.next(after: wait)
         }
     }
 

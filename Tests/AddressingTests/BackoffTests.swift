@@ -1,4 +1,4 @@
-import LeaseLedger
+import Addressing
 import Testing
 
 @Suite struct BackoffTests {

@@ -24,6 +24,7 @@ import Testing
             "ipv6-forward", "ipv6-bridge", "containers-stale", "containers-cut", "names-no-dnsmasq",
             "names-not-diverted", "names-unanswered", "names-no-nameserver", "names-watcher-down", "names-skipped",
             "guests-unserved", "guest-suspended", "client-outdated",
+            "device-silent", "device-moved", "device-unforwarded", "guest-address-taken",
         ]
         let numbers = Problem.all.compactMap { problem in problem.number.map { (problem.name, Int($0)) } }
         #expect(numbers.sorted { $0.1 < $1.1 }.map(\.0) == names)
@@ -42,11 +43,10 @@ import Testing
             .effectOnly: ["rp-filter", "mtu-device", "ipv6-accept-ra"],
             .needsPackets: [
                 "forward-drop", "forward-lost", "ipv6-forward-drop", "ipv6-lost", "test-packet-lost", "packet-loss",
-                "mtu-path", "device-silent", "device-moved", "device-unforwarded", "device-blocked",
+                "mtu-path", "device-blocked",
             ],
             .insideContainer: [
                 "container-route", "container-rp-filter", "container-dns", "container-name-shadowed",
-                "guest-address-taken",
             ],
             .needsRuntime: [
                 "program-too-old", "network-missing", "cni-plugin-missing", "cni-version", "cni-no-iptables",

@@ -27,6 +27,7 @@ package struct MachineSurvey: Sendable {
 
     package var ownSubnet: IPv4Block?
     package var ipv6Subnet: AnyIPBlock?
+    package var guestAddresses: [IPv4Address] = []
     /// The subnets that other machines hold.
     package var peerSubnets: [IPv4Block] = []
     /// The addresses of the peers that do not answer.
@@ -80,6 +81,7 @@ package struct MachineSurvey: Sendable {
         guard let ownSubnet else { return found }
         if foreign.contains(where: { $0.leadsAway(from: ownSubnet, overlay: tunnels) }) { found.append(.hiddenSubnet) }
         let own = containers.filter { ownSubnet.contains($0.address) }
+        if own.contains(where: { guestAddresses.contains($0.address) }) { found.append(.guestAddressTaken) }
         let cut = own.filter { $0.isCut(links, addresses) }
         // The bridge of one of Docker's internal networks may have no address on purpose.
         let closed = cut.isEmpty ? [] : (try? IsolatedNetworks.read(in: AnyIPBlock(ownSubnet)).subnets) ?? []

@@ -266,6 +266,10 @@ struct ShowStatus: ParsableCommand {
         var facts: [Table.Fact] = [("Guests", guests.words + (guests.block.map { " in \($0)" } ?? ""), .plain)]
         if let problem = guests.problem { facts.append(("", problem, .bad)) }
         if let warning = guests.suspensionWords { facts.append(("", warning, .bad)) }
+        for (state, words) in [(DeviceReach.moved, "closed, because the way has changed"), (.silent, "silent")] {
+            let names = guests.devices(in: state)
+            if !names.isEmpty { facts.append(("", "\(words): \(names.listed(8))", state == .moved ? .bad : .doubtful)) }
+        }
         guard !guests.outdatedClients.isEmpty else { return facts }
         let names = guests.outdatedClients.listed(8)
         return facts + [("", "these clients need a new configuration, so remove and add them: \(names)", .doubtful)]

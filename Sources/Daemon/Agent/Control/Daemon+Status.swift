@@ -33,6 +33,7 @@ extension Daemon {
         var survey = MachineSurvey(
             network: ledger.pool.network, instance: configuration.instance, database: context.storePath)
         survey.ownSubnet = ledger.heldClaim?.subnet
+        survey.guestAddresses = routing.guestPlan(gossip)?.addresses ?? []
         survey.ipv6Subnet = survey.ownSubnet.flatMap { routing.usableIPv6Pool(gossip)?.subnet(beside: $0) }
         for peer in ledger.table.all where peer.nodeID != nodeID {
             if let subnet = ledger.table.standingClaim(of: peer.nodeID)?.claim.subnet {

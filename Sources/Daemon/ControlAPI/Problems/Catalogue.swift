@@ -378,17 +378,17 @@ extension Problem {
         "client-outdated", .report(39, .failure), "has a client that needs a new configuration",
         cure: .byHand("remove and add the client"), group: .guests)
     package static let deviceSilent = Problem(
-        "device-silent", .doctor(.needsPackets), "has a device that does not answer on its LAN",
+        "device-silent", .report(40, .warning), "has a device that does not answer on its LAN",
         cure: .byHand("turn it on; reserve its address"))
     package static let deviceMoved = Problem(
-        "device-moved", .doctor(.needsPackets), "no longer reaches a device by the interface and router that it had",
-        cure: .byHand("add it again"))
+        "device-moved", .report(41, .failure), "has lost its way to a device",
+        cure: .byHand("add it again"), group: .guests)
     package static let deviceUnforwarded = Problem(
-        "device-unforwarded", .doctor(.needsPackets), "does not forward on the interface of a device",
-        cure: .byHand("turn it on for that interface"))
+        "device-unforwarded", .report(42, .failure), "does not forward on the interface of a device",
+        cure: .byHand("turn it on for that interface"), group: .guests)
     package static let guestAddressTaken = Problem(
-        "guest-address-taken", .doctor(.insideContainer), "has a container with the address of a device or client",
-        cure: .byHand("`leasectl network`; give it another address"))
+        "guest-address-taken", .report(43, .failure), "has a container with the address of a device or client",
+        cure: .byHand("`leasectl network`; give it another address"), group: .guests)
     package static let deviceBlocked = Problem(
         "device-blocked", .doctor(.needsPackets), "has another firewall that drops packets to a device",
         cure: .byHand("accept the connections that feltd translates; it limits them to the device's services"))

@@ -48,6 +48,9 @@ extension GuestsInfo {
         if problem != nil { found.append(.guestsUnserved) }
         if !suspended.isEmpty { found.append(.guestSuspended) }
         if !outdatedClients.isEmpty { found.append(.clientOutdated) }
+        if !devices(in: .moved).isEmpty { found.append(.deviceMoved) }
+        if !devices(in: .unforwarded).isEmpty { found.append(.deviceUnforwarded) }
+        if !devices(in: .silent).isEmpty { found.append(.deviceSilent) }
         return found
     }
 }

@@ -13,7 +13,7 @@ struct GuestRules {
     /// The table has this chain exactly if it translates devices' addresses. `devices` is a reserved word in nft.
     static let deviceChain = "known_devices"
 
-    var chains: [TableContents.Chain] { sources + devices + clients + resolvers }
+    var chains: [TableContents.Chain] { sources + devices + callers + clients + resolvers }
 
     /// The request of `leasectl ping`, which passes like it does under allow rules.
     private static var testEcho: String {
@@ -93,6 +93,17 @@ struct GuestRules {
         }
         rules += ["ct state related accept", "\(Self.testEcho) accept", "icmp type echo-reply accept", "drop"]
         return Chain(name: "device_\(device.host)", rules: rules)
+    }
+
+    /// On another interface, the address of a device with --calls is a stranger's. The filter would admit it from any bridge
+    /// that looks like a runtime's.
+    private var callers: [Chain] {
+        let rules = guests.devices.filter(\.calls).map { device in
+            let isAstray = guests.interfaces(of: device).map { "iifname != \($0.asInterface)" }.joined(separator: " ")
+            return "ip saddr \(device.link.target) ip daddr \(network) \(isAstray) ct direction original drop"
+        }
+        guard !rules.isEmpty else { return [] }
+        return [Chain(name: "from_devices", hook: "filter hook prerouting priority mangle", rules: rules)]
     }
 
     // MARK: Clients

@@ -43,9 +43,12 @@ extension Integration {
             let lab = try await Lab.cluster(nodes: 2)
             let (hq, shop) = (lab.nodes[0], lab.nodes[1])
             let (near, far) = (try hq.addPod(), try shop.addPod())
+            let subnet = try shop.subnetEnv().subnet
             let gateway = "\(try shop.subnetEnv().gateway)/24"
             let cases: [(breakage: String, cure: String, problem: Problem)] = [
                 ("addr flush dev cni0", "addr add \(gateway) dev cni0", .containersCut),
+                ("route del \(subnet) dev cni0", "route add \(subnet) dev cni0", .containersCut),
+                ("route prepend \(subnet) dev lo", "route del \(subnet) dev lo", .containersCut),
                 ("route add \(near.address) dev eth0", "route del \(near.address)", .overlapRoute),
                 ("route add \(far.address) via \(hq.address)", "route del \(far.address)", .hiddenSubnet),
             ]
@@ -57,6 +60,16 @@ extension Integration {
                 try await waitUntil("the pods reach each other", near.ping(far)) { $0.succeeded }
                 try await hq.expectProblems([], on: shop)
             }
+        }
+
+        @Test func `a bridge that does not forward fails the fleet, and doctor names its setting`() async throws {
+            let lab = try await Lab.cluster(nodes: 2)
+            let (hq, shop) = (lab.nodes[0], lab.nodes[1])
+            let (near, far) = (try hq.addPod(), try shop.addPod())
+            try shop.namespace.set("net/ipv4/conf/cni0/forwarding", to: "0")
+            #expect(try !near.ping(far, limit: 1).succeeded)
+            try await hq.expectProblems([.forwarding], on: shop)
+            try await lab.administrator.cure("ip-forward", of: "cni0", on: shop)
         }
 
         @Test func `names that nothing answers or publishes fail the fleet`() async throws {

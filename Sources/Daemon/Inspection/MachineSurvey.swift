@@ -82,12 +82,13 @@ package struct MachineSurvey: Sendable {
         if foreign.contains(where: { $0.leadsAway(from: ownSubnet, overlay: tunnels) }) { found.append(.hiddenSubnet) }
         let own = containers.filter { ownSubnet.contains($0.address) }
         if own.contains(where: { guestAddresses.contains($0.address) }) { found.append(.guestAddressTaken) }
-        let cut = own.filter { $0.isCut(links, addresses) }
-        // The bridge of one of Docker's internal networks may have no address on purpose.
-        let closed = cut.isEmpty ? [] : (try? IsolatedNetworks.read(in: AnyIPBlock(ownSubnet)).subnets) ?? []
-        if cut.contains(where: { container in !closed.contains { $0.contains(.v4(container.address)) } }) {
-            found.append(.containersCut)
-        }
+        let cut = try own.unrouted(links, &socket)
+        let unforwarded = own.filter { Forwarding(of: $0.device) == .off }
+        // Docker's internal networks may be cut off on purpose.
+        let isInDoubt = !cut.isEmpty || !unforwarded.isEmpty
+        let closed = isInDoubt ? (try? IsolatedNetworks.read(in: AnyIPBlock(ownSubnet)).subnets) ?? [] : []
+        if !cut.outside(closed).isEmpty { found.append(.containersCut) }
+        if !unforwarded.outside(closed).isEmpty { found.append(.forwarding) }
         guard let ipv6Subnet, !own.isEmpty else { return found }
         if Self.setting("ipv6/conf/all/forwarding") == 0 { found.append(.ipv6Forward) }
         if !Self.bridges(withOnly: ownSubnet, lacking: ipv6Subnet, links, addresses).isEmpty {
@@ -143,7 +144,9 @@ package struct AttachedAddress: Hashable, Sendable {
     /// The container's bridge, or its veth if it has none.
     package let device: String
     fileprivate let veth: Int32
-    private let bridge: Int32?
+    fileprivate let bridge: Int32?
+
+    fileprivate var routedDevice: Int32 { bridge ?? veth }
 
     private static let maxContainers = 1_024
 
@@ -164,13 +167,6 @@ package struct AttachedAddress: Hashable, Sendable {
         return found
     }
 
-    /// Whether the container's bridge is down, or has no address on its network.
-    fileprivate func isCut(_ links: [Link], _ addresses: [InterfaceAddress]) -> Bool {
-        guard let bridge = links.first(where: { $0.index == bridge && $0.kind == "bridge" }) else { return false }
-        let hasGateway = addresses.contains { $0.interfaceIndex == bridge.index && $0.block.contains(.v4(address)) }
-        return !bridge.isUp || !hasGateway
-    }
-
 }
 
 extension [AttachedAddress] {
@@ -178,5 +174,29 @@ extension [AttachedAddress] {
     package func stranded(outside subnet: IPv4Block?) -> [AttachedAddress] {
         let connected = Set(filter { subnet?.contains($0.address) == true }.map(\.veth))
         return filter { !connected.contains($0.veth) }
+    }
+
+    /// The containers to whose bridge or veth the main table does not lead. A routing rule is another problem.
+    package func unrouted(_ links: [Link], _ socket: inout NetlinkSocket) throws(NetlinkError) -> [AttachedAddress] {
+        // Behind another kind of master, such as Open vSwitch, the route names a third device.
+        let bridges = Set(links.filter { $0.kind == "bridge" }.map(\.index))
+        var strays: [AttachedAddress] = []
+        for container in self where container.bridge.map(bridges.contains) ?? true {
+            let route = try socket.lookup(.v4(container.address))
+            if route?.interfaceIndex != container.routedDevice { strays.append(container) }
+        }
+        guard !strays.isEmpty else { return [] }
+        let routes = try socket.routes()
+        return strays.filter { container in
+            let matches = routes.filter { $0.destination.contains(.v4(container.address)) }
+            let longest = matches.map(\.destination.prefixLength).max()
+            // Of routes with one prefix, the kernel lists first the one that it uses.
+            let used = matches.first { $0.destination.prefixLength == longest }
+            return used?.interfaceIndex != container.routedDevice
+        }
+    }
+
+    package func outside(_ networks: [AnyIPBlock]) -> [AttachedAddress] {
+        filter { container in !networks.contains { $0.contains(.v4(container.address)) } }
     }
 }

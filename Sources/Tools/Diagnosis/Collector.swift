@@ -273,6 +273,13 @@ package struct Collector {
         if let network = facts.network {
             let attached = AttachedAddress.all(in: network, links: links, besides: underlay?.name, &socket)
             facts.strandedContainers = attached.stranded(outside: facts.ownSubnet)
+            let subnet = facts.ownSubnet
+            let containers = attached.filter { subnet?.contains($0.address) == true }
+            facts.unroutedContainers = try containers.unrouted(links, &socket)
+            var way: Set<String> = Set(containers.map(\.device))
+            way.formUnion(facts.devicesFound.map(\.name))
+            if facts.usesPlainRoutes, let underlay { way.insert(underlay.name) }
+            facts.unforwardedInterfaces = way.filter { Forwarding(of: $0) == .off }.sorted()
         }
         for route in try socket.routes() {
             // The kernel makes a route (RTPROT_KERNEL, 2) for each address, which is read below. VPNs split a default

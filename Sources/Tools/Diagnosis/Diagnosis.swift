@@ -26,7 +26,8 @@ package enum Diagnosis {
         OverlapChecks.routes, OverlapChecks.addresses, OverlapChecks.pools,
         one(KernelChecks.connections), one(KernelChecks.forwarding), KernelChecks.reversePath,
         one(KernelChecks.deviceMTU),
-        one(BridgeChecks.cut), BridgeChecks.stranded, one(BridgeChecks.missingNetwork), ContainerChecks.routes,
+        one(BridgeChecks.cut), BridgeChecks.unrouted, KernelChecks.interfaces, BridgeChecks.stranded,
+        one(BridgeChecks.missingNetwork), ContainerChecks.routes,
         ContainerChecks.reversePath,
         FirewallChecks.drops, FirewallChecks.lost,
         IPv6Checks.machine, IPv6Checks.paths, KernelChecks.entries, DaemonChecks.refused, DaemonChecks.skipped,
@@ -252,6 +253,10 @@ package struct Facts: Sendable {
     var cutContainers: [IPv4Address] = []
     /// The containers with an address in the cluster's network, but none in this machine's subnet.
     var strandedContainers: [AttachedAddress] = []
+    /// The containers of its subnet to whose bridge or veth no route leads.
+    var unroutedContainers: [AttachedAddress] = []
+    /// The interfaces on the way of containers' packets that do not forward.
+    var unforwardedInterfaces: [String] = []
     /// The network of `leasectl network`, if its runtime no longer has it.
     var missingNetwork: MadeNetwork?
     /// Bridges with ports that are down or have no address.

@@ -158,7 +158,8 @@ extension Problem {
     package static let forwardLost = Problem(
         "forward-lost", .doctor(.needsPackets), "loses containers' packets, but not by a rule of iptables or for IP",
         cure: .byHand(
-            "add a routing rule that precedes a VPN's; without one, look for a drop in nftables' `netdev` or in tc"))
+            "add a routing rule that precedes a VPN's; without one, look for a drop in nftables' `netdev` or in tc"),
+        causes: [.forwarding, .containersCut])
     package static let checksumErrors = Problem(
         "checksum-errors", .doctor(.pastOnly), "receives wrong checksums, as some network cards make inside VXLAN",
         cure: .byHand("switch off the offload on the sender"))
@@ -258,8 +259,8 @@ extension Problem {
         cure: .byHand("take the subnet back, or restart them"))
     package static let containersCut = Problem(
         "containers-cut", .report(30, .failure),
-        "has no route to its containers: their bridge is down, or has lost its address",
-        cure: .byHand("set up the bridge again"))
+        "has no route to its containers: their bridge is down or gone, or has lost its address or its route",
+        cure: .byHand("set up the bridge again"), causes: [.hiddenSubnet])
     package static let containerRoute = Problem(
         "container-route", .doctor(.insideContainer),
         "has a container without a route to the cluster, or that sends there from another network",

@@ -14,6 +14,19 @@ enum KernelChecks {
             remedy: .setting(path: "net/ipv4/ip_forward", value: "1"))
     }
 
+    /// An interface may be closed on purpose, so it counts only if packets are lost.
+    static func interfaces(_ facts: Facts) -> [Finding] {
+        guard facts.forwards != false, !facts.lost.isEmpty || facts.reported.contains(.forwarding) else { return [] }
+        return facts.unforwardedInterfaces.map { interface -> Finding in
+            let setting = "net/ipv4/conf/\(interface)/forwarding".asShellWord
+            return Finding(
+                .forwarding, subject: interface, what: "forwarding is off on \(interface)",
+                why: "The kernel drops the containers' packets that arrive there.",
+                cure: .run(
+                    "sysctl -w \(setting)=1", note: "and in the network manager or sysctl.d file that turns it off"))
+        }
+    }
+
     static func connections(_ facts: Facts) -> Finding? {
         guard let (count, limit) = facts.connections, MachineSurvey.isFull(count, of: limit) else { return nil }
         return Finding(
@@ -107,6 +120,27 @@ enum BridgeChecks {
                 ?? .run(
                     "ip route get \(first)", needsRoot: false,
                     note: "restart the container runtime: it sets up the bridge"))
+    }
+
+    /// Containers whose bridge is gone, or whose route is missing or leads to another bridge.
+    static func unrouted(_ facts: Facts) -> [Finding] {
+        guard facts.cutContainers.isEmpty, facts.carriesPackets else { return [] }
+        let byDevice = Dictionary(grouping: facts.unroutedContainers.outside(facts.closedNetworks), by: \.device)
+        return byDevice.sorted { $0.key < $1.key }.map { device, containers -> Finding in
+            let addresses = containers.map(\.address).sorted().map(\.description)
+            let gateway = facts.addresses.first { $0.device == device && $0.block.contains(containers[0].address) }
+            var cure = Cure.byHand("recreate these containers in their runtime: it sets up their bridge")
+            if let gateway {
+                cure = .run(
+                    "ip link set \(device.asShellWord) up && ip route replace \(gateway.block) dev \(device.asShellWord)",
+                    note: "and remove any other bridge with this subnet")
+            }
+            return Finding(
+                .containersCut, subject: device,
+                what: "no route leads to the containers on \(device): \(addresses.listed(4))",
+                why: "Their bridge or its route is gone, or another bridge has the same subnet. Nobody reaches them.",
+                cure: cure)
+        }
     }
 
     /// Containers of a former subnet whose bridge has moved on, as it does when CNI starts the next container.

@@ -189,7 +189,7 @@ enum PeerChecks {
         let findings = facts.paths.filter { $0.isExpected && !restored.contains($0.nodeID) }.compactMap {
             path -> Finding? in
             let isDroppedHere = !path.isLive && facts.dropsGossip(of: path)
-            let isRejected = isDroppedHere || path.rejectsPings && !path.isLive
+            let isRejected = isDroppedHere || path.rejectsPings
             if path.gossip == .closed, !isRejected {
                 return Finding(
                     .peerDaemonDown, subject: path.node,
@@ -247,7 +247,7 @@ enum PeerChecks {
         let blocked = facts.paths.filter { $0.lacksTunnel && ($0.vxlan == .closed || !isExplained) }
         let findings = blocked.map { path in
             let (isVXLAN, tunnel) = (path.tunnelKind == "vxlan", path.tunnelTitle)
-            if path.vxlan == .closed {
+            if path.vxlan == .closed, !path.rejectsPings {
                 return Finding(
                     isVXLAN ? .vxlanClosed : .wireGuardClosed, subject: path.node,
                     what: "\(path.words) has no \(tunnel) device on UDP port \(path.vxlanPort)",

@@ -49,6 +49,7 @@ extension Integration {
                 ("addr flush dev cni0", "addr add \(gateway) dev cni0", .containersCut),
                 ("route del \(subnet) dev cni0", "route add \(subnet) dev cni0", .containersCut),
                 ("route prepend \(subnet) dev lo", "route del \(subnet) dev lo", .containersCut),
+                ("rule add pref 9 to \(subnet) prohibit", "rule del pref 9", .hiddenSubnet),
                 ("route add \(near.address) dev eth0", "route del \(near.address)", .overlapRoute),
                 ("route add \(far.address) via \(hq.address)", "route del \(far.address)", .hiddenSubnet),
             ]

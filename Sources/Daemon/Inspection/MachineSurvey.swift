@@ -82,12 +82,14 @@ package struct MachineSurvey: Sendable {
         if foreign.contains(where: { $0.leadsAway(from: ownSubnet, overlay: tunnels) }) { found.append(.hiddenSubnet) }
         let own = containers.filter { ownSubnet.contains($0.address) }
         if own.contains(where: { guestAddresses.contains($0.address) }) { found.append(.guestAddressTaken) }
-        let cut = try own.unrouted(links, &socket)
+        let misled = try own.misled(links, &socket)
+        let cut = try misled.unrouted(links, &socket)
         let unforwarded = own.filter { Forwarding(of: $0.device) == .off }
         // Docker's internal networks may be cut off on purpose.
-        let isInDoubt = !cut.isEmpty || !unforwarded.isEmpty
+        let isInDoubt = !misled.isEmpty || !unforwarded.isEmpty
         let closed = isInDoubt ? (try? IsolatedNetworks.read(in: AnyIPBlock(ownSubnet)).subnets) ?? [] : []
         if !cut.outside(closed).isEmpty { found.append(.containersCut) }
+        if cut.isEmpty, !misled.outside(closed).isEmpty { found.append(.hiddenSubnet) }
         if !unforwarded.outside(closed).isEmpty { found.append(.forwarding) }
         guard let ipv6Subnet, !own.isEmpty else { return found }
         if Self.setting("ipv6/conf/all/forwarding") == 0 { found.append(.ipv6Forward) }
@@ -176,8 +178,8 @@ extension [AttachedAddress] {
         return filter { !connected.contains($0.veth) }
     }
 
-    /// The containers to whose bridge or veth the main table does not lead. A routing rule is another problem.
-    package func unrouted(_ links: [Link], _ socket: inout NetlinkSocket) throws(NetlinkError) -> [AttachedAddress] {
+    /// The containers whose packets the kernel does not send to their bridge or veth.
+    fileprivate func misled(_ links: [Link], _ socket: inout NetlinkSocket) throws(NetlinkError) -> [AttachedAddress] {
         // Behind another kind of master, such as Open vSwitch, the route names a third device.
         let bridges = Set(links.filter { $0.kind == "bridge" }.map(\.index))
         var strays: [AttachedAddress] = []
@@ -185,6 +187,12 @@ extension [AttachedAddress] {
             let route = try socket.lookup(.v4(container.address))
             if route?.interfaceIndex != container.routedDevice { strays.append(container) }
         }
+        return strays
+    }
+
+    /// The misled containers for which the main table is at fault, and not a routing rule.
+    package func unrouted(_ links: [Link], _ socket: inout NetlinkSocket) throws(NetlinkError) -> [AttachedAddress] {
+        let strays = try misled(links, &socket)
         guard !strays.isEmpty else { return [] }
         let routes = try socket.routes()
         return strays.filter { container in

@@ -113,7 +113,7 @@ extension Problem {
     package static let dataplane = Problem(
         "dataplane", .report(4, .failure), "cannot set up its routes or firewall",
         cure: .byHand("read the message; remove the device that is in the way; install or upgrade the program"),
-        findingID: "dataplane-refused")
+        causes: [.addressLost], findingID: "dataplane-refused")
     package static let unenforced = Problem(
         "rules-unenforced", .report(5, .failure), "cannot enforce the allow rules",
         cure: .byHand("install or repair `nft`"), findingID: "access-unenforced")

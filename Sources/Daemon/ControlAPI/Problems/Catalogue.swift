@@ -260,7 +260,7 @@ extension Problem {
     package static let containersCut = Problem(
         "containers-cut", .report(30, .failure),
         "has no route to its containers: their bridge is down or gone, or has lost its address or its route",
-        cure: .byHand("set up the bridge again"), causes: [.hiddenSubnet])
+        cure: .byHand("set up the bridge again"), causes: [.hiddenSubnet, .guestAddressTaken])
     package static let containerRoute = Problem(
         "container-route", .doctor(.insideContainer),
         "has a container without a route to the cluster, or that sends there from another network",

@@ -130,8 +130,10 @@ package struct MachineSurvey: Sendable {
         let wanted = port == nil || !names.areDue ? nil : MadeNetwork(beside: database)
         let watchers: [Problem] =
             names.files.deadWatchers(of: instance, wanted: wanted).isEmpty ? [] : [.namesWatcherDown]
-        // Without any name, nobody misses an answer.
-        guard names.status.total > 0, port != nil || names.areDue else { return watchers }
+        // A dnsmasq that has run also answers for the machines' own names. Otherwise only containers' names are missed.
+        let hasNames = names.status.total > 0
+        let mustAnswer = port == nil ? hasNames && names.areDue : hasNames || names.areDue
+        guard mustAnswer else { return watchers }
         guard let port, NameQuery(.text, of: names.status.suffix, to: "127.0.0.1", port: port)?.answer() != nil else {
             return watchers + [Requirement.path(of: "dnsmasq") == nil ? .namesNoDnsmasq : .namesUnanswered]
         }

@@ -67,10 +67,16 @@ extension Integration {
                 try await waitUntil("subnet.env names another subnet") {
                     try node.subnetEnv().subnet == old ? "\(old)" : nil
                 }
-                let changed =
-                    try await kind == .podman ? runtime.cure("overlap-podman") : runtime.cure("containers-stale")
+                let changed: Command
+                if kind == .podman {
+                    changed = try await runtime.cure("overlap-podman")
+                } else {
+                    changed = try await runtime.cure("containers-stale") { _ in
+                        // It keeps its former address until then.
+                        if kind == .lxd { try runtime.restartContainer("web") }
+                    }
+                }
                 #expect(changed.output.contains(" changed") && changed.errors.contains("web"), "\(changed.report)")
-                if kind == .lxd { try runtime.restartContainer("web") }
                 try await expectConnected(runtimes)
 
                 try await runtime.reboot()

@@ -35,8 +35,15 @@ extension Integration {
 
             // Another LAN with the same addresses.
             let mac = try lan.hosts.shell("cat /sys/class/net/eth0/address").lines.joined()
-            try lan.hosts.ip("link set eth0 down", "link set eth0 address 02:00:00:00:00:77", "link set eth0 up")
-            try lan.hosts.ip("route add 10.244.0.0/16 via \(ShopLAN.machine)")
+            // The stranger stays out also before feltd has noticed it.
+            try shop.whilePaused {
+                try lan.hosts.ip("link set eth0 down", "link set eth0 address 02:00:00:00:00:77", "link set eth0 up")
+                try lan.hosts.ip("route add 10.244.0.0/16 via \(ShopLAN.machine)")
+                try shop.namespace.ip("neigh flush dev br-lan")
+                try shop.namespace.shell("ping -c 1 -w 10 \(ShopLAN.printer)")
+                #expect(try pod.namespace.call(address, 9_100) == [])
+                #expect(try lan.hosts.call(pod.address, 7_000) == [], "\(server.log)")
+            }
             try await expect("device-moved", on: shop)
             try await shop.namespace.expectAnswer(lan.answer, from: ShopLAN.printer)
             #expect(try pod.namespace.call(address, 9_100) == [])

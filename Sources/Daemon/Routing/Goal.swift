@@ -25,7 +25,7 @@ package struct Goal: Equatable, Sendable {
         /// Where this machine answers for containers' names.
         let namePort: UInt16?
         let guests: Guests
-        let followedDevices: [DeviceLink: String]
+        let followedDevices: [DeviceLink: DeviceTracker.Memory]
         /// The guests for which the firewall has rules. Only they get routes.
         let guardedGuests: GuestPlan?
         let flannelLeases: [FlannelLease]

@@ -213,7 +213,8 @@ package struct Routing: Sendable {
     /// Nil without guests, and while the node holds no subnet.
     package func guestPlan(_ gossip: Gossip) -> GuestPlan? {
         GuestPlan(
-            guests, in: gossip.ledger?.heldClaim?.subnet, gateway: options.clientGateway, followed: devices.followed)
+            guests, in: gossip.ledger?.heldClaim?.subnet, gateway: options.clientGateway,
+            followed: devices.followedDevices)
     }
 
     /// Whether the kernel has the present guests' rules and routes, and no former guest's.
@@ -279,7 +280,7 @@ package struct Routing: Sendable {
             gossipRevision: gossipRevision, minorPathChanges: minorPathChanges, linkRevision: links.revision,
             auditedAt: auditedAt, underlay: reconciler.underlay,
             sideInterfaces: sideInterfaces, framePort: framePort, namePort: namePort, guests: guests,
-            followedDevices: devices.followed,
+            followedDevices: devices.followedDevices,
             guardedGuests: guestKeeper.guarded,
             flannelLeases: flannel.leases, flannelGateways: flannel.gateways, plainRoutes: lanes.states,
             routeMTUs: prober.routeMTUs, hasSeenNarrowPath: reconciler.hasSeenNarrowPath, isStopping: isStopping)

@@ -39,6 +39,9 @@ package struct DeviceTracker: Hashable, Sendable {
 
     package init(memories: [DeviceLink: Memory] = [:]) { self.memories = memories }
 
+    /// Where each followed device answers, and with which MAC address.
+    package var followedDevices: [DeviceLink: Memory] { memories.filter { followed[$0.key] != nil } }
+
     package func reach(of link: DeviceLink) -> Reach { reaches[link] ?? .unknown }
 
     /// Forgets all other devices.

@@ -10,11 +10,13 @@ package struct GuestPlan: Hashable, Sendable {
     /// Without those whose configuration names another subnet, key or port.
     package internal(set) var clients: [Guests.Client]
     /// The interfaces to which devices have been followed. See `DeviceTracker`.
-    let followed: [DeviceLink: String]
+    let followed: [DeviceLink: DeviceTracker.Memory]
 
     /// Nil without guests, and without a subnet that has room for them.
-    package init?(_ guests: Guests, in subnet: IPv4Block?, gateway: ClientGateway, followed: [DeviceLink: String] = [:])
-    {
+    package init?(
+        _ guests: Guests, in subnet: IPv4Block?, gateway: ClientGateway,
+        followed: [DeviceLink: DeviceTracker.Memory] = [:]
+    ) {
         guard !guests.isEmpty, let subnet, let block = subnet.guestBlock else { return nil }
         let addresses = Set(subnet.guestAddresses)
         func fits(_ host: UInt32) -> Bool { addresses.contains(subnet.base.advanced(by: host)) }
@@ -38,7 +40,7 @@ package struct GuestPlan: Hashable, Sendable {
 
     /// The interfaces that a device's packets may pass.
     func interfaces(of device: Guests.Device) -> [String] {
-        [device.link.interface, followed[device.link]].compactMap(\.self)
+        [device.link.interface, followed[device.link]?.interface].compactMap(\.self)
     }
 
     /// Only the guests for which the firewall has rules. Without them, a client could use the machine as its way to any

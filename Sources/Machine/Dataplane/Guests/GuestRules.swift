@@ -98,12 +98,23 @@ struct GuestRules {
     /// On another interface, the address of a device with --calls is a stranger's. The filter would admit it from any bridge
     /// that looks like a runtime's.
     private var callers: [Chain] {
-        let rules = guests.devices.filter(\.calls).map { device in
+        var rules = guests.devices.filter(\.calls).map { device in
             let isAstray = guests.interfaces(of: device).map { "iifname != \($0.asInterface)" }.joined(separator: " ")
             return "ip saddr \(device.link.target) ip daddr \(network) \(isAstray) ct direction original drop"
         }
+        rules += guests.devices.flatMap(impostors)
         guard !rules.isEmpty else { return [] }
         return [Chain(name: "from_devices", hook: "filter hook prerouting priority mangle", rules: rules)]
+    }
+
+    /// On an interface to which a device was followed, another host that takes its address can neither answer nor call
+    /// until feltd notices. A router is not checked: with VRRP it sends from another MAC address than it answers ARP with.
+    private func impostors(of device: Guests.Device) -> [String] {
+        guard let seen = guests.followed[device.link], device.link.gateway == nil else { return [] }
+        let isImpostor =
+            "iifname \(seen.interface.asInterface) ip saddr \(device.link.target) ether saddr != \(seen.mac)"
+        let answers = "\(isImpostor) ct direction reply ct original ip daddr \(guests.address(of: device)) drop"
+        return [answers] + (device.calls ? ["\(isImpostor) ip daddr \(network) ct direction original drop"] : [])
     }
 
     // MARK: Clients

@@ -193,6 +193,9 @@ struct PacketField {
     static func source(_ family: IPFamily) -> Self { address(at: family == .v4 ? 12 : 8, family) }
     static func destination(_ family: IPFamily) -> Self { address(at: family == .v4 ? 16 : 24, family) }
 
+    /// Of an Ethernet frame.
+    static var hardwareSource: Self { Self(header: NFT_PAYLOAD_LL_HEADER, offset: 6, length: 6) }
+
     static func transport(offset: Int, length: Int) -> Self {
         Self(header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: offset, length: length)
     }

@@ -122,6 +122,7 @@ struct RuleTranslator {
         case "ct" where skip("reply ip saddr"): try compareAddress(.connection(NFT_CT_SRC_IP, isReply: true))
         case ip where skip("saddr"): try translateAddress(.source(family))
         case ip where skip("daddr"): try translateAddress(.destination(family))
+        case "ether" where skip("saddr"): try compareHardwareSource()
         case "udp": try translatePort(of: IPPROTO_UDP)
         case "tcp": try translatePort(of: IPPROTO_TCP)
         default: try translateRawField(word)
@@ -135,6 +136,14 @@ struct RuleTranslator {
         let name = try nextQuoted()
         guard name != "*" else { throw UnknownWord() }
         expressions += [load, .compare(name.hasSuffix("*") ? Array(name.dropLast().utf8) : name.paddedName, relation)]
+    }
+
+    private mutating func compareHardwareSource() throws {
+        let relation = nextRelation()
+        let address = try MACAddress(parsing: try nextWord())
+        // NFT_META_IIFTYPE, whose name depends on the headers' version, is ARPHRD_ETHER (linux/if_arp.h).
+        expressions += [.meta(nft_meta_keys(rawValue: 8)), .compare(UInt16(1).bytesInMemory)]
+        expressions += [.load(.hardwareSource), .compare(address.networkBytes, relation)]
     }
 
     private mutating func compareMark() throws {

@@ -353,12 +353,18 @@ package struct AccessKeeper: Sendable {
         backup = BackupRoster(own)
     }
 
+    /// A backup ends with its generation, unless this machine's own recovery passes it on.
+    private func backupToKeep(with next: Edition) -> BackupRoster? {
+        let kept = signed?.stamp.hasSameAdmin(as: next.stamp) == true ? backup : next.backup
+        return kept?.precedes(next.stamp) == true ? kept : nil
+    }
+
     private mutating func apply(_ new: Edition, from source: Endpoint?, _ situation: Situation?, _ now: Instant) {
         let former = roster
+        backup = backupToKeep(with: new)
         if let signed { markExamined(signed.stamp) }
         (anchor, signed, keys) = (new.stamp.anchor, new.signed, new.keys)
         knocker.forgetRefusal()
-        if backup?.precedes(new.stamp) == false { backup = nil }
         unlistedRecords = situation?.table.all.filter { new.roster.machines[$0.nodeID] == nil }.map(\.record) ?? []
         restored = restored.union(former.map(new.roster.undoneRemovals) ?? []).filter { new.roster.machines[$0] != nil }
         fetcher.cancel(upTo: new.stamp)
@@ -379,7 +385,7 @@ package struct AccessKeeper: Sendable {
         saving = (edition, isProposal)
         var state = AccessState(anchor: edition.stamp.anchor, voucher: knocker.voucher)
         (state.keys, state.signedRoster) = (edition.keys, edition.signed.bytes)
-        if let backup, backup.precedes(edition.stamp) { state.backupRoster = backup.encoded }
+        state.backupRoster = backupToKeep(with: edition)?.encoded ?? []
         effects.append(.save(state))
     }
 
@@ -398,15 +404,18 @@ package struct AccessKeeper: Sendable {
     /// The version that a change leads to. Nil if it changes nothing.
     package func draft(_ change: AccessChange, _ table: RecordTable) throws(AccessError) -> Edition? {
         var draft: RosterDraft
+        var unusedCopy: BackupRoster?
         switch change {
         case .enable(let seed):
             guard !isManaged else { throw .alreadyManaged }
             let appointment = Roster.Appointment(of: identity, generation: 1, seed: seed, crypto)
             draft = RosterDraft(Roster(appointment), keys: nil, table: table, waiting: [])
-        case .recover(let seed, _, let options):
+        case .recover(let seed, let removed, let options):
             let plan = try recoveryPlan(seed, usesLocalCopy: options.usesLocalCopy, at: options.time)
             let roster = plan.roster(appointing: identity, newSeed: options.newSeed)
             draft = RosterDraft(roster, keys: nil, table: table, waiting: waiting)
+            // Going back would let the removed admin in again.
+            if removed == nil { unusedCopy = plan.unusedCopy }
         default:
             guard let roster else { throw .notManaged }
             guard isAdmin else { throw .notAdmin }
@@ -414,13 +423,16 @@ package struct AccessKeeper: Sendable {
         }
         try draft.apply(change)
         draft.name(identity.nodeID, knocker.name)
-        return draft.roster == roster && draft.keys == keys ? nil : try draft.sign(as: identity, crypto)
+        if draft.roster == roster, draft.keys == keys { return nil }
+        var next = try draft.sign(as: identity, crypto)
+        next.backup = unusedCopy
+        return next
     }
 
     package func recoveryPlan(
         _ seed: [UInt8], usesLocalCopy: Bool, at time: ClusterTime = .zero
     ) throws(AccessError) -> RecoveryPlan {
-        let kept = backup.flatMap { isAdmin && !$0.hasExpired(at: time) ? $0.signed : nil }
+        let kept = isAdmin && backup?.hasExpired(at: time) == false ? backup : nil
         return try RecoveryPlan(seed: seed, own: signed, backup: kept, survey, usesLocalCopy: usesLocalCopy, crypto)
     }
 

@@ -17,11 +17,11 @@ package struct RecoveryOptions: Sendable {
     package init() {}
 }
 
-/// The roster that a restored admin had on its disk before it took over the members' later versions. If an intruder has
-/// signed those, the operator needs this one for a recovery.
+/// The roster that an admin had on its disk before it took over the members' later versions, by itself or in a recovery.
+/// If an intruder has signed those, the operator needs this one to go back.
 ///
 ///     expiry 4 (0: not set yet) · the admin's signature 64 · roster
-struct BackupRoster: Sendable {
+struct BackupRoster: Hashable, Sendable {
     let signed: SignedRoster
     /// Nil until the admin has learned the cluster's time: that of its disk is as old as the backup.
     var expires: ClusterTime?
@@ -48,10 +48,8 @@ struct BackupRoster: Sendable {
 
     func hasExpired(at time: ClusterTime) -> Bool { expires.map { $0 <= time } ?? false }
 
-    /// Whether it is an earlier version of the same generation.
-    func precedes(_ stamp: RosterStamp) -> Bool {
-        signed.stamp.anchor == stamp.anchor && signed.stamp.hasSameAdmin(as: stamp) && signed.stamp < stamp
-    }
+    /// Whether it is an earlier roster of the same cluster.
+    func precedes(_ stamp: RosterStamp) -> Bool { signed.stamp.anchor == stamp.anchor && signed.stamp < stamp }
 }
 
 /// Asks the members for their rosters before a recovery. A new generation replaces all that the former admin has signed,
@@ -130,12 +128,14 @@ package struct RecoveryPlan: Sendable {
     package let witnesses: Set<NodeID>
     /// Those that have a later roster, which they have not handed over.
     package let ahead: Set<NodeID>
+    /// This machine's copy, if the recovery passes over it.
+    let unusedCopy: BackupRoster?
     private let seed: [UInt8]
     private let generation: UInt32
     private let crypto: any AccessCryptography
 
     init(
-        seed: [UInt8], own: SignedRoster?, backup: SignedRoster?, _ survey: RosterSurvey, usesLocalCopy: Bool,
+        seed: [UInt8], own: SignedRoster?, backup: BackupRoster?, _ survey: RosterSurvey, usesLocalCopy: Bool,
         _ crypto: any AccessCryptography
     ) throws(AccessError) {
         let all = survey.rosters + [own].compactMap(\.self)
@@ -150,9 +150,10 @@ package struct RecoveryPlan: Sendable {
             merged.merge(own: merged.roster, theirs: other.roster)
         }
         newest = merged.roster
-        let copy = (backup ?? own)?.roster
-        local = copy
-        base = (usesLocalCopy ? copy : nil) ?? merged.roster
+        let copy = backup ?? own.map { BackupRoster($0) }
+        local = copy?.signed.roster
+        base = (usesLocalCopy ? copy?.signed.roster : nil) ?? merged.roster
+        unusedCopy = !usesLocalCopy && copy?.precedes(latest.stamp) == true ? copy : nil
         let known = Set(all.map(\.stamp))
         ahead = Set(survey.witnesses.filter { $0.value > latest.stamp && !known.contains($0.value) }.keys)
         witnesses = Set(survey.witnesses.keys).subtracting(ahead)

@@ -70,6 +70,8 @@ package struct Edition: Hashable, Sendable, CustomReflectable {
     package let signed: SignedRoster
     /// The sealing key first.
     package let keys: [[UInt8]]
+    /// Of a recovery on this machine: the roster to which another one can go back. It never leaves the machine.
+    var backup: BackupRoster?
 
     package init(_ signed: SignedRoster, keys: [[UInt8]]) { (self.signed, self.keys) = (signed, keys) }
 

@@ -253,6 +253,46 @@ extension OperatedCluster {
         #expect(cluster.simulation.disk(of: 0).access?.backupRoster == [])
     }
 
+    /// Starts the backup under a new identity, as on a machine with another /etc/machine-id.
+    private func restoreOnAnotherMachine() -> Int {
+        cluster.switchOff(0)
+        let index = cluster.addMachine("hq")
+        var disk = cluster.simulation.disk(of: index)
+        disk.access = backup.access
+        cluster.simulation.setDisk(index, disk)
+        cluster.start(index)
+        return index
+    }
+
+    @Test(arguments: [true, false])
+    func `a plain recovery names --local, which still undoes an intruder's rule`(keepsIdentity: Bool) throws {
+        try cluster.allow("all all")
+        if keepsIdentity { cluster.restore(backup, on: 0) }
+        let admin = keepsIdentity ? 0 : restoreOnAnotherMachine()
+        let plain = try cluster.recover(on: admin)
+        #expect(plain.notes.contains { $0.hasSuffix("`leasectl access recover --local -`") })
+        cluster.wait(20)
+        cluster.restore(cluster.simulation.disk(of: admin), on: admin)
+        #expect(cluster.admits(from: 1, to: 2, port: 22))
+
+        let local = try cluster.recover(on: admin) { $0.local = true }
+        cluster.wait(20)
+        #expect(!cluster.admits(from: 1, to: 2, port: 22))
+        #expect(cluster.admits(from: 1, to: admin, port: 5432))
+        #expect(try cluster.roster(1).hasRemoved(cluster.id(0)) == !keepsIdentity)
+        #expect(cluster.simulation.disk(of: admin).access?.backupRoster == [])
+        let warnsOfIdentity = local.notes.contains { $0.contains("without /etc/machine-id") }
+        #expect(warnsOfIdentity == keepsIdentity)
+        #expect(!local.notes.contains { $0.contains("node remove") })
+    }
+
+    @Test func `a recovery from the newest roster keeps no earlier one`() throws {
+        try cluster.allow("all all")
+        let result = try cluster.recover(on: 1)
+        #expect(!result.notes.contains { $0.contains("--local") })
+        #expect(cluster.simulation.disk(of: 1).access?.backupRoster == [])
+    }
+
     @Test func `a week after the restore, the backup's roster is gone, and the recovery says so`() throws {
         try cluster.allow("all all")
         cluster.restore(backup, on: 0)

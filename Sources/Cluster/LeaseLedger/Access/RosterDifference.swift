@@ -50,6 +50,9 @@ package struct RosterDifference: Sendable {
     /// The members that the change shuts out.
     package var cutOff: [NodeID] { before.keys.filter { after[$0] == nil }.sorted() }
 
+    /// Whether a machine joins, or gains any traffic.
+    package var grantsAccess: Bool { !arrivals.isEmpty || !traffic.gains.isEmpty }
+
     package var moves: [Move] {
         new.machines.sorted { $0.key < $1.key }.compactMap { node, machine in
             let previous = old.machines[node]

@@ -35,8 +35,13 @@ struct RecoveryOperations: Sendable {
 
         var result = proposal.result
         result.message = "\(view.label(of: view.nodeID)) becomes the admin, with a new key; all invitations are closed"
-        let since = plan.local.map { RosterDifference(from: $0, to: plan.newest, table: RecordTable()).words().all }
-        if since?.isEmpty == false { result.changesSinceLocalCopy = since }
+        let since = plan.local.map { RosterDifference(from: $0, to: plan.newest, table: RecordTable()) }
+        if let changes = since?.words().all, !changes.isEmpty { result.changesSinceLocalCopy = changes }
+        if since?.grantsAccess == true, !options.usesLocalCopy, removed == nil {
+            result.notes.append(
+                "the changes since this machine's copy stay in force; if an intruder made them, undo them within seven "
+                    + "days of the restore: `leasectl access recover --local -`")
+        }
         if let doubt = view.doubt(about: plan, request) { result.notes.append(doubt.text) }
         if options.usesLocalCopy { result.notes += notes(onLocalCopyIn: plan) }
         result.notes += notes(
@@ -64,11 +69,13 @@ struct RecoveryOperations: Sendable {
             return ["this machine's copy is the newest roster that it knows, so --local undoes nothing"]
         }
         guard plan.newest.admin == view.nodeID else { return [] }
+        let origin = "--local goes back to version \(plan.base.version), which the restored disk had"
+        guard plan.base.admin == view.nodeID else { return [origin] }
         return [
-            "--local goes back to version \(plan.base.version), which the restored disk had",
+            origin,
             "this machine has the same identity as before, so an intruder who has copied it can still sign rosters; to end "
-                + "that, run `leasectl node remove \(view.nodeID.short) --force` on another member, or restore the backup "
-                + "without /etc/machine-id and recover again",
+                + "that, reinstall the machine, restore the backup without /etc/machine-id, and run `leasectl access "
+                + "recover --local -` again",
         ]
     }
 
@@ -219,7 +226,11 @@ extension ClusterView {
             let node = try machine(word, for: .replacement(by: nodeID), in: plan.base)
             return node == nodeID ? nil : node
         }
-        let isFresh = gossip.access?.isOutside == true && plan.base.machines[nodeID] == nil
+        // The copy may be older than this machine's own recovery, whose replacement must stand.
+        let hasRecovered = plan.newest.admin == nodeID && plan.base.admin != nodeID
+        let predecessors = plan.base.machines.keys.filter { plan.newest.successor(of: $0) == nodeID }
+        if hasRecovered, let replaced = predecessors.min() { return replaced }
+        let isFresh = (gossip.access?.isOutside == true || hasRecovered) && plan.base.machines[nodeID] == nil
         // A backup from before the admin was rebuilt takes the place of the rebuilt one.
         let rebuilt = plan.base.successor(of: nodeID) == plan.base.admin
         let candidates = [gossip.access?.formerSelf, isFresh || rebuilt ? plan.base.admin : nil].compactMap(\.self)

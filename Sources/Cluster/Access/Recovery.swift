@@ -174,6 +174,9 @@ package struct RecoveryPlan: Sendable {
             roster.machines[node]?.subnet = current == nil ? previous : current?.subnet
             roster.machines[node]?.isMoving = current?.isMoving ?? false
         }
+        roster.removals += removalsTakenBack
+        // A thief must not prevent the recovery with a long list of removals.
+        if roster.encoded.count > Roster.longest - (4 << 10) { roster.removals = base.removals }
         let firstSeed = newest.laterCodes?.links.last.map { toggleLock(of: $0.lockedSeed, with: seed) } ?? seed
         roster.appointment = Roster.Appointment(of: identity, generation: generation, seed: firstSeed, crypto)
         var codes = newest.laterCodes ?? LaterCodes()
@@ -186,6 +189,21 @@ package struct RecoveryPlan: Sendable {
         codes.signature = crypto.sign(roster.appointment.signedBytes, withSeed: newSeed ?? seed)
         roster.laterCodes = codes.links.isEmpty ? nil : codes
         return roster
+    }
+
+    /// The later removals of machines that `base` lists. The new roster names them, as after any other undo, so that
+    /// members can tell it from one whose admin has not heard of them. They keep nothing that a thief has written.
+    private var removalsTakenBack: [Roster.Removal] {
+        var known = Dictionary(base.removals.map { ($0.nodeID, 1) }, uniquingKeysWith: +)
+        var removals: [Roster.Removal] = []
+        for node in newest.removals.map(\.nodeID) {
+            known[node, default: 0] -= 1
+            guard known[node, default: 0] < 0, let machine = base.machines[node] else { continue }
+            var removal = Roster.Removal(node, name: machine.name)
+            removal.machine.endpoints = machine.endpoints
+            removals.append(removal)
+        }
+        return removals
     }
 
     /// Encrypts or decrypts the first code's seed. Each code encrypts only this one value.

@@ -293,6 +293,32 @@ extension OperatedCluster {
         #expect(cluster.simulation.disk(of: 1).access?.backupRoster == [])
     }
 
+    @Test(arguments: [true, false])
+    func `no member reports a removal that --local has undone knowingly`(keepsIdentity: Bool) throws {
+        try cluster.remove("shop3")
+        if keepsIdentity { cluster.restore(backup, on: 0) }
+        let admin = keepsIdentity ? 0 : restoreOnAnotherMachine()
+        let result = try cluster.recover(on: admin) { $0.local = true }
+        #expect(result.effects?.contains("\(cluster.label(3, "shop3")) was removed, and is a member again") == true)
+        cluster.wait(40)
+        for index in [admin, 1, 2] {
+            #expect(try cluster.roster(index).machines[cluster.id(3)]?.groups == ["shops"])
+            #expect(try cluster.view(index).accessStatus?.restored == nil)
+        }
+    }
+
+    @Test func `a member reports a removal that the recovery had not heard of`() throws {
+        cluster.switchOff(2)
+        try cluster.remove("shop3")
+        cluster.switchOff(0)
+        cluster.switchOff(1)
+        cluster.start(2)
+        try cluster.recover(on: 2) { $0.local = true }
+        cluster.start(1)
+        cluster.wait(20)
+        #expect(try cluster.view(1).accessStatus?.restored == ["\(cluster.id(3))"])
+    }
+
     @Test func `a week after the restore, the backup's roster is gone, and the recovery says so`() throws {
         try cluster.allow("all all")
         cluster.restore(backup, on: 0)

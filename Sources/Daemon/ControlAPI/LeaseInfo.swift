@@ -246,6 +246,10 @@ package struct LeaseChange: Codable, Hashable, Sendable {
     package var loss: String?
     /// One human-readable sentence.
     package var message: String
+    /// Of a replacement: one phrase for each consequence, the gravest first.
+    package var effects: [String]?
+    /// What is left for the operator to do.
+    package var notes: [String]?
 
     package init(
         operation: String, node: String, nodeID: String, state: State, subnet: String? = nil,

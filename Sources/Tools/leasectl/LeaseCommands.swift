@@ -28,7 +28,10 @@ struct OperationOptions: ParsableArguments {
         }
         try options.print(change, names: [change.subnet ?? change.node]) { _ in
             let prefix = change.dryRun ? "would: " : change.state == .waiting ? "waiting: " : ""
-            return (prefix + change.message).shown + "\n"
+            var lines = [prefix + change.message]
+            lines += GlobalOptions.section("changes", change.effects)
+            lines += (change.notes ?? []).map { "note: \($0)" }
+            return lines.map { $0.shown + "\n" }.joined()
         }
     }
 }

@@ -65,6 +65,21 @@ extension OperatedCluster {
         #expect(cluster.subnet(spare) == inherited)
     }
 
+    @Test func `node replace lists its changes, with the containers' loss first`() throws {
+        let spare = try cluster.join("spare", with: cluster.invite())
+        let (own, inherited) = (try #require(cluster.subnet(spare)), try #require(cluster.subnet(3)))
+        try cluster.runContainers(2, on: spare)
+        cluster.switchOff(3)
+        let request = LeaseRequest(node: "shop3", successor: "spare", force: true)
+        let change = try cluster.run { try LeaseOperations(view: $0).replace(request) }
+        let effects = try #require(change.effects)
+        let move = "\(cluster.label(spare, "spare")) moves from \(own) to \(inherited); 2 running containers lose"
+        #expect(effects.first?.hasPrefix(move) == true)
+        #expect(effects.contains("spare is in shops"))
+        #expect(!change.message.contains("containers"))
+        #expect(change.notes?.first?.hasSuffix("leasectl node remove \(cluster.id(3).short)") == true)
+    }
+
     @Test(arguments: [0, 2])
     func `a recovery leaves a subnet in use where it is, even with force`(containers: Int) throws {
         let (own, inherited) = (cluster.subnet(1), try #require(cluster.subnet(0)))

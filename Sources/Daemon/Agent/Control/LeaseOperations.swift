@@ -155,20 +155,31 @@ struct LeaseOperations: Sendable {
             change.heldBy = nil
             change.message =
                 "\(view.label(of: new)) takes \(subnet) over from \(view.label(of: old)), which is forgotten"
+            var moves: [String] = []
+            if let held = change.formerSubnet, held != subnet.description {
+                let loss = change.loss.map { "; \($0)" } ?? ""
+                moves.append("\(change.node) (\(new.short)) moves from \(held) to \(subnet)\(loss)")
+            }
+            if view.gossip.isManaged {
+                change.message += "; groups and rules pass on too"
+                change.notes = [
+                    "\(view.label(of: old)) stays a member until you run: leasectl node remove \(old.short)"
+                ]
+            }
             return try LeaseOperations(view: view).passRules(from: old, to: new, dryRun: change.dryRun).then {
-                [change] remarks, _ in
+                [change, moves] effects, _ in
                 var change = change
-                change.message += (remarks + [change.loss].compactMap(\.self)).map { "; \($0)" }.joined()
+                change.effects = moves + effects
                 return Decision(change, effects: change.dryRun ? [] : [.ledger(.revoke(old, forget: true))])
             }
         }
     }
 
-    /// The reply has what the operator should know of it.
+    /// The reply has the consequences.
     private func passRules(from old: NodeID, to new: NodeID, dryRun: Bool) throws -> Decision<[String]> {
         guard view.gossip.isManaged else { return Decision([]) }
         return try RosterProposal(.replace(old, with: new), in: view, dryRun: dryRun).decision.map { result, _ in
-            (result.effects ?? []) + ["groups and rules pass on too. Next: leasectl node remove \(old.short)"]
+            result.effects ?? []
         }
     }
 }

@@ -64,7 +64,7 @@ extension GlobalOptions {
         }
     }
 
-    private static func section(_ title: String, _ entries: [String]?) -> [String] {
+    static func section(_ title: String, _ entries: [String]?) -> [String] {
         guard let entries, !entries.isEmpty else { return [] }
         let rest = entries.count > 40 ? ["and \(entries.count - 40) more; see them with -o json"] : []
         return ["\(title):"] + (entries.prefix(40) + rest).map { "  " + $0 }

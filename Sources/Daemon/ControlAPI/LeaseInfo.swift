@@ -96,6 +96,8 @@ package struct NodeChoice: Hashable, Sendable {
     package var nodeID: String
     /// Nil if unknown because the daemon is down.
     package var isLive: Bool?
+    /// What tells it from another node of that name.
+    package var details: [String] = []
 
     /// The word for the node on which a command runs.
     package static let own = "self"
@@ -122,8 +124,10 @@ package struct NodeChoice: Hashable, Sendable {
             if fitting.count == 1 { found = fitting }
         }
         guard found.count > 1 else { return found.first }
-        let identities = found.sorted { $0.nodeID < $1.nodeID }.map { node in
-            node.nodeID + (node.isLive.map { $0 ? " (alive)" : " (absent)" } ?? "")
+        let identities = found.sorted { $0.nodeID < $1.nodeID }.map { node -> String in
+            var details = node.details
+            if let isLive = node.isLive { details.insert(isLive ? "alive" : "absent", at: 0) }
+            return details.isEmpty ? node.nodeID : "\(node.nodeID) (\(details.joined(separator: ", ")))"
         }
         throw ControlError(
             .conflict,

@@ -230,6 +230,15 @@ extension OperatedCluster {
         try expectNoRemoval(of: word, naming: [1, 2])
     }
 
+    @Test func `a refusal with two IDs says which is which`() throws {
+        try cluster.rename(1, to: "till")
+        try cluster.rename(2, to: "shop1")
+        let request = MachineRequest(node: "shop1", force: true, dryRun: nil)
+        let message = try cluster.refusal { try AccessOperations(view: $0).remove(request) }.message
+        #expect(message.contains("\(cluster.id(1)) (alive, calls itself \"till\", at "))
+        #expect(message.contains("\(cluster.id(2)) (alive, calls itself \"shop1\", at "))
+    }
+
     @Test(arguments: [8, 32]) func `a name that is another machine's ID means neither`(digits: Int) throws {
         let word = String(cluster.id(1).description.prefix(digits))
         try cluster.rename(2, to: word)

@@ -92,7 +92,13 @@ extension ClusterView {
     }
 
     private func pick(_ word: String, from nodes: Set<NodeID>, prefersLive: Bool?) throws(ControlError) -> NodeID {
-        let choices = nodes.map { NodeChoice(name: word, nodeID: "\($0)", isLive: gossip.isLive($0)) }
+        let choices = nodes.map { node -> NodeChoice in
+            var choice = NodeChoice(name: word, nodeID: "\(node)", isLive: gossip.isLive(node))
+            if let record = gossip.ledger?.table[node]?.record {
+                choice.details = ["calls itself \(quoted(record.name))", "at \(record.publicIP)"]
+            }
+            return choice
+        }
         guard let found = try NodeChoice.pick(word, from: choices, prefersLive: prefersLive),
             let node = NodeID(hexadecimal: found.nodeID)
         else { throw ControlError(.notFound, "there is no machine \(quoted(word)); see: leasectl access") }

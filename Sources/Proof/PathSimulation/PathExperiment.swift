@@ -58,7 +58,10 @@ package final class PathExperiment {
         world = World(settings: settings, mutant: mutant, seed: random.next())
     }
 
-    package func run() -> Result {
+    /// - Parameter checksGoals: whether each machine's goal is compared with a fresh one after every input. That takes
+    ///   several times as long as the rest.
+    package func run(checksGoals: Bool = false) -> Result {
+        world.checksGoals = checksGoals
         switch scenario {
         case .portFilter: filterPorts()
         case .repeater: useRepeater()

@@ -48,6 +48,8 @@ final class World {
     private(set) var machines: [Machine] = []
     /// How many times longer work takes than on such a core. 0: it takes no time.
     var slowness = 0
+    /// Whether each input is followed by `checkGoal`.
+    var checksGoals = false
     /// What the public names lead to.
     var names: [String: AnyIPAddress] = [:]
     /// The processor time of all machines, as on such a core.
@@ -228,7 +230,7 @@ final class World {
 
     /// Finds a change that `Routing` has overlooked. The daemon would apply it only at its next audit.
     private func checkGoal(of machine: Machine, _ process: Machine.Process) {
-        guard !process.routing.isGoalDeferred else { return }
+        guard checksGoals, !process.routing.isGoalDeferred else { return }
         let (goal, fresh) = (process.routing.goal, process.routing.freshGoal(process.gossip))
         guard goal != fresh else { return }
         let leases = zip(goal?.input.peers ?? [], fresh?.input.peers ?? []).first { $0 != $1 }

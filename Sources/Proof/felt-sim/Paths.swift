@@ -15,6 +15,7 @@ struct Paths: ParsableCommand {
     @Option(help: "How many seeds for each scenario.") var runs: UInt16 = 1
     @Flag(help: "Give about half of the machines --metered.") var metered = false
     @Flag(help: "Play each mutant instead; exit 5 if one is not found.") var mutants = false
+    @Flag(help: "After every input, compare the machine's goal with a fresh one. This is slow.") var checkGoals = false
     @OptionGroup var uplink: LinkOptions
 
     func run() throws {
@@ -30,7 +31,8 @@ struct Paths: ParsableCommand {
     private func holds(_ scenario: PathScenario) throws -> Bool {
         var (failed, slowest) = (0, Duration.zero)
         for seed in (0..<runs).map({ seed &+ UInt64($0) }) {
-            let result = try PathExperiment(scenario, isMetered: metered, link: uplink.link, seed: seed).run()
+            let experiment = try PathExperiment(scenario, isMetered: metered, link: uplink.link, seed: seed)
+            let result = experiment.run(checksGoals: checkGoals)
             slowest = max(slowest, result.recovery)
             guard !result.violations.isEmpty else { continue }
             failed += 1

@@ -25,6 +25,8 @@ if [ "$size" = quick ]; then
     for seed in 1 2 3 4; do play --scenario routers --nodes 10 --seed $seed --minutes 10 --loss 0.02; done
     "$program" paths --runs 1 || failed=1
     "$program" paths --scenario mixed --runs 40 || failed=1
+    "$program" paths --scenario mixed --runs 4 --check-goals || failed=1
+    "$program" paths --scenario metered-failover --check-goals || failed=1
     "$program" paths --mutants || failed=1
     for scenario in $scenarios; do play --scenario "$scenario" --nodes 16 --seed 1 --loss 0.05 --nat 0.5 --metered 0.4; done
     for seed in 1 2; do play --scenario routers --nodes 10 --seed $seed --minutes 10 --loss 0.02 --metered 0.5; done
@@ -33,6 +35,8 @@ if [ "$size" = quick ]; then
 else
     "$program" paths --runs 20 --seed "$random" || failed=1
     "$program" paths --scenario mixed --runs 1000 || failed=1
+    "$program" paths --check-goals || failed=1
+    "$program" paths --scenario mixed --runs 40 --check-goals || failed=1
     "$program" paths --runs 5 --metered || failed=1
     "$program" paths --scenario mixed --runs 300 --metered || failed=1
     "$program" uplink --machines 200 --public 3 --metered 197 --limit 1 || failed=1

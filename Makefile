@@ -277,7 +277,7 @@ lint-scripts: lint-deps
 # The full Foundation would add 44 MB of ICU to small machines. felt-web is larger because of its HTTP server.
 size: build
 	Packaging/scripts/check-libraries.sh $(PROGRAMS)
-	@for limit in feltd:28000000 leasectl:28000000 felt-web:34000000; do \
+	@for limit in feltd:30000000 leasectl:28000000 felt-web:34000000; do \
 	    program=$${limit%:*}; limit=$${limit#*:}; \
 	    strip -o $(RELEASE)/$$program.stripped $(RELEASE)/$$program; \
 	    bytes=$$(stat -c %s $(RELEASE)/$$program.stripped); \

@@ -4,7 +4,10 @@ enum CommandLineWords {
     static func all(of program: String, in text: String) -> [[String]] {
         var found: [[String]] = []
         var words: [String]?
-        for word in separated(text) {
+        let all = separated(text)
+        for (previous, word) in zip([""] + all, all) {
+            // `journalctl -u feltd` names the unit.
+            if previous == "-u", word == program { continue }
             if ends.contains(word) {
                 if let ended = words { found.append(ended) }
                 words = nil

@@ -14,7 +14,6 @@ package struct Goal: Equatable, Sendable {
     struct Sources: Equatable {
         /// These count the changes of gossip's tables and of `LinkProofs`, which are too large to compare.
         let gossipRevision: UInt64
-        let minorPathChanges: UInt64
         let linkRevision: UInt64
         /// The goal's clock. A path's proof grows old without an event, so that counts only from the next audit.
         let auditedAt: Instant

@@ -48,6 +48,7 @@ package struct Routing: Sendable {
     /// What `goal` was derived from.
     private var goalSources: Goal.Sources?
     private var gossipRevision: UInt64 = 0
+    /// Gossip's count of them when `goal` was derived.
     private var minorPathChanges: UInt64 = 0
     private var auditedAt: Instant
     /// Of this node's record. It can change without any effect but datagrams.
@@ -277,7 +278,7 @@ package struct Routing: Sendable {
 
     private var currentSources: Goal.Sources {
         Goal.Sources(
-            gossipRevision: gossipRevision, minorPathChanges: minorPathChanges, linkRevision: links.revision,
+            gossipRevision: gossipRevision, linkRevision: links.revision,
             auditedAt: auditedAt, underlay: reconciler.underlay,
             sideInterfaces: sideInterfaces, framePort: framePort, namePort: namePort, guests: guests,
             followedDevices: devices.followedDevices,
@@ -286,8 +287,12 @@ package struct Routing: Sendable {
             routeMTUs: prober.routeMTUs, hasSeenNarrowPath: reconciler.hasSeenNarrowPath, isStopping: isStopping)
     }
 
-    /// Whether `goal` lags on purpose. It is derived again before the kernel changes.
-    package var isGoalDeferred: Bool { awaitsFrameSocket || reconciler.isPending && goalSources != currentSources }
+    /// Whether `goal` lags on purpose. A pending reconciliation derives it again before the kernel changes. A path's minor
+    /// change waits for the next other change or audit, because after a mass start each peer brings one.
+    package func isGoalDeferred(_ gossip: Gossip) -> Bool {
+        if awaitsFrameSocket || minorPathChanges != gossip.minorPathChanges { return true }
+        return reconciler.isPending && goalSources != currentSources
+    }
 
     /// Derives the goal anew. Unless `isGoalDeferred`, the result equals `goal`.
     package func freshGoal(_ gossip: Gossip) -> Goal? {
@@ -299,6 +304,7 @@ package struct Routing: Sendable {
         guard !awaitsFrameSocket, goalSources != currentSources, let settings = moment.gossip.settings else { return }
         if options.dataplane(settings, options.vtepMAC, nil).isAutomatic { reviewLinks(moment) }
         goalSources = currentSources
+        minorPathChanges = moment.gossip.minorPathChanges
         let new = freshGoal(moment.gossip)
         guard new != goal else { return }
         goal = new
@@ -330,7 +336,6 @@ package struct Routing: Sendable {
     // MARK: Gossip
 
     private mutating func follow(_ batch: [GossipEffect], _ moment: Moment) {
-        minorPathChanges = moment.gossip.minorPathChanges
         var mayHaveNewMark = false
         for effect in batch {
             switch effect {

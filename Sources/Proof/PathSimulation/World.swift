@@ -230,7 +230,7 @@ final class World {
 
     /// Finds a change that `Routing` has overlooked. The daemon would apply it only at its next audit.
     private func checkGoal(of machine: Machine, _ process: Machine.Process) {
-        guard checksGoals, !process.routing.isGoalDeferred else { return }
+        guard checksGoals, !process.routing.isGoalDeferred(process.gossip) else { return }
         let (goal, fresh) = (process.routing.goal, process.routing.freshGoal(process.gossip))
         guard goal != fresh else { return }
         let leases = zip(goal?.input.peers ?? [], fresh?.input.peers ?? []).first { $0 != $1 }

@@ -43,7 +43,12 @@ package struct LaneSurvey: Sendable {
         case .targets(let targets):
             peers = peers.filter { targets[$0.key] == $0.value.target }
             for (node, target) in targets where peers[node] == nil { peers[node] = Peer(target: target, due: now) }
-        case .answered(let probe, _) where probe.kind == .plainRoute: peers[probe.node]?.plainAnswers += 1
+        case .answered(let probe, _) where probe.kind == .plainRoute:
+            guard var peer = peers[probe.node] else { break }
+            peer.plainAnswers += 1
+            // The round's other answers come before this one, so the verdict need not wait for the backoff.
+            if peer.plainAnswers >= 2 { peer.due = peer.due.map { min($0, now + Self.backoff.first) } }
+            peers[probe.node] = peer
         case .answered(let probe, let lane): effects = finish(probe.node, with: lane)
         case .tick:
             let due = peers.filter { $0.value.due.map { $0 <= now } == true }.keys.sorted()

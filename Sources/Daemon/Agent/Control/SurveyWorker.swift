@@ -13,13 +13,14 @@ final class SurveyWorker: Sendable {
 
     /// After this time, the previous result is used. A dnsmasq that hangs takes a second.
     private static let timeout = Duration.milliseconds(1_300)
-    /// A result serves ten times as long as it took, within these limits.
+    /// A result without problems serves ten times as long as it took, within these limits.
     private static let minFreshness = Duration.milliseconds(250)
     private static let maxFreshness = Duration.seconds(10)
 
     private let state = Mutex(State())
 
-    var isDue: Bool { state.withLock { $0.start == nil && $0.freshUntil <= .now } }
+    /// A result with problems is never reused, since the operator may just have cured them.
+    var isDue: Bool { state.withLock { $0.start == nil && (!$0.problems.isEmpty || $0.freshUntil <= .now) } }
 
     func start(_ survey: MachineSurvey) {
         let start = ContinuousClock.now

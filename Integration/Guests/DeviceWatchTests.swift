@@ -10,9 +10,12 @@ extension Integration {
                 guard let code else { return $0.succeeded && !$0.output.contains("\"device-") }
                 return $0.output.contains("\"\(code)\"") && $0.succeeded != fails
             }
-            let fleet = try node.lab.nodes[0].leasectl.run("status", "--all", "-o", "json")
-            #expect(fleet.succeeded == (code == nil || !fails), "\(fleet)")
-            if let code { #expect(fleet.output.contains("\"\(code)\"")) }
+            // A peer may get a report that is two seconds old.
+            let peer = node.lab.nodes[0]
+            try await waitUntil("\(peer.name) sees that", peer.leasectl.run("status", "--all", "-o", "json")) {
+                guard let code else { return $0.succeeded }
+                return $0.output.contains("\"\(code)\"") && $0.succeeded != fails
+            }
         }
 
         @Test func `a device is followed into a bridge, also after a power cut, and a stranger is not`() async throws {

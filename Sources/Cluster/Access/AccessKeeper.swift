@@ -343,6 +343,12 @@ package struct AccessKeeper: Sendable {
             guard theirs.stamp >= own.stamp, theirs.roster.covers(own.roster) else { return }
             if isAdmin, theirs.stamp > own.stamp { keepBackup(own) }
         }
+        var theirs = theirs
+        if let own = signed, !own.stamp.hasSameAdmin(as: theirs.stamp), theirs.roster.admin == identity.nodeID {
+            // The disk is older than this machine's own recovery.
+            keepBackup(own)
+            theirs.backup = backup
+        }
         apply(theirs, from: source, situation, now)
         savesAt = now
     }
@@ -353,7 +359,7 @@ package struct AccessKeeper: Sendable {
         backup = BackupRoster(own)
     }
 
-    /// A backup ends with its generation, unless this machine's own recovery passes it on.
+    /// A backup ends with its generation, unless the next one is this machine's own.
     private func backupToKeep(with next: Edition) -> BackupRoster? {
         let kept = signed?.stamp.hasSameAdmin(as: next.stamp) == true ? backup : next.backup
         return kept?.precedes(next.stamp) == true ? kept : nil

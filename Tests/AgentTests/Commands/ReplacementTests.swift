@@ -310,6 +310,20 @@ extension OperatedCluster {
         #expect(!local.notes.contains { $0.contains("node remove") })
     }
 
+    @Test func `a backup from before the admin's own recovery still undoes an intruder's rule`() throws {
+        try cluster.recover(on: 0)
+        cluster.wait(20)
+        try cluster.allow("all all")
+        cluster.restore(backup, on: 0)
+        cluster.restore(cluster.simulation.disk(of: 0), on: 0)
+        #expect(cluster.admits(from: 1, to: 2, port: 22))
+
+        try cluster.recover(on: 0) { $0.local = true }
+        cluster.wait(20)
+        #expect(!cluster.admits(from: 1, to: 2, port: 22))
+        #expect(cluster.admits(from: 1, to: 0, port: 5432))
+    }
+
     @Test func `a recovery from the newest roster keeps no earlier one`() throws {
         try cluster.allow("all all")
         let result = try cluster.recover(on: 1)
@@ -350,7 +364,7 @@ extension OperatedCluster {
         later.time = later.time + .seconds(8 * 86_400)
         cluster.restore(later, on: 0)
         let result = try cluster.recover(on: 0) { $0.local = true }
-        #expect(result.notes.contains { $0.hasSuffix("--local undoes nothing") })
+        #expect(result.notes.contains { $0.contains("--local undoes nothing") })
         #expect(result.traffic == [])
     }
 

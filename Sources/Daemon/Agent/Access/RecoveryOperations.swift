@@ -66,7 +66,10 @@ struct RecoveryOperations: Sendable {
 
     private func notes(onLocalCopyIn plan: RecoveryPlan) -> [String] {
         guard plan.base != plan.newest else {
-            return ["this machine's copy is the newest roster that it knows, so --local undoes nothing"]
+            return [
+                "this machine's copy is the newest roster that it knows, so --local undoes nothing; to go back to a "
+                    + "backup, restore it without /etc/machine-id"
+            ]
         }
         guard plan.newest.admin == view.nodeID else { return [] }
         let origin = "--local goes back to version \(plan.base.version), which the restored disk had"

@@ -131,6 +131,8 @@ package struct ControlError: Error, Codable, Hashable, Sendable, CustomStringCon
     package var message: String
     /// The problems of a feltd that is still starting.
     package var codes: ProblemList?
+    /// True if each command in the message has the instance of its machine. Otherwise all are for this machine.
+    package var namesInstances: Bool?
 
     package init(_ code: Code, _ message: String) {
         (self.code, self.message) = (code, message)

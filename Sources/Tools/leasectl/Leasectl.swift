@@ -76,7 +76,10 @@ internal import LeaseStore
                 Console.print("\(text)\n  See 'leasectl --help' for -o, --timeout and other options of all commands.\n")
             case .success: exit(withError: error)
             default:
-                let instance = GlobalOptions(socketAndInstanceIn: CommandLine.arguments)?.instance ?? .unnamed
+                var instance = GlobalOptions(socketAndInstanceIn: CommandLine.arguments)?.instance ?? .unnamed
+                if case ControlClientError.refused(let refusal) = error, refusal.namesInstances == true {
+                    instance = .unnamed
+                }
                 Console.note(instance.qualified(sentence: "\(error)"))
                 Glibc.exit(Status.of(error))
             }

@@ -90,13 +90,29 @@ extension ClusterView {
     func checkAdmin() throws(ControlError) {
         // Even if a member refuses it: that member may be the stolen one.
         if gossip.access?.isAdmin == true { return }
-        if let refusal = accessStatus?.refusal { throw ControlError(.conflict, refusal) }
+        if let refusal = accessStatus?.refusal {
+            var error = ControlError(.conflict, refusal)
+            error.namesInstances = true
+            throw error
+        }
         throw describe(roster == nil ? AccessError.notManaged : .notAdmin)
     }
 
     // MARK: In words
 
-    private var approval: String { "leasectl node approve \(gossip.nodeID)" }
+    private var adminInstance: Instance {
+        roster.flatMap { gossip.ledger?.table[$0.admin]?.record.instance } ?? .unnamed
+    }
+
+    private func commandOnAdmin(_ arguments: String) -> String {
+        ("\(.leasectl) \(arguments)" as Wording).text(for: OperatorShell(instance: adminInstance))
+    }
+
+    private var approval: String { commandOnAdmin("node approve \(gossip.nodeID)") }
+
+    private var recovery: String {
+        ("\(.leasectl) access recover" as Wording).text(for: OperatorShell(instance: setup.configuration.instance))
+    }
 
     /// The first of the cures that the words of the refusal name.
     private var cureOfRefusal: Cure {
@@ -111,8 +127,7 @@ extension ClusterView {
             )
         }
         let option: String = reason == .removed ? " --undo-removal" : former.map { " --replace \($0.short)" } ?? ""
-        let admin = roster.flatMap { gossip.ledger?.table[$0.admin]?.record }
-        let place = Cure.Peer(node: "the admin", instance: admin?.instance.name)
+        let place = Cure.Peer(node: "the admin", instance: adminInstance.name)
         return Cure.run("\(.leasectl) node approve \(gossip.nodeID.description)\(option)").on(place)
             .noting("if this machine should be a member")
     }
@@ -123,20 +138,20 @@ extension ClusterView {
         let cause = "it has a new identity (a restored, copied or moved disk?)"
         guard access.formerSelf != roster.admin else {
             return
-                "\(cause), and the disk was the admin's; to make it the admin again, run here: leasectl access recover -"
+                "\(cause), and the disk was the admin's; to make it the admin again, run here: \(recovery) -"
         }
         return "\(cause); run on the admin: \(approval)" + (access.formerSelf.map { " --replace \($0.short)" } ?? "")
     }
 
     func describe(_ reason: Refusal.Reason, by member: Endpoint) -> String {
-        let cure = "run on the admin `\(approval)`, or join with a new line from `leasectl invite`"
+        let cure = "run on the admin `\(approval)`, or join with a new line from `\(commandOnAdmin("invite"))`"
         let why =
             switch reason {
             case .removed:
                 "the admin has removed it; to take that back, run on the admin: \(approval) --undo-removal; "
-                    + "if the admin is lost or stolen, see `leasectl access recover --help`"
+                    + "if the admin is lost or stolen, see `\(recovery) --help`"
             case .notInvited where setup.configuration.token?.isRecoveryLine == true:
-                "it has no invitation; to replace a lost admin, run here: leasectl access recover -; otherwise \(cure)"
+                "it has no invitation; to replace a lost admin, run here: \(recovery) -; otherwise \(cure)"
             case .notInvited:
                 "the cluster admits only invited machines, and no longer takes keys or felt1 tokens; \(cure)"
             case .spent: "its invitation is used up; \(cure)"

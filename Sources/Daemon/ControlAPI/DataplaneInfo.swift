@@ -229,12 +229,11 @@ package struct DataplaneInfo: Codable, Hashable, Sendable {
             problem: peer == nil
                 ? "the device knows no peer with \(owner.subnet)"
                 : isUnanswered ? "\(owner.node) does not answer" : nil,
-            remedy: peer == nil
-                ? "see `leasectl status` on both nodes" : "open the UDP port on \(owner.node)'s firewall")
+            cure: peer == nil ? .doctor : .byHand("open the UDP port on \(owner.node)'s firewall"))
     }
 
     /// The step of a trace to a subnet that gets no route.
-    package func skippedStep(to owner: LeaseInfo, actual: String?, remedy: String? = nil) -> TraceStep {
+    package func skippedStep(to owner: LeaseInfo, actual: String?, cure: Cure? = nil) -> TraceStep {
         if path(to: owner.subnet) != nil {
             let reason =
                 ipv6Network == nil
@@ -242,14 +241,14 @@ package struct DataplaneInfo: Codable, Hashable, Sendable {
             return TraceStep(
                 "route", expected: "none: \(reason)", actual: actual,
                 problem: "this node reaches \(owner.node) only over IPv4: \(reason)",
-                remedy: ipv6Network == nil ? "feltd up --ipv6" : remedy)
+                cure: ipv6Network == nil ? .run("\(.up) --ipv6") : cure)
         }
         let reason =
             skipped.first { $0.subnet == owner.subnet }?.reason
             ?? (backend == "alloc" ? "the backend is alloc, which changes no route" : "its entries are not wanted yet")
         return TraceStep(
             "route", expected: "none: \(reason)", actual: actual,
-            problem: "this node installs no route to \(owner.node): \(reason)", remedy: remedy)
+            problem: "this node installs no route to \(owner.node): \(reason)", cure: cure)
     }
 }
 
@@ -301,17 +300,26 @@ package struct TraceStep: Codable, Hashable, Sendable {
     @ExplicitNull package var actual: String?
     package var ok: Bool
     package var problem: String?
-    package var remedy: String?
+    /// `cure` as a line for the operator's shell.
+    package private(set) var remedy: String?
+    private var cure: Cure?
+
+    private enum CodingKeys: CodingKey {
+        case name, expected, actual, ok, problem, remedy
+    }
 
     package init(
-        _ name: String, expected: String, actual: String?, problem: String? = nil, remedy: String? = nil
+        _ name: String, expected: String, actual: String?, problem: String? = nil, cure: Cure? = nil
     ) {
         (self.name, self.expected) = (name, expected)
         self.actual = actual
         ok = problem == nil
         self.problem = problem
-        self.remedy = problem == nil ? nil : remedy
+        self.cure = problem == nil ? nil : cure
+        wordCure(for: OperatorShell())
     }
+
+    package mutating func wordCure(for shell: OperatorShell) { remedy = cure?.text(for: shell) }
 
     /// The name as headings show it.
     package var heading: String {

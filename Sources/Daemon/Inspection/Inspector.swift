@@ -46,14 +46,14 @@ package struct Inspector {
                 "route", expected: "outside \(network?.description ?? wanted.network): as this machine routes it",
                 actual: actual,
                 problem: found == nil ? "this machine has no route to \(address)" : nil,
-                remedy: "add one, such as a default route")
+                cure: .byHand("add one, such as a default route"))
             return TraceInfo(address, kind: "outside", steps: [step])
         }
         guard let owner = leases.first(where: { $0.contains(address) }), let subnet = owner.block(in: address.family)
         else {
             let step = TraceStep(
                 "route", expected: "no node holds a subnet with \(address)", actual: actual,
-                problem: "nobody holds \(address)", remedy: "see `leasectl list` for who holds what")
+                problem: "nobody holds \(address)", cure: .run("\(.leasectl) list", note: "shows who holds what"))
             return TraceInfo(address, kind: "unowned", steps: [step])
         }
         if owner.isSelf { return TraceInfo(address, kind: "own", owner: owner, steps: [localStep(found, subnet)]) }
@@ -75,15 +75,16 @@ package struct Inspector {
             "route", expected: "\(subnet) on a device of this machine, without a gateway",
             actual: found.map(kernel.text),
             problem: isLocal ? nil : "no device of this machine carries \(subnet)",
-            remedy: "start a container: its runtime makes the bridge with \(subnet)'s first address")
+            cure: .byHand("start a container: its runtime makes the bridge with \(subnet)'s first address"))
     }
 
     private func peerSteps(
         to address: AnyIPAddress, _ found: Route?, _ subnet: AnyIPBlock, _ owner: LeaseInfo
     ) throws(NetlinkError) -> [TraceStep] {
         guard let (route, tunnel) = wanted.path(to: "\(subnet)") else {
-            let remedy = "see `leasectl status` on both nodes; their backends, networks and addresses must fit"
-            return [wanted.skippedStep(to: owner, actual: found.map(kernel.text), remedy: remedy)]
+            let cure = Cure.run(
+                "\(.leasectl) status", note: "the backends, networks and addresses of both machines must fit")
+            return [wanted.skippedStep(to: owner, actual: found.map(kernel.text), cure: cure)]
         }
         let device = try link(route.device)
         var steps = [try routeStep(found, route, device)]
@@ -120,7 +121,7 @@ package struct Inspector {
                 "neighbour", expected: "\(gateway) answers \(question) on \(wanted.underlay.name)",
                 actual: found?.text ?? "not asked yet",
                 problem: isFailed ? "\(gateway) does not answer \(question)" : nil,
-                remedy: "see that the machine is up and on this link")
+                cure: .byHand("see that the machine is up and on this link"))
         case .neighbour:
             return entryStep(
                 "neighbour", expected: expected?.text, actual: try neighbour()?.text,
@@ -145,7 +146,7 @@ package struct Inspector {
         else { return nil }
         return TraceStep(
             "route", expected: wanted.text(route), actual: "\(address) via \(gateway)",
-            problem: "an ICMP redirect sends the packets to \(gateway)", remedy: "ip route flush cache")
+            problem: "an ICMP redirect sends the packets to \(gateway)", cure: .run("ip route flush cache"))
     }
 
     private func routeStep(
@@ -156,20 +157,20 @@ package struct Inspector {
                 && other.interfaceIndex == device?.index && other.type == Route.unicast
         }
         var problem: String?
-        var remedy = repair
+        var cure = repair
         if device?.isUp != true {
             let name = route.device ?? "the device"
             problem = device == nil ? "there is no device \(name)" : "\(name) is down"
         } else if let found, !isRight(found), try kernel.routes(into: networks).contains(where: isRight) {
             problem = "another route or a policy rule comes before ours"
-            remedy = "remove it (ip route del \(kernel.text(found))), or the rule that leads to it (ip rule)"
+            cure = .byHand("remove it (ip route del \(kernel.text(found))), or the rule that leads to it (ip rule)")
         } else if found.map(isRight) != true {
             problem =
                 found.map { "the route is missing; packets take \(kernel.text($0))" }
                 ?? "there is no route, or one that refuses the packet"
         }
         return TraceStep(
-            "route", expected: wanted.text(route), actual: found.map(kernel.text), problem: problem, remedy: remedy)
+            "route", expected: wanted.text(route), actual: found.map(kernel.text), problem: problem, cure: cure)
     }
 
     private func entryStep(
@@ -177,7 +178,7 @@ package struct Inspector {
     ) -> TraceStep {
         let expected = expected ?? "none"
         let problem = actual == expected ? nil : actual == nil ? missing : different
-        return TraceStep(name, expected: expected, actual: actual, problem: problem, remedy: repair)
+        return TraceStep(name, expected: expected, actual: actual, problem: problem, cure: repair)
     }
 
     /// The way over the underlay: of the packet itself, or of a tunnel's outer packet.
@@ -191,16 +192,18 @@ package struct Inspector {
             isTunnel && isOtherFamily
             ? "from the other family's address" : isTunnel ? "src \(underlay.address)" : "without a gateway"
         let expected = "\(host) dev \(underlay.name) \(way), MTU at least \(needed)"
-        func step(_ actual: String?, _ problem: String?, _ remedy: String? = nil) -> TraceStep {
-            TraceStep("underlay", expected: expected, actual: actual, problem: problem, remedy: remedy)
+        func step(_ actual: String?, _ problem: String?, _ cure: Cure? = nil) -> TraceStep {
+            TraceStep("underlay", expected: expected, actual: actual, problem: problem, cure: cure)
         }
         guard let target = try? AnyIPAddress(parsing: host) else { return step(nil, "\(host) is not an address") }
         guard let link = try link(underlay.name) else {
-            return step(nil, "there is no device \(underlay.name)", "bring it back, or name another with --iface")
+            return step(
+                nil, "there is no device \(underlay.name)", .byHand("bring it back, or name another with --iface"))
         }
         guard let found = try kernel.socket.lookup(target, over: link.index) else {
             return step(
-                nil, "\(underlay.name) has no route to \(target)", "add a route to \(target) over \(underlay.name)")
+                nil, "\(underlay.name) has no route to \(target)",
+                .byHand("add a route to \(target) over \(underlay.name)"))
         }
         let actual =
             "\(target)" + (found.gateway.map { " via \($0)" } ?? "") + " dev \(link.name)"
@@ -208,17 +211,17 @@ package struct Inspector {
         if !link.isUp || !link.hasCarrier {
             return step(
                 actual, "\(link.name) is \(link.isUp ? "without a carrier" : "down")",
-                "check the cable and the interface's configuration")
+                .byHand("check the cable and the interface's configuration"))
         }
         if found.type != Route.unicast {
             return step(
                 actual, "\(target) does not belong to another machine",
-                "give the owner an address that is reachable from here (--public-ip there)")
+                .byHand("give the owner an address that is reachable from here (--public-ip there)"))
         }
         if !isTunnel, !found.isDirect(over: link.index) {
             return step(
                 actual, "\(target) is not on-link: it is behind a gateway",
-                "check the address and the routes of \(link.name)")
+                .byHand("check the address and the routes of \(link.name)"))
         }
         if let local = device?.tunnelBinding?.source, local.description != underlay.address {
             return step(actual, "the tunnel's source address is \(local)", repair)
@@ -226,15 +229,15 @@ package struct Inspector {
         if link.mtu < needed {
             return step(
                 actual, "\(link.name) carries at most \(link.mtu) bytes: large packets are lost",
-                "raise its MTU, or start feltd with a smaller --mtu")
+                .byHand("raise its MTU, or start feltd with a smaller --mtu"))
         }
         return step(actual, nil)
     }
 
-    private var repair: String {
+    private var repair: Cure {
         isRunning
-            ? "feltd repairs it within milliseconds: if it does not, see `leasectl status` and its log"
-            : "start feltd"
+            ? .run("\(.leasectl) doctor", note: "if feltd has not repaired it by now")
+            : .run("\(.systemctl) start \(.unit)")
     }
 
     private func link(_ name: String?) throws(NetlinkError) -> Link? {

@@ -71,6 +71,7 @@ struct Trace: ParsableCommand {
         var inspector = try options.inspector(for: target)
         if let owner, machine == nil { inspector.peersElsewhere = [owner.nodeID] }
         var trace = try inspector.trace(target)
+        for index in trace.steps.indices { trace.steps[index].wordCure(for: options.shell) }
         if let port = asked.port, let owner { trace.port = inspector.wanted.verdict(on: port, of: owner) }
         trace.guest = options.guest(at: target)
         if owner?.isSelf == true {

@@ -63,6 +63,29 @@ extension Integration {
             }
         }
 
+        @Test func `a route that hides a peer's gateway is shown without the missing path`() async throws {
+            let lab = try await Lab.cluster(nodes: 2)
+            let (hq, shop) = (lab.nodes[0], lab.nodes[1])
+            let (near, far) = (try hq.addPod(), try shop.addPod())
+            let half = try hq.subnetEnv().subnet.description.replacing("/24", with: "/25")
+            try shop.namespace.ip("route add \(half) dev eth0")
+            #expect(try !near.ping(far, limit: 1).succeeded)
+            try await lab.administrator.cure("overlap-route", isAlone: true, on: shop)
+        }
+
+        @Test(arguments: ["link set cni0 down", "-6 addr flush dev cni0 scope global"])
+        func `one cure gives a bridge its IPv6 address back`(breakage: String) async throws {
+            let lab = try Lab(nodes: 2)
+            let (hq, shop) = (lab.nodes[0], lab.nodes[1])
+            try await lab.joinByToken(.vxlan, flags: ["--ipv6"])
+            try await hq.pods[0].exchanges(with: shop.pods[0])
+            try shop.namespace.ip(breakage)
+            try await hq.expectProblems([.containersCut], on: shop)
+            try await lab.administrator.cure("containers-cut", of: "cni0", on: shop)
+            try await hq.pods[0].exchanges(with: shop.pods[0])
+            try await hq.expectProblems([], on: shop)
+        }
+
         @Test func `a bridge that does not forward fails the fleet, and doctor names its setting`() async throws {
             let lab = try await Lab.cluster(nodes: 2)
             let (hq, shop) = (lab.nodes[0], lab.nodes[1])
@@ -145,15 +168,18 @@ extension Integration {
         }
 
         @Test(arguments: ["input priority 0; ip saddr @banned drop", "output priority 0; ip daddr @banned reject"])
-        func `a set of this machine that bans a peer is named`(rule: String) async throws {
+        func `a set of this machine that bans a peer is named, and one cure ends the ban`(rule: String) async throws {
             let lab = try await Lab.cluster(nodes: 2)
             let (hq, shop) = (lab.nodes[0], lab.nodes[1])
+            let (near, far) = (try hq.addPod(), try shop.addPod())
             let set = "set banned { type ipv4_addr; elements = { \(shop.address) }; }"
             try hq.namespace.run("nft", "table inet mine { \(set); chain c { type filter hook \(rule); }; }")
             try await waitUntil("n1 misses n2", hq.leasectl.members()) { $0.contains { $0.liveness != "alive" } }
             let report = try hq.doctor()
             #expect(report.finding("gossip-blocked")?.what.contains("@banned") == true, "\(report)")
             #expect(!report.ids.contains { $0.hasPrefix("peer-") }, "\(report)")
+            try await lab.administrator.carryOut(#require(report.finding("gossip-blocked")).fix)
+            try await waitUntil("the pods reach each other", near.ping(far)) { $0.succeeded }
         }
     }
 }

@@ -93,6 +93,8 @@ package struct MachineSurvey: Sendable {
         if !unforwarded.outside(closed).isEmpty { found.append(.forwarding) }
         guard let ipv6Subnet, !own.isEmpty else { return found }
         if Self.setting("ipv6/conf/all/forwarding") == 0 { found.append(.ipv6Forward) }
+        let lost = own.lostGateways(in: ipv6Subnet, links, addresses, &socket)
+        if !lost.isEmpty { found.append(.containersCut) }
         if !Self.bridges(withOnly: ownSubnet, lacking: ipv6Subnet, links, addresses).isEmpty {
             found.append(.ipv6Bridge)
         }
@@ -170,7 +172,14 @@ package struct AttachedAddress: Hashable, Sendable {
         }
         return found
     }
+}
 
+/// The IPv6 address that a bridge lacks, although its containers send their packets there. A bridge loses it when it goes
+/// down.
+package struct LostGateway: Hashable, Sendable {
+    package let bridge: String
+    /// With its prefix length.
+    package let address: String
 }
 
 extension [AttachedAddress] {
@@ -204,6 +213,28 @@ extension [AttachedAddress] {
             let used = matches.first { $0.destination.prefixLength == longest }
             return used?.interfaceIndex != container.routedDevice
         }
+    }
+
+    /// - Parameter addresses: those of the machine's own interfaces.
+    package func lostGateways(
+        in subnet: AnyIPBlock, _ links: [Link], _ addresses: [InterfaceAddress], _ socket: inout NetlinkSocket
+    ) -> [LostGateway] {
+        let own = Dictionary(grouping: addresses, by: \.interfaceIndex)
+        var lost: [LostGateway] = []
+        for container in self {
+            // A bridge that is up without any address of the cluster is that of an isolated network.
+            guard let bridge = links.first(where: { $0.index == container.bridge && $0.kind == "bridge" }),
+                !bridge.isUp || own[bridge.index, default: []].contains(where: { $0.address.family == .v4 }),
+                !own[bridge.index, default: []].contains(where: { subnet.contains($0.address) }),
+                let veth = links.first(where: { $0.index == container.veth }),
+                let found = try? socket.addresses(beyond: veth, family: .v6),
+                let block = found.first(where: { subnet.contains($0.address) })?.block
+            else { continue }
+            let gateway = LostGateway(
+                bridge: bridge.name, address: "\(block.base.advanced(by: 1))/\(block.prefixLength)")
+            if !lost.contains(gateway) { lost.append(gateway) }
+        }
+        return lost
     }
 
     package func outside(_ networks: [AnyIPBlock]) -> [AttachedAddress] {

@@ -123,10 +123,12 @@ package struct NetlinkSocket: ~Copyable {
     }
 
     /// The IPv4 addresses at the other end of a veth. Reading another namespace takes CAP_NET_ADMIN.
-    package mutating func addresses(beyond link: Link) throws(NetlinkError) -> [InterfaceAddress] {
+    package mutating func addresses(beyond link: Link, family: IPFamily = .v4) throws(NetlinkError)
+        -> [InterfaceAddress]
+    {
         guard let index = link.peerIndex, let namespace = link.peerNamespace, namespace >= 0 else { return [] }
         var header = ifaddrmsg()
-        header.ifa_family = UInt8(AF_INET)
+        header.ifa_family = UInt8(family == .v4 ? AF_INET : AF_INET6)
         return try dump("addresses", RTM_GETADDR, header, (IFA_TARGET_NETNSID, UInt32(namespace))) { message in
             InterfaceAddress(message).flatMap { $0.interfaceIndex == index ? $0 : nil }
         }

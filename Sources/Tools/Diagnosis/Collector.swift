@@ -276,6 +276,9 @@ package struct Collector {
             let subnet = facts.ownSubnet
             let containers = attached.filter { subnet?.contains($0.address) == true }
             facts.unroutedContainers = try containers.unrouted(links, &socket)
+            if let ipv6 = facts.status?.pool.ipv6Subnet.flatMap({ try? AnyIPBlock(parsing: $0) }) {
+                facts.lostGateways = containers.lostGateways(in: ipv6, links, try socket.allAddresses(), &socket)
+            }
             var way: Set<String> = Set(containers.map(\.device))
             way.formUnion(facts.devicesFound.map(\.name))
             if facts.usesPlainRoutes, let underlay { way.insert(underlay.name) }

@@ -26,7 +26,8 @@ package enum Diagnosis {
         OverlapChecks.routes, OverlapChecks.addresses, OverlapChecks.pools,
         one(KernelChecks.connections), one(KernelChecks.forwarding), KernelChecks.reversePath,
         one(KernelChecks.deviceMTU),
-        one(BridgeChecks.cut), BridgeChecks.unrouted, KernelChecks.interfaces, BridgeChecks.stranded,
+        one(BridgeChecks.cut), BridgeChecks.unrouted, BridgeChecks.lostGateways, KernelChecks.interfaces,
+        BridgeChecks.stranded,
         one(BridgeChecks.missingNetwork), ContainerChecks.routes,
         ContainerChecks.reversePath,
         FirewallChecks.drops, FirewallChecks.lost,
@@ -255,6 +256,7 @@ package struct Facts: Sendable {
     var strandedContainers: [AttachedAddress] = []
     /// The containers of its subnet to whose bridge or veth no route leads.
     var unroutedContainers: [AttachedAddress] = []
+    var lostGateways: [LostGateway] = []
     /// The interfaces on the way of containers' packets that do not forward.
     var unforwardedInterfaces: [String] = []
     /// The network of `leasectl network`, if its runtime no longer has it.

@@ -24,7 +24,7 @@ struct FirewallDrop: Equatable {
     /// The rule for people.
     var words: String { rule.map { "the rule `\($0)`" } ?? "its policy, and no rule accepts them" }
 
-    /// One line that accepts the packets of all these drops, and no others.
+    /// One line that accepts the packets of all these drops, and none that are not Felt's.
     static func remedy(for drops: [FirewallDrop], _ facts: Facts) -> Cure {
         if let table = drops.lazy.compactMap(\.ownTable).first {
             if table == .access || facts.hasAllowRules {
@@ -36,13 +36,26 @@ struct FirewallDrop: Equatable {
             }
         }
         var seen: Set<String> = []
-        let commands = drops.flatMap { $0.commands(facts) }.filter { seen.insert($0).inserted }
+        let all = drops + drops.flatMap { $0.untestedTunnels(facts) }
+        let commands = all.flatMap { $0.commands(facts) }.filter { seen.insert($0).inserted }
         return .run("\(commands.joined(separator: "; "))", note: reminder)
     }
 
     private static let reminder: Wording = "make it permanent in your firewall's settings"
 
     // MARK: The packets to accept
+
+    /// A member that is not heard sends no test packets, but a rule that bans it drops those of its tunnels too.
+    private func untestedTunnels(_ facts: Facts) -> [FirewallDrop] {
+        guard traffic == .gossip, facts.paths.contains(where: { $0.address == machine && !$0.isLive }) else {
+            return []
+        }
+        return facts.tunnels.compactMap(\.port).map { port in
+            var drop = self
+            drop.port = port
+            return drop
+        }
+    }
 
     /// The conditions of one rule. An empty list or nil is no condition.
     private struct Match {

@@ -142,6 +142,9 @@ extension Problem {
     package static let overlapRoute = Problem(
         "overlap-route", .report(25, .failure), "has a route that hides a part of the cluster's network",
         cure: .byHand("remove it, unless the machine or its containers need it; or move one of the networks"))
+    package static let overlapUnused = Problem(
+        "overlap-unused", .doctor(.harmless), "has a route to a part of the cluster's network that no peer holds yet",
+        cure: overlapRoute.cure, findingID: "overlap-route")
     package static let overlapAddress = Problem(
         "overlap-address", .form(of: .overlapRoute), "has an address in the cluster's network",
         cure: .byHand("remove it, unless the machine or its containers need it; or move one of the networks"))
@@ -173,13 +176,14 @@ extension Problem {
         "ipv6-forward", .report(27, .failure), "does not forward IPv6", cure: .byHand("see feltd's log"))
     package static let ipv6Bridge = Problem(
         "ipv6-bridge", .report(28, .warning), "gives its containers only IPv4",
-        cure: .byHand("`leasectl network RUNTIME`"))
+        cure: .byHand("`leasectl network RUNTIME`"), causes: [.containersCut])
     package static let ipv6AcceptRA = Problem(
         "ipv6-accept-ra", .doctor(.effectOnly), "ignores its router's advertisements, because it forwards",
         cure: .byHand("`--fix` sets `accept_ra` to 2"))
     package static let ipv6ForwardDrop = Problem(
         "ipv6-forward-drop", .doctor(.needsPackets), "reaches a peer over IPv6, but its containers do not",
-        cure: .byHand("accept packets within the cluster's IPv6 network in your forward chain"))
+        cure: .byHand("accept packets within the cluster's IPv6 network in your forward chain"),
+        causes: [.containersCut])
     package static let ipv6Lost = Problem(
         "ipv6-lost", .doctor(.needsPackets), "reaches a peer's containers only over IPv4",
         cure: .byHand("run doctor there; then check the firewalls, and the path's MTU"))
@@ -188,7 +192,7 @@ extension Problem {
 
     package static let noPath = Problem(
         "no-path", .report(7, .failure), "has no path to some machines", cure: .byHand("as feltd says for that path"),
-        causes: [.unenforced, .addressLost], findingID: "path-none")
+        causes: [.unenforced, .addressLost, .overlapRoute], findingID: "path-none")
     package static let pathNAT = Problem(
         "path-nat", .form(of: .noPath), "is behind NAT, or its peer is, which VXLAN and plain routes cannot pass",
         cure: .byHand("`--backend wireguard` on all machines"), causes: [.unenforced])
@@ -400,7 +404,8 @@ extension Problem {
         .cloneFingerprint, .poolLow, .poolFull, .versionsDiffer, .conflict, .oldRoster, .store, .storeUnreadable,
         .storeDamaged, .storeSlow, .storeBusy, .settingTolerated, .clockUnset, .programTooOld, .unknown,
         .unknownWarning, .dataplane, .unenforced, .kernelMissing, .kernelStale, .kernelDiffers, .forwarding,
-        .addressLost, .routeMissing, .conntrackFull, .hiddenSubnet, .overlapRoute, .overlapAddress, .rpFilter,
+        .addressLost, .routeMissing, .conntrackFull, .hiddenSubnet, .overlapRoute, .overlapUnused, .overlapAddress,
+        .rpFilter,
         .mtuDevice, .forwardDrop, .forwardLost, .checksumErrors, .ipv6Unusable, .ipv6Forward, .ipv6Bridge,
         .ipv6AcceptRA, .ipv6ForwardDrop, .ipv6Lost, .noPath, .pathNAT, .pathDiverted, .peerSkipped, .vxlanBlocked,
         .vxlanClosed, .wireGuardBlocked, .wireGuardClosed, .wireGuardSilent, .oneWay, .testPacketLost, .packetLoss,

@@ -66,6 +66,7 @@ extension EventKind {
         switch self {
         case .pathLost: .noPath
         case .storeProblem: .store
+        case .dataplaneFailed: .dataplane
         case .exhausted: .noSubnet
         case .memberUnreachable: .down
         case .nameConflict: .cloneName

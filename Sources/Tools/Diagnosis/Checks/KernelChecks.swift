@@ -115,7 +115,7 @@ enum BridgeChecks {
                 + facts.cutContainers.map(\.description).listed(4),
             why: "Their bridge is down, or has lost its address. Nobody reaches them, and they reach nobody.",
             cure: bridge.map {
-                Cure.run("ip link set \($0.asShellWord) up && ip address replace \(gateway) dev \($0.asShellWord)")
+                Cure.run(restoring($0, with: "ip address replace \(gateway) dev \($0.asShellWord)", facts))
             }
                 ?? .run(
                     "ip route get \(first)", needsRoot: false,
@@ -132,7 +132,7 @@ enum BridgeChecks {
             var cure = Cure.byHand("recreate these containers in their runtime: it sets up their bridge")
             if let gateway {
                 cure = .run(
-                    "ip link set \(device.asShellWord) up && ip route replace \(gateway.block) dev \(device.asShellWord)",
+                    restoring(device, with: "ip route replace \(gateway.block) dev \(device.asShellWord)", facts),
                     note: "and remove any other bridge with this subnet")
             }
             return Finding(
@@ -141,6 +141,30 @@ enum BridgeChecks {
                 why: "Their bridge or its route is gone, or another bridge has the same subnet. Nobody reaches them.",
                 cure: cure)
         }
+    }
+
+    /// Bridges that have lost only their IPv6 address. The cures above restore it too.
+    static func lostGateways(_ facts: Facts) -> [Finding] {
+        guard facts.cutContainers.isEmpty, facts.carriesPackets else { return [] }
+        let unrouted = Set(facts.unroutedContainers.map(\.device))
+        return facts.lostGateways.filter { !unrouted.contains($0.bridge) }.map { gateway in
+            Finding(
+                .containersCut, subject: gateway.bridge,
+                what: "\(gateway.bridge) lacks \(gateway.address), the IPv6 gateway of its containers",
+                why: "A bridge loses it when it goes down. Over IPv6 nobody reaches them, and they reach nobody.",
+                cure: .run("\(command(adding: gateway))"))
+        }
+    }
+
+    /// Sets a bridge up, runs the command for IPv4, and restores IPv6.
+    private static func restoring(_ bridge: String, with command: String, _ facts: Facts) -> Wording {
+        let ipv6 = facts.lostGateways.filter { $0.bridge == bridge }.map(Self.command(adding:))
+        let commands = ["ip link set \(bridge.asShellWord) up", command] + ipv6
+        return "\(commands.joined(separator: " && "))"
+    }
+
+    private static func command(adding gateway: LostGateway) -> String {
+        "ip address replace \(gateway.address) dev \(gateway.bridge.asShellWord) nodad"
     }
 
     /// Containers of a former subnet whose bridge has moved on, as it does when CNI starts the next container.
@@ -223,8 +247,9 @@ enum OverlapChecks {
                     why: "The machine does not reach its own containers.", cure: .run("ip route del \(route.text)"))
             }
             if let left = leftContainers(route, facts) { return left }
+            let hidesPeer = facts.leases.contains { !$0.isSelf && $0.block?.overlaps(route.block) == true }
             return Finding(
-                .overlapRoute, subject: route.block.description,
+                hidesPeer ? .overlapRoute : .overlapUnused, subject: route.block.description,
                 what: "the route \(route.text) lies in the cluster's network \(network)", why: why,
                 cure: .run("ip route del \(route.text)", note: "or \(move)"))
         }

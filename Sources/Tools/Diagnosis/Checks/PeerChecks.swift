@@ -279,7 +279,9 @@ enum PeerChecks {
                 subject: member.node, what: "no path to \(member.node): \(path.message ?? "")",
                 why: separated, cure: PathAdvice(facts).remedy(for: path, to: member))
         }
-        return findings
+        // One routing rule takes the packets to all peers, and its cure fails if it is pasted twice.
+        var cures: Set<Cure> = []
+        return findings.filter { $0.problem != .pathDiverted || cures.insert($0.cure).inserted }
     }
 
     /// The peers whose packets to the containers never came, although feltd sees no fault in the path.

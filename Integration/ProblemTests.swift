@@ -57,6 +57,10 @@ extension Integration {
                 try shop.namespace.ip(breakage)
                 #expect(try !near.ping(far, limit: 1).succeeded)
                 try await hq.expectProblems([problem], on: shop)
+                if breakage.hasPrefix("rule") {
+                    let report = try shop.leasectl.run("doctor", "-o", "json")
+                    #expect(report.output.contains("\"code\": \"\(problem.code)\""), "\(report)")
+                }
                 try shop.namespace.ip(cure)
                 try await waitUntil("the pods reach each other", near.ping(far)) { $0.succeeded }
                 try await hq.expectProblems([], on: shop)

@@ -139,6 +139,10 @@ extension Problem {
     package static let hiddenSubnet = Problem(
         "hidden-subnet", .report(24, .failure), "has a route that leads away from its own containers",
         cure: .byHand("remove it"))
+    package static let hiddenByRule = Problem(
+        "hidden-by-rule", .form(of: .hiddenSubnet), "has a routing rule that leads away from its own containers",
+        cure: .byHand("a rule for the cluster's network before it"),
+        causes: [.hiddenSubnet, .forwarding, .containersCut], findingID: "forward-lost")
     package static let overlapRoute = Problem(
         "overlap-route", .report(25, .failure), "has a route that hides a part of the cluster's network",
         cure: .byHand("remove it, unless the machine or its containers need it; or move one of the networks"))
@@ -404,7 +408,8 @@ extension Problem {
         .cloneFingerprint, .poolLow, .poolFull, .versionsDiffer, .conflict, .oldRoster, .store, .storeUnreadable,
         .storeDamaged, .storeSlow, .storeBusy, .settingTolerated, .clockUnset, .programTooOld, .unknown,
         .unknownWarning, .dataplane, .unenforced, .kernelMissing, .kernelStale, .kernelDiffers, .forwarding,
-        .addressLost, .routeMissing, .conntrackFull, .hiddenSubnet, .overlapRoute, .overlapUnused, .overlapAddress,
+        .addressLost, .routeMissing, .conntrackFull, .hiddenSubnet, .hiddenByRule, .overlapRoute, .overlapUnused,
+        .overlapAddress,
         .rpFilter,
         .mtuDevice, .forwardDrop, .forwardLost, .checksumErrors, .ipv6Unusable, .ipv6Forward, .ipv6Bridge,
         .ipv6AcceptRA, .ipv6ForwardDrop, .ipv6Lost, .noPath, .pathNAT, .pathDiverted, .peerSkipped, .vxlanBlocked,

@@ -402,6 +402,7 @@ enum FirewallChecks {
         let network = facts.network ?? subnet
         let command = "ip rule add pref 1 to \(network) lookup main"
         let isDiverted = !facts.routingRules.isEmpty && !facts.routingRules.contains { $0.hasPrefix("1:") }
+        let problem: Problem = isDiverted && facts.reported.contains(.hiddenSubnet) ? .hiddenByRule : .forwardLost
         let isTraced = facts.isTraced
         let ending =
             isTraced ? "no rule of iptables or of an nftables chain for ip drops them" : "nft cannot trace them"
@@ -412,7 +413,7 @@ enum FirewallChecks {
         return [Traffic.toContainers, .fromContainers].filter(unexplained.contains).map { traffic in
             let isComing = traffic == .toContainers
             return Finding(
-                .forwardLost, subject: "\(subnet)",
+                problem, subject: "\(subnet)",
                 what:
                     "packets \(isComing ? "from other machines to" : "to other machines from") the containers here arrive at "
                     + "this machine and go no further, and \(ending)",

@@ -17,6 +17,12 @@ import Testing
         #expect(Cure.run(.restart).on(peers[1]).text(for: root) == "ssh 192.0.2.2 systemctl restart feltd@hq")
     }
 
+    @Test func `a step of a trace words its cure for the operator's shell`() throws {
+        var step = TraceStep("route", expected: "a route", actual: nil, problem: "it is missing", cure: .doctor)
+        step.wordCure(for: OperatorShell(instance: try Instance(parsing: "shop"), usesSudo: true))
+        #expect(step.remedy == "sudo leasectl --instance shop doctor")
+    }
+
     @Test func `feltd up is never run for a named instance`() throws {
         let cure = Cure.run("\(.up) --ipv6")
         #expect(cure.text(for: user) == "sudo feltd up --ipv6")

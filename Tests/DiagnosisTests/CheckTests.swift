@@ -27,6 +27,20 @@ import Testing
         #expect(Self.ids { _ in }.isEmpty)
     }
 
+    @Test func `a routing rule that takes the packets to all peers has one cure`() {
+        var path = PathInfo(.missing, cause: .diverted)
+        path.fault = true
+        path.cure = .run("ip rule add pref 1 to 10.244.0.0/16 lookup main")
+        let members = ["2", "3"].map { id in
+            var member = MemberInfo(
+                node: "n\(id)", nodeID: id, address: "192.0.2.\(id):8473", liveness: .alive, incarnation: 1,
+                version: "1")
+            member.path = path
+            return member
+        }
+        #expect(Self.ids { $0.members = members } == ["path-diverted"])
+    }
+
     @Test func `faults of the machine, the port and the daemon are distinguished`() throws {
         #expect(try Self.ids { $0.paths = [try Self.path(.alive, answers: false)] }.isEmpty)
         #expect(try Self.ids { $0.paths = [try Self.path(.left, answers: false)] }.isEmpty)

@@ -26,7 +26,7 @@ final class OperatedCluster {
     private(set) var effects: [CommandEffect] = []
 
     let code = RecoveryCode()
-    private let configuration: FeltdConfiguration
+    var configuration: FeltdConfiguration
     private var random: SplitMix64
 
     /// An open cluster of machines with these names.

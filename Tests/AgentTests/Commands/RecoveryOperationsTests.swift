@@ -39,6 +39,16 @@ import Testing
         #expect(try cluster.recover(on: 1) { $0.force = true }.changed)
     }
 
+    @Test func `a refusal gives this machine's instance only to the commands for this machine`() throws {
+        cluster.configuration = try FeltdConfiguration(flags: [.instance: ["shop"]], environment: [:], hostName: "test")
+        try cluster.remove("shop3")
+        cluster.wait(30)
+        let refusal = try #require(#expect(throws: ControlError.self) { try cluster.view(3).checkAdmin() })
+        #expect(refusal.message.contains("run on the admin: leasectl node approve"))
+        #expect(refusal.message.contains("`leasectl --instance shop access recover --help`"))
+        #expect(refusal.namesInstances == true)
+    }
+
     @Test func `a new code replaces the previous one`() throws {
         let new = RecoveryCode().text
         try cluster.recover(on: 1) { $0.newRecoveryCode = new }

@@ -99,8 +99,9 @@ integration-test: test-deps build build-tests
 endif
 
 # The long proofs, which take hours. All of them run, even if one fails, and a second run goes on where the first ended.
-DEEP = fresh-seeds wireguard-test former-release-test path-matrix former-paths busy-machine crash-test sim fuzz chaos \
-    cold-demo test-deb newer-firewalls-test applications-test device-programs-test oldest-programs-test arm64-test
+DEEP = fresh-seeds wireguard-test former-release-test path-matrix former-paths busy-machine check-restore crash-test sim \
+    fuzz chaos cold-demo test-deb newer-firewalls-test applications-test device-programs-test oldest-programs-test \
+    arm64-test
 .PHONY: deep fresh-seeds
 deep:
 	@MAKEFLAGS="$$MAKEFLAGS MINUTES=20" .ci/deep $(DEEP)
@@ -242,6 +243,11 @@ runtimes:
 check-ledger: build
 	$(RELEASE)/check-ledger quick
 	$(RELEASE)/check-ledger mutants
+
+# A search of the roster that takes longer than all of `quick access` together.
+.PHONY: check-restore
+check-restore: build
+	$(RELEASE)/check-ledger deep "admin's disk is restored"
 
 # Cuts the store off at CRASHES of its writes, and kills real daemons at as many of theirs: before a write, in the middle
 # of it, or with the loss of everything that was not synced. `make test` does 150 of each.

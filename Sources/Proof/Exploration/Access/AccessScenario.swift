@@ -62,7 +62,10 @@ struct AccessScenario {
         commands: [.remove(2), .readmit(2), .moveDisk(2), .removeThief])
 
     static let quick = [
-        rotations, invited, restored, rebuilt, mistakes,
+        rotations, invited, rebuilt, mistakes,
+        AccessScenario(
+            name: "access: a rule beside a restored disk", loot: .listedMachine,
+            commands: [.removeThief, .restoreAdmin, .allow(1)]),
         AccessScenario(
             name: "access: a fresh admin after a wrong removal", loot: .listedMachine,
             commands: [.removeThief, .remove(2), .loseAdmin(hasBackup: false), .rebuildAdmin]),
@@ -76,6 +79,7 @@ struct AccessScenario {
     ]
 
     static let deep = [
+        restored,
         AccessScenario(
             name: "access: a removal is taken back beside a restored disk", loot: .listedMachine,
             commands: [.removeThief, .remove(2), .readmit(2), .restoreAdmin]),

@@ -21,11 +21,27 @@ import Testing
         var lost = (direct: 0, relayed: 0)
         /// How many of the next probes are lost in a row.
         var outage = 0
+        /// Of the peer's feltd.
+        var instance: UInt64 = 0
         private var sent = 0
 
         init(relays: UInt128 = 5) {
             paths = [Self.direct] + (0..<relays).map { Path.relayed(by: NodeID(bits: 2 + $0)) }
-            feed(.targets([node: PathJudge.Target(path: path, direct: Self.direct, follows: true)]))
+            showTarget()
+        }
+
+        func showTarget() {
+            feed(.targets([node: PathJudge.Target(path: path, direct: Self.direct, follows: true, instance: instance)]))
+        }
+
+        /// No test of the prober misses a probe meanwhile.
+        func wait(_ span: Duration) {
+            let end = now + span
+            while let due = judge.nextDeadline, due <= end {
+                now = max(now, due)
+                feed(.tick)
+            }
+            now = end
         }
 
         func feed(_ input: PathJudge.Input) {
@@ -41,7 +57,7 @@ import Testing
                     let new = paths.first { !avoided.contains($0) } ?? Self.direct
                     if new != path { changes += 1 }
                     path = new
-                    feed(.targets([node: PathJudge.Target(path: path, direct: Self.direct, follows: true)]))
+                    showTarget()
                 case .tell, .gaveUp: break
                 }
             }
@@ -50,12 +66,7 @@ import Testing
         /// The prober tests the path every 20 seconds.
         func run(seconds: Int) {
             for _ in 0..<seconds / 20 {
-                let end = now + .seconds(20)
-                while let due = judge.nextDeadline, due <= end {
-                    now = max(now, due)
-                    feed(.tick)
-                }
-                now = end
+                wait(.seconds(20))
                 let loss = path == Self.direct ? lost.direct : lost.relayed
                 if loss > 0 { feed(loss == 10 ? .blocked(node) : .missed(node)) }
             }
@@ -129,6 +140,45 @@ import Testing
         bench.feed(.missed(bench.node))
         bench.run(seconds: 60)
         #expect(bench.changes == 0)
+    }
+
+    @Test func `an outage during its trial does not rule a relay out`() {
+        let bench = Bench()
+        bench.lost.direct = 5
+        bench.feed(.missed(bench.node))
+        bench.wait(.seconds(5))
+        #expect(bench.path.relay != nil)
+        bench.outage = 30
+        bench.wait(.seconds(60))
+        #expect(bench.path.relay != nil)
+        #expect(bench.changes == 1)
+    }
+
+    @Test(arguments: [false, true], [0, 5])
+    func `an avoided path is measured at once after the peer's restart`(wasAsked: Bool, lost: Int) {
+        let bench = Bench()
+        bench.lost.direct = 5
+        bench.feed(wasAsked ? .asked(by: bench.node, .seconds(300)) : .missed(bench.node))
+        bench.wait(.seconds(30))
+        bench.lost.direct = lost
+        bench.instance += 1
+        bench.showTarget()
+        #expect(bench.path == Bench.direct)
+        bench.wait(.seconds(5))
+        #expect((bench.path == Bench.direct) == (lost == 0))
+    }
+
+    @Test(arguments: [0, 5]) func `an avoided path is measured at once after the peer's outage`(lost: Int) {
+        let bench = Bench()
+        bench.lost.direct = 5
+        bench.feed(.missed(bench.node))
+        bench.wait(.seconds(30))
+        bench.lost.direct = lost
+        bench.feed(.targets([:]))
+        bench.showTarget()
+        #expect(bench.path == Bench.direct)
+        bench.wait(.seconds(5))
+        #expect((bench.path == Bench.direct) == (lost == 0))
     }
 
     @Test func `a peer's new address is measured anew, and its request moves along`() {

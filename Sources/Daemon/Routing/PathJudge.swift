@@ -20,6 +20,8 @@ struct PathJudge: Sendable {
         var follows: Bool
         /// Whether a metered uplink lies on the path.
         var isMetered = false
+        /// The run nonce of the peer's feltd.
+        var instance: UInt64 = 0
     }
 
     enum Input {
@@ -56,6 +58,8 @@ struct PathJudge: Sendable {
         var holdDown = flapDamping.first
         /// The probes that the direct path has lost, while a relay is on trial.
         var directLoss: Int?
+        /// Whether the relay on trial has failed its first series.
+        var isSecondSeries = false
         /// Whether the direct path has to be measured once it is back in use.
         var isBackFromHoldDown = false
         /// No series begins earlier.
@@ -91,6 +95,8 @@ struct PathJudge: Sendable {
 
     private var random: SplitMix64
     private var peers: [NodeID: Peer] = [:]
+    /// When each direct path was last avoided, until it is measured again. It outlasts a peer's outage.
+    private var doubtedAt: [NodeID: Instant] = [:]
     /// One at a time.
     private var series: Series?
     private var nextSeries = Instant.zero
@@ -145,11 +151,13 @@ struct PathJudge: Sendable {
             if peer.until != nil || peer.asked != nil { effects.append(.avoid([], to: node)) }
             peers[node] = nil
         }
+        doubtedAt = doubtedAt.filter { now - $0.value < Self.flapDamping.limit * 2 }
         for (node, target) in targets.filter({ peers[$0.key]?.target != $0.value }).sorted(by: { $0.key < $1.key }) {
-            let previous = peers[node]?.target.direct
+            let previous = peers[node]?.target
             peers[node, default: Peer(target: target, changedAt: now)].target = target
             peers[node]?.changedAt = now
-            if let direct = target.direct, direct.endpoint?.address != previous?.endpoint?.address {
+            if let previous, previous.instance != target.instance { noteRestart(of: node, now) }
+            if let direct = target.direct, direct.endpoint?.address != previous?.direct?.endpoint?.address {
                 updateAddress(of: node, to: direct, now)
             }
         }
@@ -157,13 +165,23 @@ struct PathJudge: Sendable {
         if let node = series?.node, peers[node]?.changedAt ?? now == now { series = nil }
     }
 
+    /// The peer has forgotten what the two agreed on. It sends on the direct path, and WireGuard answers there.
+    private mutating func noteRestart(of node: NodeID, _ now: Instant) {
+        if peers[node]?.asked != nil { obey(node, for: .zero, now) }
+        if peers[node]?.until != nil { startOver(with: node, now) }
+    }
+
+    private mutating func startOver(with node: NodeID, _ now: Instant) {
+        release(node, restingFor: .zero, now)
+        peers[node]?.isBackFromHoldDown = true
+    }
+
     /// The peer has a new address. Its request still holds, but what this node has measured does not.
     private mutating func updateAddress(of node: NodeID, to direct: Path, _ now: Instant) {
         guard let peer = peers[node] else { return }
         peers[node]?.asked?.path = direct
         if peer.until != nil {
-            release(node, restingFor: .zero, now)
-            peers[node]?.isBackFromHoldDown = true
+            startOver(with: node, now)
         } else if peer.asked != nil {
             announce(node)
         }
@@ -198,10 +216,13 @@ struct PathJudge: Sendable {
         series = Series(node: node, firstNumber: random.next(), due: now)
     }
 
-    /// Measures a relay on trial, or a direct path that is back from a hold-down.
+    /// Measures a relay on trial, or a direct path that was avoided and is back in use. The prober's single probes may
+    /// pass such a path for minutes.
     private mutating func measureWaiting(_ now: Instant) {
-        let waiting = peers.filter { _, peer in
-            peer.target.path.relay == nil ? peer.isBackFromHoldDown && peer.asked == nil : peer.directLoss != nil
+        let waiting = peers.filter { node, peer in
+            guard peer.target.path.relay == nil else { return peer.directLoss != nil }
+            let isDoubted = doubtedAt[node] != nil && peer.avoided.isEmpty && now >= peer.restsUntil
+            return peer.asked == nil && (peer.isBackFromHoldDown || isDoubted)
         }
         if let node = waiting.keys.min() { measure(node, now) }
     }
@@ -227,9 +248,16 @@ struct PathJudge: Sendable {
         nextSeries = now + .seconds(1)
         guard let peer = peers[node] else { return }
         peers[node]?.isBackFromHoldDown = false
+        if peer.directLoss == nil { doubtedAt[node] = nil }
         if let directLoss = peer.directLoss {
+            let isBetter = 3 * lost <= directLoss
+            if !isBetter, !peer.isSecondSeries {
+                // The peer may have been slow to follow, or away for a moment. A wrong verdict would stand for long.
+                peers[node]?.isSecondSeries = true
+                return keepAvoiding(node, for: trialTime, now)
+            }
             peers[node]?.directLoss = nil
-            guard 3 * lost <= directLoss else { return release(node, restingFor: lengthenHoldDown(of: node), now) }
+            guard isBetter else { return release(node, restingFor: lengthenHoldDown(of: node), now) }
             effects.append(.gaveUp(node, loss: 100 * directLoss / Self.length))
             keepAvoiding(node, for: lengthenHoldDown(of: node), now)
         } else if lost == Self.length {
@@ -237,6 +265,7 @@ struct PathJudge: Sendable {
             if peer.isBackFromHoldDown { giveUp(node, loss: lost, now) }
         } else if scattered > Self.tolerableLoss {
             peers[node]?.directLoss = lost
+            peers[node]?.isSecondSeries = false
             peers[node]?.avoided = [peer.target.path]
             keepAvoiding(node, for: trialTime, now)
         } else {
@@ -288,11 +317,17 @@ struct PathJudge: Sendable {
 
     private mutating func keepAvoiding(_ node: NodeID, for span: Duration, _ now: Instant) {
         peers[node]?.until = now + span
+        doubt(node, now)
         announce(node)
         guard let peer = peers[node], peer.target.follows, peer.avoided.contains(where: { $0.relay == nil }) else {
             return
         }
         effects.append(.tell(node, span))
+    }
+
+    /// A metered path is measured only after a missed probe or a hold-down.
+    private mutating func doubt(_ node: NodeID, _ now: Instant) {
+        if peers[node]?.target.isMetered == false { doubtedAt[node] = now }
     }
 
     private mutating func release(_ node: NodeID, restingFor rest: Duration, _ now: Instant) {
@@ -311,6 +346,7 @@ struct PathJudge: Sendable {
         peers[node]?.asked = span > .zero ? peer.target.direct.map { ($0, now + span) } : nil
         if series?.node == node, peer.directLoss == nil { series = nil }
         if span > .zero {
+            doubt(node, now)
             // The peer's answers may have taken the direct path until now, also those to the test that is under way.
             if peer.target.path.relay != nil { peers[node]?.changedAt = now }
             _ = retryRelays(to: node, now)

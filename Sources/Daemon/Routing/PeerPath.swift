@@ -187,7 +187,7 @@ struct PeerPath {
         }
         return PathJudge.Target(
             path: relay.map(Path.relayed) ?? status.path, direct: status.lastDirect.map(Path.direct),
-            follows: peer.link != nil, isMetered: isOnDemand)
+            follows: peer.link != nil, isMetered: isOnDemand, instance: peer.version.runNonce)
     }
 
     /// Nil unless the pair has a choice of lanes.

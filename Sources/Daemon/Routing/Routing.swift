@@ -32,6 +32,7 @@ package struct Routing: Sendable {
     private var prober: Prober
     private var lanes: LaneChooser
     private var judge: PathJudge
+    private var handshakes: HandshakeWatch
     private var underlayTrial: UnderlayTrial
     private var pathMemory: PathMemory
     private var names = PublicNames()
@@ -79,6 +80,7 @@ package struct Routing: Sendable {
         prober = Prober(nodeID: nodeID, routeMTUs: left.routeMTUs, seed: random.next())
         lanes = LaneChooser(nodeID: nodeID, states: left.plainRoutes, seed: random.next())
         judge = PathJudge(seed: random.next())
+        handshakes = HandshakeWatch(nodeID: nodeID)
         underlayTrial = UnderlayTrial(nodeID: nodeID)
         pathMemory = PathMemory(stored: left.paths)
         frames = FrameRouter(nodeID: nodeID, relays: false)
@@ -122,6 +124,10 @@ package struct Routing: Sendable {
                 gossip.ledger?.table[node]?.record.wireGuard.flatMap { counters[$0.publicKey] }
             }
             carryOut(traffic.follow(countersOf, at: now, roundTrip: gossip.roundTrip), moment)
+        case .session(let session, let node):
+            if handshakes.note(session, with: node, at: now), let key = wireGuardKey(of: node, moment) {
+                effects.append(.restartHandshake(key: key))
+            }
         case .probe(let probe, let source): receive(probe, from: source, moment)
         case .kernelAnswer(let probe, let answer): receive(answer, to: probe, moment)
         case .heard(let node, let source): feedUnderlayTrial(.heard(node, from: source), moment)
@@ -605,7 +611,9 @@ package struct Routing: Sendable {
             switch effect {
             case .readTargets: readTargets(moment)
             case .send(let probe, let endpoint): effects.append(.sendProbe(probe, to: endpoint))
-            case .ask(let node): askForReport(node, moment)
+            case .ask(let node):
+                askForReport(node, moment)
+                readSession(with: node, moment)
             case .invalidate(let node):
                 effects.append(.gossip(.invalidatePath(node)))
                 feedLanes(.retest(node), moment)
@@ -622,6 +630,18 @@ package struct Routing: Sendable {
             case .resized(let node, let mtu): effects.append(.notify(.resized(node, mtu: mtu)))
             }
         }
+    }
+
+    /// The probes may be waiting for a handshake. On a LAN, two of them hardly ever cross.
+    private mutating func readSession(with node: NodeID, _ moment: Moment) {
+        guard moment.gossip.roundTrip(to: node).isDistant, peerPath(to: node, moment)?.route?.isEncrypted == true,
+            let key = wireGuardKey(of: node, moment)
+        else { return }
+        effects.append(.readSession(with: node, key: key))
+    }
+
+    private func wireGuardKey(of node: NodeID, _ moment: Moment) -> [UInt8]? {
+        moment.gossip.ledger?.table[node]?.record.wireGuard?.publicKey
     }
 
     private mutating func readTargets(_ moment: Moment) {

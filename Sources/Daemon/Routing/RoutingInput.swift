@@ -76,6 +76,8 @@ extension Routing {
         case packet(of: NodeID)
         /// The result of `readCounters`, by the peer's WireGuard key.
         case counters([[UInt8]: TrafficCounters])
+        /// The result of `readSession`.
+        case session(TunnelSession, with: NodeID)
         case probe(Probe, from: Endpoint)
         case kernelAnswer(KernelProbe, KernelAnswer)
         /// Gossip has arrived. Needed only while `isTryingUnderlay`.
@@ -124,6 +126,9 @@ extension Routing {
         case routeFrames(FrameRouter.Route?, to: NodeID, metering: FrameRouter.Metering)
         /// Read what WireGuard has counted for each peer.
         case readCounters
+        case readSession(with: NodeID, key: [UInt8])
+        /// Have WireGuard send its next handshake to this peer at once, unless it has a session by now.
+        case restartHandshake(key: [UInt8])
         /// The path to this endpoint is lost, so its datagrams may need another source address.
         case forgetSource(for: Endpoint)
         /// Look up the public name of a peer, or of this node.

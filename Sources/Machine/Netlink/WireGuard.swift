@@ -35,6 +35,12 @@ package struct WireGuardPeer: Hashable, Sendable {
         self.keepalive = keepalive
         self.subnets = subnets
     }
+
+    /// Seconds after which a session ends without a new handshake (REJECT_AFTER_TIME, WireGuard paper §6.1).
+    private static let sessionLifetime: Int64 = 180
+
+    /// Whether the last handshake is still valid, by the machine's clock.
+    package var hasSession: Bool { lastHandshake.map { Int64(time(nil)) - $0 <= Self.sessionLifetime } ?? false }
 }
 
 /// Reads and changes WireGuard devices over generic netlink (linux/wireguard.h). Needs CAP_NET_ADMIN.

@@ -302,6 +302,7 @@ final class World {
             publishAddresses(of: machine, process)
         case .storePaths(let paths): machine.disk.paths = paths
         case .checkInterfaces, .forgetNeighbours, .confirmNeighbours, .placeProbeSocket, .forgetSource,
+            .readSession, .restartHandshake,
             .guestsChanged, .storeDevices, .rosterInForce, .storeFlannelLeases, .notify:
             break
         }

@@ -108,6 +108,11 @@ actor DataplaneWorker {
         (try? openedDriver().wireGuardPeers(of: instance)) ?? []
     }
 
+    /// After a failure, the next audit puts the peer back.
+    func restartHandshake(with key: [UInt8], of instance: Instance) {
+        try? openedDriver().restartHandshake(with: key, of: instance)
+    }
+
     func clientPeers(of instance: Instance) -> [WireGuardPeer] { (try? openedDriver().clientPeers(of: instance)) ?? [] }
 
     func checkClientGateway(_ gateway: ClientGateway, network: IPv4Block) throws {

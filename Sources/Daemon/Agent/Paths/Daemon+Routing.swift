@@ -44,6 +44,10 @@ extension Daemon {
             let port = gossip.settings.flatMap(context.wireGuard(in:))?.port
             frames.setRoute(route, to: node, metering: metering, devicePort: port)
         case .readCounters: readCounters()
+        case .readSession(let node, let key): readSession(with: node, key: key)
+        case .restartHandshake(let key):
+            Task { [context] in await context.dataplane.restartHandshake(with: key, of: context.configuration.instance)
+            }
         case .forgetSource(let endpoint): context.transport.forgetSource(for: endpoint)
         case .resolve(let name, let node): resolve(name, of: node)
         case .publishAddress(let address): feedAddresses(.resolved(address))
@@ -63,6 +67,15 @@ extension Daemon {
             let peers = await context.dataplane.wireGuardPeers(of: context.configuration.instance)
             let counters = peers.map { ($0.publicKey, TrafficCounters(sent: $0.sentBytes, received: $0.receivedBytes)) }
             await self?.feedRouting(.counters(Dictionary(counters) { first, _ in first }))
+        }
+    }
+
+    private func readSession(with node: NodeID, key: [UInt8]) {
+        Task { [weak self, context] in
+            let peers = await context.dataplane.wireGuardPeers(of: context.configuration.instance)
+            guard let peer = peers.first(where: { $0.publicKey == key }) else { return }
+            let state: TunnelSession.State = peer.hasSession ? .current : peer.lastHandshake == nil ? .none : .expired
+            await self?.feedRouting(.session(TunnelSession(state, receivedBytes: peer.receivedBytes), with: node))
         }
     }
 

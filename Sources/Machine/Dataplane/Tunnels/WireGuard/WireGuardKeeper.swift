@@ -115,6 +115,12 @@ extension DataplaneDriver {
         try wireGuardDevice(of: instance)?.peers ?? []
     }
 
+    /// Has the next packet for a peer without a session start a handshake at once.
+    package func restartHandshake(with key: [UInt8], of instance: Instance) throws(DataplaneError) {
+        guard let (keeper, index) = try wireGuardKeeper(of: instance) else { return }
+        try keeper.peers.restartHandshake(with: key, on: index)
+    }
+
     /// A UDP port for a device whose packets travel through gossip's port. No peer sees it, so it stays clear of 51820,
     /// which a VPN may need now or later, and of the ports that the kernel hands out. An existing device keeps its port.
     /// - Parameter isReserved: whether feltd needs a port for something else.
@@ -127,10 +133,15 @@ extension DataplaneDriver {
     }
 
     private func wireGuardDevice(of instance: Instance) throws(DataplaneError) -> WireGuardDevice? {
+        guard let (keeper, index) = try wireGuardKeeper(of: instance) else { return nil }
+        try keeper.peers.read(index)
+        return keeper.peers.device
+    }
+
+    private func wireGuardKeeper(of instance: Instance) throws(DataplaneError) -> (WireGuardKeeper, index: Int32)? {
         guard let keeper = keepers[.wireGuard] as? WireGuardKeeper,
             let device = try kernel.link(named: instance.wireGuardDevice), device.kind == WireGuardTunnel.deviceKind
         else { return nil }
-        try keeper.peers.read(device.index)
-        return keeper.peers.device
+        return (keeper, device.index)
     }
 }

@@ -11,9 +11,6 @@ struct WireGuardPeers: ~Copyable {
     private(set) var device = WireGuardDevice()
     private var socket: WireGuardSocket?
 
-    /// Seconds after which a session ends without a new handshake (REJECT_AFTER_TIME, WireGuard paper §6.1).
-    private static let sessionLifetime: Int64 = 180
-
     /// The subnets of the peers that have completed a handshake since the device was created, by public key.
     var handshakes: [[UInt8]: Set<AnyIPBlock>] {
         let peers = device.peers.filter { $0.lastHandshake != nil }
@@ -56,7 +53,7 @@ struct WireGuardPeers: ~Copyable {
             var current = found[peer.publicKey]
             let isProven = proven.contains(peer.publicKey)
             let endpoint =
-                (isProven || !hasSession(current)) && current?.endpoint != peer.endpoint ? peer.endpoint : nil
+                (isProven || current?.hasSession != true) && current?.endpoint != peer.endpoint ? peer.endpoint : nil
             if isProven, endpoint != nil, current != nil { report.hasMovedEndpoints = true }
             if let current, endpoint == nil, current.subnets == peer.subnets, current.keepalive == peer.keepalive {
                 continue
@@ -75,8 +72,14 @@ struct WireGuardPeers: ~Copyable {
         }
     }
 
-    private func hasSession(_ peer: WireGuardPeer?) -> Bool {
-        peer?.lastHandshake.map { Int64(time(nil)) - $0 <= Self.sessionLifetime } ?? false
+    /// Removes a peer without a session and adds it again, which ends the kernel's pause between two handshakes.
+    mutating func restartHandshake(with key: [UInt8], on index: Int32) throws(DataplaneError) {
+        try read(index)
+        guard let peer = device.peers.first(where: { $0.publicKey == key }), !peer.hasSession else { return }
+        try withSocket { socket throws(NetlinkError) in
+            try socket.removePeer(key, from: index)
+            try socket.put(peer, over: nil, endpoint: peer.endpoint, on: index)
+        }
     }
 
     mutating func removeOthers(

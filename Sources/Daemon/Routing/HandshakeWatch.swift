@@ -1,0 +1,57 @@
+internal import LeaseLedger
+
+/// What WireGuard knows of its session with one peer.
+package struct TunnelSession: Hashable, Sendable {
+    package enum State: Hashable, Sendable {
+        /// No handshake has ever been completed.
+        case none
+        case expired
+        case current
+    }
+
+    package var state: State
+    /// Without a current session, only the peer's handshakes add to this.
+    package var receivedBytes: UInt64
+
+    package init(_ state: State, receivedBytes: UInt64) {
+        self.state = state
+        self.receivedBytes = receivedBytes
+    }
+}
+
+/// Finds WireGuard handshakes that have crossed, and decides which end starts again.
+///
+/// A device that answers an initiation forgets its own, so two that cross both fail. Both ends repeat theirs five seconds
+/// later, with a jitter of a third of a second (WireGuard paper, §6.4). On a slow link they cross again, for minutes.
+/// A peer that is added to the device anew sends at once, while the other end still has to wait.
+struct HandshakeWatch: Sendable {
+    private struct Reading {
+        let receivedBytes: UInt64
+        let crossings: Int
+        let at: Instant
+    }
+
+    private let nodeID: NodeID
+    /// The last one of each peer without a session.
+    private var readings: [NodeID: Reading] = [:]
+
+    /// A session may have come and gone since an older reading.
+    private static let readingLifetime = Duration.seconds(30)
+
+    init(nodeID: NodeID) { self.nodeID = nodeID }
+
+    /// Notes the session with a peer whose probes are overdue.
+    /// - Returns: whether this node is to start the handshake again.
+    mutating func note(_ session: TunnelSession, with node: NodeID, at now: Instant) -> Bool {
+        readings = readings.filter { now - $0.value.at < Self.readingLifetime }
+        let previous = readings.removeValue(forKey: node)
+        guard session.state != .current else { return false }
+        let baseline = previous?.receivedBytes ?? (session.state == .none ? 0 : session.receivedBytes)
+        let hasCrossed = session.receivedBytes > baseline
+        let crossings = (previous?.crossings ?? 0) + (hasCrossed ? 1 : 0)
+        // Two restarts would cross, too. The higher node takes every second turn, because earlier releases take none.
+        let restarts = hasCrossed && (nodeID < node || crossings.isMultiple(of: 2))
+        readings[node] = Reading(receivedBytes: restarts ? 0 : session.receivedBytes, crossings: crossings, at: now)
+        return restarts
+    }
+}

@@ -1,0 +1,41 @@
+import LeaseLedger
+import Testing
+
+@testable import Routing
+
+@Suite struct HandshakeWatchTests {
+    private let lower = NodeID(bits: 1)
+    private let higher = NodeID(bits: 2)
+
+    /// Whether each of the readings, which are `pause` apart, leads to a restart.
+    private func restarts(
+        at node: NodeID, _ state: TunnelSession.State, _ received: [UInt64], pause: Duration = .seconds(1)
+    ) -> [Bool] {
+        var watch = HandshakeWatch(nodeID: node)
+        return received.enumerated().map { index, bytes in
+            let session = TunnelSession(state, receivedBytes: bytes)
+            return watch.note(session, with: node == lower ? higher : lower, at: .zero + pause * index)
+        }
+    }
+
+    @Test func `the lower node starts again each time that the peer's handshake has led to no session`() {
+        #expect(restarts(at: lower, .none, [148, 0, 148]) == [true, false, true])
+    }
+
+    @Test func `the higher node leaves the first turn to the lower one`() {
+        #expect(restarts(at: higher, .none, [148, 148, 296, 148]) == [false, false, true, false])
+    }
+
+    @Test func `a handshake that is only slow or lost keeps its waiting packets`() {
+        #expect(restarts(at: lower, .none, [0, 0]) == [false, false])
+    }
+
+    @Test func `a current session is never ended`() {
+        #expect(restarts(at: lower, .current, [148, 296]) == [false, false])
+    }
+
+    @Test func `the bytes of an expired session do not count as a handshake`() {
+        #expect(restarts(at: lower, .expired, [9_000, 9_000, 9_148]) == [false, false, true])
+        #expect(restarts(at: lower, .expired, [9_000, 20_000], pause: .seconds(600)) == [false, false])
+    }
+}

@@ -29,6 +29,7 @@ import Testing
             let (before, suspicions) = (cluster.nodes.map(\.bytesSent), cluster.invariants.suspicionsOfHealthy)
             cluster.run(for: .seconds(600))
             #expect(cluster.invariants.suspicionsOfHealthy == suspicions)
+            #expect(cluster.invariants.falseVerdicts == 0)
             return cluster.nodes.map(\.bytesSent).reduce(0, +) - before.reduce(0, +)
         }
         #expect(try 10 * bytes(roundTrip: roundTrip) <= 11 * bytes(roundTrip: 60))

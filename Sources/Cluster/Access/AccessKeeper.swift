@@ -29,7 +29,7 @@ package struct AccessKeeper: Sendable {
     }
 
     package enum Input: Sendable {
-        case message(DoorMessage, from: Endpoint)
+        case message(DoorMessage, from: Endpoint, roundTrip: RoundTrip = RoundTrip())
         case report(KnockReport, by: NodeID)
         /// The admin answers again.
         case adminReturned
@@ -196,7 +196,7 @@ package struct AccessKeeper: Sendable {
     /// - Parameter situation: nil until the node knows the cluster's settings.
     package mutating func handle(_ input: Input, _ situation: Situation?, at now: Instant) -> [Effect] {
         switch input {
-        case .message(let message, let source): receive(message, from: source, situation, now)
+        case .message(let message, let source, let roundTrip): receive(message, from: source, roundTrip, situation, now)
         case .report(let report, let member): if let situation { receive(report, by: member, situation, now) }
         case .adminReturned: room.reportAgain(now)
         case .survey(let seed): survey.begin(with: knocker.knocks(recoveringWith: seed), now)
@@ -238,7 +238,7 @@ package struct AccessKeeper: Sendable {
     // MARK: Messages
 
     private mutating func receive(
-        _ message: DoorMessage, from source: Endpoint, _ situation: Situation?, _ now: Instant
+        _ message: DoorMessage, from source: Endpoint, _ roundTrip: RoundTrip, _ situation: Situation?, _ now: Instant
     ) {
         switch message {
         case .offer(let theirs):
@@ -257,8 +257,10 @@ package struct AccessKeeper: Sendable {
         case .grant(let stamp, let length, let ticket, let sealedKeys):
             guard knocker.hasKnocked, wants(stamp) || survey.wants(stamp, now), budget.spend(4, for: source, at: now)
             else { return }
-            fetcher.begin(
-                .init(source: source, stamp: stamp, length: length, ticket: ticket, sealedKeys: sealedKeys), now)
+            let fetch = RosterFetcher.Fetch(
+                source: source, stamp: stamp, length: length, ticket: ticket, sealedKeys: sealedKeys,
+                roundTrip: roundTrip)
+            fetcher.begin(fetch, now)
         case .want(let ticket, let wanted):
             guard let edition, budget.spend(1, for: source, at: now) else { return }
             for page in door.pages(wanted, ticket: ticket, for: source, edition)

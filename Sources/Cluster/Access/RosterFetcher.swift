@@ -10,6 +10,7 @@ struct RosterFetcher: Sendable {
         let length: Int
         let ticket: UInt64
         let sealedKeys: [UInt8]
+        let roundTrip: RoundTrip
         var pages: [UInt8: [UInt8]] = [:]
         var requests = 0
         var due = Instant.zero
@@ -19,7 +20,7 @@ struct RosterFetcher: Sendable {
 
     private static let maxFetches = 16
     private static let maxRequests = 5
-    /// The wait for the answer to the first request. It doubles with each further one.
+    /// The wait for the answer to the first request on a LAN. It doubles with each further one.
     private static let timeout = Duration.milliseconds(150)
 
     var nextDeadline: Instant? { fetches.lazy.map(\.due).min() }
@@ -52,8 +53,8 @@ struct RosterFetcher: Sendable {
         fetches.removeAll { $0.due <= now && $0.requests == Self.maxRequests }
         var requests: [(DoorMessage, to: Endpoint)] = []
         for (place, fetch) in fetches.enumerated() where fetch.due <= now {
-            fetches[place].due =
-                now + Backoff(first: Self.timeout, doublings: Self.maxRequests).delay(after: fetch.requests)
+            let wait = Backoff(first: Self.timeout, doublings: Self.maxRequests).delay(after: fetch.requests)
+            fetches[place].due = now + max(wait, fetch.roundTrip.timeout)
             fetches[place].requests += 1
             let missing = fetch.pages.keys.reduce(UInt64.max) { $0 & ~(1 << UInt64($1)) }
             requests.append((.want(ticket: fetch.ticket, pages: missing), fetch.source))

@@ -7,6 +7,7 @@ struct Acknowledgements: Sendable {
     private var early: [NodeID: RecordVersion] = [:]
     private(set) var nextReminder: Instant?
     private var reminders = 0
+    private var waitingSince = Instant.zero
 
     private static let maxEarly = 256
     private static let reminder = Duration.milliseconds(150)
@@ -33,6 +34,7 @@ struct Acknowledgements: Sendable {
             return false
         }
         guard let due = nextReminder else {
+            waitingSince = now
             nextReminder = now + Self.reminder + slack
             return false
         }
@@ -40,6 +42,11 @@ struct Acknowledgements: Sendable {
         reminders = min(reminders + 1, 8)
         nextReminder = now + Self.reminder * (1 << (reminders - 1))
         return true
+    }
+
+    /// Whether a peer gets the reminder that is due. The pauses double, so later ones are at least a time-out apart, too.
+    func isOverdue(_ roundTrip: RoundTrip, _ now: Instant) -> Bool {
+        roundTrip.smoothed == nil || now - waitingSince >= roundTrip.timeout
     }
 
     /// A datagram that contains only the sender's known record repeats a claim, because the acknowledgement was lost.

@@ -578,7 +578,10 @@ package struct Gossip: Sendable {
     private mutating func receiveAtDoor(_ datagram: Datagram, from source: Endpoint, _ now: Instant) {
         guard inbox.admitAtDoor(datagram.header, now) else { return }
         guard case .door(let message) = datagram.messages.first else { return rosterOffers.add(source) }
-        feedAccess(.message(message, from: source), now)
+        let sender = datagram.header.sender
+        let isPublic = !source.address.isPrivate && !source.address.isLoopback
+        let estimate = members[sender] == nil ? RoundTrip(isRemote: isPublic) : roundTrip(to: sender)
+        feedAccess(.message(message, from: source, roundTrip: estimate), now)
     }
 
     private mutating func receive(_ datagram: Datagram, _ incoming: IncomingDatagram, _ now: Instant) {
@@ -978,7 +981,9 @@ package struct Gossip: Sendable {
         let isWaiting = ledger?.waitsForAcknowledgements == true
         guard acknowledgements.isReminderDue(isWaiting: isWaiting, slack: slack, now), let ledger, let own = ownRecord
         else { return }
-        for node in ledger.unacknowledgedPeers.sorted() { send([own], to: node, piggyback: false) }
+        for node in ledger.unacknowledgedPeers.sorted() where acknowledgements.isOverdue(roundTrip(to: node), now) {
+            send([own], to: node, piggyback: false)
+        }
     }
 
     // MARK: Two machines with one VTEP MAC address

@@ -9,13 +9,13 @@ struct Reach {
 
     private static let maxNamed = 8
 
-    init(_ peers: [LeaseInfo]) {
+    init(_ peers: [LeaseInfo], members: [MemberInfo]) {
         var unansweredPings = 0
         for peer in peers {
             guard peer.carriesPackets else { continue }
             let path = peer.path ?? PathInfo(.unproven, message: "it answers no ping")
             let isPinged = path.kind == .unproven && unansweredPings < 3
-            if path.isProven || isPinged && Self.answersPing(peer) {
+            if path.isProven || isPinged && Self.answersPing(peer, delay: members.answerDelay(of: peer.nodeID)) {
                 reached += 1
             } else {
                 if isPinged { unansweredPings += 1 }
@@ -52,9 +52,10 @@ struct Reach {
     private static func cure(of path: PathInfo) -> String? { path.anyCure?.text(for: .ofCaller(instance: .unnamed)) }
 
     /// A machine without containers answers only at its tunnel's address, and with host-gw only at its own.
-    private static func answersPing(_ peer: LeaseInfo) -> Bool {
+    private static func answersPing(_ peer: LeaseInfo, delay: Duration) -> Bool {
         guard let subnet = peer.block(in: .v4) else { return false }
         let own = peer.lacksDevice ? try? AnyIPAddress(parsing: peer.publicIP) : nil
-        return [own ?? subnet.base, subnet.base.advanced(by: 1)].contains { EchoProbe.run(to: $0, limit: 0.5).ok }
+        let limit = 0.5 + delay / .seconds(1)
+        return [own ?? subnet.base, subnet.base.advanced(by: 1)].contains { EchoProbe.run(to: $0, limit: limit).ok }
     }
 }

@@ -257,7 +257,7 @@ struct Newcomer {
             if awaitsTests, let peer = peers.first(where: { $0.path?.cause == .testing }) {
                 return .failure(StartFailure("the path to \(peer.node.shown) is being tested."))
             }
-            let reach = Reach(peers)
+            let reach = Reach(peers, members: (try? client.call(ControlMethods.members)) ?? [])
             if let problem = reach.problem { return .failure(StartFailure(problem)) }
             var unusedInvitation: String?
             if isJoining, let id = settings.token?.invitationID {

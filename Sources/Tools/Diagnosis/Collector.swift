@@ -386,17 +386,11 @@ package struct Collector {
 
     // MARK: Paths to the peers
 
-    /// How much longer than on a LAN the slowest live peer may take to answer. A first packet waits for a handshake.
-    private func answerDelay(_ facts: Facts) -> Duration {
-        let slowest = facts.members.filter { $0.liveness.isLive == true }.compactMap(\.rttMilliseconds).max() ?? 0
-        return min(.milliseconds(min(max(slowest, 0), 1e6)), RoundTrip.limit) * 2
-    }
-
     /// Has feltd test its paths now, and waits for the results. A path that has no answers already is given a moment only.
     private func testPaths(_ facts: inout Facts, _ progress: (String) -> Void) {
         guard let client = try? connect(), (try? client.call(ControlMethods.testPaths)) != nil else { return }
         progress("testing the paths to the peers")
-        let deadline = ContinuousClock.now + .seconds(10) + answerDelay(facts) * 4
+        let deadline = ContinuousClock.now + .seconds(10) + facts.members.answerDelay * 4
         func isAwaited(_ path: PathInfo) -> Bool { path.testing && (path.isProven || path.cause == .testing) }
         repeat {
             usleep(200_000)
@@ -410,7 +404,7 @@ package struct Collector {
         guard !reports.isEmpty else { return }
         progress("probing \(min(reports.count, PeerPinger.maxPeers)) peers")
         do {
-            facts.paths = try PeerPinger.run(reports, delay: answerDelay(facts)).map(\.withVerdict)
+            facts.paths = try PeerPinger.run(reports, delay: facts.members.answerDelay).map(\.withVerdict)
         } catch {
             facts.unknown.append(.init(what: "the ways to the peers", reason: "\(error); run leasectl as root"))
         }
@@ -435,7 +429,7 @@ package struct Collector {
         }
         guard !reports.isEmpty else { return }
         do {
-            facts.seedPaths = try PeerPinger.run(reports, delay: answerDelay(facts))
+            facts.seedPaths = try PeerPinger.run(reports, delay: facts.members.answerDelay)
         } catch {
             facts.unknown.append(.init(what: "the machines of --join", reason: "\(error); run leasectl as root"))
         }
@@ -588,7 +582,9 @@ package struct Collector {
         let probe = containerProbe(&facts)
         if let own = facts.ownSubnet, let ipv6 = facts.ipv6, ipv6.forwards,
             let path = facts.paths.first(where: \.answersIPv6), let target = path.gateways?.ipv6,
-            ContainerPing.isLost(to: target, from: own, ipv6.subnet, besides: facts.closedNetworks)
+            ContainerPing.isLost(
+                to: target, from: own, ipv6.subnet, besides: facts.closedNetworks,
+                delay: facts.members.answerDelay(of: path.nodeID))
         {
             facts.ipv6?.peerOutOfReach = path.node
         }
@@ -694,7 +690,8 @@ package struct Collector {
             var reached: [(lease: LeaseInfo, subnet: IPv4Block)] = []
             for peer in peers {
                 let others = peers.map(\.subnet).filter { $0 != peer.subnet }
-                switch watcher.arrival(from: peer.lease.nodeID, ignoring: others) {
+                let delay = facts.members.answerDelay(of: peer.lease.nodeID)
+                switch watcher.arrival(from: peer.lease.nodeID, ignoring: others, delay: delay) {
                 case .arrived: reached.append(peer)
                 case .missing: facts.missingTestPackets.insert(peer.lease.nodeID)
                 case .unsent:
@@ -704,7 +701,7 @@ package struct Collector {
             }
             guard let partner = reached.first else { throw DoctorFailure("no peer's test packet came") }
             let probe = partner.subnet == first.subnet ? watcher : try makeProbe(with: partner)
-            facts.lost = probe.lost()
+            facts.lost = probe.lost(delay: facts.members.answerDelay(of: partner.lease.nodeID))
             if !facts.lost.isEmpty, let run = try? ChildProcess.run(["ip", "rule"], limit: .seconds(5)),
                 run.end == .exited(status: 0)
             {

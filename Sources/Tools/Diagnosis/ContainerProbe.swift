@@ -86,14 +86,16 @@ final class ContainerProbe {
     }
 
     /// Asks a peer for a packet to one container, and watches for it before this machine's firewall.
-    /// - Parameter others: the subnets of the other peers, whose packets may still be on their way. The packet's own
-    ///   source is not known, since the peer may masquerade it.
-    func arrival(from peer: String, ignoring others: [IPv4Block]) -> Arrival {
+    /// - Parameters:
+    ///   - others: the subnets of the other peers, whose packets may still be on their way. The packet's own source is
+    ///     not known, since the peer may masquerade it.
+    ///   - delay: the peer's `answerDelay`. The tries share it, because a late packet counts, too.
+    func arrival(from peer: String, ignoring others: [IPv4Block], delay: Duration) -> Arrival {
         sources = []
         var hasArrived: Bool { sources.contains { source in !others.contains { $0.contains(source) } } }
         for _ in 0..<Self.tries {
             let isSent = request(peer, [targets[0]]) > 0
-            let end = ContinuousClock.now + .milliseconds(300)
+            let end = ContinuousClock.now + .milliseconds(300) + delay / Self.tries
             while !hasArrived, .now < end { readPackets(until: end) }
             if hasArrived { return .arrived }
             if !isSent { return .unsent }
@@ -101,12 +103,13 @@ final class ContainerProbe {
         return .missing
     }
 
+    /// - Parameter delay: the peer's `answerDelay`.
     /// - Returns: the packets that arrived at this machine and were not forwarded.
-    func lost() -> Set<Traffic> {
+    func lost(delay: Duration) -> Set<Traffic> {
         for _ in 0..<3 where !isComplete {
             send()
             // By then a packet has certainly passed.
-            let end = ContinuousClock.now + .milliseconds(400)
+            let end = ContinuousClock.now + .milliseconds(400) + delay / 3
             while !isComplete, .now < end { readPackets(until: end) }
         }
         // A network namespace on another of this machine's bridges may have an address of the subnet, too.
@@ -156,7 +159,8 @@ final class ContainerProbe {
 enum ContainerPing {
     /// False if no container has an address of the IPv6 subnet.
     static func isLost(
-        to target: AnyIPAddress, from subnet: IPv4Block, _ ipv6Subnet: AnyIPBlock, besides closed: [AnyIPBlock]
+        to target: AnyIPAddress, from subnet: IPv4Block, _ ipv6Subnet: AnyIPBlock, besides closed: [AnyIPBlock],
+        delay: Duration
     ) -> Bool {
         func open(in container: Container) -> PingSocket? {
             container.enter { netlink in
@@ -168,6 +172,7 @@ enum ContainerPing {
             }
         }
         guard let socket = Container.all(in: subnet, besides: closed).lazy.compactMap(open).first else { return false }
-        return !(0..<4).contains { _ in EchoProbe.run(to: target, limit: 0.5, on: socket).ok }
+        let limit = 0.5 + delay / .seconds(1)
+        return !(0..<4).contains { _ in EchoProbe.run(to: target, limit: limit, on: socket).ok }
     }
 }

@@ -27,6 +27,13 @@ extension GlobalOptions {
         return Site.address(of: lease, among: leases, database: path, isRunning: stored == nil)
     }
 
+    /// Seconds to wait for the answer to a ping into this lease.
+    fileprivate func pingLimit(for lease: LeaseInfo?) -> Double {
+        let onLAN = 2.0
+        guard let lease, !lease.isSelf, let members = try? connect().call(ControlMethods.members) else { return onLAN }
+        return onLAN + (members.answerDelay(of: lease.nodeID) / .seconds(1)).rounded()
+    }
+
     fileprivate func target(_ text: String) throws -> TraceTarget {
         try TraceTarget(parsing: text, among: text.contains(":") ? leases().leases : [])
     }
@@ -39,9 +46,6 @@ extension GlobalOptions {
 extension ProbeResult {
     fileprivate var words: String { message + (roundTripMilliseconds.map { " in \($0) ms" } ?? "") }
 }
-
-/// Seconds to wait for the answer to a ping.
-private let pingLimit = 2.0
 
 struct Trace: ParsableCommand {
     static let configuration = CommandConfiguration(
@@ -82,7 +86,7 @@ struct Trace: ParsableCommand {
         if let port = asked.port, let device = trace.device { trace.port = port.verdict(on: device) }
         if probe {
             trace.probe = Progress.during("sending a packet to \(trace.owner ?? "\(target)")") {
-                self.probe(trace, target)
+                self.probe(trace, target, limit: options.pingLimit(for: owner))
             }
         }
         try options.print(trace, names: [trace.owner ?? "-"]) { _ in options.text(Table(facts: facts(trace, machine))) }
@@ -92,15 +96,15 @@ struct Trace: ParsableCommand {
 
     /// Pings the owner's gateway, the first address of its subnet. A node without containers has no gateway address:
     /// only its VXLAN device answers, at the subnet's base.
-    private func probe(_ trace: TraceInfo, _ target: AnyIPAddress) -> ProbeResult? {
-        guard trace.guest == nil, trace.device == nil else { return EchoProbe.run(to: target, limit: pingLimit) }
+    private func probe(_ trace: TraceInfo, _ target: AnyIPAddress, limit: Double) -> ProbeResult? {
+        guard trace.guest == nil, trace.device == nil else { return EchoProbe.run(to: target, limit: limit) }
         guard let subnet = trace.subnet.flatMap({ try? AnyIPBlock(parsing: $0) }) else {
-            return trace.kind == "outside" ? EchoProbe.run(to: target, limit: pingLimit) : nil
+            return trace.kind == "outside" ? EchoProbe.run(to: target, limit: limit) : nil
         }
-        var result = EchoProbe.run(to: subnet.base.advanced(by: 1), limit: pingLimit)
+        var result = EchoProbe.run(to: subnet.base.advanced(by: 1), limit: limit)
         guard !result.ok, subnet.family == .v4, trace.kind == "peer", trace.steps.contains(where: { $0.name == "fdb" })
         else { return result }
-        let base = EchoProbe.run(to: subnet.base, limit: pingLimit)
+        let base = EchoProbe.run(to: subnet.base, limit: limit)
         result.message +=
             base.ok
             ? "; the owner answers at \(base.target): the path works, its gateway address is missing (no container "
@@ -189,10 +193,11 @@ struct Ping: ParsableCommand {
         let dataplane = try? options.connect().call(ControlMethods.dataplane, LeaseSelection(subnet: lease.subnet))
         let access = lease.isSelf ? nil : dataplane?.access?[lease.subnet]
         let guest = options.guest(at: address)
+        let limit = options.pingLimit(for: lease)
         var isAnswered = false
         for number in 0..<count {
             if number > 0 { sleep(1) }
-            var result = ping(address, lease)
+            var result = ping(address, lease, limit: limit)
             // The path may have changed since the last packet.
             result.path = (try? options.connect().call(ControlMethods.get, LeaseSelection(subnet: lease.subnet)))?.path
             result.access = access
@@ -222,13 +227,13 @@ struct Ping: ParsableCommand {
         return lines.map { $0.shown + "\n" }.joined()
     }
 
-    private func ping(_ address: AnyIPAddress, _ lease: LeaseInfo) -> ProbeResult {
-        var result = EchoProbe.run(to: address, limit: pingLimit)
+    private func ping(_ address: AnyIPAddress, _ lease: LeaseInfo, limit: Double) -> ProbeResult {
+        var result = EchoProbe.run(to: address, limit: limit)
         guard !result.ok, !lease.isSelf, let base = lease.block(in: .v4)?.base, address == base.advanced(by: 1) else {
             return result
         }
         // A node without containers has no gateway address. Its VXLAN device has the subnet's base.
-        let device = EchoProbe.run(to: base, limit: pingLimit)
+        let device = EchoProbe.run(to: base, limit: limit)
         guard !device.ok, let machine = try? options.machine(of: lease) else { return device }
         let lacksBridge = lease.lacksDevice && lease.path?.isProven == true && lease.leaseClass != .used
         let reason =
@@ -236,7 +241,7 @@ struct Ping: ParsableCommand {
             ? "with host-gw it has no address in the overlay until a container runs there"
             : "`leasectl doctor` says why"
         result.message +=
-            EchoProbe.run(to: machine, limit: pingLimit).ok
+            EchoProbe.run(to: machine, limit: limit).ok
             ? "; its machine answers at \(machine): \(reason)" : ", nor from its machine at \(machine)"
         return result
     }

@@ -11,6 +11,7 @@ import Testing
         var keepers: [KeyKeeper]
         var now = Instant(nanoseconds: 1 << 40)
         var failingDisks: Set<Int> = []
+        var timeout = Duration.zero
         private(set) var passed = 0
 
         init(nodes: Int, ring: KeyRing) {
@@ -23,7 +24,8 @@ import Testing
             return KeyKeeper.Peer(
                 nodeID: NodeID(bits: UInt128(index + 1)),
                 endpoint: Endpoint(address: address, port: 1),
-                security: NodeSecurity(agreementKey: [], keyIDs: keepers[index].state?.ids.map(\.bits) ?? []))
+                security: NodeSecurity(agreementKey: [], keyIDs: keepers[index].state?.ids.map(\.bits) ?? []),
+                timeout: timeout)
         }
 
         private func others(than index: Int) -> [KeyKeeper.Peer] {
@@ -66,6 +68,16 @@ import Testing
         }
 
         var rings: Set<[KeyID]> { Set(keepers.map { $0.state?.ids ?? [] }) }
+    }
+
+    @Test(arguments: [(0, 6), (5, 2)])
+    func `a slow peer is sent the ring again only after its time-out`(seconds: Int, sent: Int) throws {
+        var cluster = Cluster(nodes: 2, ring: KeyRing(sealing: ClusterKey()))
+        cluster.timeout = .seconds(seconds)
+        cluster.failingDisks = [1]
+        try cluster.change(0) { try $0.add(ClusterKey()) }
+        try cluster.run(for: .seconds(4))
+        #expect(cluster.passed == sent, "each of the two sends its ring")
     }
 
     @Test(arguments: [2, 5, 100]) func `a change reaches every node at once, and then no more messages are sent`(

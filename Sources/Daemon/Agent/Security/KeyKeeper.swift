@@ -15,6 +15,8 @@ struct KeyKeeper: Sendable {
         var endpoint: Endpoint
         var security: NodeSecurity
         var link = Link.ordinary
+        /// How long its record may take to show a ring that was sent to it.
+        var timeout = Duration.zero
     }
 
     enum Link: Hashable, Sendable {
@@ -71,6 +73,8 @@ struct KeyKeeper: Sendable {
     private var queue: [Peer] = []
     /// When each peer that seals with an outdated key was last sent the ring.
     private var answered: [NodeID: Instant] = [:]
+    /// When each peer was last sent the ring in a round.
+    private var passed: [NodeID: Instant] = [:]
     private var random: SplitMix64
 
     private static let backoff = Backoff(first: .seconds(1), limit: .seconds(30))
@@ -134,7 +138,7 @@ struct KeyKeeper: Sendable {
         case .heard(let peer, let key):
             // The peer cannot read answers under the new key, so the ring is sent under the peer's own.
             guard file.state.isOutdated(key), lacksKeys(peer),
-                now - (answered[peer.nodeID] ?? .zero) > .milliseconds(200)
+                now - (answered[peer.nodeID] ?? .zero) > max(.milliseconds(200), peer.timeout)
             else { return [] }
             if answered.count >= Self.maxAnswered { answered = [:] }
             answered[peer.nodeID] = now
@@ -150,6 +154,7 @@ struct KeyKeeper: Sendable {
             self.file = saved
             guard saved.state != file.state else { return save() }
             (queue, nextWait) = ([], Self.backoff.first)
+            passed = [:]
             passesAt = sendsToAll ? now : now + Self.backoff.first
             return [.use(saved.state)] + save()
         case .saveFailed:
@@ -183,6 +188,8 @@ struct KeyKeeper: Sendable {
                 (passesAt, nextWait, sendsToAll) = (nil, Self.backoff.first, false)
                 return []
             }
+            passed = passed.filter { now - $0.value < Self.backoff.limit }
+            queue.removeAll { [passed] peer in passed[peer.nodeID].map { now - $0 < peer.timeout } ?? false }
             if !sendsToAll {
                 queue =
                     queue.filter { $0.link == .contact }
@@ -195,6 +202,7 @@ struct KeyKeeper: Sendable {
         }
         let peers = queue.prefix(Self.batch)
         queue = Array(queue.dropFirst(Self.batch))
+        for peer in peers { passed[peer.nodeID] = now }
         passesAt = now + (queue.isEmpty ? nextWait : Self.pause)
         if queue.isEmpty { nextWait = Self.backoff.next(after: nextWait) }
         return peers.compactMap { peer in

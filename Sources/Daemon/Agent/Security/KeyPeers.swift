@@ -10,6 +10,7 @@ extension Gossip {
             let security = table[node]?.record.security, let endpoint = endpoint ?? members[node]?.endpoint
         else { return nil }
         var peer = KeyKeeper.Peer(nodeID: node, endpoint: endpoint, security: security)
+        peer.timeout = roundTrip(to: node).timeout
         if let member = members[node], !member.isWatched {
             peer.link = contact == node || member.contact == nodeID ? .contact : .metered
         }

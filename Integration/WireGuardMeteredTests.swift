@@ -25,7 +25,9 @@ import Testing
         try await lab.nodes.bringUp()
         // Any start may wake a path, which then stays in use for three minutes.
         try await waitIdle(shop, peers: 2, within: .seconds(270))
-        #expect(try office.leasectl.must("status", shop.name).output.contains("idle"))
+        try await waitUntil("the office has the shop's report", office.leasectl.must("status", shop.name).output) {
+            $0.contains("2 idle") && $0.contains(" ago")
+        }
         let (former, added) = (try office.leasectl.keys().sealing, try office.leasectl.addKey().id)
         for words in [["use", added], ["remove", former]] {
             try await waitUntil("key \(words[0]) succeeds", office.leasectl.run(["key"] + words)) { $0.succeeded }

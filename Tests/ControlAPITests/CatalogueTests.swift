@@ -24,7 +24,7 @@ import Testing
             "ipv6-forward", "ipv6-bridge", "containers-stale", "containers-cut", "names-no-dnsmasq",
             "names-not-diverted", "names-unanswered", "names-no-nameserver", "names-watcher-down", "names-skipped",
             "guests-unserved", "guest-suspended", "client-outdated",
-            "device-silent", "device-moved", "device-unforwarded", "guest-address-taken",
+            "device-silent", "device-moved", "device-unforwarded", "guest-address-taken", "metered-over-budget",
         ]
         let numbers = Problem.all.compactMap { problem in problem.number.map { (problem.name, Int($0)) } }
         #expect(numbers.sorted { $0.1 < $1.1 }.map(\.0) == names)

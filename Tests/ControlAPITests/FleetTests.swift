@@ -122,6 +122,10 @@ import Testing
         status.uplink?.obstacle = .noCandidate
         #expect(status.ownProblems == [.notSparing])
         #expect(!Problem.notSparing.failsStatus)
+        status.uplink = UplinkInfo(usage: nil)
+        status.uplink?.excess = .init(.updates)
+        #expect(status.ownProblems == [.overBudget])
+        #expect(!Problem.overBudget.failsStatus)
     }
 
     @Test func `status fails on a machine that trusts a removed one, and for names only if they are its own`() {

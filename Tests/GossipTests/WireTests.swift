@@ -78,14 +78,16 @@ import Testing
         ]
         let questions: [PeerRequest] = [
             .countContainers(subnet), .sendPacket(to: subnet.base), .path(to: nodeID, relayed: true),
-            .callPort(9_100, isTCP: true, of: subnet.base),
+            .callPort(9_100, isTCP: true, of: subnet.base), .keptReport(of: nodeID), .keepReport([1, 2]),
+            .permitTest(of: nodeID),
+        ]
+        let answers: [PeerAnswer] = [
+            .count(4), .path(Endpoint(address: .v4(subnet.base), port: 5)), .status([6], ageSeconds: 7),
         ]
         return (commands.map { .command($0, dryRun: $0 == .move) } + questions).map {
             .request($0, number: 1, instance: 2)
         }
-            + (outcomes.map { .outcome($0) } + [.count(4), .path(Endpoint(address: .v4(subnet.base), port: 5))]).map {
-                .answer($0, number: 3)
-            }
+            + (outcomes.map { .outcome($0) } + answers).map { .answer($0, number: 3) }
     }
 
     private func datagram(_ messages: [GossipMessage], _ random: inout SplitMix64) -> Datagram {

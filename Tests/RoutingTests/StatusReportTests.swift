@@ -120,7 +120,7 @@ import Testing
         var asked: [NodeID] = []
         while let node = pending.popLast() {
             asked.append(node)
-            pending += survey.ended(node, report: node == all[0] ? nil : [1], at: start)
+            pending += survey.ended(node, report: node == all[0] ? nil : .init(bytes: [1]), at: start)
             #expect(pending.count <= 32)
         }
         #expect(asked.sorted() == all)

@@ -1,4 +1,3 @@
-import ControlAPI
 import LeaseLedger
 import Testing
 
@@ -15,6 +14,24 @@ import Testing
         return (UInt64(1)...600).flatMap { second in
             watch.follow({ _ in counters(second) }, at: .zero + .seconds(second)).map { (second, $0) }
         }
+    }
+
+    @Test func `a path that is held becomes idle only afterwards`() {
+        var watch = TrafficWatch()
+        _ = watch.notePacket(of: node, at: .zero)
+        #expect(watch.follow({ _ in nil }, at: .zero + .seconds(600), isHeld: { _ in true }) == [])
+        #expect(watch.follow({ _ in nil }, at: .zero + .seconds(601)) == [.ended(node)])
+    }
+
+    @Test(arguments: [false, true]) func `a busy path is tested by only one of its ends`(peerTests: Bool) {
+        var watch = TrafficWatch()
+        _ = watch.notePacket(of: node, at: .zero)
+        let effects = (UInt64(1)...60).flatMap { second in
+            if peerTests, second.isMultiple(of: 18) { watch.noteTest(by: node) }
+            let counters = TrafficCounters(sent: 1_000 * second, received: 1_000 * second)
+            return watch.follow({ _ in counters }, at: .zero + .seconds(second))
+        }
+        #expect(effects == (peerTests ? [] : [.test(node), .test(node), .test(node)]))
     }
 
     @Test func `a path is idle three minutes after the last packet has arrived`() {
@@ -53,19 +70,5 @@ import Testing
     @Test func `the keepalive that answers the last data casts no doubt`() {
         let effects = watch { TrafficCounters(sent: $0 < 12 ? 0 : 32, received: 500) }
         #expect(effects.map(\.1) == [.ended(node)])
-    }
-}
-
-@Suite struct UplinkMeterTests {
-    @Test func `the figure is the last day's, without the start`() {
-        var meter = UplinkMeter(at: .zero)
-        meter.count(1_000_000, at: .zero + .seconds(1))
-        #expect(meter.usage(at: .zero + .seconds(100)) == nil)
-        for minute in 1...(3 * 1_440) {
-            let now = Instant.zero + .seconds(60 * minute)
-            meter.count(minute <= 1_440 ? 10_000 : 100, at: now)
-            if minute == 60 { #expect(meter.usage(at: now + .seconds(60))?.bytesPerDay == 14_400_000) }
-        }
-        #expect(meter.usage(at: .zero + .seconds(3 * 86_400 + 60))?.bytesPerDay == 144_000)
     }
 }

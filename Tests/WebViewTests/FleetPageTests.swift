@@ -24,6 +24,15 @@ import Testing
         #expect(page[.faults] == "")
     }
 
+    @Test func `a report that was kept shows its age`() {
+        let cluster = Sample.cluster(size: 3)
+        var reports = cluster.reports
+        reports[1].ageSeconds = 240
+        let page = render(cluster, .answered(reports, ageSeconds: 3))
+        #expect(page[.nodes]?.ranges(of: "reported 4m ago").count == 1)
+        #expect(page[.summary]?.contains("up to 4m old") == true)
+    }
+
     @Test func `a missing path between two other machines is one fault, and both look broken everywhere`() throws {
         let page = render(Sample.cluster(size: 5, blocked: [3, 4]))
         #expect(page[.summary]?.contains("1 fault affects 2 of 5 machines") == true)

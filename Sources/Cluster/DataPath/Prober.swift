@@ -35,8 +35,10 @@ package struct Prober: Sendable {
         case targetsMayDiffer
         /// `routed`: the subnets of all peers, live or not.
         case targets([NodeID: Target], routed: Set<IPv4Block>)
-        /// Test and measure the path to one peer, or at an operator's request the paths to all.
+        /// Test and measure the path to one peer, or at an operator's request all paths that are not metered.
         case retest(NodeID?)
+        /// The same at an operator's request for one metered path, which may still be waking.
+        case remeasure(NodeID)
         /// Data on a metered path get no answer.
         case unanswered(NodeID)
         /// A metered path has carried enough to be worth another test.
@@ -172,14 +174,8 @@ package struct Prober: Sendable {
         // After a failed test, the unanswered data may be its probes. Another series would count as traffic, too.
         case .unanswered(let node): if peers[node]?.nextTest == nil { retest(node, now) }
         case .busy(let node): if peers[node]?.nextTest == nil { retest(node, now) } else { reschedule(node, now) }
-        case .retest(nil):
-            measurements = [:]
-            for node in Array(peers.keys) {
-                // A search for the path's width rests on a test from before the request.
-                if peers[node]?.search.take() != nil { peers[node]?.number = nil }
-                retest(node, now)
-                skipQueue(node, now)
-            }
+        case .retest(nil): for (node, peer) in peers where !peer.target.isMetered { remeasure(node, now) }
+        case .remeasure(let node): remeasure(node, now)
         case .received(let probe):
             heard[probe.sender] = now
             if probe.isAnswer { acceptAnswer(probe, now) } else { noteQuestion(probe, now) }
@@ -239,6 +235,14 @@ package struct Prober: Sendable {
         peers[node]?.test = ReachTest()
         peers[node]?.isQueued = true
         schedule(node, at: now)
+    }
+
+    private mutating func remeasure(_ node: NodeID, _ now: Instant) {
+        measurements[node] = nil
+        // A search for the path's width rests on a test from before the request.
+        if peers[node]?.search.take() != nil { peers[node]?.number = nil }
+        retest(node, now)
+        skipQueue(node, now)
     }
 
     /// For a test that an operator or the peer waits for.

@@ -19,6 +19,12 @@ package enum PeerRequest: Hashable, Sendable {
     case avoidPath(seconds: UInt16)
     /// How is the peer? An operator wants to know.
     case reportStatus
+    /// What has this metered node last reported to the peer?
+    case keptReport(of: NodeID)
+    /// The report of the requesting metered node, for the peer to keep.
+    case keepReport([UInt8])
+    /// Does the budget allow an operator's test of the path to this node?
+    case permitTest(of: NodeID)
 }
 
 package enum PeerAnswer: Hashable, Sendable {
@@ -27,8 +33,10 @@ package enum PeerAnswer: Hashable, Sendable {
     case count(UInt32)
     /// Where packets can be sent.
     case path(Endpoint)
-    /// An encoded `StatusReport`.
-    case status([UInt8])
+    /// An encoded `StatusReport`. It has an age only if it was kept.
+    case status([UInt8], ageSeconds: UInt32? = nil)
+
+    package static func permit(_ isGranted: Bool) -> PeerAnswer { .count(isGranted ? 1 : 0) }
 }
 
 /// How a request to a peer has ended.
@@ -157,6 +165,7 @@ struct CommandRelay: Sendable {
         case .command(let command, let dryRun):
             return receive(command, dryRun: dryRun, number: number, from: sender, ledger)
         case .countContainers, .reportPathEnd, .avoidPath, .reportStatus: break
+        case .keptReport, .keepReport, .permitTest: return []
         case .path(let node, _):
             guard ledger.table[node] != nil, node != ledger.own.nodeID, node != sender else { return [] }
         case .sendPacket(let address), .callPort(_, _, let address):

@@ -484,6 +484,7 @@ struct FailureDetector: Sendable {
         case .unreachable, .left:
             let counts = update.incarnation >= member.incarnation && member.liveness < update.liveness
             guard counts, member.liveness.isLive || update.liveness == .left else { return }
+            if update.liveness == .unreachable, judgesItself(member) { return }
             let freshness = max(Self.freshProof, member.roundTrip.smoothed ?? .zero)
             if update.liveness == .unreachable, let heard = member.lastHeard, now - heard < freshness {
                 // The peer has not heard what this node has. A suspicion is enough, because the member can refute it.
@@ -886,6 +887,13 @@ struct FailureDetector: Sendable {
         }
         // Finds a verdict whose broadcast this node has missed.
         if let subject = unwatched.randomElement(using: &random) { inquire(about: subject, now) }
+    }
+
+    /// While a metered member's contact is down, the members without a path to it declare it down. One with a path knows
+    /// better.
+    private func judgesItself(_ member: Member) -> Bool {
+        guard !member.isWatched, member.hasPath, let contact = member.contact, contact != nodeID else { return false }
+        return members[contact]?.liveness.isLive != true
     }
 
     /// A metered member that is needed and does not answer is judged before its five minutes are over.

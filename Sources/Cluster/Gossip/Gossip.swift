@@ -14,7 +14,7 @@ package import Paths
 /// - `LeaseLedger` decides who owns which subnet, `Broadcasts` spreads updates, and `TableSync` compares whole tables.
 /// - `CommandRelay` asks single peers, and `DocumentExchange` spreads signed documents.
 /// - `AccessKeeper` holds a managed cluster's roster, and `RosterOffers` decides which machines are offered it.
-/// - `MeteredLinks` connects a metered node with its contact.
+/// - `MeteredLinks` connects a metered node with its contact, and `UplinkBudget` limits the requests that cross its uplink.
 package struct Gossip: Sendable {
     private let configuration: GossipConfiguration
     /// Nil until the network settings are known.
@@ -33,6 +33,7 @@ package struct Gossip: Sendable {
     private var twins: Twins
     private var exchange: DocumentExchange
     private var metered: MeteredLinks
+    private var budget: UplinkBudget
     /// Nil in a cluster without keys.
     package private(set) var access: AccessKeeper?
     private var rosterOffers = RosterOffers()
@@ -64,6 +65,7 @@ package struct Gossip: Sendable {
         verifier = RecordVerifier(configuration)
         writer = DatagramWriter(configuration.identity)
         metered = MeteredLinks(nodeID: configuration.identity.nodeID)
+        budget = UplinkBudget(nodeID: configuration.identity.nodeID)
         // An incarnation of zero in a record's message means that the sender knows none.
         detector = FailureDetector(
             nodeID: configuration.identity.nodeID, incarnation: max(1, configuration.own.version.sequence),
@@ -104,6 +106,8 @@ package struct Gossip: Sendable {
     package var hasContactCandidate: Bool {
         ledger.map { !CheckIns.Situation(of: nodeID, $0.table, detector, paths).candidates.isEmpty } ?? false
     }
+    /// The age of the last report that this node has from beyond a metered uplink.
+    package func reportAge(of node: NodeID, at now: Instant) -> Duration? { budget.reportAge(of: node, at: now) }
     /// The live members that get broadcasts.
     private var audience: Int { max(0, liveCount - detector.unwatchedCount) }
     /// False if a metered uplink lies between the two nodes.
@@ -112,6 +116,9 @@ package struct Gossip: Sendable {
     package func path(to node: NodeID, at now: Instant) -> PathStatus? { paths.status(of: node, at: now) }
     /// Grows when `path(to:)` changes without a `pathChanged`, other than by the age of a proof.
     package var minorPathChanges: UInt64 { paths.minorChanges }
+    package func worksDirectly(_ node: NodeID) -> Bool {
+        paths.works(node) && paths.destination(of: node)?.forwarding == nil
+    }
     package func roundTrip(to node: NodeID) -> RoundTrip { paths.roundTrip(to: node) }
     /// The translated endpoints at which peers see this node, the latest first.
     package var observedEndpoints: [Endpoint] { paths.observedEndpoints }
@@ -144,8 +151,8 @@ package struct Gossip: Sendable {
         case .traffic(let node, let isActive):
             feedPaths(.traffic(node, isActive: isActive), now)
             if isActive { metered.needContact(now) }
-        case .request(let request, let peer, let number):
-            carryOut(relay.send(request, number: number, to: peer, members[peer], now), now)
+        case .request(let request, let peer, let number): ask(request, number: number, of: peer, now)
+        case .report(let report): budget.setReport(report)
         case .publish(let kind, let body): feedDocuments(.publish(kind, body), now)
         case .document(let document): feedDocuments(.add(document), now)
         case .access(let input): feedAccess(input, now)
@@ -185,6 +192,7 @@ package struct Gossip: Sendable {
         broadcast(now)
         if let deadline = exchange.nextDeadline, deadline <= now { feedDocuments(.tick, now) }
         carryOut(metered.sendUpdates(detector, now, using: &random), now)
+        sendReports(now)
     }
 
     private func deadline() -> Instant? {
@@ -304,6 +312,7 @@ package struct Gossip: Sendable {
         massStart.remove(node)
         acknowledgements.remove(node)
         metered.remove(node, now)
+        budget.remove(node)
         carryOut(paths.remove(node, at: now), now)
         carryOut(relay.remove(node), now)
         carryOut(exchange.remove(node), now)
@@ -464,7 +473,9 @@ package struct Gossip: Sendable {
                 guard let record = ledger?.table[target] else { continue }
                 let signer = isManaged ? configuration.identity : nil
                 send([CommandRelay.message(request, number: number, to: record, signedBy: signer)], to: target)
-            case .ended(let number, let reply): effects.append(.requestEnded(number, reply))
+            case .ended(let number, let reply):
+                budget.ended(number, reply, now)
+                effects.append(.requestEnded(number, reply))
             case .obey(let command, let sender):
                 effects.append(.event(.commanded(command, by: sender)))
                 feedLedger(.command(command), now)
@@ -783,7 +794,30 @@ package struct Gossip: Sendable {
         _ request: PeerRequest, number: UInt64, instance: UInt64, from sender: NodeID, _ now: Instant
     ) {
         guard instance == configuration.identity.runNonce else { return }
+        if let table = ledger?.table, let answer = budget.answer(request, number: number, from: sender, table, now) {
+            return send([.answer(answer, number: number)], to: sender)
+        }
         carryOut(relay.receive(request, number: number, from: sender, ledger), now)
+    }
+
+    private mutating func ask(_ request: PeerRequest, number: UInt64, of peer: NodeID, _ now: Instant) {
+        let isMetered = contact != nil
+        var route = UplinkBudget.Route.end(.unknown)
+        if let table = ledger?.table {
+            route = budget.route(request, number: number, to: peer, table, detector, isMetered: isMetered, now)
+        }
+        switch route {
+        case .send(let request, let target):
+            carryOut(relay.send(request, number: number, to: target, members[target], now), now)
+        case .end(let reply): effects.append(.requestEnded(number, reply))
+        }
+    }
+
+    private mutating func sendReports(_ now: Instant) {
+        guard let contact, let table = ledger?.table else { return }
+        for (request, keeper, number) in budget.sendReports(contact: contact, table, detector, now, using: &random) {
+            carryOut(relay.send(request, number: number, to: keeper, members[keeper], now), now)
+        }
     }
 
     // MARK: Joining

@@ -32,6 +32,8 @@ package enum GossipInput: Sendable {
     case traffic(with: NodeID, isActive: Bool)
     /// Send a request to a peer. `requestEnded` reports the result with the same number.
     case request(PeerRequest, to: NodeID, number: UInt64)
+    /// What this metered node would report now.
+    case report(OwnReport)
     /// The body of this node's document of that kind.
     case publish(DocumentKind, [UInt8])
     /// A document that was stored.
@@ -126,6 +128,18 @@ package enum NodeEvent: Hashable, Sendable {
     case waiting(WaitingMachine)
     /// This metered node has another contact, or none.
     case contact(NodeID?)
+}
+
+/// What bytes on an uplink are for.
+package enum UplinkPurpose: CaseIterable, Sendable {
+    /// Pings, beacons and reconnection.
+    case pings
+    /// Searches, tests and keepalives of the containers' paths.
+    case paths
+    /// Records, names, keys and rosters.
+    case updates
+    /// Reports and commands.
+    case requests
 }
 
 /// What a node counts. `leasectl status` shows the counters by these names.

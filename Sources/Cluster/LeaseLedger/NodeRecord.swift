@@ -99,6 +99,8 @@ package struct NodeRecord: Hashable, Sendable {
     package var reportsStatus = false
     /// Whether the node's release knows metered nodes and their contacts. Only together with `provesPaths`.
     package var knowsContacts = false
+    /// Whether the node's release keeps a metered uplink's budget, at either end. Only together with `provesPaths`.
+    package var keepsBudget = false
     /// --metered.
     package var isMetered = false
     /// The member through which a metered node is reached. Nil while it has none, and works like any other node.

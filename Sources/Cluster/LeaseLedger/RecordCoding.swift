@@ -72,7 +72,12 @@ extension NodeRecord {
         return writer.bytes
     }
 
-    private var pathFlags: UInt8 { (relaysPackets ? 1 : 0) | (reportsStatus ? 2 : 0) | (knowsContacts ? 4 : 0) }
+    private var pathFlags: UInt8 {
+        let flags: [(isSet: Bool, bit: UInt8)] = [
+            (relaysPackets, 1), (reportsStatus, 2), (knowsContacts, 4), (keepsBudget, 8),
+        ]
+        return flags.reduce(0) { $1.isSet ? $0 | $1.bit : $0 }
+    }
 
     package init(encoded body: [UInt8]) throws(DecodingFailure) {
         var reader = ByteReader(body)
@@ -124,6 +129,7 @@ extension NodeRecord {
                 relaysPackets = flags & 1 != 0
                 reportsStatus = flags & 2 != 0
                 knowsContacts = flags & 4 != 0
+                keepsBudget = flags & 8 != 0
             case .metered:
                 isMetered = true
                 contact = (try? value.nodeID()).flatMap { $0 == nodeID ? nil : $0 }

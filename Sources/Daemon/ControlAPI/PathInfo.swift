@@ -59,6 +59,8 @@ package struct PathInfo: Codable, Hashable, Sendable {
     package var encrypted: Bool?
     /// True if a metered uplink lies between the two, so that they do not ping each other.
     package var metered: Bool?
+    /// True if doctor's latest test has left the path out, because a metered uplink's budget did not allow it.
+    package var spared: Bool?
     package var cause: Cause?
     /// The machine at fault: here or there. Nil if unknown.
     package var side: String?

@@ -190,6 +190,8 @@ package struct MemberInfo: Codable, Hashable, Sendable {
     package var sshAddress: String?
     /// The machine's --instance for this network. Nil without one, and if its release does not say.
     package var instance: String?
+    /// The age of the last report that feltd has of the machine. Nil unless a metered uplink lies between the two.
+    package var reportAgeSeconds: Int?
 
     package init(
         node: String, nodeID: String, address: String, liveness: Liveness, incarnation: UInt64,

@@ -38,6 +38,46 @@ package struct UplinkInfo: Codable, Hashable, Sendable {
         }
     }
 
+    /// Why a metered machine uses more than its budget.
+    package struct Excess: Codable, Hashable, Sendable {
+        package struct Cause: OpenName {
+            package let rawValue: String
+            package init(rawValue: String) { self.rawValue = rawValue }
+
+            package static let earlierRelease = Cause(rawValue: "earlier-release")
+            package static let noWireGuard = Cause(rawValue: "no-wireguard")
+            package static let reconnection = Cause(rawValue: "reconnection")
+            package static let paths = Cause(rawValue: "paths")
+            package static let updates = Cause(rawValue: "updates")
+            package static let requests = Cause(rawValue: "requests")
+        }
+
+        package var cause: Cause
+        /// The machines that have a part in it, by name, as far as they are known.
+        package var machines: [String]
+
+        package init(_ cause: Cause, machines: [String] = []) {
+            self.cause = cause
+            self.machines = machines
+        }
+
+        /// Such as "over its budget of 1 MB a day, mostly for …".
+        package var words: String {
+            let reason =
+                switch cause {
+                case .earlierRelease: "machines with an earlier release"
+                case .noWireGuard: "paths that cannot be idle without WireGuard on gossip's port"
+                case .reconnection: "pings and reconnection, as on a link that loses packets"
+                case .paths: "finding, testing and keeping up its paths"
+                case .updates: "changes of the cluster's machines, names, keys and rules"
+                case .requests: "operators' commands and reports of new problems"
+                default: cause.rawValue
+                }
+            let names = machines.isEmpty ? "" : " (\(machines.listed(3)))"
+            return "over its budget of 1 MB a day, mostly for \(reason)\(names)"
+        }
+    }
+
     /// Nil in the first two minutes.
     package var usage: Usage?
     package var metered = false
@@ -50,6 +90,8 @@ package struct UplinkInfo: Codable, Hashable, Sendable {
     /// release, and those without WireGuard on gossip's port. Nil if there are none.
     package var earlierPeers: [String]?
     package var peersWithoutWireGuard: [String]?
+    /// Nil within the budget, and without a contact.
+    package var excess: Excess?
 
     package init(usage: Usage?) { self.usage = usage }
 }

@@ -46,7 +46,7 @@ struct PeerPath {
     /// Whether a metered uplink lies on the path, and no container uses it. A neighbour on the link is never idle.
     var isIdle: Bool { status?.isIdle == true && !hasLinkProof }
 
-    private var isOnDemand: Bool { status?.isOnDemand == true && !hasLinkProof }
+    var isOnDemand: Bool { status?.isOnDemand == true && !hasLinkProof }
 
     private var isShared: Bool { own.sharesPort && peer.sharesPort }
 

@@ -37,6 +37,7 @@ package struct Routing: Sendable {
     private var pathMemory: PathMemory
     private var names = PublicNames()
     private var traffic = TrafficWatch()
+    private(set) var permits = TestPermits()
     /// The same routes as in the router that the frames pass, so that it gives each peer the same address.
     private var frames: FrameRouter
     private var framePort: UInt16?
@@ -123,7 +124,7 @@ package struct Routing: Sendable {
             func countersOf(_ node: NodeID) -> TrafficCounters? {
                 gossip.ledger?.table[node]?.record.wireGuard.flatMap { counters[$0.publicKey] }
             }
-            carryOut(traffic.follow(countersOf, at: now, roundTrip: gossip.roundTrip), moment)
+            carryOut(traffic.follow(countersOf, at: now, roundTrip: gossip.roundTrip, isHeld: gossip.holdsPath), moment)
         case .session(let session, let node):
             if handshakes.note(session, with: node, at: now), let key = wireGuardKey(of: node, moment) {
                 effects.append(.restartHandshake(key: key))
@@ -142,10 +143,11 @@ package struct Routing: Sendable {
             flannel.end([lease])
             flannelLeasesChanged()
         case .testPaths:
-            for node in gossip.members.all.keys.sorted() {
-                guard let path = peerPath(to: node, moment), path.isIdle, path.isLive else { continue }
-                carryOut(traffic.notePacket(of: node, at: now), moment)
+            let metered = gossip.members.all.keys.sorted().filter { node in
+                peerPath(to: node, moment).map { $0.isOnDemand && $0.isLive } ?? false
             }
+            // The budget may end before all have had their turn.
+            permits.want(metered.shuffled(using: &random), at: now)
             feedProber(.retest(nil), moment)
             feedLanes(.retest(nil), moment)
         case .audit(let hasSilentFirewall): audit(hasSilentFirewall, moment)
@@ -170,7 +172,7 @@ package struct Routing: Sendable {
         [
             reconciler.nextDeadline, pathMemory.nextDeadline, prober.nextDeadline, lanes.nextDeadline,
             underlayTrial.nextDeadline, links.nextDeadline, judge.nextDeadline, names.nextDeadline,
-            traffic.nextDeadline,
+            traffic.nextDeadline, permits.nextDeadline,
         ].lazy.compactMap(\.self).min()
     }
 
@@ -184,6 +186,7 @@ package struct Routing: Sendable {
         if isDue(judge.nextDeadline) { feedJudge(.tick, moment) }
         if isDue(names.nextDeadline) { resolveNames(moment) }
         if isDue(traffic.nextDeadline) { carryOut(traffic.advance(moment.now), moment) }
+        if isDue(permits.nextDeadline) { askForPermits() }
         if isDue(underlayTrial.nextDeadline) { feedUnderlayTrial(.tick, moment) }
     }
 
@@ -372,7 +375,9 @@ package struct Routing: Sendable {
             case .requested(.avoidPath(let seconds), let number, let node):
                 feedJudge(.asked(by: node, .seconds(seconds)), moment)
                 effects.append(.gossip(.deliver([.answer(.count(0), number: number)], to: node)))
-            case .requestEnded(let number, let reply): requestEnded(number, reply, moment)
+            case .requestEnded(let number, let reply):
+                requestEnded(number, reply, moment)
+                permitEnded(number, reply, moment)
             default: break
             }
         }
@@ -468,6 +473,19 @@ package struct Routing: Sendable {
             case .test(let node): feedProber(.busy(node), moment)
             }
         }
+    }
+
+    private mutating func askForPermits() {
+        for (node, number) in permits.advance(using: &random) {
+            effects.append(.gossip(.request(.permitTest(of: node), to: node, number: number)))
+        }
+    }
+
+    private mutating func permitEnded(_ number: UInt64, _ reply: PeerReply, _ moment: Moment) {
+        let isGranted = reply == .answered(.permit(true))
+        guard let node = permits.ended(number, isGranted: isGranted, at: moment.now) else { return }
+        if peerPath(to: node, moment)?.isIdle == true { carryOut(traffic.notePacket(of: node, at: moment.now), moment) }
+        feedProber(.remeasure(node), moment)
     }
 
     // MARK: Public names
@@ -671,6 +689,7 @@ package struct Routing: Sendable {
             feedJudge(.answered(probe), moment)
         } else {
             effects.append(.sendProbe(probe.answer(by: moment.gossip.nodeID), to: source))
+            if prober.outcome(for: probe.sender)?.hasPassed == true { traffic.noteTest(by: probe.sender) }
         }
         feedProber(.received(probe), moment)
         if lostPaths.contains(probe.sender) { reviewPath(to: probe.sender, moment) }
@@ -814,6 +833,14 @@ package struct Routing: Sendable {
             effects.append(.gossip(.deliver([.answer(.count(here.bits), number: number)], to: query.node)))
         case .compare(let there): feedProber(.reported(query.node, here: here, there: there), moment)
         }
+    }
+}
+
+extension Gossip {
+    /// Whether a path on demand works directly while the contact through which it would wake is down.
+    fileprivate func holdsPath(to node: NodeID) -> Bool {
+        guard let goBetween = contact ?? members[node]?.contact, goBetween != node else { return false }
+        return !isLive(goBetween) && worksDirectly(node)
     }
 }
 

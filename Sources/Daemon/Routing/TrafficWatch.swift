@@ -68,15 +68,19 @@ struct TrafficWatch: Sendable {
         return [.began(node)]
     }
 
+    /// The peer tests the path in both directions, and asks this node if that fails. So one end's tests are enough.
+    mutating func noteTest(by node: NodeID) { uses[node]?.lastTest = nil }
+
     mutating func advance(_ now: Instant) -> [Effect] {
         nextDeadline = uses.isEmpty ? nil : now + Self.readInterval
         return uses.isEmpty ? [] : [.readCounters]
     }
 
     /// Only what arrives keeps a path in use. Otherwise the probes of a dead path would.
+    /// - Parameter isHeld: whether a path must not become idle, because nothing could wake it again.
     mutating func follow(
         _ countersOf: (NodeID) -> TrafficCounters?, at now: Instant,
-        roundTrip: (NodeID) -> RoundTrip = { _ in RoundTrip() }
+        roundTrip: (NodeID) -> RoundTrip = { _ in RoundTrip() }, isHeld: (NodeID) -> Bool = { _ in false }
     ) -> [Effect] {
         var effects: [Effect] = []
         for (node, var use) in uses.sorted(by: { $0.key < $1.key }) {
@@ -109,7 +113,7 @@ struct TrafficWatch: Sendable {
             let isTestDue = bytes &- lastTest.bytes >= Self.bytesPerTest && now - lastTest.at >= Self.testInterval
             use.lastTest = isTestDue ? (bytes, now) : lastTest
             if isTestDue { effects.append(.test(node)) }
-            let hasEnded = now - use.receivedAt >= Self.idleTime
+            let hasEnded = now - use.receivedAt >= Self.idleTime && !isHeld(node)
             uses[node] = hasEnded ? nil : use
             if hasEnded { effects.append(.ended(node)) }
         }

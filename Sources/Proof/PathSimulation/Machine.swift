@@ -54,6 +54,8 @@ final class Machine: Host {
     /// False stands for --no-relay.
     var relaysPackets = true
     var isMetered = false
+    /// Whether its report names a problem.
+    var hasProblem = false
     /// --public-ip NAME, and what that last led to.
     var publicName: String?
     var publicAddress: AnyIPAddress?
@@ -69,6 +71,10 @@ final class Machine: Host {
     var endpoints: [Endpoint] {
         (publicAddress.map { [Endpoint(address: $0, port: endpoint.port)] } ?? []) + [endpoint]
     }
+
+    /// As long as a real report without unusual paths.
+    var reportBytes: [UInt8] { [UInt8](repeating: hasProblem ? 1 : 0, count: 46) }
+    var report: OwnReport { OwnReport(bytes: reportBytes, content: reportBytes, faults: hasProblem ? [1] : []) }
 
     var underlay: Underlay {
         Underlay(
@@ -132,6 +138,7 @@ final class Machine: Host {
         record.provesPaths = true
         record.relaysPackets = relaysPackets && !isMetered
         record.knowsContacts = true
+        record.keepsBudget = true
         record.isMetered = isMetered
         record.link = NodeLink(hardwareAddress: hardwareAddress)
         record.tunnels = settings.tunnels(vtepMAC: vtepMAC)

@@ -4,10 +4,23 @@ internal import LeaseLedger
 internal import Routing
 package import Simulation
 
-/// Counts an idle site's bytes at its router, as Benchmarks/uplink.py does with real daemons.
+/// Counts a site's bytes at its router, as Benchmarks/uplink.py does with real daemons.
 ///
 /// The first machines have public addresses. Each other one has a router of its own, and the last is measured.
 package final class UplinkExperiment {
+    /// What happens during the count. The office is the last machine but one.
+    package enum Case: String, CaseIterable, Sendable {
+        case idle
+        /// All other machines ask for the site's report every four seconds, as felt-web's page does.
+        case pages
+        /// The site asks all others as often.
+        case ownPage = "own-page"
+        /// All other machines run doctor every five minutes. Only feltd's part of it is simulated.
+        case doctors
+        /// The public machines are off, and the office calls the site every minute.
+        case publicOff = "public-off"
+    }
+
     package struct Configuration: Sendable {
         package var machines = 10
         package var publicMachines = 1
@@ -17,6 +30,7 @@ package final class UplinkExperiment {
         package var reboots = 0.0
         /// The measured site's uplink. Nil if it takes no time.
         package var link: SlowLink?
+        package var activity = Case.idle
         package var span = Duration.seconds(2_400)
         package var seed: UInt64 = 1
 
@@ -59,10 +73,11 @@ package final class UplinkExperiment {
         }
         world.run(for: Self.settling)
         guard let measured = world.machines.last else { return Result(bytesPerDay: [:], violations: []) }
+        if configuration.activity == .publicOff { cutPublicMachines(off: measured) }
         measured.site.uplinkBytes = [:]
         let start = world.now
         rebootOthers()
-        world.run(for: max(.zero, start + configuration.span - world.now))
+        while world.now < start + configuration.span { act(on: measured) }
         let days = (world.now - start).inSeconds / 86_400
         var bytesPerDay = measured.site.uplinkBytes.mapValues { Double($0) / days }
         if configuration.reboots > 0 {
@@ -75,9 +90,66 @@ package final class UplinkExperiment {
                 }
             }
         }
-        let cutOff = world.machines.dropLast().filter { !world.network.connects($0, to: measured) }
+        if configuration.activity == .pages { checkNewProblem(of: measured) }
+        let callers = configuration.activity == .publicOff ? [office] : world.machines.dropLast()
+        let cutOff = callers.filter { !world.network.connects($0, to: measured) }
         return Result(
             bytesPerDay: bytesPerDay, violations: world.network.violations + cutOff.map { "\($0.name) cannot call it" })
+    }
+
+    private var office: Machine { world.machines[world.machines.count - 2] }
+
+    /// One round of the activity.
+    private func act(on site: Machine) {
+        let others = world.machines.dropLast()
+        switch configuration.activity {
+        case .idle: world.run(for: .seconds(4))
+        case .pages: _ = reports(others.map { ($0, site) })
+        case .ownPage:
+            // feltd has no more requests pending.
+            _ = reports(others.prefix(32).map { (site, $0) })
+        case .doctors:
+            for machine in others { world.post(.routing(.testPaths), to: machine) }
+            world.run(for: .seconds(300))
+        case .publicOff:
+            if !world.network.connects(office, to: site) { world.network.violate("the path in use has failed") }
+            world.run(for: .seconds(60))
+        }
+    }
+
+    /// Takes four seconds. Every asker must get a report.
+    private func reports(_ pairs: [(asker: Machine, subject: Machine)]) -> [[UInt8]] {
+        let numbers = pairs.map { asker, subject in
+            let number = world.random.next()
+            world.replies[number] = .some(nil)
+            world.post(.gossip(.request(.reportStatus, to: subject.nodeID, number: number)), to: asker)
+            return number
+        }
+        world.run(for: .seconds(4))
+        defer { world.replies = [:] }
+        return zip(pairs, numbers).compactMap { pair, number in
+            if case .answered(.status(let bytes, _))?? = world.replies[number] { return bytes }
+            world.network.violate("\(pair.asker.name) has got no report of \(pair.subject.name)")
+            return nil
+        }
+    }
+
+    private func checkNewProblem(of site: Machine) {
+        site.hasProblem = true
+        world.run(for: .seconds(12))
+        if reports([(world.machines[0], site)]) != [site.reportBytes] { world.network.violate("a new problem is late") }
+    }
+
+    /// Afterwards the path rests for longer than it would otherwise stay open.
+    private func cutPublicMachines(off site: Machine) {
+        _ = world.network.connects(office, to: site)
+        world.run(for: .seconds(10))
+        for machine in world.machines.prefix(configuration.publicMachines) {
+            machine.kill()
+            machine.site.router.hasUplink = false
+        }
+        for _ in 0..<5 { act(on: site) }
+        world.run(for: .seconds(900))
     }
 
     /// The other machines behind NAT take turns.

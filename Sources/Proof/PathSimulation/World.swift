@@ -21,6 +21,8 @@ final class World {
         /// The kernel reports another address.
         case addressChanged
         case audit
+        /// A metered machine looks for its own problems.
+        case selfCheck
     }
 
     private enum Event {
@@ -59,6 +61,9 @@ final class World {
     /// How often any machine was suspected.
     private(set) var suspicions = 0
 
+    /// How the requests that an experiment has posted have ended, by their numbers.
+    var replies: [UInt64: PeerReply?] = [:]
+
     private var queue = EventQueue<(machine: Machine, process: Machine.Process, event: Event)>()
 
     /// The most datagrams in a socket's buffer, and in one batch.
@@ -91,6 +96,7 @@ final class World {
         post(.gossip(.start), to: machine)
         post(.routing(.kernel(.networkChanged)), to: machine)
         post(.audit, to: machine, after: .seconds(30))
+        if machine.isMetered { post(.selfCheck, to: machine, after: .seconds(1)) }
     }
 
     /// SIGTERM.
@@ -200,6 +206,9 @@ final class World {
         case .audit:
             feed(.audit(hasSilentFirewall: false), to: machine, process)
             post(.audit, to: machine, after: .seconds(30))
+        case .selfCheck:
+            feed(.report(machine.report), to: machine, process)
+            post(.selfCheck, to: machine, after: .seconds(10))
         }
     }
 
@@ -255,6 +264,9 @@ final class World {
             post(.gossip(.seeds([seed].compactMap(\.self))), to: machine, after: .milliseconds(1))
         case .event(.liveness(let node, .unreachable)):
             if machines.contains(where: { $0.nodeID == node && $0.process != nil }) { falseFailures += 1 }
+        case .requested(.reportStatus, let number, let node):
+            post(.gossip(.deliver([.answer(.status(machine.reportBytes), number: number)], to: node)), to: machine)
+        case .requestEnded(let number, let reply) where replies[number] != nil: replies[number] = reply
         case .event(.liveness(_, .suspect)): suspicions += 1
         case .peersChanged where mutant == .lacksBudgets:
             charge(Cost.process, to: machine)

@@ -61,6 +61,7 @@ extension SimulatedCluster {
         (own.provesPaths, own.relaysPackets) = (true, node.relaysPackets && !node.isMetered)
         if hasMeteredNodes {
             own.knowsContacts = true
+            own.keepsBudget = true
             own.isMetered = node.isMetered
             own.tunnels = [own.backend, .wireGuard(WireGuardOffer(publicKey: own.publicKey, port: own.endpoint.port))]
         }

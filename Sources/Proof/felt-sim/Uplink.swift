@@ -2,16 +2,19 @@ import ArgumentParser
 internal import PathSimulation
 internal import Simulation
 
-/// Prints what an idle site costs.
+extension UplinkExperiment.Case: ExpressibleByArgument {}
+
+/// Prints what a site costs.
 struct Uplink: ParsableCommand {
     static let configuration = CommandConfiguration(
-        abstract: "Count an idle site's bytes at its router; exit 5 above --limit, or if a machine cannot call it.",
+        abstract: "Count a site's bytes at its router; exit 5 above --limit, or if a machine cannot call it.",
         discussion: "Example: felt-sim uplink --machines 200 --metered 199 --reboots 1")
 
     @Option(help: "How many machines.") var machines = 10
     @Option(name: .customLong("public"), help: "How many of them have a public address.") var publicMachines = 1
     @Option(help: "How many have --metered, the measured one first.") var metered = 0
     @Option(help: "How often in a day each machine boots.") var reboots = 0.0
+    @Option(name: .customLong("case"), help: "What happens meanwhile.") var activity = UplinkExperiment.Case.idle
     @Option(help: "Virtual minutes of counting.") var minutes = 40
     @Option(help: "The most megabytes a day that pass.") var limit = Double.infinity
     @Option(help: "The seed.") var seed: UInt64 = 1
@@ -32,6 +35,7 @@ struct Uplink: ParsableCommand {
         configuration.publicMachines = publicMachines
         configuration.metered = min(max(metered, 0), machines)
         configuration.reboots = reboots
+        configuration.activity = activity
         configuration.span = .seconds(60 * minutes)
         configuration.seed = seed
         configuration.link = uplink.link

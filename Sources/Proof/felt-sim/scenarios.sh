@@ -32,6 +32,8 @@ if [ "$size" = quick ]; then
     for seed in 1 2; do play --scenario routers --nodes 10 --seed $seed --minutes 10 --loss 0.02 --metered 0.5; done
     "$program" paths --scenario mixed --runs 10 --metered || failed=1
     "$program" uplink --metered 9 --limit 1 || failed=1
+    "$program" uplink --machines 4 --metered 2 --case pages --limit 1 || failed=1
+    "$program" uplink --machines 4 --metered 1 --case public-off --limit 3 || failed=1
 else
     "$program" paths --runs 20 --seed "$random" || failed=1
     "$program" paths --scenario mixed --runs 1000 || failed=1
@@ -41,6 +43,9 @@ else
     "$program" paths --scenario mixed --runs 300 --metered || failed=1
     "$program" uplink --machines 200 --public 3 --metered 197 --limit 1 || failed=1
     "$program" uplink --machines 200 --public 3 --metered 197 --reboots 1 --limit 3 || failed=1
+    for case in pages own-page doctors; do
+        "$program" uplink --machines 5 --metered 2 --case "$case" --minutes 1440 --limit 1 || failed=1
+    done
     for scenario in $scenarios routers; do
         for seed in 1 2 "$random"; do
             play --scenario "$scenario" --nodes 32 --seed "$seed" --loss 0.05 --nat 0.5 --metered 0.4 --minutes 10

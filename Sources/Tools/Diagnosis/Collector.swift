@@ -391,7 +391,9 @@ package struct Collector {
         guard let client = try? connect(), (try? client.call(ControlMethods.testPaths)) != nil else { return }
         progress("testing the paths to the peers")
         let deadline = ContinuousClock.now + .seconds(10) + facts.members.answerDelay * 4
-        func isAwaited(_ path: PathInfo) -> Bool { path.testing && (path.isProven || path.cause == .testing) }
+        func isAwaited(_ path: PathInfo) -> Bool {
+            path.testing && (path.isProven || path.cause == .testing || path.spared == true)
+        }
         repeat {
             usleep(200_000)
             guard let members = try? client.call(ControlMethods.members) else { return }
@@ -400,7 +402,12 @@ package struct Collector {
     }
 
     private func probePaths(_ wanted: DataplaneInfo?, _ facts: inout Facts, _ progress: (String) -> Void) {
-        let reports = reports(wanted, facts)
+        let spared = facts.members.filter { $0.path?.spared == true }
+        if !spared.isEmpty {
+            let reason = "a metered uplink's budget allows no more tests for now; `leasectl ping` works at any time"
+            facts.unknown.append(.init(what: "the way to \(spared.map(\.node).listed(3))", reason: reason))
+        }
+        let reports = reports(wanted, facts).filter { report in !spared.contains { $0.nodeID == report.nodeID } }
         guard !reports.isEmpty else { return }
         progress("probing \(min(reports.count, PeerPinger.maxPeers)) peers")
         do {

@@ -26,7 +26,7 @@ enum MachineTable {
             cell("state", row.health.rawValue + state(row)),
             path(row),
             cell("encryption", row.encryptionWords, title: row.lease?.wireGuard.map(traffic)),
-            cell("paths", row.report?.paths == nil ? "-" : row.pathCountWords.html),
+            cell("paths", row.report?.paths == nil ? "-" : row.pathCountWords.html + age(row)),
             hasGroups ? cell("groups", row.groupWords.cut(200).html) : "",
             cell("release", (row.release ?? "-").cut(24).html),
             cell("subnet", subnets ?? "-", title: claim),
@@ -35,6 +35,8 @@ enum MachineTable {
         return "<tr class=\"\(row.classes)\" data-node=\"\(row.nodeID.html)\" data-address=\"\(row.address.html)\">"
             + cells.joined(separator: " ") + "</tr>"
     }
+
+    private static func age(_ row: MachineRow) -> String { row.reportAgeWords.map { aside("reported \($0)") } ?? "" }
 
     /// What gossip adds to the health.
     private static func state(_ row: MachineRow) -> String {

@@ -86,6 +86,9 @@ enum ClusterMetrics {
             rows.flatMap { row in row.problems.map(\.id).released.map { (identity(row) + [("problem", $0.code)], "1") }
             })
         metrics.add(
+            "felt_machine_report_age_seconds", .gauge, "The age of the last report from beyond a metered uplink.",
+            rows.compactMap { row in row.member?.reportAgeSeconds.map { (identity(row), "\($0)") } })
+        metrics.add(
             "felt_machines_omitted", .gauge, "Machines beyond the \(maxPeers) with series of their own.",
             all.count - rows.count)
     }

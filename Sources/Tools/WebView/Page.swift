@@ -127,8 +127,9 @@ enum OwnMachineView {
     private static func metering(_ uplink: UplinkInfo) -> String {
         if let obstacle = uplink.obstacle { return "--metered has no effect: \(obstacle.words)" }
         guard let contact = uplink.contact else { return "feltd's own bytes" }
-        guard uplink.contactAnswers == true else { return "metered; its contact \(contact) does not answer" }
-        return "metered; its contact is \(contact)"
+        let excess = uplink.excess.map { "; \($0.words)" } ?? ""
+        guard uplink.contactAnswers == true else { return "metered; its contact \(contact) does not answer\(excess)" }
+        return "metered; its contact is \(contact)\(excess)"
     }
 
     private static func guests(_ guests: GuestsInfo) -> String {

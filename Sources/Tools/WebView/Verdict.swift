@@ -54,9 +54,12 @@ enum VerdictView {
         case .failed(let error): return sentence("The machines could not be asked: \(error.message.cut(300))")
         case .answered(_, let seconds):
             let answered = machines.count { $0.report?.answered == true }
+            let kept = machines.compactMap { $0.report?.ageSeconds }.max().map {
+                " Reports across a metered uplink are up to \(shortAge($0)) old."
+            }
             return "\(answered) of \(counted(machines.count, "machine")) reported "
                 + (seconds < 1 ? "just now" : "\(age(seconds)) ago")
-                + ". Each tests its paths in turn, so a new fault can take minutes to show."
+                + ". Each tests its paths in turn, so a new fault can take minutes to show." + (kept ?? "")
         }
     }
 }

@@ -124,7 +124,11 @@ struct FleetStatus {
             ]
             columns += MachineColumn.groups(of: rows)
         }
-        var parts = [options.text(Table(rows, columns + [.problems]))]
+        columns.append(.problems)
+        if rows.contains(where: { $0.reportAgeWords != nil }) {
+            columns.append(MachineColumn("REPORTED") { $0.reportAgeWords ?? ($0.lacksReport ? "-" : "now") })
+        }
+        var parts = [options.text(Table(rows, columns))]
         guard !options.noHeaders else { return parts[0] }
         if node != nil, let report = rows.first?.report {
             parts += [paths(of: report), text(fleet.faults(of: report.nodeID))]

@@ -251,7 +251,8 @@ struct ShowStatus: ParsableCommand {
             let doubt = uplink.metered && $0.measuredSeconds < 6 * 3_600 ? ", where each call still weighs much" : ""
             return "feltd uses \($0.words), measured over \(span)\(doubt)"
         }
-        let facts: [Table.Fact] = [("Uplink", usage ?? "feltd's own bytes are being measured", .plain)]
+        var facts: [Table.Fact] = [("Uplink", usage ?? "feltd's own bytes are being measured", .plain)]
+        if let excess = uplink.excess { facts.append(("", excess.words, .doubtful)) }
         if let obstacle = uplink.obstacle { return facts + [("Metered", "no effect: \(obstacle.words)", .doubtful)] }
         guard let contact = uplink.contact else { return facts }
         guard uplink.contactAnswers == true else {

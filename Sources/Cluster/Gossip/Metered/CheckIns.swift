@@ -6,8 +6,9 @@ internal import Paths
 /// and relays the first packets of each call.
 ///
 /// The node pings its contact every two minutes, and gets a `Roll` in return. While the contact does not answer, the
-/// node also pings other candidates, ever less often, and takes the first that answers. If only members that cannot be
-/// contacts answer, it does without one, and works like any other node.
+/// node also pings other candidates, ever less often, and takes the first that answers. If only public members that
+/// cannot be contacts answer, it does without one, and works like any other node. Members behind NAT are no reason for
+/// that: no new path to them can be found either way.
 struct CheckIns: Sendable {
     /// What the node knows when it calls.
     struct Situation {
@@ -15,7 +16,9 @@ struct CheckIns: Sendable {
         var candidates: [NodeID] = []
         /// Further members beyond the LAN that may be reached directly.
         var others: [NodeID] = []
-        /// When a member beyond the LAN was last heard.
+        /// Those of them with a working path. Without a contact to vouch for the node, they have to hear it themselves.
+        var connected: [NodeID] = []
+        /// When one of them that is not behind NAT was last heard.
         var lastHeard: Instant?
         /// The longest wait for a candidate's answer.
         var timeout = Duration.zero
@@ -129,7 +132,9 @@ struct CheckIns: Sendable {
             nodes += spare.prefix(2)
         } else if misses > Self.patientRounds {
             nodes += next(spare)
-            if misses >= Self.roundsUntilCutOff { nodes += next(situation.others) }
+            if misses >= Self.roundsUntilCutOff {
+                nodes += situation.connected + next(situation.others.filter { !situation.connected.contains($0) })
+            }
         } else if misses == 0, isInMinority || nextSecondOpinion <= now {
             nextSecondOpinion = now + Self.secondOpinionInterval
             nodes += next(spare)
@@ -179,10 +184,11 @@ extension CheckIns.Situation {
                 ranked.append(((member.liveness.isLive ? 0 : 1, endpoint.address.isPrivate ? 1 : 0, rank), node))
             } else {
                 others.append(node)
-                lastHeard = [lastHeard, member.lastHeard].compactMap(\.self).max()
+                if !record.isBehindNAT { lastHeard = [lastHeard, member.lastHeard].compactMap(\.self).max() }
             }
         }
         candidates = ranked.sorted { $0.order < $1.order }.map(\.node)
-        others.sort { (paths.works($0) ? 0 : 1, $0) < (paths.works($1) ? 0 : 1, $1) }
+        others.sort()
+        connected = others.filter(paths.works)
     }
 }

@@ -106,6 +106,9 @@ extension ByteReader {
         case 5: .avoidPath(seconds: try integer())
         case 6: .reportStatus
         case 7: .callPort(try integer(), isTCP: try integer(UInt8.self) == 1, of: IPv4Address(bits: try integer()))
+        case 8: .keptReport(of: try nodeID())
+        case 9: .keepReport(Array(try slice(remaining)))
+        case 10: .permitTest(of: try nodeID())
         default: throw .valueOutOfRange
         }
     }

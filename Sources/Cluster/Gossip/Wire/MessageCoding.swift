@@ -13,7 +13,7 @@ extension GossipMessage {
         case keyRing = 32
         case announcement
         case command = 48
-        case commandOutcome, question, answer, path, status
+        case commandOutcome, question, answer, path, status, keptStatus
         case pathChallenge = 64
         case pathResponse, pathProbe, pathProof, forward, twinChallenge, twinProof
         case document = 96
@@ -24,6 +24,26 @@ extension GossipMessage {
     }
 
     static let forwardType = Kind.forward.rawValue
+
+    /// What a decrypted datagram is for, by its first message.
+    package static func purpose(of plaintext: [UInt8]) -> UplinkPurpose {
+        var reader = ByteReader(plaintext.dropFirst(DatagramHeader.length))
+        if DatagramHeader.isForwarded(plaintext) { _ = try? reader.field() }
+        guard let (type, payload) = try? reader.field(), let kind = Kind(rawValue: type) else { return .updates }
+        switch kind {
+        case .ping, .acknowledgement, .indirectPing, .negativeAcknowledgement, .liveness, .joinRequest, .welcome, .view:
+            return .pings
+        case .pathChallenge, .pathResponse, .pathProbe, .pathProof: return .paths
+        case .status, .keptStatus, .answer, .path, .command, .commandOutcome, .signedCommand: return .requests
+        case .question:
+            var question = ByteReader(payload.dropFirst(16))
+            switch try? question.question() {
+            case .reportPathEnd?, .avoidPath?, .path?: return .paths
+            default: return .requests
+            }
+        default: return .updates
+        }
+    }
 
     /// Type, length and payload.
     package func encoded() -> [UInt8] {
@@ -86,7 +106,13 @@ extension GossipMessage {
         case .request(.reportPathEnd, let number, let run): (.question, [number, run, UInt8(4)])
         case .request(.avoidPath(let seconds), let number, let run): (.question, [number, run, UInt8(5), seconds])
         case .request(.reportStatus, let number, let run): (.question, [number, run, UInt8(6)])
-        case .answer(.status(let bytes), let number): (.status, ([number] as [any WireValue]) + bytes)
+        case .request(.keptReport(let node), let number, let run): (.question, [number, run, UInt8(8), node])
+        case .request(.keepReport(let bytes), let number, let run):
+            (.question, ([number, run, UInt8(9)] as [any WireValue]) + bytes)
+        case .request(.permitTest(let node), let number, let run): (.question, [number, run, UInt8(10), node])
+        case .answer(.status(let bytes, nil), let number): (.status, ([number] as [any WireValue]) + bytes)
+        case .answer(.status(let bytes, let age?), let number):
+            (.keptStatus, ([number, age] as [any WireValue]) + bytes)
         case .answer(.outcome(let outcome), let number): (.commandOutcome, [number, outcome])
         case .answer(.count(let count), let number): (.answer, [number, count])
         case .answer(.path(let endpoint), let number): (.path, [number, endpoint])
@@ -236,6 +262,9 @@ extension GossipMessage {
         case .status:
             let number = try reader.integer(UInt64.self)
             return .answer(.status(Array(try reader.slice(reader.remaining))), number: number)
+        case .keptStatus:
+            let (number, age) = (try reader.integer(UInt64.self), try reader.integer(UInt32.self))
+            return .answer(.status(Array(try reader.slice(reader.remaining)), ageSeconds: age), number: number)
         }
     }
 }

@@ -36,7 +36,7 @@ struct ClusterView: Sendable {
     struct Readings: Sendable {
         var counters: [String: UInt64] = [:]
         var incompatiblePeers: [StatusInfo.IncompatiblePeer]?
-        var uplinkUsage: UplinkInfo.Usage?
+        var uplink: UplinkMeter.Reading?
         var storeWrites: UInt64 = 0
         /// How long the current write has taken. Nil if there is none.
         var storeWritingSeconds: Double?
@@ -162,6 +162,7 @@ struct ClusterView: Sendable {
             info.lastSeenSeconds = isSelf ? 0 : member?.lastHeard.map { (now - $0).inSeconds }
             info.machineAddress = gossip.machineAddress(of: record.nodeID)?.description
             info.sshAddress = paths.sshAddress(of: record.nodeID)?.description
+            info.reportAgeSeconds = gossip.reportAge(of: record.nodeID, at: now).map { Int($0.components.seconds) }
             info.instance = record.record.instance.name
             return info
         }
@@ -308,7 +309,7 @@ struct ClusterView: Sendable {
             settingWarnings: setup.configuration.warnings.map { .init(subject: $0.input, message: $0.problem) },
             names: readings.names?.with(reconciler.firewall))
         status.access = accessStatus
-        status.uplink = UplinkInfo(usage: readings.uplinkUsage, gossip, name: name)
+        status.uplink = UplinkInfo(readings.uplink, gossip, name: name)
         if case let guests = guests(), !guests.isEmpty || guests.problem != nil { status.guests = guests }
         if isAlone { status.alone = true }
         if status.access?.refusal != nil { (status.ready, status.state) = (false, "refused") }

@@ -7,6 +7,9 @@ internal import Routing
 extension Daemon {
     private static let usualTimeout = 4.0
     private static let longestTimeout = 30.0
+    private static let checkInterval = Duration.seconds(10)
+    /// After a start, much changes within seconds.
+    private static let quickChecks = 20
 
     /// Waits until each live machine has answered or has been given up, or until the client's time is over.
     func surveyFleet(_ request: FleetRequest) async throws -> [MachineReport] {
@@ -28,8 +31,10 @@ extension Daemon {
     private func askForReports(of nodes: [NodeID]) {
         for node in nodes {
             Task {
-                var report: [UInt8]?
-                if case .answered(.status(let bytes)) = await ask(.reportStatus, of: node) { report = bytes }
+                var report: FleetSurvey.Answer?
+                if case .answered(.status(let bytes, let age)) = await ask(.reportStatus, of: node) {
+                    report = FleetSurvey.Answer(bytes: bytes, ageSeconds: age)
+                }
                 askForReports(of: fleetSurvey.ended(node, report: report, at: clock.now))
             }
         }
@@ -44,6 +49,25 @@ extension Daemon {
         let bytes = view.paths.report(status, uptime: clock.now - startedAt).encoded
         lastReport = (bytes, clock.now)
         return bytes
+    }
+
+    /// Nobody asks a metered node, so it has to look for its problems by itself. `status` passes them on.
+    func startSelfChecks() {
+        guard context.firstRecord.isMetered else { return }
+        Task { [weak self] in
+            for round in 0... {
+                let pause = round < Self.quickChecks ? .seconds(1) : Self.checkInterval
+                do { try await Task.sleep(for: pause) } catch { return }
+                guard let self, await !self.isStopping else { return }
+                _ = await self.status()
+            }
+        }
+    }
+
+    /// Gossip decides when the contact gets the report.
+    func offerReport(_ status: StatusInfo) {
+        guard context.firstRecord.isMetered, !isStopping else { return }
+        feedGossip(.report(view.paths.report(status, uptime: clock.now - startedAt).forKeeper))
     }
 
     private var recentReport: [UInt8]? {
@@ -64,8 +88,8 @@ extension ClusterView {
 
     /// - Parameters:
     ///   - only: nil for all members.
-    ///   - answer: gives a peer's encoded report.
-    fileprivate func machineReports(of only: NodeID?, own: StatusReport, answer: (NodeID) -> [UInt8]?)
+    ///   - answer: gives a peer's report.
+    fileprivate func machineReports(of only: NodeID?, own: StatusReport, answer: (NodeID) -> FleetSurvey.Answer?)
         -> [MachineReport]
     {
         guard let table = gossip.ledger?.table else { return [] }
@@ -73,10 +97,12 @@ extension ClusterView {
         return members.compactMap { member in
             guard let node = NodeID(hexadecimal: member.nodeID), only == nil || node == only else { return nil }
             var row = MachineReport(member, canReport: table[node]?.record.reportsStatus == true)
-            let report =
-                node == gossip.nodeID
-                ? own : answer(node).flatMap { try? StatusReport(encoded: $0, nodes: nodes) }
-            if let report { paths.add(report, by: node, to: &row) }
+            if node == gossip.nodeID {
+                paths.add(own, by: node, to: &row)
+            } else if let answer = answer(node), let report = try? StatusReport(encoded: answer.bytes, nodes: nodes) {
+                row.ageSeconds = answer.ageSeconds.map { Int($0) }
+                paths.add(report, by: node, to: &row)
+            }
             return row
         }
     }

@@ -17,6 +17,7 @@ extension Daemon {
         if hasSilentSeeds { found.append(.seedsSilent) }
         var status = view.status
         status.codes = ProblemList(status.problems(besides: found))
+        offerReport(status)
         return status
     }
 

@@ -119,7 +119,9 @@ extension Daemon {
         let firstHop = gossip.path(to: probe.sender, at: clock.now)?.path.relay ?? probe.sender
         if let address = gossip.path(to: firstHop, at: clock.now)?.path.endpoint?.address {
             // Each probe that arrives stands for a question and its answer, both with WireGuard's 32 bytes.
-            for size in [probe.size, Probe.minSize] { context.transport.countOnUplink(size + 32, at: address) }
+            for size in [probe.size, Probe.minSize] {
+                context.transport.countOnUplink(size + 32, for: .paths, at: address)
+            }
         }
         feedRouting(.probe(probe, from: source))
     }

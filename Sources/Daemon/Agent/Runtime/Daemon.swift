@@ -96,7 +96,7 @@ actor Daemon {
         let readings = ClusterView.Readings(
             counters: context.transport.counters.merging(frames.counters) { $1 },
             incompatiblePeers: context.transport.incompatiblePeers.recent(at: now),
-            uplinkUsage: context.transport.uplinkUsage, storeWrites: context.store.writes,
+            uplink: context.transport.uplinkReading, storeWrites: context.store.writes,
             storeWritingSeconds: context.store.writingSeconds, names: context.names.status)
         return ClusterView(
             setup: setup, gossip: gossip, keyKeeper: keyKeeper, storeKeeper: storeKeeper, routing: routing,
@@ -111,6 +111,7 @@ actor Daemon {
             feedGossip(.start)
             feedAddresses(.publish)
             startAudits()
+            startSelfChecks()
         }
         startWatchdog()
         // Covers changes between the first read of the network and the start of the watch.
@@ -358,7 +359,7 @@ extension Daemon {
 
     private func answer(to request: PeerRequest, of peer: NodeID) async -> PeerAnswer? {
         switch request {
-        case .command, .reportPathEnd, .avoidPath: nil
+        case .command, .reportPathEnd, .avoidPath, .keptReport, .keepReport, .permitTest: nil
         case .reportStatus: .status(await ownReport())
         case .countContainers(let subnet): .count(UInt32(clamping: await countEndpoints(in: subnet)))
         case .sendPacket(let target):

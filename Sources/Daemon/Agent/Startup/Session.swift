@@ -184,6 +184,7 @@ extension Launcher {
         record.reportsStatus = true
         record.instance = configuration.instance
         record.knowsContacts = true
+        record.keepsBudget = true
         record.isMetered = configuration.isMetered
         record.contact = configuration.isMetered ? former?.contact : nil
         record.publicName = configuration.publicName

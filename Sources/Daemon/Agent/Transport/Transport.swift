@@ -57,13 +57,13 @@ final class Transport: Sendable {
     func send(_ plaintext: [UInt8], to endpoint: Endpoint, key: KeyID? = nil) {
         let sealer = sealer.withLock { $0 }
         let sealed = sealer.seal(plaintext, with: key)
-        countOnUplink(sealed.count, at: endpoint.address)
+        countOnUplink(sealed.count, for: GossipMessage.purpose(of: plaintext), at: endpoint.address)
         sendAsIs(sealed, to: endpoint)
     }
 
     func sendKeepalive(_ beacon: Beacon?, to endpoint: Endpoint) {
         let bytes = beacon?.bytes ?? []
-        countOnUplink(bytes.count, at: endpoint.address)
+        countOnUplink(bytes.count, for: beacon == nil ? .paths : .pings, at: endpoint.address)
         sendAsIs(bytes, to: endpoint)
     }
 
@@ -96,13 +96,16 @@ final class Transport: Sendable {
     func setLANs(_ lans: [AnyIPBlock]) { uplink.withLock { $0.lans = lans } }
 
     /// Counts a UDP datagram of feltd's own, unless the other end is on a LAN.
-    func countOnUplink(_ payload: Int, at address: AnyIPAddress) {
+    func countOnUplink(_ payload: Int, for purpose: UplinkPurpose, at address: AnyIPAddress) {
         guard address.isUsableUnicast else { return }
         let (length, now) = (payload + 28 + Int(address.family.extraHeader), clock.now)
-        uplink.withLock { if !$0.lans.contains(where: { $0.contains(address) }) { $0.meter.count(length, at: now) } }
+        uplink.withLock { uplink in
+            guard !uplink.lans.contains(where: { $0.contains(address) }) else { return }
+            uplink.meter.count(length, for: purpose, at: now)
+        }
     }
 
-    var uplinkUsage: UplinkInfo.Usage? { uplink.withLock { $0.meter.usage(at: clock.now) } }
+    var uplinkReading: UplinkMeter.Reading? { uplink.withLock { $0.meter.reading(at: clock.now) } }
 
     /// For IPv6 the kernel may choose a temporary address, which peers would take for a router's.
     private static func source(for destination: AnyIPAddress, among own: [AnyIPAddress]) -> AnyIPAddress? {
@@ -159,12 +162,16 @@ final class Transport: Sendable {
                 frames(datagram)
                 continue
             }
-            countOnUplink(datagram.bytes.count, at: datagram.source.address)
             if let beacon = Beacon(datagram.bytes) {
+                countOnUplink(datagram.bytes.count, for: .pings, at: datagram.source.address)
                 beacons(beacon, datagram.source)
                 continue
             }
-            guard let gossip = open(datagram, sealer, now) else { continue }
+            let gossip = open(datagram, sealer, now)
+            // Keepalives are empty, and do not open.
+            let purpose = gossip.map { GossipMessage.purpose(of: $0.bytes) } ?? .paths
+            countOnUplink(datagram.bytes.count, for: purpose, at: datagram.source.address)
+            guard let gossip else { continue }
             opened.append(gossip)
             replySources.withLock { sources in
                 if sources.count >= OpenBudget.maxProven { sources = [:] }

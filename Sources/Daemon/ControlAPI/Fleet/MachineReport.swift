@@ -23,6 +23,8 @@ package struct MachineReport: Codable, Hashable, Sendable {
     /// The properties below are nil unless this is true.
     package var answered = false
 
+    /// Nil unless the report was kept, to spare a metered uplink.
+    package var ageSeconds: Int?
     package var ready: Bool?
     /// Its problems by their released names, some of which stand for several codes.
     package private(set) var problems: ProblemList?

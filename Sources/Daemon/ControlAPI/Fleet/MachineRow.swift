@@ -96,6 +96,9 @@ package struct MachineRow: Hashable, Sendable {
         report?.paths.map { $0.words.isEmpty ? "-" : $0.words } ?? "?"
     }
 
+    /// Such as "4m ago". Nil unless the report was kept, to spare a metered uplink.
+    package var reportAgeWords: String? { report?.ageSeconds.map { "\(shortAge($0)) ago" } }
+
     /// Never a dash for a machine that was asked and has not answered.
     package var problemWords: String {
         var reasons = problems.filter(\.id.explainsSilence).map(\.words)

@@ -365,6 +365,9 @@ extension Problem {
         "metered-without-contact", .report(15, .warning),
         "has --metered without effect, and uses its uplink like any other",
         cure: .byHand("add WireGuard; give a member a public address"))
+    package static let overBudget = Problem(
+        "metered-over-budget", .report(44, .warning), "is metered, and uses more than its budget of 1 MB a day",
+        cure: .run("\(.leasectl) status", note: "it names the cause"), hasCheck: false)
     package static let meteredEarlierRelease = Problem(
         "metered-earlier-release", .doctor(.harmless),
         "is metered, and machines with an earlier release keep pinging it", cure: .byHand("upgrade them"))
@@ -421,6 +424,6 @@ extension Problem {
         .namesNoDnsmasq, .namesNotDiverted, .namesUnanswered, .namesNoNameserver, .namesWatcherDown, .namesSkipped,
         .namesLabelShared, .notSparing, .meteredEarlierRelease, .meteredPeerBusy, .guests, .guestsUnserved,
         .guestSuspended, .clientOutdated, .deviceSilent, .deviceMoved, .deviceUnforwarded, .guestAddressTaken,
-        .deviceBlocked,
+        .deviceBlocked, .overBudget,
     ]
 }

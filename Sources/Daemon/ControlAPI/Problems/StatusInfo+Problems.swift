@@ -23,6 +23,7 @@ extension StatusInfo {
         if access?.rival != nil { found.append(.split) }
         if incompatiblePeers != nil { found.append(.gossipVersion) }
         if uplink?.obstacle != nil, peers.alive > 0 { found.append(.notSparing) }
+        if uplink?.excess != nil { found.append(.overBudget) }
         found += guests?.problems ?? []
         if let names {
             if names.diversionProblem != nil { found.append(.namesNotDiverted) }

@@ -4,10 +4,22 @@ package import LeaseLedger
 ///
 /// All clients share it, so the cluster gets at most one request for each machine and second, however many ask.
 package struct FleetSurvey: Sendable {
+    package struct Answer: Hashable, Sendable {
+        /// An encoded `StatusReport`.
+        package let bytes: [UInt8]
+        /// Nil unless the report was kept, to spare a metered uplink.
+        package let ageSeconds: UInt32?
+
+        package init(bytes: [UInt8], ageSeconds: UInt32? = nil) {
+            self.bytes = bytes
+            self.ageSeconds = ageSeconds
+        }
+    }
+
     private var queue: [NodeID] = []
     private var asked: Set<NodeID> = []
     /// A nil report: the machine has not answered.
-    private var results: [NodeID: (report: [UInt8]?, at: Instant)] = [:]
+    private var results: [NodeID: (report: Answer?, at: Instant)] = [:]
 
     /// Half of the requests that gossip can have pending. doctor and the prober need the rest.
     static let maxAsked = 32
@@ -27,9 +39,9 @@ package struct FleetSurvey: Sendable {
         return takeNext()
     }
 
-    /// A request has ended, with the encoded report or without an answer.
+    /// A request has ended, with a report or without an answer.
     /// - Returns: the machines to ask now.
-    package mutating func ended(_ node: NodeID, report: [UInt8]?, at now: Instant) -> [NodeID] {
+    package mutating func ended(_ node: NodeID, report: Answer?, at now: Instant) -> [NodeID] {
         asked.remove(node)
         results[node] = (report, now)
         return takeNext()
@@ -40,7 +52,7 @@ package struct FleetSurvey: Sendable {
         results[node].map { start < $0.at + Self.freshness } ?? false
     }
 
-    package func report(of node: NodeID, wantedAt start: Instant) -> [UInt8]? {
+    package func report(of node: NodeID, wantedAt start: Instant) -> Answer? {
         hasResult(of: node, wantedAt: start) ? results[node]?.report : nil
     }
 

@@ -28,6 +28,8 @@ package struct PathReporter {
         info.nextHop = verdict?.nextHop?.description
         if gossip.members[node]?.isWatched == false { info.metered = true }
         info.testing = verdict != nil && routing.isTestingPath(to: node, gossip, at: now)
+        if routing.permits.isWaiting(node) { info.testing = true }
+        if routing.permits.isSpared(node) { info.spared = true }
         guard finding.isProven else { return info }
         info.provenSeconds = verdict?.provenAt.map { (now - $0).inSeconds }
         info.gossipVia = verdict?.gossipRelay.map(name)
@@ -65,7 +67,7 @@ package struct PathReporter {
         row.paths = summary
         row.unusualPaths = entries
         row.omittedPaths = report.omittedPaths
-        row.uptimeSeconds = Int(report.uptimeSeconds)
+        row.uptimeSeconds = Int(report.uptimeSeconds) + (row.ageSeconds ?? 0)
         row.rosterVersion = report.rosterVersion
     }
 

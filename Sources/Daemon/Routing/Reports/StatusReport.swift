@@ -1,5 +1,6 @@
 internal import ControlAPI
 internal import DataPath
+package import Gossip
 package import LeaseLedger
 
 /// What a machine says about itself when an operator asks. It fits one datagram, also through a relay.
@@ -70,6 +71,14 @@ package struct StatusReport: Hashable, Sendable {
             for path in paths.prefix(Self.maxPaths) { path.write(to: &$0) }
         }
         return writer.bytes
+    }
+
+    /// The form in which a metered node gives it to gossip.
+    package var forKeeper: OwnReport {
+        var timeless = self
+        timeless.uptimeSeconds = 0
+        let faults = problems.map { UInt64($0.number ?? 0) } + paths.filter(\.isFault).map(\.peer.prefix)
+        return OwnReport(bytes: encoded, content: timeless.encoded, faults: Set(faults))
     }
 
     /// If there are too many, the failures go first.

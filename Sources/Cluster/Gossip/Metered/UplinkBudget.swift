@@ -1,0 +1,163 @@
+internal import LeaseLedger
+
+/// Keeps reports and doctor's tests within a metered uplink's budget of 1 MB a day, whoever asks and however often.
+///
+/// Staying in touch with the contact takes less than half of it. The rest is split into two allowances. The metered node
+/// keeps one, for its reports and for what is asked on that machine. Its contact keeps the other, for the tests of all
+/// other members. The contact also holds the node's report, so a member that asks for it costs the uplink nothing.
+///
+/// It sees only requests. Keepalives, updates and the repair of paths never pass it.
+struct UplinkBudget: Sendable {
+    enum Route: Equatable {
+        case send(PeerRequest, to: NodeID)
+        case end(PeerReply)
+    }
+
+    private struct Kept {
+        /// Nil if the node has not answered.
+        var bytes: [UInt8]?
+        /// When the node has sent it.
+        var at: Instant
+        /// Of the latest requests that have brought a report. A repetition may arrive after the next report.
+        var numbers: [UInt64] = []
+    }
+
+    private let nodeID: NodeID
+    private var own = Allowance(bytesPerDay: 200_000)
+    /// For the tests of metered peers.
+    private var allowances: [NodeID: Allowance] = [:]
+    private var sender = ReportSender()
+    /// The last report from beyond a metered uplink.
+    private var kept: [NodeID: Kept] = [:]
+    /// The nodes whose reports are awaited, by the request's number.
+    private var awaited: [UInt64: NodeID] = [:]
+
+    /// The bytes of a request and its answer on the wire, without a report.
+    static let requestCost = 300
+    /// The same with a usual report, through a contact.
+    private static let reportCost = 450
+    /// Doctor wakes a path, measures it in both directions, and sends its own packets.
+    private static let testCost = 20_000
+    private static let testBytesPerDay = 250_000
+    /// A node renews its report more often, so an older one no longer comes from it.
+    private static let reportLifetime = Duration.seconds(1_800)
+
+    init(nodeID: NodeID) { self.nodeID = nodeID }
+
+    func reportAge(of node: NodeID, at now: Instant) -> Duration? {
+        kept[node].flatMap { $0.bytes == nil ? nil : now - $0.at }
+    }
+
+    mutating func remove(_ node: NodeID) {
+        allowances[node] = nil
+        kept[node] = nil
+    }
+
+    // MARK: Requests of this node
+
+    /// Decides who answers a request for a peer.
+    mutating func route(
+        _ request: PeerRequest, number: UInt64, to peer: NodeID, _ table: RecordTable, _ detector: FailureDetector,
+        isMetered: Bool, _ now: Instant
+    ) -> Route {
+        guard let member = detector.members[peer], member.liveness.isLive else { return .send(request, to: peer) }
+        // Nil unless the peer is metered, and its contact's release keeps a budget.
+        let contact = member.contact.flatMap { table[$0]?.record.keepsBudget == true ? $0 : nil }
+        let liveContact = contact.flatMap { detector.members[$0]?.liveness.isLive == true ? $0 : nil }
+        switch request {
+        case .permitTest:
+            if member.isWatched { return .end(.answered(.permit(true))) }
+            if isMetered, !own.spend(Self.testCost, .normal, at: now) { return .end(.answered(.permit(false))) }
+            if let liveContact { return .send(request, to: liveContact) }
+            return .end(.answered(.permit(member.contact == nil || spendTest(of: peer, now))))
+        case .reportStatus where !member.isWatched:
+            let sendsReports = contact != nil && table[peer]?.record.keepsBudget == true
+            let keeper = sendsReports ? liveContact : nil
+            if isMetered {
+                if !mayRenewReport(of: peer, among: table.count, now) {
+                    return .end(answer(about: peer, now).map(PeerReply.answered) ?? .unanswered)
+                }
+            } else if sendsReports, keeper == nil, let age = reportAge(of: peer, at: now),
+                contact == nodeID || age < Self.reportLifetime, let answer = answer(about: peer, now)
+            {
+                return .end(.answered(answer))
+            }
+            awaited[number] = peer
+            return keeper.map { .send(.keptReport(of: peer), to: $0) } ?? .send(request, to: peer)
+        default: return .send(request, to: peer)
+        }
+    }
+
+    /// A report that has waited for its turn goes first, so that an open page renews those of all members.
+    private mutating func mayRenewReport(of peer: NodeID, among members: Int, _ now: Instant) -> Bool {
+        guard let last = kept[peer] else {
+            own.charge(Self.reportCost, at: now)
+            return true
+        }
+        let cost = Self.reportCost + (last.bytes?.count ?? 0)
+        let hasWaited = now - last.at >= own.time(for: 2 * members * cost)
+        return own.spend(cost, hasWaited ? .normal : .low, at: now)
+    }
+
+    mutating func ended(_ number: UInt64, _ reply: PeerReply, _ now: Instant) {
+        sender.ended(number, isAnswered: reply == .answered(.count(0)))
+        guard let node = awaited.removeValue(forKey: number), reply != .unknown else { return }
+        switch reply {
+        case .answered(.status(let bytes, let ageSeconds)):
+            let sentAt = now + .seconds(-Int64(ageSeconds ?? 0))
+            // The node's own delivery may have overtaken the answer.
+            if let last = kept[node], last.bytes != nil, last.at > sentAt + .seconds(1) { return }
+            kept[node] = Kept(bytes: bytes, at: sentAt, numbers: kept[node]?.numbers ?? [])
+        default: if kept[node]?.numbers.isEmpty != false { kept[node] = Kept(at: now) }
+        }
+    }
+
+    // MARK: The report of this metered node
+
+    mutating func setReport(_ report: OwnReport) { sender.report = report }
+
+    /// The contact keeps the report. While it is down, the members with a working path do.
+    mutating func sendReports(
+        contact: NodeID, _ table: RecordTable, _ detector: FailureDetector, _ now: Instant,
+        using random: inout SplitMix64
+    ) -> [(request: PeerRequest, keeper: NodeID, number: UInt64)] {
+        var nodes = [contact]
+        if detector.members[contact]?.liveness.isLive != true {
+            nodes = detector.live.sorted().filter { node in
+                detector.members[node].map { $0.hasPath && !$0.isWatched && $0.contact == nil } ?? false
+            }
+        }
+        let keepers = nodes.compactMap { table[$0]?.record }.filter(\.keepsBudget).map {
+            ReportSender.Keeper(node: $0.nodeID, runNonce: $0.version.runNonce)
+        }
+        return sender.advance(keepers: keepers, &own, now, using: &random)
+    }
+
+    // MARK: Requests of peers
+
+    /// Nil for a request that is not about the budget, or that has no answer yet.
+    mutating func answer(
+        _ request: PeerRequest, number: UInt64, from sender: NodeID, _ table: RecordTable, _ now: Instant
+    ) -> PeerAnswer? {
+        switch request {
+        case .keepReport(let bytes) where table[sender]?.record.isMetered == true:
+            let numbers = kept[sender]?.numbers ?? []
+            if !numbers.contains(number) {
+                kept[sender] = Kept(bytes: bytes, at: now, numbers: numbers.suffix(1) + [number])
+            }
+            return .count(0)
+        case .keptReport(let node): return answer(about: node, now)
+        case .permitTest(let node) where table[node]?.record.contact == nodeID: return .permit(spendTest(of: node, now))
+        default: return nil
+        }
+    }
+
+    private func answer(about node: NodeID, _ now: Instant) -> PeerAnswer? {
+        guard let last = kept[node], let bytes = last.bytes else { return nil }
+        return .status(bytes, ageSeconds: UInt32(clamping: (now - last.at).components.seconds))
+    }
+
+    private mutating func spendTest(of node: NodeID, _ now: Instant) -> Bool {
+        allowances[node, default: Allowance(bytesPerDay: Self.testBytesPerDay)].spend(Self.testCost, .high, at: now)
+    }
+}

@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
-"""Counts an idle site's bytes at its router, in both directions and with IP headers, by kind of message.
+"""Counts a site's bytes at its router, in both directions and with IP headers, by kind of message.
 
 The site has one machine behind NAT. The first machine has a public address, and each other one a router of its own.
 Several builds run side by side, each in a network of its own. Afterwards every container must still reach the site's.
-Needs root, WireGuard and python3-cryptography."""
+The containers' own packets are left out. Needs root, WireGuard and python3-cryptography."""
 
 import argparse
 import base64
@@ -16,6 +16,7 @@ import sys
 import tempfile
 import time
 from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
@@ -25,7 +26,8 @@ sys.path += [str(Path(__file__).resolve().parents[1] / "Integration" / name) for
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 from network import sweep
-from world import PREFIX, Machine, Router, World, wait_for
+from uplink_cases import CASES, leasectl
+from world import PREFIX, Machine, Router, Space, World, wait_for
 
 # By the type of a datagram's first message: see MessageCoding.swift.
 MESSAGES = {
@@ -35,11 +37,13 @@ MESSAGES = {
     "gossip: updates": [5, 6, 7, 14, 15],
     "gossip: joining": [8, 9],
     "gossip: comparing tables": [10, 11, 12, 13],
-    "gossip: requests": range(48, 54),
+    "gossip: requests": range(48, 55),
     "gossip: search for a path": range(64, 68),
     "gossip: relayed": [68],
     "gossip: documents": [96],
 }
+# WireGuard's data, once the containers' packets are subtracted.
+PROBES = "WireGuard: probes"
 GOSSIP_HEADER = 50
 ETH_P_ALL, ETH_P_IP = 0x0003, 0x0800
 # linux/if_packet.h.
@@ -59,8 +63,7 @@ def kind_of(packet: bytes, cipher: ChaCha20Poly1305) -> str:
     if data[1:4] == bytes(3):
         if data[0] != 4:
             return "WireGuard: handshake"
-        # The containers are idle, so data are feltd's probes.
-        return "WireGuard: keepalive" if len(data) == 32 else "WireGuard: probes"
+        return "WireGuard: keepalive" if len(data) == 32 else PROBES
     if data[:2] != b"FL" or len(data) < 36:
         return "other"
     # See DatagramSealer.swift.
@@ -78,13 +81,15 @@ class Site:
 
     def __init__(self, world: World, options: argparse.Namespace) -> None:
         self.world = world
-        Machine(world, "first")
+        Machine(world, "first", former="first" in options.former_on)
         for number in range(2, options.machines):
-            Machine(world, f"n{number}", router=Router(world, options.routers, lan=f"192.168.{number}"))
+            router = Router(world, options.routers, lan=f"192.168.{number}")
+            Machine(world, f"n{number}", router=router, former=f"n{number}" in options.former_on)
         self.router = Router(world, options.routers)
         if options.round_trip:
             self.router.slow_down(options.round_trip)
-        self.machine = Machine(world, "site", *shlex.split(options.flags), router=self.router)
+        flags = shlex.split(options.flags)
+        self.machine = Machine(world, "site", *flags, router=self.router, former="site" in options.former_on)
         self.cipher = ChaCha20Poly1305(base64.b64decode(world.key.read_bytes()))
         self.sent: Counter[str] = Counter()
         self.received: Counter[str] = Counter()
@@ -100,10 +105,10 @@ class Site:
             return "" if peer.sends_to(self.machine, b"x") else f"{peer.name} does not reach the site"
 
         for peer in self.world.machines[:-1]:
-            wait_for(partial(call, peer), 100)
+            wait_for(partial(call, peer), 200)
 
-    def open_tap(self) -> socket.socket:
-        tap: socket.socket = self.router.inside(lambda: socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM))
+    def open_tap(self, space: Space) -> socket.socket:
+        tap: socket.socket = space.inside(lambda: socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM))
         # An emulated machine can keep this process waiting for a long time.
         tap.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, 1 << 24)
         tap.bind(("eth0", ETH_P_ALL))
@@ -115,6 +120,13 @@ class Site:
             counts = self.sent if direction == socket.PACKET_OUTGOING else self.received
             counts[kind_of(packet, self.cipher)] += len(packet)
 
+    def subtract(self, tap: socket.socket) -> None:
+        """A container's packet crosses the uplink padded to 16 bytes, and with 60 bytes of headers."""
+        packet, (_, protocol, direction, _, _) = tap.recvfrom(1 << 16)
+        if protocol == ETH_P_IP:
+            counts = self.sent if direction == socket.PACKET_OUTGOING else self.received
+            counts[PROBES] -= 60 + (len(packet) + 15) // 16 * 16
+
     def report(self, seconds: float) -> None:
         def show(name: str, sent: int, received: int) -> None:
             daily = (sent + received) / seconds * 86_400 / 1e6
@@ -124,15 +136,17 @@ class Site:
         for kind, _ in (self.sent + self.received).most_common():
             show(kind, self.sent[kind], self.received[kind])
         show("all", self.sent.total(), self.received.total())
+        print(*(line for line in leasectl(self.machine, "status").splitlines() if "a day" in line), sep="\n")
 
 
 def measure(sites: list[Site], seconds: float) -> None:
     with ExitStack() as stack:
-        taps = {stack.enter_context(site.open_tap()): site for site in sites}
+        taps = {stack.enter_context(site.open_tap(site.router)): site.count for site in sites}
+        taps |= {stack.enter_context(site.open_tap(site.machine.container)): site.subtract for site in sites}
         end = time.monotonic() + seconds
         while (left := end - time.monotonic()) > 0:
             for tap in select.select(list(taps), [], [], left)[0]:
-                taps[tap].count(tap)
+                taps[tap](tap)
         # tpacket_stats holds two counters, and the second is that of the drops.
         if any(tap.getsockopt(SOL_PACKET, PACKET_STATISTICS, 8)[4:] != bytes(4) for tap in taps):
             raise RuntimeError("the capture has lost packets")
@@ -146,7 +160,11 @@ def main() -> None:
     parser.add_argument("--backend", default="auto", choices=["auto", "wireguard"])
     parser.add_argument("--flags", default="", help="more flags for the site's feltd, as in --flags=--no-relay")
     parser.add_argument("--round-trip", type=int, default=0, help="of the site's uplink, in milliseconds")
-    parser.add_argument("--settle", type=float, default=200, help="seconds before the counting begins")
+    parser.add_argument("--case", default="idle", choices=CASES, help="what happens meanwhile; see uplink_cases.py")
+    parser.add_argument("--lead", type=float, default=0, help="seconds of the case before the counting begins")
+    parser.add_argument("--former", default="", help="a folder with an earlier release's programs")
+    parser.add_argument("--former-on", nargs="*", default=[], help="the machines that run them: first, n2, site")
+    parser.add_argument("--settle", type=float, default=200, help="idle seconds after the start")
     parser.add_argument("--seconds", type=float, default=600, help="best a multiple of WireGuard's two minutes")
     options = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
@@ -157,12 +175,17 @@ def main() -> None:
         key.write_bytes(base64.b64encode(os.urandom(32)))
         sites = []
         for number, programs in enumerate(options.programs):
-            world = World(Path(folder, str(number)), options.backend, programs, "")
+            world = World(Path(folder, str(number)), options.backend, programs, options.former)
             stack.callback(world.remove)
             sites.append(Site(world, options))
             sites[-1].start()
         time.sleep(options.settle)
-        measure(sites, options.seconds)
+        with ThreadPoolExecutor(len(sites)) as pool:
+            cases = [pool.submit(CASES[options.case], site.world, options.lead + options.seconds) for site in sites]
+            time.sleep(options.lead)
+            measure(sites, options.seconds)
+        for case in cases:
+            case.result()
         for site in sites:
             site.report(options.seconds)
         for site in sites:

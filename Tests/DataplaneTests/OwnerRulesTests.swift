@@ -108,6 +108,15 @@ import Testing
         #expect(copy.dropLast().last?.hasSuffix("-j \(accepting)") == true)
     }
 
+    @Test func `a packet that a runtime accepts above DOCKER-USER does not pass that chain in the copy`() throws {
+        let accept = "-s 10.244.7.0/24 -j ACCEPT"
+        let above = ["FORWARD -j NETAVARK_FORWARD", "NETAVARK_FORWARD \(accept)", "DOCKER-USER -p tcp -j DROP"]
+        let chains = try wanted(tables(above + Self.docker)).chains["filter", default: [:]]
+        let accepting = try #require(chains.first { $0.value.last?.hasSuffix(accept) == true }?.key)
+        let copy = try #require(chains.values.first { $0.last?.hasSuffix("-j DOCKER-USER") == true })
+        #expect(copy.dropLast().last?.hasSuffix("-j \(accepting)") == true)
+    }
+
     @Test func `in the raw table Docker's drops are skipped, and the owner's are not`() throws {
         let rules = ["PREROUTING -d 10.244.7.2/32 ! -i br-1 -j DROP", "PREROUTING -d 10.244.7.3/32 -j DROP"]
         #expect(try copied(tables(rules, policy: "ACCEPT", table: "raw")) == ["-d 10.244.7.3/32 -j DROP"])

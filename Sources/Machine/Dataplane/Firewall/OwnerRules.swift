@@ -43,7 +43,7 @@ struct OwnerRules {
     private let network: AnyIPBlock
     private let tunnels: [String]
     private var authors: RuleAuthors
-    /// The winning chains that are called after a runtime's first rule.
+    /// The winning chains that are called after a runtime's first rule, and also judge the packets that it accepts.
     private var winnersBehindRuntimes: [Substring] = []
     /// Whether another refusal of the owner's stands there. If not, no copy needs the runtimes' rules.
     private var hasRefusalBehindRuntimes = false
@@ -64,7 +64,10 @@ struct OwnerRules {
             let summary = authors.summary(of: rule)
             if summary.isGenerated { isBehindRuntimes = true }
             guard isBehindRuntimes else { continue }
-            if let target = rule.target, RuleAuthors.winningChains.contains(target) {
+            if rule.target == "DOCKER-USER", summary.hasOwnersRefusal {
+                // Another runtime has put its rules above Docker's, so the packets that it accepts never get there.
+                hasRefusalBehindRuntimes = true
+            } else if let target = rule.target, RuleAuthors.winningChains.contains(target) {
                 winnersBehindRuntimes.append(target)
             } else if summary.hasOwnersRefusal, summary.hasWrittenRule {
                 hasRefusalBehindRuntimes = true

@@ -206,7 +206,7 @@ let package = Package(
             exclude: [
                 "demo.py", "with-wireguard", "side-by-side", "FaultInjection", "Chaos", "PythonLab", "PathMatrix",
                 "arm64", "Containers/unpack-debian", "Containers/unpack-oldest", "Containers/start-kubernetes",
-                "Guests/camera.py",
+                "Guests/camera.py", "BusyMachine",
             ]),
     ],
     swiftLanguageModes: [.v6]

@@ -98,13 +98,15 @@ integration-test: test-deps build build-tests
 	$(call TESTS,^IntegrationTests)
 endif
 
-# The long proofs, which take hours. All of them run, even if one fails, and a second run goes on where the first ended.
-DEEP = fresh-seeds wireguard-test former-release-test path-matrix former-paths busy-machine check-restore crash-test sim \
-    fuzz chaos cold-demo test-deb newer-firewalls-test applications-test device-programs-test oldest-programs-test \
-    arm64-test
+# The long proofs, in three lanes: those that wait for real time-outs, those that can bear a busy machine, and those that
+# only compute. All of them run, even if one fails, and a second run goes on where the first ended.
+DEEP_TIMED = fresh-seeds crash-test newer-firewalls-test oldest-programs-test applications-test device-programs-test \
+    test-deb busy-machine
+DEEP_PATIENT = chaos arm64-test former-release-test former-paths path-matrix cold-demo
+DEEP_COMPUTED = sim fuzz check-restore
 .PHONY: deep fresh-seeds
-deep:
-	@MAKEFLAGS="$$MAKEFLAGS MINUTES=20" .ci/deep $(DEEP)
+deep: ci-deps build build-tests former-programs
+	@MAKEFLAGS="$$MAKEFLAGS MINUTES=20" .ci/deep '$(DEEP_TIMED)' '$(DEEP_PATIENT)' '$(DEEP_COMPUTED)'
 
 fresh-seeds: test-deps build build-tests
 	FELT_SEED=$(SEED) $(call TESTS,)
@@ -128,9 +130,11 @@ SINCE_GUESTS = (?!.*(beside.a.metered|prepares.the.admin))
 SINCE_ACCESS = (?!.*(a.cluster.with.auto|ignores.names|access.waits))
 BEFORE_ACCESS = (?!.*managed.shops)
 FORMER_TESTS = ^IntegrationTests[\w./]*Former'"$$except"'
-.PHONY: former-release-test
+.PHONY: former-programs former-release-test
+former-programs: $(FORMER_FOLDERS:%=%/feltd)
+
 former-release-test: JOBS ?= 2
-former-release-test: test-deps build build-tests $(FORMER_FOLDERS:%=%/feltd)
+former-release-test: test-deps build build-tests former-programs
 	$(call EACH_FORMER,except=$$($$former/leasectl --help | grep -q '^  access ' && echo '$(SINCE_ACCESS)' || \
 	    echo '$(BEFORE_ACCESS)'); \
 	    if $$former/leasectl --help | grep -q '^  device '; then except=$$except'$(SINCE_GUESTS)'; fi; \
@@ -144,7 +148,7 @@ path-matrix: test-deps build
 	Integration/with-wireguard $(MATRIX) $(ROWS) --seed $(SEED) --jobs 4
 
 former-paths: OUTAGES = restart,upgrade,uplink
-former-paths: test-deps build $(FORMER_FOLDERS:%=%/feltd)
+former-paths: test-deps build former-programs
 	$(call EACH_FORMER,Integration/with-wireguard $(MATRIX) ^former --former $$former --outages $(OUTAGES))
 
 # Compares a busy machine before feltd, with it, and after `leasectl cleanup`: once for each of SEEDS seeds from SEED on.

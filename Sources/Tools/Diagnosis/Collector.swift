@@ -647,7 +647,8 @@ package struct Collector {
         progress("sending packets to the devices")
         do {
             let peers = testPeers(facts).map(\.lease.nodeID)
-            let trace = DeviceTrace(subnet: subnet, container: container, peers: peers) {
+            let delay = peers.map(facts.members.answerDelay).max() ?? .zero
+            let trace = DeviceTrace(subnet: subnet, container: container, peers: peers, delay: delay) {
                 (try? connect().call(ControlMethods.testPackets, $0))?.sent ?? 0 > 0
             }
             let outcome = try trace.run(devices)

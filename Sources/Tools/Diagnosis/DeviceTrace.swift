@@ -18,6 +18,8 @@ struct DeviceTrace {
     let container: Container?
     /// The nodeIDs of the peers. They take turns, since the allow rules may admit only some of them.
     let peers: [String]
+    /// The `answerDelay` of the slowest.
+    let delay: Duration
     /// Asks a peer for packets. Returns false if it has sent none, as an earlier release does.
     let request: (TestPacketRequest) -> Bool
 
@@ -37,7 +39,7 @@ struct DeviceTrace {
             func read(for time: Duration) throws {
                 if monitor.wait(until: .now + time) { throw DoctorFailure("nft monitor ended: \(monitor.errorText)") }
             }
-            let deadline = ContinuousClock.now + Self.limit
+            let deadline = ContinuousClock.now + Self.limit + delay * 3
             var trace: [TracedPacket] = []
             try read(for: Self.pause)
             // A packet may be lost, so there are at least three rounds while any is missing.
@@ -50,7 +52,7 @@ struct DeviceTrace {
                     if let asked = peer, !ask(asked, for: test) { peer = nil }
                     try read(for: .milliseconds(10))
                 }
-                try read(for: Self.pause)
+                try read(for: Self.pause + (round == 0 ? .zero : delay))
                 trace = TracedPacket.all(in: monitor.text)
             }
             return trace

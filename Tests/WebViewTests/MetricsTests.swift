@@ -17,6 +17,13 @@ import Testing
         #expect(!lines.contains { $0.hasPrefix("felt_members") || $0.hasPrefix("felt_ready") })
     }
 
+    @Test func `only a machine whose report was kept has a series for its age`() {
+        var snapshot = Sample.snapshot(size: 3)
+        snapshot.members[1].reportAgeSeconds = 240
+        let series = text(snapshot).filter { $0.hasPrefix("felt_machine_report_age_seconds{") }
+        #expect(series.count == 1 && series.allSatisfy { $0.contains(#"peer="shop2""#) && $0.contains("} 240") })
+    }
+
     @Test func `the metrics and the page show the same paths`() {
         var snapshot = Sample.snapshot(size: 3)
         var (relayed, failed) = (PathInfo(.relayed), PathInfo(.missing, cause: .nat, message: "<b> is behind NAT"))

@@ -16,8 +16,11 @@ import Testing
         cluster.network.links[slow] = SlowLink(roundTrip: .milliseconds(roundTrip))
         for index in 0..<slow { cluster.start(index, seeds: index == 0 ? [] : [0]) }
         cluster.run(for: .seconds(10))
+        // The five may have chosen the same subnet at once.
+        let yields = cluster.invariants.yields
         cluster.start(slow, seeds: [0])
         cluster.run(for: .seconds(90))
+        #expect(cluster.invariants.yields == yields, "the slow joiner has taken a subnet that is held")
         try #require(cluster.isConverged)
         return cluster
     }
@@ -57,9 +60,20 @@ import Testing
         #expect(isNoticed)
     }
 
-    @Test func `a request waits for a slow node, and a slow joiner takes no subnet that is held`() throws {
+    @Test func `a slow joiner holds its subnet only when its peers have acknowledged it`() throws {
+        var cluster = SimulatedCluster(seed: testSeed, settings: try testSettings("10.244.0.0/16"))
+        for _ in 0..<3 { cluster.addNode() }
+        cluster.addSite([2], behind: .filtering)
+        cluster.network.links[2] = SlowLink(roundTrip: .milliseconds(2_000))
+        for index in 0..<2 { cluster.start(index, seeds: index == 0 ? [] : [0]) }
+        cluster.run(for: .seconds(10))
+        cluster.start(2, seeds: [0])
+        try #require(cluster.run(for: .seconds(60)) { $0.nodes[2].gossip?.ledger?.heldClaim != nil })
+        #expect(cluster.nodes[2].gossip?.ledger?.heldClaim?.claimClass == .confirmed)
+    }
+
+    @Test func `a request waits for a slow node`() throws {
         var cluster = try cluster(roundTrip: 2_700)
-        #expect(cluster.invariants.yields == 0)
         cluster.network.links[slow]?.backlog = .milliseconds(600)
         cluster.run(for: .seconds(30))
         let request = PeerRequest.command(.release, dryRun: true)

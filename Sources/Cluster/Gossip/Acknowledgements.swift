@@ -49,6 +49,12 @@ struct Acknowledgements: Sendable {
         roundTrip.smoothed == nil || now - waitingSince >= roundTrip.timeout
     }
 
+    /// How long a claim waits at least. A slow uplink of this node makes that longer, and one slow peer does not.
+    static func answerTime(_ roundTrips: [RoundTrip]) -> Duration {
+        let times = roundTrips.filter { $0.smoothed != nil }.map { $0.isDistant ? $0.failureTimeout : .zero }.sorted()
+        return times.isEmpty ? .zero : times[times.count / 2]
+    }
+
     /// A datagram that contains only the sender's known record repeats a claim, because the acknowledgement was lost.
     /// - Returns: the version to acknowledge again.
     static func repeatedClaim(in datagram: Datagram, _ ledger: LeaseLedger?) -> RecordVersion? {

@@ -1013,8 +1013,9 @@ package struct Gossip: Sendable {
     private mutating func resendUnacknowledgedClaim(_ now: Instant) {
         let slack = massStart.slack(now, members: liveCount)
         let isWaiting = ledger?.waitsForAcknowledgements == true
-        guard acknowledgements.isReminderDue(isWaiting: isWaiting, slack: slack, now), let ledger, let own = ownRecord
-        else { return }
+        guard acknowledgements.isReminderDue(isWaiting: isWaiting, slack: slack, now) else { return }
+        feedLedger(.answerTime(Acknowledgements.answerTime(detector.live.map(roundTrip))), now)
+        guard let ledger, let own = ownRecord else { return }
         for node in ledger.unacknowledgedPeers.sorted() where acknowledgements.isOverdue(roundTrip(to: node), now) {
             send([own], to: node, piggyback: false)
         }

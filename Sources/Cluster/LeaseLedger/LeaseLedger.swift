@@ -73,6 +73,7 @@ package struct LeaseLedger: Sendable {
     package internal(set) var avoided: IPv4Block?
     /// Subnets that machines outside the cluster use.
     package internal(set) var heldOutside: Set<IPv4Block> = []
+    private var answerTime = Duration.zero
     /// The subnet that an operator wants this node to leave.
     package internal(set) var vacating: IPv4Block?
     /// When the claim on the new subnet was made.
@@ -205,6 +206,7 @@ package struct LeaseLedger: Sendable {
         case .paused(let span):
             clock.exclude(span)
             if span >= lifetimes.claim { mayBeOutdated = true }
+        case .answerTime(let time): answerTime = time
         case .evicted(let nodeID): remove(nodeID, &effects)
         case .endpointAttached:
             if let claim = own.claim, claim.claimClass < .used, claim.claimClass >= .isolated {
@@ -289,7 +291,7 @@ package struct LeaseLedger: Sendable {
     }
 
     /// After this time a claim counts as known to all, and so do the claims of others that precede it.
-    var confirmationTime: Duration { floodingTime * 2 }
+    var confirmationTime: Duration { max(floodingTime * 2, answerTime) }
 
     /// The claim that this node holds and may configure in the kernel: published, past TENTATIVE, and not about to be
     /// given up.

@@ -46,6 +46,8 @@ package enum LedgerInput: Sendable {
     case time(ClusterTime)
     /// The process was suspended or starved of CPU time for this long.
     case paused(Duration)
+    /// Most peers answer within this time.
+    case answerTime(Duration)
     /// Remove this member: the table is full, and the member is made up or long gone.
     case evicted(NodeID)
     /// A container has attached to this node's subnet.

@@ -102,7 +102,7 @@ endif
 # only compute. All of them run, even if one fails, and a second run goes on where the first ended.
 DEEP_TIMED = fresh-seeds crash-test newer-firewalls-test oldest-programs-test applications-test device-programs-test \
     test-deb busy-machine
-DEEP_PATIENT = chaos arm64-test former-release-test former-paths path-matrix cold-demo
+DEEP_PATIENT = chaos arm64-test former-release-test former-paths path-matrix fleet-paths cold-demo
 DEEP_COMPUTED = sim fuzz check-restore
 .PHONY: deep fresh-seeds
 deep: ci-deps build build-tests former-programs
@@ -142,10 +142,14 @@ former-release-test: test-deps build build-tests former-programs
 
 # Real daemons in many topologies, through many outages. ROWS selects topologies.
 MATRIX = Integration/PathMatrix/matrix.py --programs $(RELEASE)
-ROWS = '^(?!former)'
-.PHONY: path-matrix former-paths
+ROWS = '^(?!former|fleet)'
+.PHONY: path-matrix fleet-paths former-paths
 path-matrix: test-deps build
 	Integration/with-wireguard $(MATRIX) $(ROWS) --seed $(SEED) --jobs 4
+
+# So many sites that their idle paths rest on relays.
+fleet-paths: test-deps build
+	Integration/with-wireguard $(MATRIX) ^fleet --outages restart,new-address
 
 former-paths: OUTAGES = restart,upgrade,uplink
 former-paths: test-deps build former-programs

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Counts a site's bytes at its router, in both directions and with IP headers, by kind of message.
 
-The site has one machine behind NAT. The first machine has a public address, and each other one a router of its own.
+The site has one machine behind NAT. The first machines have public addresses, and each other one a router of its own.
 Several builds run side by side, each in a network of its own. Afterwards every container must still reach the site's.
 The containers' own packets are left out. Needs root, WireGuard and python3-cryptography."""
 
@@ -82,7 +82,9 @@ class Site:
     def __init__(self, world: World, options: argparse.Namespace) -> None:
         self.world = world
         Machine(world, "first", former="first" in options.former_on)
-        for number in range(2, options.machines):
+        for number in range(2, options.public + 1):
+            Machine(world, f"n{number}", former=f"n{number}" in options.former_on)
+        for number in range(options.public + 1, options.machines):
             router = Router(world, options.routers, lan=f"192.168.{number}")
             Machine(world, f"n{number}", router=router, former=f"n{number}" in options.former_on)
         self.router = Router(world, options.routers)
@@ -156,6 +158,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("programs", nargs="*", default=[".build/release"], help="folders with feltd")
     parser.add_argument("--machines", type=int, default=5, choices=range(2, 61), metavar="2-60")
+    parser.add_argument("--public", type=int, default=1, choices=range(1, 4), help="how many have a public address")
     parser.add_argument("--routers", default="filtering", choices=["filtering", "symmetric"])
     parser.add_argument("--backend", default="auto", choices=["auto", "wireguard"])
     parser.add_argument("--flags", default="", help="more flags for the site's feltd, as in --flags=--no-relay")

@@ -100,6 +100,14 @@ def metered_sites(world: World, kind: str = "filtering", former: str = "") -> No
     Machine(world, "b", "--metered", router=Router(world, kind), host=20)
 
 
+def fleet(world: World) -> None:
+    """Two relays, and so many sites that their paths rest."""
+    Machine(world, "first")
+    Machine(world, "second")
+    for number in range(13):
+        Machine(world, f"shop{number}", router=Router(world, "filtering"), host=10 + number)
+
+
 def neighbours(world: World, flags: str = "") -> None:
     """Several machines behind one router want the same port (k3s-io/k3s#2701)."""
     Machine(world, "first")
@@ -200,6 +208,7 @@ TOPOLOGIES = {
     "auto-named": Topology("auto", named, "relayed", trial=trials.dynamic_address),
     "auto-sites": Topology("auto", sites, "direct"),
     "auto-slow": Topology("auto", partial(slow, build=sites), "direct", trial=trials.calm),
+    "auto-quiet": Topology("auto", sites, "direct", trial=trials.quiet),
     "auto-neighbours": Topology("auto", neighbours, "lan"),
     "metered-sites": metered("auto", metered_sites, "direct", trial=trials.silence),
     "metered-symmetric": metered("wireguard", partial(metered_sites, kind="symmetric"), "relayed", trial=trials.silence),
@@ -208,11 +217,13 @@ TOPOLOGIES = {
     "metered-one-contact": metered("auto", partial(sites, flags="--metered"), "direct"),
     "metered-neighbours": metered("auto", partial(neighbours, flags="--metered"), "lan"),
     "metered-no-contact": metered("auto", partial(sites, first="--no-relay", flags="--metered"), "direct"),
+    "fleet-resting": Topology("auto", fleet, "direct", trial=trials.resting),
     # A release without auto answers no probes either, so its path shows as unproven.
     "former-neighbour": Topology("auto", partial(lan, former="a")),
     "former-auto": Topology("auto", partial(lan, former="a"), "lan", former_backend="auto"),
     "former-no-vxlan": Topology("auto", partial(unkind_lan, rules=NO_VXLAN, former="a"), former_backend="auto"),
     "former-peer": Topology("wireguard", partial(sites, former="a")),
+    "former-quiet": Topology("wireguard", partial(sites, former="a"), trial=trials.stays_alive),
     "former-first": Topology("wireguard", partial(sites, former="first"), "direct"),
     "former-metered": metered("wireguard", partial(metered_sites, former="a")),
     "former-peer-ports": Topology("wireguard", partial(sites, kind="symmetric", first=PORTS, former="a")),

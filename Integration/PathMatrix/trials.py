@@ -232,13 +232,18 @@ def daily_bytes(router: Router, seconds: int) -> int:
 
 
 def calm(world: World) -> None:
-    """A slow link costs about as much as a fast one."""
-    router = world.machines[-1].router
+    """A slow link costs about as much as a fast one, while its paths have been in use lately."""
+    *peers, last = world.machines
+    router = last.router
     assert router
     costs = {}
     for round_trip in (60, 2000, 700):
         router.slow_down(round_trip)
-        time.sleep(30)
+        time.sleep(15)
+        for _, peer in itertools.product(range(5), peers):
+            last.sends_to(peer, b"x")
+            time.sleep(0.5)
+        time.sleep(10)
         costs[round_trip] = daily_bytes(router, 120)
     assert 0 < max(costs.values()) <= 1.2 * costs[60], f"the bytes a day, by the round trip, are {costs}"
 
@@ -295,6 +300,63 @@ def silence(world: World) -> None:
     daily = daily_bytes(last.router, 120)
     assert 0 < daily < 1e6, f"{last.name} uses {daily} bytes a day"
     first_datagrams(world.machines)
+
+
+def quiet(world: World) -> None:
+    """An idle site without --metered is cheap, can be called, and is missed within a minute of a power cut."""
+    *_, peer, last = world.machines
+    assert last.router
+    time.sleep(240)
+    daily = daily_bytes(last.router, 120)
+    assert 0 < daily < 8e6, f"{last.name} uses {daily} bytes a day"
+    first_datagrams([peer, last])
+    time.sleep(300)
+    # The lab runs no DNS server.
+    findings = set(last.doctor()) - {"names-unanswered"}
+    assert not findings, f"doctor finds {findings} on quiet paths"
+    time.sleep(240)
+    last.power_off()
+    wait_for(lambda: "" if peer.paths().get(last.name) == "none" else f"{peer.name} shows {peer.paths()}", 60)
+    last.power_on()
+
+
+def stays_alive(world: World) -> None:
+    """Nobody takes the machines of a silent cluster for dead."""
+    time.sleep(20)
+    logs = [machine.home / "log" for machine in world.machines]
+    lengths = {log: len(log.read_text()) for log in logs}
+
+    def accusers() -> list[str]:
+        return [log.parent.name for log in logs if "unreachable" in log.read_text()[lengths[log] :]]
+
+    time.sleep(600)
+    assert not accusers(), f"{accusers()} have missed a machine"
+    first_datagrams(world.machines)
+    world.machines[-1].power_off()
+    wait_for(lambda: "" if len(accusers()) == len(logs) - 1 else "a power cut is not logged", 60)
+    world.machines[-1].power_on()
+
+
+def resting(world: World) -> None:
+    """Paths rest on the two relays, and either relay's power cut stops no new call."""
+    *others, last = world.machines
+    relays, sites = others[:2], others[2:]
+
+    def rest() -> str:
+        paths = last.paths()
+        return "" if {paths.get(site.name) for site in sites} == {"idle"} else f"{last.name} shows {paths}"
+
+    for relay in relays:
+        time.sleep(240)
+        wait_for(rest, 120)
+        relay.power_off()
+        for site in sites:
+            wait_for(partial(lane, site, last, "flannel-wg"), 15)
+        relay.power_on()
+    time.sleep(240)
+    wait_for(rest, 120)
+    for site in sites:
+        first_datagrams([site, last])
 
 
 def contact_off(world: World) -> None:

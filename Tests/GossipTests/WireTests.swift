@@ -44,6 +44,7 @@ import Testing
             .pathChallenge(number: random.next(), endpoint: endpoint),
             .pathResponse(number: 5, signature: Array(repeating: 3, count: 64)),
             .pathProbe(PathChallenge(number: 6, target: nodeID, sentTo: endpoint, candidates: [endpoint, endpoint])),
+            .pathProbe(PathChallenge(number: 6, target: nodeID, sentTo: endpoint, candidates: [], offersRest: true)),
             .pathProof(
                 PathProof(number: 7, seenAt: endpoint, candidates: [], signature: Array(repeating: 3, count: 64))),
             .forward(Forwarding(relay: nodeID, target: anyNodeID(&random))), .twinChallenge(number: 8),

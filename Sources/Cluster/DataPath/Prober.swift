@@ -43,6 +43,8 @@ package struct Prober: Sendable {
         case unanswered(NodeID)
         /// A metered path has carried enough to be worth another test.
         case busy(NodeID)
+        /// A quiet path is tested rarely, and at once when it stops being quiet.
+        case quiet(NodeID, Bool)
         /// The daemon has answered it already if it is a question.
         case received(Probe)
         /// The peer has asked for this node's report.
@@ -107,6 +109,7 @@ package struct Prober: Sendable {
     private var random: SplitMix64
     private var peers: [NodeID: Peer] = [:]
     private var heard: [NodeID: Instant] = [:]
+    private var quiet: Set<NodeID> = []
     /// The last one of each path across a metered uplink. It outlasts the times when the path is idle.
     private var measurements: [NodeID: Measurement] = [:]
     private var readsTargetsAt: Instant?
@@ -127,6 +130,10 @@ package struct Prober: Sendable {
     private static let meteredInterval = Duration.seconds(600)
     /// How often a test without an answer is repeated before it waits for that long.
     private static let meteredRetries = 2
+    /// With the test itself, a fault shows within a quarter of an hour.
+    private static let quietInterval = Duration.seconds(860)
+    /// How many times less often a quiet path is measured.
+    private static let quietSearchFactor = 8
     private static let meteredSearchInterval = Duration.seconds(6 * 3_600)
 
     /// - Parameter routeMTUs: those that an earlier instance has left in the kernel.
@@ -176,6 +183,8 @@ package struct Prober: Sendable {
         case .busy(let node): if peers[node]?.nextTest == nil { retest(node, now) } else { reschedule(node, now) }
         case .retest(nil): for (node, peer) in peers where !peer.target.isMetered { remeasure(node, now) }
         case .remeasure(let node): remeasure(node, now)
+        case .quiet(let node, true): quiet.insert(node)
+        case .quiet(let node, false): if quiet.remove(node) != nil { retest(node, now) }
         case .received(let probe):
             heard[probe.sender] = now
             if probe.isAnswer { acceptAnswer(probe, now) } else { noteQuestion(probe, now) }
@@ -195,7 +204,10 @@ package struct Prober: Sendable {
     /// Between two tests of a working path. Large clusters send about one probe in four seconds.
     private var interval: Duration { .seconds(max(18, 4 * (peers.count - 5))) }
 
-    private func interval(for target: Target) -> Duration { target.isMetered ? Self.meteredInterval : interval }
+    private mutating func pause(afterTestOf node: NodeID, _ target: Target) -> Duration {
+        if quiet.contains(node) { return Self.quietInterval * Double.random(in: 0.95...1, using: &random) }
+        return jittered(target.isMetered ? Self.meteredInterval : interval)
+    }
 
     private mutating func wake(at time: Instant) { nextDeadline = min(nextDeadline ?? time, time) }
 
@@ -352,7 +364,7 @@ package struct Prober: Sendable {
         var pause = Duration.seconds(1)
         if works {
             (peer.number, peer.unansweredTests) = (nil, 0)
-            pause = jittered(interval(for: peer.target))
+            pause = self.pause(afterTestOf: node, peer.target)
         } else {
             // Without probes, only a test finds out that the path is back.
             let longest = max(interval, .seconds((peer.mayProbe ? 120 : 20) * unansweredCount))
@@ -380,7 +392,12 @@ package struct Prober: Sendable {
 
     private mutating func noteQuestion(_ probe: Probe, _ now: Instant) {
         guard let peer = peers[probe.sender] else { return }
-        if peer.outcome?.hasPassed != true { reschedule(probe.sender, now) }
+        if peer.outcome?.hasPassed != true {
+            reschedule(probe.sender, now)
+        } else if quiet.contains(probe.sender), peer.isIdle, peer.due > now + Self.roundLimit {
+            // One end's test is enough: if the answer is lost, that end asks this one.
+            schedule(probe.sender, at: now + pause(afterTestOf: probe.sender, peer.target))
+        }
         guard probe.limit != peer.theirLimit else { return }
         // Most paths are equally wide in both directions.
         peers[probe.sender]?.theirLimit = probe.limit
@@ -414,8 +431,9 @@ package struct Prober: Sendable {
         let target = peer.target
         // All searches together send about 30 bytes a second.
         var (untilSearch, untilTest) = (
-            jittered(.seconds(peers.count * target.mtu / 28)), jittered(interval(for: target))
+            jittered(.seconds(peers.count * target.mtu / 28)), pause(afterTestOf: node, target)
         )
+        if quiet.contains(node) { untilSearch *= Self.quietSearchFactor }
         switch step {
         case .send(let sizes):
             for size in sizes { send(to: node, size: size) }

@@ -15,6 +15,8 @@ internal import Paths
 /// The `PathTable` knows how members are reached. A member behind NAT to which it has no path is pinged through the
 /// member's fixed helpers: three members to which a node behind NAT writes regularly, in every release.
 ///
+/// A quiet member's turn is skipped, and its `Guardians` judge it.
+///
 /// A metered node and its peers beyond the LAN do not *watch* each other: they exchange no probes or broadcasts. Its
 /// contact judges its liveness for all, and tells it that of the others.
 struct FailureDetector: Sendable {
@@ -31,6 +33,9 @@ struct FailureDetector: Sendable {
         /// Whether a path to the member works now. `isNear`: on the LAN, although one of the two is metered.
         case path(NodeID, works: Bool, isNear: Bool, RoundTrip)
         case roundTrip(NodeID, RoundTrip)
+        case quiet(NodeID, Bool)
+        /// The containers' packets do not arrive on some path.
+        case doubted
         case negativeAcknowledgement(sequence: UInt32)
         /// The node at `origin` asks whether a metered node, whose contact this node is, is live.
         case inquiry(sequence: UInt32, subject: NodeID, origin: Destination)
@@ -122,6 +127,7 @@ struct FailureDetector: Sendable {
     private var order = ProbeOrder()
     /// The other live members.
     private var unwatched: [NodeID] = []
+    private var guardians: Guardians
     private var hasContact = false
     /// When to look for metered members that nobody vouches for. Nil if there are none.
     private var nextReview: Instant?
@@ -162,6 +168,10 @@ struct FailureDetector: Sendable {
     private static let keepaliveInterval = Duration.seconds(20)
     private static let contactsAtOnce = 8
     private static let contactInterval = Duration.milliseconds(20)
+    /// A member that returns calls by itself. So a guarded node takes only one in so many turns to contact a member that
+    /// has been down for long.
+    private static let guardedContactShare = 12
+    private static let longAbsence = Duration.seconds(180)
     private static let viewLength = 48
     private static let viewPause = Duration.seconds(2)
     /// The pause between two series of re-probes, in case many members are gone for good and one flaps.
@@ -184,6 +194,7 @@ struct FailureDetector: Sendable {
         self.nodeID = nodeID
         self.incarnation = incarnation
         self.timing = timing
+        guardians = Guardians(nodeID: nodeID)
         random = SplitMix64(seed: seed)
     }
 
@@ -200,6 +211,10 @@ struct FailureDetector: Sendable {
             members[subject]?.isNear = isNear
             refile(subject, now)
         case .roundTrip(let subject, let roundTrip): members[subject]?.roundTrip = roundTrip
+        case .quiet(let subject, let isQuiet):
+            members[subject]?.setQuiet(isQuiet, now)
+            if members[subject] != nil { guardians.setQuiet(isQuiet, subject, now) }
+        case .doubted: guardians.hurry(now)
         case .negativeAcknowledgement(let sequence): denied(sequence, now)
         case .inquiry(let sequence, let subject, let origin): vouch(for: subject, sequence, to: origin)
         case .hasContact(let hasContact): setHasContact(hasContact, now)
@@ -212,6 +227,7 @@ struct FailureDetector: Sendable {
             if seen > incarnation, seen <= signed + Rumour.farthest { raiseIncarnation(above: seen) }
         case .behindNAT:
             nextKeepalive = now
+            guardians.noteNAT()
             for subject in members.all.keys { members[subject]?.roundTrip.isRemote = true }
         case .synchronised:
             isSynchronised = true
@@ -231,6 +247,9 @@ struct FailureDetector: Sendable {
         expireSuspicions(now)
         expirePings(now)
         advanceProbe(now)
+        for subject in guardians.advance(members, live: order.members, now) where beginProbe(of: subject, now) {
+            guardians.noteProbe(of: subject, now)
+        }
         advanceContacts(now)
         pingFixedHelpers(now)
         reviewMeteredMembers(now)
@@ -241,7 +260,7 @@ struct FailureDetector: Sendable {
         [
             nextProbe, probes.lazy.map(\.nextStep).min(), nextReconnect, nextContacts, nextKeepalive,
             suspicions.earliestDeadline,
-            pings.earliestDeadline, nextReview,
+            pings.earliestDeadline, nextReview, guardians.nextDeadline,
         ].lazy.compactMap { $0 }.min()
     }
 
@@ -252,6 +271,7 @@ struct FailureDetector: Sendable {
         members[subject] = nil
         suspicions[subject] = nil
         accusers[subject] = nil
+        guardians.remove(subject)
         contacts.removeAll { $0 == subject }
         unasked.removeAll { $0 == subject }
         pings = pings.filter { $0.value.target != subject }
@@ -394,6 +414,7 @@ struct FailureDetector: Sendable {
 
     private mutating func follow(_ record: NodeRecord, _ now: Instant) {
         members[record.nodeID]?.follow(record, now)
+        guardians.follow(record, now)
         if record.contact != nil { nextReview = nextReview ?? now + Self.reviewInterval }
         refile(record.nodeID, now)
     }
@@ -611,10 +632,15 @@ struct FailureDetector: Sendable {
         }
         guard let due = nextProbe, due <= now else { return }
         nextProbe = order.members.isEmpty ? nil : now + scaled(timing.probeInterval)
-        guard probes.count < Self.maxProbes, let target = order.nextMember(using: &random),
-            let member = members[target],
+        guard probes.count < Self.maxProbes, let target = order.nextMember(using: &random) else { return }
+        if !guardians.spares(target) { _ = beginProbe(of: target, now) }
+    }
+
+    /// - Returns: false if the member is being probed already, or too many others are.
+    private mutating func beginProbe(of target: NodeID, _ now: Instant) -> Bool {
+        guard probes.count < Self.maxProbes, let member = members[target],
             !probes.contains(where: { $0.target == target })
-        else { return }
+        else { return false }
         counters[.probes, default: 0] += 1
         let sequence = newSequence()
         let deadline = now + probeTimeout(of: target)
@@ -623,6 +649,7 @@ struct FailureDetector: Sendable {
                 target: target, incarnation: member.incarnation, sequence: sequence, deadline: deadline,
                 nextStep: min(now + member.roundTrip.timeout, deadline)))
         ping(target, sequence, .probe, deadline: deadline, now)
+        return true
     }
 
     private func probeTimeout(of subject: NodeID) -> Duration {
@@ -791,7 +818,9 @@ struct FailureDetector: Sendable {
     private mutating func advanceContacts(_ now: Instant) {
         if let due = nextReconnect, due <= now {
             nextReconnect = down.isEmpty ? nil : now + random.jittered(timing.reconnect)
-            if isSynchronised, let subject = down.randomElement(using: &random) { contact(subject, now) }
+            if isSynchronised, let subject = down.randomElement(using: &random), isWorthContacting(subject, now) {
+                contact(subject, now)
+            }
         }
         guard let due = nextContacts, due <= now else { return }
         if reprobeDue <= now { contactUnasked() }
@@ -804,6 +833,13 @@ struct FailureDetector: Sendable {
         } else {
             nextContacts = unasked.isEmpty ? nil : reprobeDue
         }
+    }
+
+    private mutating func isWorthContacting(_ subject: NodeID, _ now: Instant) -> Bool {
+        guard guardians.isGuarded, let member = members[subject], now - member.since >= Self.longAbsence else {
+            return true
+        }
+        return Int.random(in: 0..<Self.guardedContactShare, using: &random) == 0
     }
 
     private mutating func contactUnasked() {
@@ -998,6 +1034,10 @@ package struct Member: Sendable {
     /// False if a metered uplink lies between the two nodes.
     package fileprivate(set) var isWatched = true
     fileprivate var isNear = false
+    private var isQuiet = false
+    private var quietUntil: Instant?
+    fileprivate(set) var canGuard = false
+    fileprivate(set) var needsGuardians = false
     /// When the member was last heard or its contact was last seen live. Matters only if it is metered.
     fileprivate var vouchedAt = Instant.zero
     /// Since when this metered member has left its contact's searches unanswered.
@@ -1017,6 +1057,16 @@ package struct Member: Sendable {
     fileprivate(set) var lastCorrection: Instant?
 
     package var roundTripTime: Duration? { roundTrip.smoothed }
+
+    /// How long ago the member was last heard. While it is quiet, the word of its guardians counts as that.
+    package func silence(at now: Instant) -> Duration? {
+        isQuiet ? .zero : [lastHeard, quietUntil].compactMap(\.self).max().map { now - $0 }
+    }
+
+    fileprivate mutating func setQuiet(_ new: Bool, _ now: Instant) {
+        if isQuiet { quietUntil = now }
+        isQuiet = new
+    }
 
     init(endpoint: Endpoint, liveness: Liveness, incarnation: UInt64, since: Instant, isAssumed: Bool = false) {
         self.endpoint = endpoint
@@ -1039,6 +1089,8 @@ package struct Member: Sendable {
         endpoint = record.endpoint
         isBehindNAT = record.isBehindNAT
         contact = record.contact
+        canGuard = record.keepsBudget && !record.isBehindNAT
+        needsGuardians = record.allowsQuiet && record.isBehindNAT
         vouchedAt = now
     }
 

@@ -145,12 +145,17 @@ package struct Gossip: Sendable {
             if isRunning { send(messages, to: Destination(endpoint), piggyback: false) }
         case .deliver(let messages, let node): if isRunning { send(messages, to: node, piggyback: false) }
         case .addresses(let addresses): feedPaths(.addresses(addresses), now)
-        case .invalidatePath(let node): feedPaths(.doubted(node), now)
+        case .invalidatePath(let node):
+            feedPaths(.doubted(node), now)
+            feedDetector(.doubted, now)
         case .candidates(let endpoints, let node): feedPaths(.named(endpoints, node), now)
         case .avoidPaths(let paths, let node): feedPaths(.avoid(paths, node), now)
         case .traffic(let node, let isActive):
             feedPaths(.traffic(node, isActive: isActive), now)
             if isActive { metered.needContact(now) }
+        case .quiet(let node, let isQuiet):
+            feedPaths(.quiet(node, isQuiet), now)
+            feedDetector(.quiet(node, isQuiet), now)
         case .request(let request, let peer, let number): ask(request, number: number, of: peer, now)
         case .report(let report): budget.setReport(report)
         case .publish(let kind, let body): feedDocuments(.publish(kind, body), now)

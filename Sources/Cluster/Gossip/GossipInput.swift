@@ -30,6 +30,8 @@ package enum GossipInput: Sendable {
     case avoidPaths([Path], to: NodeID)
     /// Containers' packets have begun to pass on an idle path, or have ended.
     case traffic(with: NodeID, isActive: Bool)
+    /// No container has used a working path through NAT for minutes, or that has ended.
+    case quiet(NodeID, Bool)
     /// Send a request to a peer. `requestEnded` reports the result with the same number.
     case request(PeerRequest, to: NodeID, number: UInt64)
     /// What this metered node would report now.

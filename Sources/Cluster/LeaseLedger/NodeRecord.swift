@@ -99,7 +99,8 @@ package struct NodeRecord: Hashable, Sendable {
     package var reportsStatus = false
     /// Whether the node's release knows metered nodes and their contacts. Only together with `provesPaths`.
     package var knowsContacts = false
-    /// Whether the node's release keeps a metered uplink's budget, at either end. Only together with `provesPaths`.
+    /// Whether the node's release keeps a metered uplink's budget at either end, and knows quiet paths. Only together
+    /// with `provesPaths`.
     package var keepsBudget = false
     /// --metered.
     package var isMetered = false
@@ -187,6 +188,9 @@ package struct NodeRecord: Hashable, Sendable {
 
     /// Whether the node's path to a metered peer can be idle: WireGuard must share gossip's port and its mappings.
     package var pausesPaths: Bool { knowsContacts && wireGuard?.port == endpoint.port }
+
+    /// Whether the node can let an unused path through NAT be quiet.
+    package var allowsQuiet: Bool { keepsBudget && pausesPaths && contact == nil }
 
     package var canBeContact: Bool {
         knowsContacts && relaysPackets && !isMetered && !isBehindNAT && role != .departed

@@ -63,6 +63,8 @@ package struct PathStatus: Hashable, Sendable {
     package var isOnDemand = false
     /// Whether it is on demand, and no container uses it.
     package var isIdle = false
+    /// Whether it leads through a relay only because no container uses it.
+    package var isResting = false
 
     package var isProven: Bool { if case .proven = evidence { true } else { false } }
 }

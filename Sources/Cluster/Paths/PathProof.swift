@@ -24,10 +24,13 @@ package struct PathChallenge: Hashable, Sendable {
     package var sentTo: Endpoint
     /// Where other members see the sender.
     package var candidates: [Endpoint]
+    /// Whether the sender offers to let the pair's path rest on this relay. Then the target does not search.
+    package var offersRest: Bool
 
     package static let maxCandidates = 3
 
-    package init(number: UInt64, target: NodeID, sentTo: Endpoint, candidates: [Endpoint]) {
+    package init(number: UInt64, target: NodeID, sentTo: Endpoint, candidates: [Endpoint], offersRest: Bool = false) {
+        self.offersRest = offersRest
         self.number = number
         self.target = target
         self.sentTo = sentTo
@@ -84,7 +87,7 @@ package enum PathMessage: Hashable, Sendable {
 /// The questions about paths that wait for an answer. Limits how many a node asks, and how many answers it signs.
 struct Challenges: Sendable {
     enum Question: Hashable {
-        case probe(Destination)
+        case probe(Destination, offersRest: Bool = false)
         /// A `pathChallenge`, for a peer that does not know probes.
         case challenge(Endpoint)
         /// A ping, for a peer that does not know probes.

@@ -20,6 +20,8 @@ package import LeaseLedger
 ///
 /// A path across a metered uplink is *dormant* while no container uses it: it leads through the metered node's contact,
 /// and has no checks, searches or keepalives. Traffic starts a search.
+///
+/// Another path that no container uses is *quiet*, and may rest on a relay (`QuietPaths`). Any search ends the rest.
 package struct PathTable: Sendable {
     package enum Input {
         /// A peer's record is new or has changed. `stored`: the endpoint that an earlier instance has proven.
@@ -49,6 +51,7 @@ package struct PathTable: Sendable {
         case avoid([Path], NodeID)
         /// Containers' packets have begun to pass on an idle path, or have ended.
         case traffic(NodeID, isActive: Bool)
+        case quiet(NodeID, Bool)
         case paused(Duration)
         /// The node's timer was late by this much.
         case delayed(Duration)
@@ -83,6 +86,7 @@ package struct PathTable: Sendable {
     /// The peers with a working direct path. Only these are asked to relay.
     private var reached: Set<NodeID> = []
     private var detoured: Set<NodeID> = []
+    private var quiet = QuietPaths()
     /// The metered peers whose contact this node is.
     private var beacons: [Beacon: NodeID] = [:]
     private var challenges = Challenges()
@@ -109,6 +113,7 @@ package struct PathTable: Sendable {
     private static let sourcePause = Duration.milliseconds(250)
     private static let roundPause = Duration.milliseconds(20)
     private static let relaysPerRound = 2
+    private static let quietSearchPause = Duration.seconds(900)
     /// Anybody on the way can repeat a beacon, and the probes cost the metered node.
     private static let beaconPause = Duration.seconds(10)
 
@@ -154,6 +159,7 @@ package struct PathTable: Sendable {
             guard let previous = peers[node], previous.isInUse != isActive else { break }
             peers[node]?.isInUse = isActive
             updateKeepalive(of: node, after: previous, now)
+        case .quiet(let node, let isQuiet): setQuiet(isQuiet, node, now)
         case .paused(let span):
             stalledAt = now
             checks.delayAll(by: span)
@@ -172,7 +178,10 @@ package struct PathTable: Sendable {
         for (node, check) in checks.due(now) { advance(check, of: node, now) }
         if let due = nextSearch, due <= now { advanceSearches(now) }
         if let due = nextReconnect, due <= now { reconnect(now) }
-        if let due = nextKeepalive, due <= now { sendKeepalives(now) }
+        if let due = nextKeepalive, due <= now {
+            sendKeepalives(now)
+            offerRests(now)
+        }
     }
 
     /// The latest time for the next `handle(.tick)`. Nil if only another input can change anything.
@@ -184,6 +193,7 @@ package struct PathTable: Sendable {
     package mutating func remove(_ node: NodeID, at now: Instant) -> [Effect] {
         (peers[node], findings[node], checks[node], searches[node]) = (nil, nil, nil, nil)
         detoured.remove(node)
+        quiet.remove(node)
         loseRelay(node, now)
         forgetBeacon(of: node)
         defer { effects = [] }
@@ -259,7 +269,7 @@ package struct PathTable: Sendable {
     package func status(of node: NodeID, at now: Instant) -> PathStatus? {
         guard let peer = peers[node] else { return nil }
         let (found, rank) = (findings[node], rank(of: peer.path, to: peer))
-        let evidence = hasOldProof(peer, now) ? .untested : peer.evidence
+        let evidence = hasOldProof(node, peer, now) ? .untested : peer.evidence
         let isOnDemand = peer.crossesMeteredUplink && peer.published.pausesPaths
         let isSeenElsewhere = found?.seenAs.map { !surroundings.isOwn($0.address) } ?? false
         return PathStatus(
@@ -267,12 +277,14 @@ package struct PathTable: Sendable {
             isTranslated: rank == .translated || rank != .lan && isSeenElsewhere,
             fallback: carriesPackets(peer) ? nil : found?.relayPort ?? found?.reported.first,
             detour: peer.avoids(peer.path) ? peer.detour : nil, isOnDemand: isOnDemand,
-            isIdle: isOnDemand && !peer.isInUse)
+            isIdle: isOnDemand && !peer.isInUse, isResting: quiet.isResting(node))
     }
 
     /// The failure detector pings each peer at least once in two rounds, one peer a second.
-    private func hasOldProof(_ peer: PathTableRow, _ now: Instant) -> Bool {
-        guard case .proven(let time) = peer.evidence, !peer.crossesMeteredUplink else { return false }
+    private func hasOldProof(_ node: NodeID, _ peer: PathTableRow, _ now: Instant) -> Bool {
+        guard case .proven(let time) = peer.evidence, !peer.crossesMeteredUplink, !quiet.isQuiet(node) else {
+            return false
+        }
         return now - time > .seconds(30 + 2 * peers.count)
     }
 
@@ -425,8 +437,9 @@ package struct PathTable: Sendable {
         if !peer.works, peer.path == .direct(source) { probe(node, on: peer.path, now) }
     }
 
-    /// Whether the pair's keepalive policy permits a probe on `path`.
-    private func mayTry(_ path: Path, to peer: PathTableRow) -> Bool {
+    /// Whether the pair's keepalive policy or its rest permits a probe on `path`.
+    private func mayTry(_ path: Path, to node: NodeID, _ peer: PathTableRow) -> Bool {
+        if quiet.isResting(node) { return path.relay != nil }
         if peer.isDormant { return isOnLAN(path, to: peer) }
         return !peer.crossesMeteredUplink || path.relay == nil || path.relay == peer.goBetween
     }
@@ -448,6 +461,7 @@ package struct PathTable: Sendable {
         let keepalivePolicy = keepalivePolicy(of: node, previous)
         guard keepalivePolicy != previous.keepalivePolicy else { return }
         peers[node]?.keepalivePolicy = keepalivePolicy
+        if quiet.isResting(node) { search(for: node, now) }
         updateKeepalive(of: node, after: previous, now)
     }
 
@@ -472,6 +486,75 @@ package struct PathTable: Sendable {
         searches[node] = nil
         loseRelay(node, now)
         if peer.isLive { search(for: node, now) }
+    }
+
+    // MARK: Quiet paths
+
+    private mutating func setQuiet(_ isQuiet: Bool, _ node: NodeID, _ now: Instant) {
+        guard let peer = peers[node], isQuiet != quiet.isQuiet(node) else { return }
+        // The age of its proof counts again, or no longer.
+        minorChanges += 1
+        if isQuiet { return quiet.add(node) }
+        quiet.remove(node)
+        guard peer.isLive, !peer.isLost else { return }
+        check(node, now)
+        if peer.path.relay != nil { search(for: node, now) }
+    }
+
+    /// The public members that relay packets, and that this node reaches directly.
+    private var publicRelays: [NodeID] {
+        reached.filter { peers[$0].map { $0.published.relaysPackets && !$0.published.isBehindNAT } == true }
+    }
+
+    /// The relays on which a path may rest. Empty if this node keeps a mapping to every peer.
+    private var restingPlaces: [NodeID] {
+        guard surroundings.isBehindNAT, surroundings.contact == nil,
+            peers.all.values.count(where: \.published.isBehindNAT) >= QuietPaths.maxMappings
+        else { return [] }
+        let relays = publicRelays
+        return relays.count >= QuietPaths.minRelays ? relays : []
+    }
+
+    /// A path within a site stays direct. So does one that is a leg of another pair's relay.
+    private func mayRest(_ node: NodeID) -> Bool {
+        guard let peer = peers[node], quiet.isQuiet(node), peer.works, peer.published.isBehindNAT,
+            peer.keepalivePolicy == .always, peer.avoided.isEmpty
+        else { return false }
+        if let last = peer.lastDirect, rank(of: .direct(last), to: peer) <= .privateNetwork { return false }
+        return !peers.all.values.contains { $0.path.relay == node || $0.detour == node }
+    }
+
+    private mutating func offerRests(_ now: Instant) {
+        let relays = restingPlaces
+        guard !relays.isEmpty else { return }
+        for node in quiet.awaitingOffer(at: now, where: mayRest) {
+            let ranked = relays.sorted { spread($0, for: node) < spread($1, for: node) }
+            let relay = ranked[quiet.countOffer(to: node, at: now) % ranked.count]
+            probe(node, on: .relayed(by: relay), offersRest: true, now)
+        }
+    }
+
+    private func mayRest(_ node: NodeID, on path: Path) -> Bool {
+        path.relay.map(restingPlaces.contains) == true && mayRest(node)
+    }
+
+    /// - Returns: whether this node agrees.
+    private mutating func acceptRest(with node: NodeID, on path: Path, _ now: Instant) -> Bool {
+        guard mayRest(node, on: path) else { return false }
+        if quiet.owesOffer(to: node, at: now) {
+            _ = quiet.countOffer(to: node, at: now)
+            probe(node, on: path, offersRest: true, now)
+        }
+        return true
+    }
+
+    /// The peer has agreed to an offer that was sent at `sentAt`.
+    private mutating func rest(_ node: NodeID, on path: Path, sentAt: Instant, _ now: Instant) {
+        guard mayRest(node, on: path) else { return }
+        quiet.rest(node)
+        // The routers will forget the pair's ports.
+        (searches[node], findings[node]) = (nil, nil)
+        prove(path, to: node, sentAt: sentAt, now)
     }
 
     // MARK: The path in use
@@ -504,6 +587,7 @@ package struct PathTable: Sendable {
 
     private mutating func lose(_ node: NodeID, _ now: Instant) {
         guard let peer = peers[node], !peer.isDormant else { return }
+        quiet.wake(node)
         if peer.isLive, !peer.isLost || searches[node] == nil { search(for: node, now) }
         if !peer.isLost || !peer.isLive { peers[node]?.evidence = .lost }
         guard !peer.isLost else { return }
@@ -513,10 +597,19 @@ package struct PathTable: Sendable {
     }
 
     private mutating func loseRelay(_ relay: NodeID, _ now: Instant) {
-        reached.remove(relay)
+        let wasReached = reached.remove(relay) != nil
         // The search for a relayed peer never ends.
         for node in searches.keys.filter({ peers[$0]?.path == .relayed(by: relay) }).sorted() { lose(node, now) }
         for node in detoured.sorted() where peers[node]?.detour == relay { setDetour(nil, to: node, now) }
+        guard wasReached, peers[relay]?.published.isBehindNAT != true else { return }
+        let hasEnoughRelays = publicRelays.count >= QuietPaths.minRelays
+        for node in quiet.resting {
+            if peers[node]?.path.relay == relay {
+                lose(node, now)
+            } else if !hasEnoughRelays {
+                search(for: node, now)
+            }
+        }
     }
 
     private mutating func avoid(_ paths: [Path], to node: NodeID, _ now: Instant) {
@@ -535,10 +628,11 @@ package struct PathTable: Sendable {
 
     /// The peer has answered a question that was sent on `path` at `sentAt`.
     private mutating func prove(_ path: Path, to node: NodeID, sentAt: Instant, _ now: Instant) {
-        guard let previous = peers[node], path == previous.path || isBetter(path, for: previous),
-            mayTry(path, to: previous), destination(of: node, on: path) != nil
+        let isResting = quiet.isResting(node)
+        guard let previous = peers[node], path == previous.path || isResting || isBetter(path, for: previous),
+            mayTry(path, to: node, previous), destination(of: node, on: path) != nil
         else { return }
-        if !previous.works || hasOldProof(previous, now) { minorChanges += 1 }
+        if !previous.works || hasOldProof(node, previous, now) { minorChanges += 1 }
         var peer = previous
         peer.hasMoved = false
         if sentAt >= stalledAt {
@@ -555,7 +649,7 @@ package struct PathTable: Sendable {
         if path != previous.path || previous.isLost || !isPlain(peer) { effects.append(.changed(node)) }
         if carriesPackets(peer) { findings[node]?.relayPort = nil }
         if peer.mayPassFirewall { nextKeepalive = nextKeepalive ?? now + Self.keepaliveInterval }
-        if peer.isLive, searches[node] == nil, !isBest(peer) || peer.lacksDetour { search(for: node, now) }
+        if peer.isLive, !isResting, searches[node] == nil, !isBest(peer) || peer.lacksDetour { search(for: node, now) }
         guard path.endpoint != nil else { return loseRelay(node, now) }
         // The peer may be the relay that other searches have lacked.
         guard reached.insert(node).inserted, previous.isLost || reached.count <= Self.relaysPerRound else { return }
@@ -566,8 +660,8 @@ package struct PathTable: Sendable {
 
     /// A datagram on another path than the one in use suggests that the peer has moved, or has found a better path.
     private mutating func heard(_ node: NodeID, from source: Destination, _ now: Instant) {
-        guard let peer = peers[node], case let path = source.path else { return }
-        guard path != peer.path || peer.isLost, mayTry(path, to: peer) else { return }
+        guard let peer = peers[node], !quiet.isResting(node), case let path = source.path else { return }
+        guard path != peer.path || peer.isLost, mayTry(path, to: node, peer) else { return }
         guard path.endpoint.map(surroundings.mayBePeer) ?? true else { return }
         let found = findings[node] ?? PathTableRow.Findings()
         let isPromising = isBetter(path, for: peer) && (peer.isLost || path.endpoint != nil || !isPlain(peer))
@@ -584,6 +678,7 @@ package struct PathTable: Sendable {
     // MARK: Searches
 
     private mutating func search(for node: NodeID, _ now: Instant) {
+        quiet.wake(node)
         searches[node, default: HolePunchSchedule(at: now)].restart(now)
         nextSearch = now
     }
@@ -641,6 +736,7 @@ package struct PathTable: Sendable {
         findings[node]?.source = nil
         // In a large cluster, all searches together send a few datagrams a second.
         var longest = Duration.seconds(max(60, searches.count * (peer.worksDirectly ? 2 : 6)))
+        if quiet.isQuiet(node) { longest = max(longest, Self.quietSearchPause) }
         if peer.crossesMeteredUplink, peer.works { longest = .seconds(3_600) }
         if !carriesPackets(peer), peer.published.isBehindNAT || surroundings.isBehindNAT {
             // A member that was restarted opens its ports again only when it is asked.
@@ -687,15 +783,16 @@ package struct PathTable: Sendable {
         return mixed.next()
     }
 
-    private mutating func probe(_ node: NodeID, on path: Path, _ now: Instant) {
-        guard let peer = peers[node], mayTry(path, to: peer), let destination = destination(of: node, on: path) else {
-            return
-        }
+    private mutating func probe(_ node: NodeID, on path: Path, offersRest: Bool = false, _ now: Instant) {
+        guard let peer = peers[node], mayTry(path, to: node, peer), let destination = destination(of: node, on: path)
+        else { return }
         let endpoint = destination.endpoint
         if peer.published.provesPaths {
-            guard let number = challenges.open(.probe(destination), to: node, now, using: &random) else { return }
-            let candidates = path.relay == nil ? [] : surroundings.observed
-            let probe = PathChallenge(number: number, target: node, sentTo: endpoint, candidates: candidates)
+            let question = Challenges.Question.probe(destination, offersRest: offersRest)
+            guard let number = challenges.open(question, to: node, now, using: &random) else { return }
+            let candidates = path.relay == nil || offersRest ? [] : surroundings.observed
+            let probe = PathChallenge(
+                number: number, target: node, sentTo: endpoint, candidates: candidates, offersRest: offersRest)
             effects.append(.send(.probe(probe), to: destination))
         } else if path.relay != nil {
             return
@@ -771,7 +868,10 @@ package struct PathTable: Sendable {
     ) {
         guard challenges.spendSignature(now) else { return }
         let isRelayed = source.forwarding != nil
-        if isRelayed {
+        if quiet.isResting(node), !probe.offersRest { search(for: node, now) }
+        if probe.offersRest {
+            guard acceptRest(with: node, on: source.path, now) else { return }
+        } else if isRelayed {
             noteReported(probe.candidates, of: node, now)
             // The peer has no direct path, whatever this node believes.
             if !peer.isLost, peer.path.endpoint != nil { check(node, isAwake: true, now) }
@@ -794,15 +894,18 @@ package struct PathTable: Sendable {
     private mutating func accept(
         _ proof: PathProof, by node: NodeID, _ peer: PathTableRow, from source: Destination, _ now: Instant
     ) {
-        guard let open = challenges.close(proof.number, by: node, now), case .probe(let probed) = open.question else {
-            return
-        }
+        guard let open = challenges.close(proof.number, by: node, now),
+            case .probe(let probed, let offersRest) = open.question
+        else { return }
         // A machine with several addresses may answer from another one.
         let isPublished = probed.path.endpoint.map(peer.published.endpoints.contains) == true
         let signed = proof.signedBytes(prover: node, challenger: identity.nodeID, sentTo: probed.endpoint)
         guard source.path == probed.path || isPublished && source.forwarding == nil,
             verify(proof.signature, signed, peer.published.publicKey)
         else { return }
+        if offersRest { return rest(node, on: probed.path, sentAt: open.sentAt, now) }
+        // The answer to a search from before the rest.
+        if quiet.isResting(node) { return }
         prove(probed.path, to: node, sentAt: open.sentAt, now)
         if probed.forwarding == nil {
             if peers[node]?.path == probed.path { noteSeen(at: proof.seenAt, by: node, now) }

@@ -48,6 +48,12 @@ struct PeerPath {
 
     var isOnDemand: Bool { status?.isOnDemand == true && !hasLinkProof }
 
+    /// Whether the path passes NAT, and WireGuard's counters show whether containers use it.
+    var mayBeQuiet: Bool {
+        guard own.allowsQuiet, peer.allowsQuiet, own.isBehindNAT || peer.isBehindNAT else { return false }
+        return isLive && route?.isEncrypted == true && status?.rank != .lan && !hasLinkProof
+    }
+
     private var isShared: Bool { own.sharesPort && peer.sharesPort }
 
     /// The member that passes the packets on.

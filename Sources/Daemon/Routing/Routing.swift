@@ -37,6 +37,7 @@ package struct Routing: Sendable {
     private var pathMemory: PathMemory
     private var names = PublicNames()
     private var traffic = TrafficWatch()
+    private var quiet = QuietWatch()
     private(set) var permits = TestPermits()
     /// The same routes as in the router that the frames pass, so that it gives each peer the same address.
     private var frames: FrameRouter
@@ -125,6 +126,7 @@ package struct Routing: Sendable {
                 gossip.ledger?.table[node]?.record.wireGuard.flatMap { counters[$0.publicKey] }
             }
             carryOut(traffic.follow(countersOf, at: now, roundTrip: gossip.roundTrip, isHeld: gossip.holdsPath), moment)
+            carryOut(quiet.follow(countersOf, at: now, outcome: prober.outcome), moment)
         case .session(let session, let node):
             if handshakes.note(session, with: node, at: now), let key = wireGuardKey(of: node, moment) {
                 effects.append(.restartHandshake(key: key))
@@ -393,6 +395,9 @@ package struct Routing: Sendable {
     private mutating func pathChanged(to node: NodeID, _ moment: Moment) {
         routeFrames(to: node, moment)
         reviewPath(to: node, moment)
+        if moment.gossip.path(to: node, at: moment.now)?.isResting != true {
+            carryOut(quiet.noteChange(of: node, at: moment.now), moment)
+        }
         // A probe would wake a path that has just become idle.
         if moment.gossip.path(to: node, at: moment.now)?.isOnDemand != true { feedProber(.retest(node), moment) }
         // Another relay does not change the plan.
@@ -458,7 +463,18 @@ package struct Routing: Sendable {
         }
     }
 
-    // MARK: Paths on demand
+    // MARK: Quiet paths, and paths on demand
+
+    private mutating func carryOut(_ wanted: [QuietWatch.Effect], _ moment: Moment) {
+        for effect in wanted {
+            switch effect {
+            case .quiet(let node, let isQuiet):
+                effects.append(.gossip(.quiet(node, isQuiet)))
+                feedProber(.quiet(node, isQuiet), moment)
+            case .used(let node): traffic.noteUse(of: node, at: moment.now)
+            }
+        }
+    }
 
     private mutating func carryOut(_ wanted: [TrafficWatch.Effect], _ moment: Moment) {
         for effect in wanted {
@@ -470,7 +486,8 @@ package struct Routing: Sendable {
                 effects.append(.gossip(.invalidatePath(node)))
                 feedProber(.unanswered(node), moment)
             case .stalled(let node): effects.append(.gossip(.invalidatePath(node)))
-            case .test(let node): feedProber(.busy(node), moment)
+            case .test(let node):
+                if moment.gossip.path(to: node, at: moment.now)?.isOnDemand == true { feedProber(.busy(node), moment) }
             }
         }
     }
@@ -494,7 +511,7 @@ package struct Routing: Sendable {
         let contact = moment.gossip.contact
         let due = names.takeDue(at: moment.now, isMetered: contact != nil) { node in
             guard let status = moment.gossip.path(to: node, at: moment.now) else { return true }
-            if node != contact, status.isIdle { return false }
+            if node != contact, status.isIdle || status.isResting { return false }
             return !status.isProven || status.path.relay != nil
         }
         effects += due.map { .resolve($0.name, of: $0.node) }
@@ -628,7 +645,7 @@ package struct Routing: Sendable {
         for effect in prober.handle(input, at: moment.now, roundTrip: { moment.gossip.roundTrip(to: $0) }) {
             switch effect {
             case .readTargets: readTargets(moment)
-            case .send(let probe, let endpoint): effects.append(.sendProbe(probe, to: endpoint))
+            case .send(let probe, let endpoint): send(probe, to: endpoint, moment)
             case .ask(let node):
                 askForReport(node, moment)
                 readSession(with: node, moment)
@@ -648,6 +665,11 @@ package struct Routing: Sendable {
             case .resized(let node, let mtu): effects.append(.notify(.resized(node, mtu: mtu)))
             }
         }
+    }
+
+    private mutating func send(_ probe: Probe, to endpoint: Endpoint, _ moment: Moment) {
+        effects.append(.sendProbe(probe, to: endpoint))
+        quiet.noteProbe(to: endpoint.address, at: moment.now)
     }
 
     /// The probes may be waiting for a handshake. On a LAN, two of them hardly ever cross.
@@ -671,6 +693,9 @@ package struct Routing: Sendable {
         let contactPath = moment.gossip.contact.flatMap { moment.gossip.path(to: $0, at: moment.now) }
         let uplink = contactPath?.seenAs ?? moment.gossip.observedEndpoints.first
         let targets = paths.compactMapValues { $0.probeTarget(in: plan, uplink: uplink?.address) }
+        let mayBeQuiet = targets.filter { paths[$0.key]?.mayBeQuiet == true }.mapValues(\.endpoint.address)
+        carryOut(quiet.watch(mayBeQuiet, at: moment.now), moment)
+        traffic.keepReading(!mayBeQuiet.isEmpty, at: moment.now)
         feedProber(.targets(targets, routed: Set(plan.peers.map(\.subnet))), moment)
         feedJudge(.targets(paths.compactMapValues { $0.judgeTarget(in: plan) }), moment)
     }
@@ -684,6 +709,7 @@ package struct Routing: Sendable {
             let isInSubnet = record.claimants.contains { $0.claim.subnet.contains(address) }
             guard isInSubnet || record.publicIPs.contains(source.address) else { return }
         }
+        quiet.noteProbe(of: probe.sender, at: moment.now)
         guard probe.lane == nil else { return feedLanes(.received(probe, from: source), moment) }
         if probe.isAnswer {
             feedJudge(.answered(probe), moment)
@@ -768,7 +794,7 @@ package struct Routing: Sendable {
             switch effect {
             case .probe(let node, let number):
                 guard let (probe, endpoint) = prober.probe(for: node, number: number) else { continue }
-                effects.append(.sendProbe(probe, to: endpoint))
+                send(probe, to: endpoint, moment)
             case .avoid(let paths, let node): effects.append(.gossip(.avoidPaths(paths, to: node)))
             case .tell(let node, let span):
                 let request = PeerRequest.avoidPath(seconds: UInt16(clamping: span.components.seconds))

@@ -11,7 +11,7 @@ package struct TrafficCounters: Hashable, Sendable {
     }
 }
 
-/// Knows which paths on demand are in use.
+/// Watches the paths in use that are otherwise idle or quiet.
 ///
 /// The first packet on an idle path passes through feltd. Later ones do not, so their end shows only in WireGuard's
 /// counters. These also stand in for gossip's pings: WireGuard answers any data within ten seconds. Most
@@ -46,10 +46,13 @@ struct TrafficWatch: Sendable {
     }
 
     private var uses: [NodeID: Use] = [:]
+    /// Whether the counters are read while no path is in use, for the `QuietWatch`.
+    private var keepsReading = false
     private(set) var nextDeadline: Instant?
 
     private static let idleTime = Duration.seconds(180)
     private static let readInterval = Duration.seconds(1)
+    private static let quietReadInterval = Duration.seconds(2)
     /// A stream of one packet a second may miss a reading.
     private static let minSilence = Duration.milliseconds(1_500)
     /// A stream in one direction seems to stall all the time.
@@ -68,12 +71,22 @@ struct TrafficWatch: Sendable {
         return [.began(node)]
     }
 
+    mutating func keepReading(_ isNeeded: Bool, at now: Instant) {
+        keepsReading = isNeeded
+        if isNeeded { nextDeadline = nextDeadline ?? now }
+    }
+
+    /// The counters have shown containers' packets on a path that is not on demand.
+    mutating func noteUse(of node: NodeID, at now: Instant) {
+        if uses[node] == nil { uses[node] = Use(receivedAt: now) }
+    }
+
     /// The peer tests the path in both directions, and asks this node if that fails. So one end's tests are enough.
     mutating func noteTest(by node: NodeID) { uses[node]?.lastTest = nil }
 
     mutating func advance(_ now: Instant) -> [Effect] {
-        nextDeadline = uses.isEmpty ? nil : now + Self.readInterval
-        return uses.isEmpty ? [] : [.readCounters]
+        nextDeadline = !uses.isEmpty ? now + Self.readInterval : keepsReading ? now + Self.quietReadInterval : nil
+        return nextDeadline == nil ? [] : [.readCounters]
     }
 
     /// Only what arrives keeps a path in use. Otherwise the probes of a dead path would.

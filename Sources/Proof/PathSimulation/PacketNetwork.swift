@@ -44,6 +44,7 @@ final class PacketNetwork {
     private var isTesting = false
     private var publicAddresses: UInt32 = 0
     private var siteIndexes: [AnyIPAddress: Int] = [:]
+    private var machinesByKey: [[UInt8]: Machine] = [:]
     /// The machine at which the last packet reached a container.
     private var reached: Machine?
 
@@ -85,6 +86,7 @@ final class PacketNetwork {
 
     func add(_ host: Host) {
         hosts.append(host)
+        if let machine = host as? Machine { machinesByKey[machine.publicKey] = machine }
         attach(host)
     }
 
@@ -221,8 +223,8 @@ final class PacketNetwork {
         else { return }
         let payload = Packet.Payload.wireGuard(packet, from: machine.publicKey, to: peer.publicKey)
         machine.kernel.sessions[peer.publicKey]?.counters.sent += UInt64(payload.length)
+        countKeepalives(of: peer.publicKey, at: endpoint, for: packet, on: machine)
         guard let loopback = endpoint.address.v4, loopback.isLoopback else {
-            countKeepalives(of: peer.publicKey, at: endpoint, for: packet, on: machine)
             return transmit(Packet(source: machine.endpoint, destination: endpoint, payload: payload), from: machine)
         }
         guard let process = machine.process, process.framePort == endpoint.port else { return }
@@ -231,18 +233,20 @@ final class PacketNetwork {
 
     /// A session is renewed after two minutes, and data that get no answer draw a keepalive (WireGuard paper, §6).
     private func countKeepalives(of peer: [UInt8], at endpoint: Endpoint, for packet: Packet, on machine: Machine) {
+        let other = machinesByKey[peer]
         var lengths: [Int] = []
         if machine.kernel.sessions[peer]?.handshakeAt.map({ now - $0 >= .seconds(120) }) ?? true {
             machine.kernel.sessions[peer]?.handshakeAt = now
-            (hosts.first { ($0 as? Machine)?.publicKey == peer } as? Machine)?.kernel.sessions[machine.publicKey]?
-                .handshakeAt = now
+            other?.kernel.sessions[machine.publicKey]?.handshakeAt = now
             lengths += [148, 92]
         }
         if case .probe(let probe) = packet.payload, probe.isAnswer { lengths.append(32) }
         for length in lengths where !Site.isOnLink(endpoint.address) {
+            let overhead = endpoint.address.isLoopback ? Int(FrameRouter.overhead) : 0
             let keepalive = Packet(
-                source: machine.endpoint, destination: endpoint, payload: .wireGuardKeepalive(length: length))
-            for site in [machine.site, site(at: endpoint.address)] {
+                source: machine.endpoint, destination: endpoint, payload: .wireGuardKeepalive(length: length + overhead)
+            )
+            for site in [machine.site, other?.site] {
                 site?.uplinkBytes[keepalive.payload.kind, default: 0] += keepalive.length
             }
         }

@@ -48,8 +48,10 @@ package final class PathExperiment {
         _ scenario: PathScenario, mutant: PathMutant? = nil, isMetered: Bool = false, link: SlowLink? = nil,
         seed: UInt64
     ) throws {
-        self.isMetered =
-            isMetered && ![.metered, .meteredBroken, .meteredFailover, .meteredSlow, .slowLink].contains(scenario)
+        let fixed: [PathScenario] = [
+            .metered, .meteredBroken, .meteredFailover, .meteredSlow, .slowLink, .quiet, .resting,
+        ]
+        self.isMetered = isMetered && !fixed.contains(scenario)
         self.link = link
         self.scenario = scenario
         random = SplitMix64(seed: seed)
@@ -78,6 +80,8 @@ package final class PathExperiment {
         case .meteredFailover: failOver()
         case .meteredSlow: callSlowSite()
         case .slowLink: changeRoundTrip()
+        case .quiet, .resting:
+            violations = QuietStory(world, rests: scenario == .resting, link: link, seed: random.next()).play()
         case .massStart, .changes: overload()
         }
         let found = network.violations + violations
@@ -465,14 +469,15 @@ package final class PathExperiment {
         let usual = SlowLink(roundTrip: .milliseconds(60))
         var congested = usual
         congested.backlog = .milliseconds(2_800)
+        // Before the paths become quiet.
         func cost() -> [Int] {
             for machine in machines { machine.site.uplinkBytes = [:] }
-            world.run(for: .seconds(240))
+            world.run(for: .seconds(170))
             return machines.map { $0.site.uplinkBytes.values.reduce(0, +) }
         }
         slow.site.link = usual
         startAll()
-        world.run(for: .seconds(60))
+        pass(seconds: 60)
         let usualCost = cost()
         let slower = [700, 2_000, 2_700].map { SlowLink(roundTrip: .milliseconds($0)) }
         for link in slower + [usual, congested] {
@@ -515,7 +520,7 @@ package final class PathExperiment {
         for _ in 0..<Int.random(in: 1...4, using: &random) {
             causeFault()
             pass(seconds: [1, 3, 10, 40].randomElement(using: &random) ?? 1)
-            if isMetered, chance(1, in: 2) { world.run(for: .seconds(Int.random(in: 100...400, using: &random))) }
+            if chance(1, in: 2) { world.run(for: .seconds(Int.random(in: 100...400, using: &random))) }
         }
         network.loss = 0
         for site in network.sites { site.router.hasUplink = true }

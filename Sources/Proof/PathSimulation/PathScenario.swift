@@ -30,6 +30,10 @@ package enum PathScenario: String, CaseIterable, Sendable {
     case meteredSlow = "metered-slow"
     /// A site's round trip changes between 60 ms and 3 s.
     case slowLink = "slow-link"
+    /// Three machines whose containers are silent lose paths, addresses and power.
+    case quiet
+    /// The same with so many machines that their paths rest on two relays, of which one fails.
+    case resting
     /// 64 slow machines start at once, with VXLAN.
     case massStart = "mass-start"
     /// Ten of them change their addresses in 3.5 s.

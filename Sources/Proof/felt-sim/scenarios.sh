@@ -31,6 +31,7 @@ if [ "$size" = quick ]; then
     for scenario in $scenarios; do play --scenario "$scenario" --nodes 16 --seed 1 --loss 0.05 --nat 0.5 --metered 0.4; done
     for seed in 1 2; do play --scenario routers --nodes 10 --seed $seed --minutes 10 --loss 0.02 --metered 0.5; done
     "$program" paths --scenario mixed --runs 10 --metered || failed=1
+    "$program" uplink --machines 3 --round-trip 700 --limit 5 || failed=1
     "$program" uplink --metered 9 --limit 1 || failed=1
     "$program" uplink --machines 4 --metered 2 --case pages --limit 1 || failed=1
     "$program" uplink --machines 4 --metered 1 --case public-off --limit 3 || failed=1
@@ -41,6 +42,7 @@ else
     "$program" paths --scenario mixed --runs 40 --check-goals || failed=1
     "$program" paths --runs 5 --metered || failed=1
     "$program" paths --scenario mixed --runs 300 --metered || failed=1
+    "$program" uplink --machines 50 --public 3 --minutes 30 --round-trip 700 --limit 15 || failed=1
     "$program" uplink --machines 200 --public 3 --metered 197 --limit 1 || failed=1
     "$program" uplink --machines 200 --public 3 --metered 197 --reboots 1 --limit 3 || failed=1
     for case in pages own-page doctors; do

@@ -142,8 +142,9 @@ struct FleetStatus {
         parts.append(
             """
             Machines test their paths in turn. A new fault shows within a minute among a
-            few machines, and after four minutes among 64. Only `leasectl doctor` on a
-            machine finds a firewall between it and its own containers.
+            few machines, after four minutes among 64, and after 15 on an unused path
+            through NAT. Only `leasectl doctor` on a machine finds a firewall between it
+            and its own containers.
 
             """)
         return parts.filter { !$0.isEmpty }.joined(separator: "\n")

@@ -21,6 +21,7 @@ extension GossipMessage {
         case signedCommand, knockReport
         case roll = 128
         case inquiry
+        case restOffer = 144
     }
 
     static let forwardType = Kind.forward.rawValue
@@ -33,7 +34,7 @@ extension GossipMessage {
         switch kind {
         case .ping, .acknowledgement, .indirectPing, .negativeAcknowledgement, .liveness, .joinRequest, .welcome, .view:
             return .pings
-        case .pathChallenge, .pathResponse, .pathProbe, .pathProof: return .paths
+        case .pathChallenge, .pathResponse, .pathProbe, .pathProof, .restOffer: return .paths
         case .status, .keptStatus, .answer, .path, .command, .commandOutcome, .signedCommand: return .requests
         case .question:
             var question = ByteReader(payload.dropFirst(16))
@@ -89,7 +90,7 @@ extension GossipMessage {
         case .inquiry(let sequence, let subject): (.inquiry, [sequence, subject])
         case .pathChallenge(let number, let endpoint): (.pathChallenge, [number, endpoint])
         case .pathResponse(let number, let signature): (.pathResponse, ([number] as [any WireValue]) + signature)
-        case .pathProbe(let probe): (.pathProbe, [probe])
+        case .pathProbe(let probe): (probe.offersRest ? .restOffer : .pathProbe, [probe])
         case .pathProof(let proof): (.pathProof, [proof])
         case .forward(let forwarding): (.forward, [forwarding.relay, forwarding.target])
         case .twinChallenge(let number): (.twinChallenge, [number])
@@ -225,11 +226,11 @@ extension GossipMessage {
         case .pathResponse:
             let number = try reader.integer(UInt64.self)
             return .pathResponse(number: number, signature: Array(try reader.slice(SignedRecord.signatureLength)))
-        case .pathProbe:
+        case .pathProbe, .restOffer:
             return .pathProbe(
                 PathChallenge(
                     number: try reader.integer(), target: try reader.nodeID(), sentTo: try reader.endpoint(),
-                    candidates: try reader.candidates()))
+                    candidates: try reader.candidates(), offersRest: kind == .restOffer))
         case .pathProof:
             return .pathProof(
                 PathProof(

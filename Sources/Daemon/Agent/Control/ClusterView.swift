@@ -159,7 +159,7 @@ struct ClusterView: Sendable {
             guard withPaths else { return info }
             info.path = paths.path(to: record.nodeID)
             if record.record.role != .member { info.role = "\(record.record.role)" }
-            info.lastSeenSeconds = isSelf ? 0 : member?.lastHeard.map { (now - $0).inSeconds }
+            info.lastSeenSeconds = isSelf ? 0 : member?.silence(at: now)?.inSeconds
             info.machineAddress = gossip.machineAddress(of: record.nodeID)?.description
             info.sshAddress = paths.sshAddress(of: record.nodeID)?.description
             info.reportAgeSeconds = gossip.reportAge(of: record.nodeID, at: now).map { Int($0.components.seconds) }
@@ -210,7 +210,7 @@ struct ClusterView: Sendable {
             liveness: isSelf ? .alive : Self.liveness(member), isSelf: isSelf, seq: record.version.sequence,
             claimEpoch: claimant.claim.epoch, tenure: claimant.claim.tenure,
             heldSeconds: isSelf ? gossip.ledger.map { Int($0.tenureSeconds(at: now)) } : knownSeconds(claimant),
-            lastSeenSeconds: isSelf ? 0 : member?.lastHeard.map { (now - $0).inSeconds })
+            lastSeenSeconds: isSelf ? 0 : member?.silence(at: now)?.inSeconds)
     }
 
     private func knownSeconds(_ claimant: Claimant) -> Int {

@@ -68,6 +68,8 @@ struct PathWords {
     private var message: String? {
         switch finding.state {
         case .lan, .direct, .relayed: nil
+        case .idle where here.record.contact == nil && there.record.contact == nil:
+            "no container uses it, so it leads through a relay until one does"
         case .idle: "one of the two is metered, so the path is set up when a container uses it"
         case .unknown: "a problem that this release does not know"
         case .testing: "it is being tested"

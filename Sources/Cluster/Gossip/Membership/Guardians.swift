@@ -1,0 +1,95 @@
+internal import LeaseLedger
+
+/// Decides who is probed in place of the *quiet* members: those behind NAT, or seen from behind NAT, with which no
+/// container exchanges packets.
+///
+/// A node behind NAT has up to three *guardians*, the first of its fixed helpers that run this release. It probes them in
+/// turn, and each of them probes it when it has missed its turn. All other members take their word.
+struct Guardians: Sendable {
+    typealias Members = OverlayDictionary<NodeID, Member>
+
+    private let nodeID: NodeID
+    private var isBehindNAT = false
+    private var quiet: Set<NodeID> = []
+    /// As of the last turn. Without a guardian, a node behind NAT probes all members.
+    private var hasGuardian = false
+    private var turn = 0
+    private var turnedAt = Instant.zero
+    private var isHurried = false
+    /// When this guardian last probed each node. An answer through a helper does not count as hearing it.
+    private var probedAt: [NodeID: Instant] = [:]
+    private(set) var nextDeadline: Instant?
+
+    private static let count = 3
+    private static let turnInterval = Duration.seconds(8)
+    /// Time for a late probe, and for its repetitions.
+    private static let grace = Duration.seconds(6)
+    private static let reviewInterval = Duration.seconds(2)
+    private static let minPause = Duration.seconds(1)
+
+    init(nodeID: NodeID) { self.nodeID = nodeID }
+
+    /// Whether this node is behind NAT, and leaves some members to their guardians.
+    var isGuarded: Bool { isBehindNAT && hasGuardian && !quiet.isEmpty }
+
+    func spares(_ node: NodeID) -> Bool { quiet.contains(node) && (hasGuardian || !isBehindNAT) }
+
+    mutating func noteNAT() { isBehindNAT = true }
+
+    mutating func follow(_ record: NodeRecord, _ now: Instant) {
+        if record.isBehindNAT, record.allowsQuiet { nextDeadline = nextDeadline ?? now + Self.reviewInterval }
+    }
+
+    mutating func setQuiet(_ isQuiet: Bool, _ node: NodeID, _ now: Instant) {
+        if isQuiet { quiet.insert(node) } else { quiet.remove(node) }
+        if isQuiet { nextDeadline = nextDeadline ?? now }
+    }
+
+    mutating func remove(_ node: NodeID) {
+        quiet.remove(node)
+        probedAt[node] = nil
+    }
+
+    /// Packets do not arrive. If this node's router has a new address, a guardian's answer reveals that.
+    mutating func hurry(_ now: Instant) {
+        guard isGuarded else { return }
+        isHurried = true
+        nextDeadline = max(now, turnedAt + Self.minPause)
+    }
+
+    /// - Parameter live: the live members that this node watches.
+    /// - Returns: the members to probe now.
+    mutating func advance(_ members: Members, live: [NodeID], _ now: Instant) -> [NodeID] {
+        guard let due = nextDeadline, due <= now else { return [] }
+        let candidates = live.filter { members[$0]?.canGuard == true }
+        if isBehindNAT { return takeTurn(members, candidates, now) }
+        let hasWards = members.all.values.contains(where: \.needsGuardians)
+        nextDeadline = hasWards ? now + Self.reviewInterval : nil
+        let longestSilence = Self.turnInterval * min(Self.count, candidates.count + 1) + Self.grace
+        return live.filter { node in
+            guard let member = members[node], member.needsGuardians else { return false }
+            let last = max(member.since, member.lastHeard ?? .zero, probedAt[node] ?? .zero)
+            return now - last >= longestSilence && guards(node, besides: candidates)
+        }
+    }
+
+    mutating func noteProbe(of node: NodeID, _ now: Instant) { probedAt[node] = now }
+
+    private mutating func takeTurn(_ members: Members, _ candidates: [NodeID], _ now: Instant) -> [NodeID] {
+        defer { isHurried = false }
+        nextDeadline = quiet.isEmpty ? nil : now + Self.turnInterval
+        let ranked = candidates.map { (rank: FailureDetector.rank(of: $0, asHelperOf: nodeID), node: $0) }
+        let guardians = ranked.sorted { $0.rank < $1.rank }.prefix(Self.count).map(\.node)
+        hasGuardian = !guardians.isEmpty
+        guard isGuarded else { return [] }
+        turn = (turn + 1) % guardians.count
+        turnedAt = now
+        let wasHeard = members[guardians[turn]]?.lastHeard.map { now - $0 < Self.turnInterval / 2 } ?? false
+        return wasHeard && !isHurried ? [] : [guardians[turn]]
+    }
+
+    private func guards(_ node: NodeID, besides candidates: [NodeID]) -> Bool {
+        let own = FailureDetector.rank(of: nodeID, asHelperOf: node)
+        return candidates.count { FailureDetector.rank(of: $0, asHelperOf: node) < own } < Self.count
+    }
+}

@@ -1,0 +1,95 @@
+internal import Addressing
+internal import DataPath
+internal import LeaseLedger
+
+/// Knows which paths through NAT are *quiet*: they work, and for three minutes no container has used them and nothing
+/// about them has changed.
+///
+/// Only WireGuard's counters show the containers' packets. They include feltd's own probes, so a reading around a probe
+/// says nothing.
+struct QuietWatch: Sendable {
+    enum Effect: Equatable {
+        case quiet(NodeID, Bool)
+        /// Containers' packets have passed since the last reading.
+        case used(NodeID)
+    }
+
+    private struct Peer {
+        var counters: TrafficCounters?
+        var probedAt: Instant?
+        /// When the path was last used or changed. Nil while it is quiet.
+        var activeAt: Instant?
+    }
+
+    private var peers: [NodeID: Peer] = [:]
+    /// By the address at which they are probed.
+    private var owners: [AnyIPAddress: NodeID] = [:]
+    private var readAt = Instant.zero
+
+    private static let quietTime = Duration.seconds(180)
+    /// The sizes of WireGuard's own messages (WireGuard paper, §5.4 and §6.5).
+    private static let keepalive: UInt64 = 32
+    private static let response: UInt64 = 92
+    private static let initiation: UInt64 = 148
+    /// A keepalive follows a probe after ten seconds, and may renew the session.
+    private static let keepaliveTime = Duration.seconds(15)
+
+    /// - Parameter nodes: the peers whose paths may become quiet, and the addresses at which they are probed.
+    mutating func watch(_ nodes: [NodeID: AnyIPAddress], at now: Instant) -> [Effect] {
+        let ended = peers.filter { nodes[$0.key] == nil && $0.value.activeAt == nil }.keys.sorted()
+        peers = peers.filter { nodes[$0.key] != nil }
+        owners = Dictionary(nodes.map { ($0.value, $0.key) }, uniquingKeysWith: min)
+        for node in nodes.keys where peers[node] == nil { peers[node] = Peer(activeAt: now) }
+        return ended.map { .quiet($0, false) }
+    }
+
+    mutating func noteProbe(of node: NodeID, at now: Instant) { peers[node]?.probedAt = now }
+
+    mutating func noteProbe(to address: AnyIPAddress, at now: Instant) {
+        if let node = owners[address] { peers[node]?.probedAt = now }
+    }
+
+    mutating func noteChange(of node: NodeID, at now: Instant) -> [Effect] {
+        guard let peer = peers[node] else { return [] }
+        peers[node]?.activeAt = now
+        return peer.activeAt == nil ? [.quiet(node, false)] : []
+    }
+
+    /// - Parameter outcome: that of the path's last test.
+    mutating func follow(
+        _ countersOf: (NodeID) -> TrafficCounters?, at now: Instant, outcome: (NodeID) -> ProbeOutcome?
+    ) -> [Effect] {
+        var effects: [Effect] = []
+        for (node, peer) in peers.sorted(by: { $0.key < $1.key }) {
+            let counters = countersOf(node)
+            peers[node]?.counters = counters
+            if let counters, wasUsed(peer, counters, now) {
+                effects += noteChange(of: node, at: now) + [.used(node)]
+            } else if let outcome = outcome(node), !outcome.hasPassed {
+                effects += noteChange(of: node, at: now)
+            } else if let activeAt = peer.activeAt, now - activeAt >= Self.quietTime, outcome(node) != nil {
+                peers[node]?.activeAt = nil
+                effects.append(.quiet(node, true))
+            }
+        }
+        readAt = now
+        return effects
+    }
+
+    private func wasUsed(_ peer: Peer, _ counters: TrafficCounters, _ now: Instant) -> Bool {
+        // The kernel may count a probe a moment after feltd has sent it.
+        guard let previous = peer.counters, peer.probedAt.map({ $0 + .seconds(1) < readAt }) ?? true,
+            counters.sent >= previous.sent, counters.received >= previous.received
+        else { return false }
+        let (sent, received) = (counters.sent - previous.sent, counters.received - previous.received)
+        // On a dead path, the attempts at a handshake are all that shows of the containers' packets.
+        let mayHaveRenewed = peer.probedAt.map { now - $0 < Self.keepaliveTime } ?? false
+        return Self.hasData(sent, besides: mayHaveRenewed ? [Self.response, Self.initiation] : [Self.response])
+            || Self.hasData(received, besides: [Self.response, Self.initiation])
+    }
+
+    /// Whether the bytes are more than one of these handshake messages and two keepalives.
+    private static func hasData(_ bytes: UInt64, besides handshakes: [UInt64]) -> Bool {
+        !([0] + handshakes).contains { [$0, $0 + keepalive, $0 + 2 * keepalive].contains(bytes) }
+    }
+}

@@ -1,0 +1,60 @@
+import Addressing
+import DataPath
+import LeaseLedger
+import Testing
+
+@testable import Routing
+
+@Suite struct QuietWatchTests {
+    private let node = NodeID(bits: 1)
+
+    /// Reads the counters every two seconds for ten minutes.
+    /// - Parameters:
+    ///   - bytes: what WireGuard sends and receives before the reading at each second.
+    ///   - probes: the seconds at which a probe passes.
+    /// - Returns: the seconds at which the path becomes quiet, or stops being so.
+    private func changes(
+        _ bytes: [Int: (sent: UInt64, received: UInt64)], probes: Set<Int> = [],
+        outcome: (_ second: Int) -> ProbeOutcome? = { _ in .passed(at: .zero) }
+    ) -> [Int] {
+        var watch = QuietWatch()
+        _ = watch.watch([node: .unspecified], at: .zero)
+        var counters = TrafficCounters()
+        return stride(from: 0, through: 600, by: 2).filter { second in
+            let now = Instant.zero + .seconds(second)
+            if probes.contains(second) { watch.noteProbe(of: node, at: now) }
+            counters.sent += bytes[second]?.sent ?? 0
+            counters.received += bytes[second]?.received ?? 0
+            return watch.follow({ _ in counters }, at: now, outcome: { _ in outcome(second) }).contains {
+                $0 != .used(node)
+            }
+        }
+    }
+
+    @Test func `a path is quiet three minutes after its last packet, and one packet in either direction ends that`() {
+        #expect(changes([20: (96, 0), 300: (0, 80)]) == [200, 300, 480])
+    }
+
+    @Test func `probes, and the handshakes and keepalives that they draw, are no use`() {
+        let theirs: [Int: (sent: UInt64, received: UInt64)] = [298: (92, 148), 300: (128, 128), 310: (0, 32)]
+        #expect(changes(theirs, probes: [300]) == [180])
+        #expect(changes([300: (128, 128), 310: (180, 92)], probes: [300]) == [180])
+    }
+
+    @Test func `a handshake that no probe has caused shows a container's call on a dead path`() {
+        #expect(changes([300: (148, 0)]) == [180, 300, 480])
+    }
+
+    @Test func `only a path that has passed its test is quiet`() {
+        #expect(changes([:]) { _ in nil } == [])
+        #expect(changes([:]) { (200..<300).contains($0) ? .blocked(nil) : .passed(at: .zero) } == [180, 200, 478])
+    }
+
+    @Test func `a quiet path that is no longer watched is no longer quiet`() {
+        var watch = QuietWatch()
+        _ = watch.watch([node: .unspecified], at: .zero)
+        let later = Instant.zero + .seconds(180)
+        #expect(watch.follow({ _ in nil }, at: later, outcome: { _ in .passed(at: later) }) == [.quiet(node, true)])
+        #expect(watch.watch([:], at: later) == [.quiet(node, false)])
+    }
+}

@@ -43,6 +43,12 @@ final class Network {
     func outcome(_ node: Int, _ peer: Int) -> ProbeOutcome? { probers[node].outcome(for: Self.id(peer)) }
     func mtu(_ node: Int, _ peer: Int) -> UInt32? { probers[node].routeMTUs[Self.subnet(peer)] }
 
+    func setQuiet(_ isQuiet: Bool) {
+        for node in probers.indices {
+            for peer in probers.indices where peer != node { queue.append((node, .quiet(Self.id(peer), isQuiet))) }
+        }
+    }
+
     func run(seconds: Int) {
         let end = now + .seconds(seconds)
         while true {

@@ -18,6 +18,30 @@ import Testing
         #expect(network.outcome(0, 1)?.hasPassed == true && network.changes == 4)
     }
 
+    @Test func `a quiet path's fault shows within a quarter of an hour, and its tests cost little`() {
+        let network = Network(2)
+        network.setQuiet(true)
+        network.run(seconds: 60)
+        network.bytes = 0
+        network.run(seconds: 3_600)
+        #expect((1..<12_000).contains(network.bytes))
+        network.carries = { _, _, _ in false }
+        network.run(seconds: 900)
+        #expect(network.outcome(0, 1) == .blocked(nil) && network.outcome(1, 0) == .blocked(nil))
+    }
+
+    @Test func `at its first use, a quiet path may lose two handshakes`() {
+        let network = Network(2)
+        network.setQuiet(true)
+        network.run(seconds: 300)
+        network.carries = { _, _, _ in false }
+        network.setQuiet(false)
+        network.run(seconds: 11)
+        #expect(network.changes == 0)
+        network.run(seconds: 2)
+        #expect(network.outcome(0, 1) == .blocked(nil))
+    }
+
     @Test(arguments: [(2, false), (5, false), (5, true)])
     func `both ends name the machine at fault`(nodes: Int, dropsOutput: Bool) {
         let network = Network(nodes)

@@ -184,7 +184,7 @@ package struct Prober: Sendable {
         case .retest(nil): for (node, peer) in peers where !peer.target.isMetered { remeasure(node, now) }
         case .remeasure(let node): remeasure(node, now)
         case .quiet(let node, true): quiet.insert(node)
-        case .quiet(let node, false): if quiet.remove(node) != nil { retest(node, now) }
+        case .quiet(let node, false): if quiet.remove(node) != nil { retest(node, isWaking: true, now) }
         case .received(let probe):
             heard[probe.sender] = now
             if probe.isAnswer { acceptAnswer(probe, now) } else { noteQuestion(probe, now) }
@@ -235,16 +235,23 @@ package struct Prober: Sendable {
             // A proof holds only for its path. A failure stands until a test says otherwise.
             if let previous = peers[node]?.outcome, previous.hasFailed { peer.outcome = previous }
             peer.theirLimit = measurements[node]?.theirLimit ?? 0
+            let isWaking = target.isMetered && peers[node] == nil
             peers[node] = peer
-            retest(node, now)
+            retest(node, isWaking: isWaking, now)
         }
     }
 
-    private mutating func retest(_ node: NodeID, _ now: Instant) {
+    /// Nobody waits for the test of a quiet path, so it is the most patient.
+    private func newTest(of node: NodeID, isWaking: Bool = false) -> ReachTest {
+        ReachTest(lostHandshakes: quiet.contains(node) ? 4 : isWaking ? 2 : 1)
+    }
+
+    private mutating func retest(_ node: NodeID, isWaking: Bool = false, _ now: Instant) {
         guard let peer = peers[node] else { return }
         peers[node]?.nextSearch = nil
         guard peer.isIdle else { return }
-        peers[node]?.test = ReachTest()
+        let test = newTest(of: node, isWaking: isWaking)
+        peers[node]?.test = test
         peers[node]?.isQueued = true
         schedule(node, at: now)
     }
@@ -327,7 +334,7 @@ package struct Prober: Sendable {
             let pause = peer.outcome?.hasFailed == true ? Duration.seconds(2 * unansweredCount) : interval
             return schedule(node, at: peer.target.isMetered ? next : min(next, now + pause))
         }
-        var test = peer.test ?? ReachTest()
+        var test = peer.test ?? newTest(of: node)
         guard !test.isOver else { return endTest(of: node, test.outcome, now) }
         if test.probes == 2, peer.mayProbe, !hasRoomForSeries {
             send(to: node)

@@ -35,14 +35,22 @@ package enum ProbeOutcome: Hashable, Sendable {
 /// neither does a stall of the peer.
 struct ReachTest: Sendable {
     private(set) var probes = 0
+    private let maxProbes: Int
     private var reports: [(here: EndReport, there: EndReport, probes: Int)] = []
 
     private static let minPause = Duration.milliseconds(250)
-    /// Together they take longer than the five seconds after which WireGuard repeats a handshake.
-    private static let maxProbes = 28
+    /// They take five seconds, after which WireGuard repeats a handshake.
+    private static let probesPerHandshake = 20
+    private static let probesAfterLastHandshake = 8
     private static let minReports = 4
 
-    var isOver: Bool { probes >= Self.maxProbes }
+    /// - Parameter lostHandshakes: how many the test outlasts. A path that was silent has no session, and on a lossy
+    ///   link several may fail in a row.
+    init(lostHandshakes: Int = 1) {
+        maxProbes = lostHandshakes * Self.probesPerHandshake + Self.probesAfterLastHandshake
+    }
+
+    var isOver: Bool { probes >= maxProbes }
 
     /// The wait after the latest probe. The first one may have to wait for WireGuard's handshake.
     func pause(_ roundTrip: RoundTrip) -> Duration {

@@ -148,6 +148,7 @@ package struct Gossip: Sendable {
         case .invalidatePath(let node):
             feedPaths(.doubted(node), now)
             feedDetector(.doubted, now)
+            if !isWatched(node), node != contact { metered.needContact(isUrgent: true, now) }
         case .candidates(let endpoints, let node): feedPaths(.named(endpoints, node), now)
         case .avoidPaths(let paths, let node): feedPaths(.avoid(paths, node), now)
         case .traffic(let node, let isActive):

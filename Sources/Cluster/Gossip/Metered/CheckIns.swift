@@ -61,6 +61,8 @@ struct CheckIns: Sendable {
     private static let rechecks = Backoff(first: .seconds(2), limit: interval)
     private static let callLifetime = Duration.seconds(10)
     private static let hasteLimit = Duration.seconds(30)
+    /// Longer than the first pause between two calls, so that haste does not count as a missed answer.
+    private static let urgentPause = Duration.seconds(10)
 
     /// - Parameter contact: that of the last instance.
     init(contact: NodeID?) { self.contact = contact }
@@ -80,8 +82,10 @@ struct CheckIns: Sendable {
     }
 
     /// Containers need the contact now, so a failure should not wait for the next check-in.
-    mutating func reschedule(_ now: Instant) {
-        guard let contact, now - max(answeredAt, called[contact] ?? .zero) >= Self.hasteLimit else { return }
+    /// - Parameter isUrgent: their packets have stopped. The call shows the contact a new address of this node's router.
+    mutating func reschedule(isUrgent: Bool, _ now: Instant) {
+        let pause = isUrgent ? Self.urgentPause : Self.hasteLimit
+        guard let contact, now - max(answeredAt, called[contact] ?? .zero) >= pause else { return }
         nextDeadline = now
     }
 

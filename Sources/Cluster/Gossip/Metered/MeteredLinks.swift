@@ -53,7 +53,7 @@ struct MeteredLinks: Sendable {
     // MARK: The contact
 
     /// Containers or a search need the contact now.
-    mutating func needContact(_ now: Instant) { checkIns?.reschedule(now) }
+    mutating func needContact(isUrgent: Bool = false, _ now: Instant) { checkIns?.reschedule(isUrgent: isUrgent, now) }
 
     /// A member's datagram has arrived, and the failure detector does not know that yet.
     mutating func heard(_ node: NodeID, _ detector: FailureDetector, _ now: Instant) {

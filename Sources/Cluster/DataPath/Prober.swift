@@ -18,6 +18,8 @@ package struct Prober: Sendable {
         package var mayLackAddress = false
         /// Whether a metered uplink lies on the path. Then the peer is a target only while containers use the path.
         package var isMetered = false
+        /// Whether the packets travel in frames, which make them larger.
+        package var isRelayed = false
         /// The largest packet that the tunnel takes, in bytes.
         package var mtu: Int
         /// Both ends of the path on the underlay. Only their changes matter.
@@ -72,6 +74,7 @@ package struct Prober: Sendable {
 
     private struct Peer {
         var target: Target
+        let since: Instant
         var due: Instant
         var mayProbe: Bool
         var outcome: ProbeOutcome?
@@ -97,6 +100,7 @@ package struct Prober: Sendable {
     private struct Measurement {
         let uplinks: [AnyIPAddress?]
         let theirLimit: Int
+        let isRelayed: Bool
         let at: Instant
     }
 
@@ -231,7 +235,7 @@ package struct Prober: Sendable {
                 peers[node]?.target = target
                 continue
             }
-            var peer = Peer(target: target, due: now, mayProbe: !target.mayLackAddress)
+            var peer = Peer(target: target, since: now, due: now, mayProbe: !target.mayLackAddress)
             // A proof holds only for its path. A failure stands until a test says otherwise.
             if let previous = peers[node]?.outcome, previous.hasFailed { peer.outcome = previous }
             peer.theirLimit = measurements[node]?.theirLimit ?? 0
@@ -426,14 +430,20 @@ package struct Prober: Sendable {
 
     // MARK: Measuring
 
-    /// A metered path is measured rarely, unless an uplink has changed or the peer has found another width.
+    /// A metered path is measured rarely, unless an uplink has changed or the peer has found another width. A width that
+    /// was measured through a relay also holds without one, but not the other way round.
     private func isMeasured(_ node: NodeID, _ peer: Peer, _ now: Instant) -> Bool {
         guard peer.target.isMetered, let last = measurements[node] else { return false }
         let isSamePath = last.uplinks == peer.target.uplinks && last.theirLimit == peer.theirLimit
-        return isSamePath && now - last.at < Self.meteredSearchInterval
+        return isSamePath && (last.isRelayed || !peer.target.isRelayed) && now - last.at < Self.meteredSearchInterval
     }
 
     private mutating func advanceSearch(of node: NodeID, _ roundTrip: RoundTrip, _ now: Instant) {
+        // A metered path wakes on a relay, and most leave it before it is worth measuring again.
+        if let peer = peers[node], peer.target.isRelayed, measurements[node] != nil {
+            let settledAt = peer.since + max(.seconds(2), roundTrip.timeout * 5)
+            if now < settledAt { return schedule(node, at: settledAt) }
+        }
         guard let step = peers[node]?.search?.nextRound(), let peer = peers[node] else { return }
         let target = peer.target
         // All searches together send about 30 bytes a second.
@@ -448,7 +458,8 @@ package struct Prober: Sendable {
         case .abandoned: (untilSearch, untilTest) = (interval * 4, .zero)
         case .found(let size):
             if target.isMetered {
-                measurements[node] = Measurement(uplinks: target.uplinks, theirLimit: peer.theirLimit, at: now)
+                measurements[node] = Measurement(
+                    uplinks: target.uplinks, theirLimit: peer.theirLimit, isRelayed: target.isRelayed, at: now)
             }
             let mtu = size < target.mtu ? size : nil
             guard mtu != limit(to: node) else { break }

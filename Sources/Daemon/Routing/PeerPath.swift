@@ -178,6 +178,7 @@ struct PeerPath {
         var target = Prober.Target(subnet: subnet, endpoint: endpoint, mtu: Int(route.endsMTU))
         target.mayLackAddress = plan.probesBridges
         target.isMetered = isOnDemand
+        target.isRelayed = route.address?.isLoopback == true
         if isOnDemand { target.uplinks = [plan.underlay.address, uplink, status?.lastDirect?.address] }
         target.underlay = [
             Endpoint(address: plan.underlay.address, port: 0),

@@ -416,12 +416,18 @@ package final class PathExperiment {
         let lost = call(for: 60)
         recovery = .seconds(lost)
         if !(1...5).contains(lost) { fail("the path was dead for \(lost) s") }
-        for (sender, receiver) in [(office, shop), (shop, office)] {
-            let route = receiver.kernel.ownSubnet.flatMap { sender.kernel.route(to: .v4($0.base.advanced(by: 2))) }
-            // WireGuard adds 60 bytes, and pads.
-            let mtu = route?.mtu ?? .max
-            if !(1_200...1_240).contains(mtu) { fail("\(sender.name)'s route has the MTU \(mtu)") }
+        func expectMTU(_ range: ClosedRange<UInt32>) {
+            for (sender, receiver) in [(office, shop), (shop, office)] {
+                let address = receiver.kernel.ownSubnet?.base.advanced(by: 2)
+                let mtu = address.flatMap { sender.kernel.route(to: .v4($0)) }?.mtu ?? .max
+                if !range.contains(mtu) { fail("\(sender.name)'s route has the MTU \(mtu), not \(range)") }
+            }
         }
+        // WireGuard adds 60 bytes, and pads. A relay adds 52.
+        expectMTU(1_150...1_240)
+        network.wireGuardLoss[[office.site.index, shop.site.index]] = 1
+        _ = call(for: 60)
+        expectMTU(1_150...1_188)
     }
 
     private func callSlowSite() {

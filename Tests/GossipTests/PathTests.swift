@@ -26,6 +26,16 @@ import Testing
         #expect(cluster.isConverged && cluster.falseFailures(since: start) == 0, "seed \(seed)")
     }
 
+    @Test func `a node that has lost its database learns again that it is behind NAT`() throws {
+        var cluster = try cluster(nodes: 2, translated: 1..<2, seed: testSeed)
+        cluster.run(for: .seconds(60))
+        cluster.kill(1)
+        cluster.loseDatabase(of: 1)
+        cluster.start(1, seeds: [0])
+        cluster.run(for: .seconds(10))
+        #expect(cluster.nodes[1].gossip?.ledger?.own.isBehindNAT == true)
+    }
+
     /// Their routers have long forgotten most of the others when these ping them.
     @Test(arguments: [1, testSeed])
     func `in a large cluster, no node is suspected for being behind NAT, and probes stay cheap`(seed: UInt64) throws {

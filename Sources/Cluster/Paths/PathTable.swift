@@ -702,9 +702,12 @@ package struct PathTable: Sendable {
             return finishSearch(for: node, peer, now)
         }
         searches[node]?.finishRound(peer.roundTrip, now)
+        // Only a probe tells the peer that it is behind NAT. It forgets that with its database.
+        let isUnaware = !peer.published.isBehindNAT && rank(of: peer.path, to: peer) == .translated
+        let probesPathInUse = lacksAddress || isUnaware && peer.published.provesPaths
         for endpoint in peer.candidates(findings[node], in: surroundings) {
             let path = Path.direct(endpoint)
-            if isBetter(path, for: peer) || lacksAddress && path == peer.path { probe(node, on: path, now) }
+            if isBetter(path, for: peer) || probesPathInUse && path == peer.path { probe(node, on: path, now) }
         }
         let needsRelay = needsPeer && (!search.isIntroduced || !carriesPackets(peer))
         guard needsRelay || peer.lacksDetour else { return }

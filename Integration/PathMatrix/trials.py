@@ -218,7 +218,7 @@ def idle(world: World) -> None:
     wait_for(keepalives, 100)
 
 
-def daily_bytes(router: Router, seconds: int) -> int:
+def daily_bytes(router: Host, seconds: int) -> int:
     """Counts what passes the router's uplink in both directions, and extrapolates it to a day."""
     router.nft("""table ip bill {
         counter uplink {}

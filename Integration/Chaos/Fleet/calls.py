@@ -1,0 +1,92 @@
+"""Real packets: many TCP calls at once, each of which carries packets of the full size in both directions."""
+
+import asyncio
+import socket
+from collections.abc import Iterable
+from contextlib import AsyncExitStack, suppress
+from dataclasses import dataclass
+from functools import partial
+
+from world import Space
+
+BLOCK = bytes(range(256)) * 16
+# Nothing listens there. Felt answers its own names, whichever server is asked.
+RESOLVER = ("198.18.255.53", 53)
+
+
+@dataclass(frozen=True)
+class Call:
+    caller: Space
+    callee: Space
+    address: str
+    port: int
+    description: str
+    # If there is one, it must lead to the address.
+    name: str = ""
+
+
+def new_socket(space: Space, address: str, kind: int = socket.SOCK_STREAM) -> socket.socket:
+    family = socket.AF_INET6 if ":" in address else socket.AF_INET
+    made: socket.socket = space.inside(lambda: socket.socket(family, kind))
+    made.setblocking(False)
+    return made
+
+
+async def answer(callee: Space, pause: float, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    with suppress(OSError, EOFError, asyncio.CancelledError):
+        block = await reader.readexactly(len(BLOCK))
+        await asyncio.sleep(pause)
+        writer.write(block + callee.space.encode())
+        await writer.drain()
+    writer.close()
+
+
+async def resolve(call: Call) -> list[str]:
+    labels = b"".join(bytes([len(label)]) + label for label in call.name.encode().split(b"."))
+    query = bytes.fromhex("0001 0100 0001 0000 0000 0000") + labels + bytes.fromhex("00 0001 0001")
+    loop = asyncio.get_running_loop()
+    with new_socket(call.caller, RESOLVER[0], socket.SOCK_DGRAM) as asker:
+        await loop.sock_sendto(asker, query, RESOLVER)
+        records = (await loop.sock_recv(asker, 1500))[len(query) :]
+    # Each has a compressed name, and ends with its address.
+    return [socket.inet_ntoa(records[end - 4 : end]) for end in range(16, len(records) + 1, 16)]
+
+
+async def place(call: Call, seconds: float) -> str:
+    stage = "gets no connection"
+    loop = asyncio.get_running_loop()
+    try:
+        async with asyncio.timeout(seconds):
+            if call.name:
+                stage = f"gets no answer for {call.name}"
+                if (found := await resolve(call)) != [call.address]:
+                    return f"finds {found} for {call.name}"
+            stage = "gets no connection"
+            with new_socket(call.caller, call.address) as caller:
+                await loop.sock_connect(caller, (call.address, call.port))
+                stage = "connects, but gets no large answer"
+                await loop.sock_sendall(caller, BLOCK)
+                received = b""
+                while part := await loop.sock_recv(caller, 1 << 16):
+                    received += part
+    except OSError:
+        return stage
+    return "" if received == BLOCK + call.callee.space.encode() else "connects, but gets another answer"
+
+
+async def place_all(calls: list[Call], seconds: float, pause: float) -> list[str]:
+    async with AsyncExitStack() as stack:
+        for callee, wildcard, port in {(call.callee, "::" if ":" in call.address else "", call.port) for call in calls}:
+            listener = new_socket(callee, wildcard)
+            listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            if wildcard:
+                listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
+            listener.bind((wildcard, port))
+            stack.callback((await asyncio.start_server(partial(answer, callee, pause), sock=listener)).close)
+        return await asyncio.gather(*(place(call, 2 * seconds + pause if pause else seconds) for call in calls))
+
+
+def outcomes(calls: Iterable[Call], seconds: float, pause: float = 0) -> dict[Call, str]:
+    """What went wrong with each call. Empty if it has passed. The callees answer after the pause."""
+    listed = list(calls)
+    return dict(zip(listed, asyncio.run(place_all(listed, seconds, pause)), strict=True))

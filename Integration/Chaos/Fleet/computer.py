@@ -1,0 +1,133 @@
+"""A machine of the lab with a /run and a disk of its own, so that the guide's commands run there as written."""
+
+import json
+import os
+import signal
+import subprocess
+from pathlib import Path
+
+from commands import run, try_run
+from world import Machine, Router, World, wait_for
+
+STATE = "/var/lib/felt"
+MOUNTS = f"mkdir -p {STATE} && mount -t tmpfs -o size=24m,mode=700 disk {STATE} && mount -t tmpfs run /run"
+# By the kind of the owner's firewall. A strict one opens what guide/firewalls.md says.
+FIREWALLS = {
+    "strict": """table inet owner {
+        chain input {
+            type filter hook input priority 0; policy drop
+            ct state established,related accept; iifname lo accept; meta l4proto { icmp, icmpv6 } accept
+            udp dport { 8471, 8472, 8473 } accept; udp dport 8453 ct status dnat accept
+        }
+        chain forward { type filter hook forward priority 0; oifname cni0 tcp dport 5432 drop; }
+    }""",
+    "closed": "table inet owner { chain forward { type filter hook forward priority 0; policy drop; }; }",
+}
+
+
+class Computer(Machine):
+    def __init__(self, world: World, name: str, *flags: str, router: Router | None, host: int, former: bool) -> None:
+        super().__init__(world, name, *flags, router=router, host=host, former=former)
+        script = f"{MOUNTS} && echo && exec sleep infinity"
+        self.holder = subprocess.Popen(["unshare", "--mount", "sh", "-c", script], stdout=subprocess.PIPE)
+        assert self.holder.stdout
+        if not self.holder.stdout.readline():
+            raise RuntimeError(f"{name} has got no mount namespace")
+        self.root = Path(f"/proc/{self.holder.pid}/root")
+        self.socket = f"{self.root}/run/felt/feltd.sock"
+        self.lease_file = self.home / "subnet.env"
+        self.lease_file.symlink_to(self.root / "run/flannel/subnet.env")
+        self.token_file = self.home / "token"
+        self.dns: subprocess.Popen[bytes] | None = None
+        # The owner's rules, which a boot loads.
+        self.firewall = ""
+        self.node_id = ""
+        self.container_ipv6 = ""
+        if "--ipv6" in flags:
+            for space in (self, self.container):
+                space.set("ipv6/conf/default/accept_dad", 0)
+                space.set("ipv6/conf/all/disable_ipv6", 0)
+
+    def command(self, script: str) -> list[str]:
+        enter = [*self.prefix, f"--mount=/proc/{self.holder.pid}/ns/mnt"]
+        return [*enter, "env", f"PATH={os.path.abspath(self.programs)}:{os.environ['PATH']}", "sh", "-ec", script]
+
+    def attempt(self, script: str) -> subprocess.CompletedProcess[str]:
+        return subprocess.run(
+            self.command(script), stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=600, check=False
+        )
+
+    def spawn(self, script: str, log: str) -> "subprocess.Popen[bytes]":
+        with open(self.home / log, "ab") as file:
+            return subprocess.Popen(self.command(f"exec {script}"), stdin=subprocess.DEVNULL, stdout=file, stderr=file)
+
+    @property
+    def daemon(self) -> str:
+        joining = f" --join file:{self.token_file}" if self.token_file.exists() else ""
+        flags = " ".join(["--backend", self.world.backend, "--ip-masq", *self.flags])
+        return f"feltd --name {self.name} {flags}{joining}"
+
+    def start(self) -> None:
+        self.process = self.spawn(self.daemon, "log")
+
+    def stop(self) -> None:
+        if self.process:
+            self.process.send_signal(signal.SIGTERM)
+            self.process.wait(30)
+        self.process = None
+
+    def power_off(self) -> None:
+        self.kill()
+        self.stop_dns()
+        self.ip("link set eth0 down")
+        for link in json.loads(run("ip", "-n", self.space, "-j", "link")):
+            if link["ifname"] not in ("lo", "eth0") and link.get("link_type") in ("ether", "none"):
+                try_run("ip", "-n", self.space, "link", "del", link["ifname"])
+        self.attempt("""for family in -4 -6; do ip $family route flush proto 70 || true; done
+            while ip rule del pref 1; do :; done; ip rule del pref 5270 || true
+            nft flush ruleset; conntrack -F || true; rm -rf /run/*""")
+        self.container_address = self.container_ipv6 = ""
+
+    def power_on(self) -> None:
+        """As felt-guard.service and the owner's firewall do, before the network is up."""
+        self.attempt(f"nft -f {STATE}/boot.nft")
+        self.nft(self.firewall)
+        super().power_on()
+
+    def stop_dns(self) -> None:
+        if self.dns:
+            self.dns.terminate()
+            self.dns.wait()
+        self.dns = None
+
+    def lease(self) -> dict[str, str]:
+        try:
+            return dict(line.split("=", 1) for line in self.lease_file.read_text().split())
+        except FileNotFoundError:
+            return {}
+
+    def address_in_subnet(self, number: int) -> str:
+        return f"{self.lease().get('FLANNEL_SUBNET', '').rpartition('.')[0]}.{number}"
+
+    def start_container(self) -> None:
+        """Starts it in the present subnet, with the name `app`, as a runtime would."""
+        wait_for(lambda: "" if self.lease() else f"{self.name} has no subnet", 300)
+        for link in ("pod", "cni0"):
+            try_run("ip", "-n", self.space, "link", "del", link)
+        self.add_container()
+        if gateway := self.lease().get("FLANNEL_IPV6_SUBNET", "").partition("/")[0]:
+            self.container_ipv6 = gateway.removesuffix("1") + "2"
+            self.ip(f"addr add {gateway}/64 dev cni0 nodad")
+            self.container.ip(f"addr add {self.container_ipv6}/64 dev eth0 nodad", f"route add ::/0 via {gateway}")
+        names = self.root / "run/felt/names.d"
+        names.mkdir(parents=True, exist_ok=True)
+        (names / ".app").write_text(f"{self.container_address} app\n")
+        (names / ".app").rename(names / "app")
+        if self.dns is None or self.dns.poll() is not None:
+            self.dns = self.spawn("leasectl names serve", "dns.log")
+
+    def discard(self) -> None:
+        self.kill()
+        self.stop_dns()
+        self.holder.kill()
+        self.holder.wait()

@@ -1,0 +1,141 @@
+"""Draws a story from a seed: a fleet, and a life for it. A story is a list of steps, each a verb and its arguments."""
+
+import random
+from collections.abc import Callable
+
+from lab import MISTAKES
+from model import ADMIN
+from rules import Rules
+
+Story = list[list[str]]
+
+
+class Author:
+    def __init__(self, seed: int, has_former: bool) -> None:
+        self.chance = random.Random(seed)
+        self.has_former = has_former
+        self.rules = Rules()
+        self.story: Story = []
+
+    def add(self, *words: object) -> bool:
+        step = [str(word) for word in words if word != ""]
+        applies = self.rules.apply(step)
+        if applies:
+            self.story.append(step)
+        return applies
+
+    def check(self) -> None:
+        self.add("check")
+        self.rules.catch_up()
+        self.rules.note_check()
+
+    def one_in(self, count: int) -> bool:
+        return self.chance.randrange(count) == 0
+
+    def draw_fleet(self) -> None:
+        pick = self.chance.choice
+        backend = pick(["auto"] * 5 + ["wireguard"] * 2 + ["vxlan", "host-gw"])
+        self.add("backend", backend)
+        is_one_lan = backend == "host-gw" or self.one_in(2 if backend == "vxlan" else 8)
+        common = ["--require-encryption"] if backend == "wireguard" and self.one_in(2) else []
+        has_ipv6, is_mixed, has_metered = self.one_in(3), self.has_former and self.one_in(3), self.one_in(2)
+        routed: list[str] = []
+        for number in range(self.chance.randint(3, 8)):
+            name, flags = f"m{number}" if number else ADMIN, list(common)
+            if not is_one_lan and (number == 0 or backend == "vxlan" or number == 1 and self.one_in(3)):
+                site = f"net{number}"
+                self.add("site", site, "public")
+            elif routed and (is_one_lan or self.one_in(3)):
+                site = pick(routed)
+            else:
+                site = f"site{number}"
+                self.add("site", site, pick(["filtering", "filtering", "symmetric"]))
+                routed.append(site)
+            if has_ipv6 and (number == 0 or not self.one_in(4)):
+                flags.append("--ipv6")
+            if has_metered and site in routed and not is_one_lan and self.one_in(2):
+                flags.append("--metered")
+            if is_mixed and number > 0 and (site in routed or backend == "vxlan") and self.one_in(2):
+                flags.append("former")
+            self.add("machine", name, site, *flags)
+        for site in routed:
+            if self.one_in(3):
+                self.add(*self.link(site))
+        for number, name in enumerate(self.rules.machines):
+            if number < 3 or not self.one_in(5):
+                self.add("join", name)
+        self.check()
+        if self.one_in(2):
+            self.add("enable-access")
+            self.check()
+
+    def link(self, site: str) -> list[object]:
+        pick = self.chance.choice
+        return ["link", site, pick([0, 60, 260, 700, 2000]), pick([0, 0, 2, 5]), pick([1500, 1500, 1492, 1400])]
+
+    def candidates(self) -> list[tuple[int, Callable[[], list[object]]]]:
+        """The steps with their weights. Those that end a fault weigh more, so that faults do not pile up."""
+        pick, rules = self.chance.choice, self.rules
+
+        def machine() -> str:
+            return pick(list(rules.machines))
+
+        def site() -> str:
+            return pick(list(rules.sites))
+
+        def party() -> str:
+            return pick(["all", "shops", machine(), machine()])
+
+        def each(verb: str, *last: list[object]) -> Callable[[], list[object]]:
+            return lambda: [verb, machine(), *map(pick, last)]
+
+        return [
+            *((1, each(verb)) for verb in ("stop", "kill", "flush-routes", "flush-ruleset", "delete-tunnels", "vpn")),
+            (1, each("arp-ignore")),
+            (1, each("mtu", [1400, 1500])),
+            (8, each("printer", ["off", "on"])),
+            (6, each("cron")),
+            *((2, each(verb)) for verb in ("move", "reinstall", "backup", "lose-database", "remove", "device")),
+            *((6, each(verb)) for verb in ("upgrade", "restore", "undo-removal", "join")),
+            *((30, each(verb)) for verb in ("start", "cure")),
+            (3, each("power-off")),
+            (1, each("suspend", [5, 60, 600])),
+            (1, each("disk", ["full"])),
+            (30, each("disk", ["free"])),
+            (2, each("firewall", ["strict", "closed"])),
+            (8, each("laptop", ["added", "removed"])),
+            (2, each("mistake", list(MISTAKES))),
+            (3, each("group", ["shops"])),
+            (2, lambda: ["uplink", site(), "down"]),
+            (20, lambda: ["uplink", site(), "up"]),
+            (3, lambda: self.link(site())),
+            (5, lambda: [pick(["new-address", "forget-mappings", "renumber"]), site()]),
+            (6, lambda: ["provider", site(), site(), pick(["wireguard", "all"])]),
+            (20, lambda: ["provider", site(), site(), "nothing"]),
+            (1, lambda: ["enable-access"]),
+            (1, lambda: ["rotate-key"]),
+            (8, lambda: ["allow", party(), party(), pick(["", "tcp", "tcp/80", "tcp/5432"])]),
+            (5, lambda: ["disallow", *pick(sorted(rules.policy.rules) or [("all", "all", "")])]),
+        ]
+
+    def draw_life(self, steps: int) -> None:
+        weights, makers = zip(*self.candidates(), strict=True)
+        for _ in range(steps):
+            while not self.add(*self.chance.choices(makers, weights)[0]()):
+                continue
+            # Some faults overlap, and some hide behind a silence.
+            if self.one_in(5):
+                self.add("sleep", self.chance.choice([1, 10, 40]))
+                continue
+            if self.one_in(4):
+                self.add("sleep", self.chance.choice([300, 1300]))
+            self.check()
+        self.add("sleep", 1300)
+        self.check()
+
+
+def draw(seed: int, steps: int, has_former: bool) -> Story:
+    author = Author(seed, has_former)
+    author.draw_fleet()
+    author.draw_life(steps)
+    return author.story

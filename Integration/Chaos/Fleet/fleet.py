@@ -1,0 +1,146 @@
+#!/usr/bin/env python3
+"""Draws fleets and their lives from seeds, plays them with real daemons, and judges them by real packets.
+
+A failure prints its story with the commands that it ran, after dropping the steps that do not matter. The story and the
+logs stay in --keep, and --story plays such a file. Run it as root, under Integration/with-wireguard."""
+
+import argparse
+import shlex
+import shutil
+import signal
+import sys
+import tempfile
+import time
+from dataclasses import dataclass, field
+from pathlib import Path
+
+sys.path += [str(Path(__file__).resolve().parents[2] / name) for name in ("PythonLab", "PathMatrix")]
+
+from draw import Story, draw
+from judge import Judge
+from lab import Failure, Lab
+from network import sweep
+from rules import Rules
+from world import PREFIX, World
+
+# Without these, no other step applies.
+SETUP = ("backend", "site", "machine")
+
+
+@dataclass
+class Result:
+    # The steps that have applied, up to the failure.
+    story: Story = field(default_factory=list)
+    # The same with their commands, as the text of a story's file.
+    lines: list[str] = field(default_factory=list)
+    failure: Failure | None = None
+
+
+def play(story: Story, keep: Path, options: argparse.Namespace) -> Result:
+    result, rules = Result(), Rules()
+    with tempfile.TemporaryDirectory(prefix=PREFIX) as folder:
+        lab = Lab(World(Path(folder), rules.backend, options.programs, options.former), rules)
+        judge = Judge(lab)
+        try:
+            for step in story:
+                was_settled = rules.settling == 0
+                if not rules.apply(step):
+                    continue
+                result.story.append(step)
+                result.lines.append(shlex.join(step))
+                if options.verbose:
+                    print(f"{time.monotonic() - judge.start:7.0f} s  {result.lines[-1]}", flush=True)
+                try:
+                    if step == ["check"]:
+                        judge.check(len(result.story))
+                    elif step[0] == "sleep" and was_settled:
+                        judge.sleep(int(step[1]))
+                    else:
+                        lab.take(step)
+                except AssertionError as error:
+                    raise Failure("start", str(error)) from error
+                finally:
+                    result.lines += [f"    # {command}" for command in lab.commands]
+                    lab.commands = []
+        except Failure as failure:
+            result.failure = failure
+            save(result, lab, keep)
+        finally:
+            lab.remove()
+    return result
+
+
+def save(result: Result, lab: Lab, keep: Path) -> None:
+    shutil.rmtree(keep, ignore_errors=True)
+    keep.mkdir(parents=True)
+    (keep / "story").write_text("\n".join(result.lines) + "\n")
+    for name, computer in lab.computers.items():
+        if (computer.home / "log").exists():
+            shutil.copy(computer.home / "log", keep / f"{name}.log")
+            state = "leasectl status; leasectl list -o wide; ip route; wg; nft list ruleset"
+            (keep / f"{name}.state").write_text(computer.attempt(f"set +e; exec 2>&1; {state}").stdout)
+
+
+def shorten(failed: Result, keep: Path, options: argparse.Namespace) -> Result:
+    """Drops ever smaller runs of steps, as long as a promise of the same kind breaks."""
+    assert failed.failure
+    kind, replays, size = failed.failure.kind, options.replays, len(failed.story) // 2
+    while size and replays:
+        end = len(failed.story) - 1
+        while end > 0 and replays:
+            start = max(0, end - size)
+            kept = [
+                step for index, step in enumerate(failed.story)
+                if not start <= index < end or step[0] in SETUP or step == ["join", "hq"]
+            ]
+            if len(kept) < len(failed.story):
+                replays -= 1
+                result = play(kept, keep.with_name(f"{keep.name}.attempt"), options)
+                if result.failure and result.failure.kind == kind:
+                    failed = result
+                    shutil.rmtree(keep)
+                    keep.with_name(f"{keep.name}.attempt").rename(keep)
+            end = min(start, len(failed.story) - 1)
+        size //= 2
+    shutil.rmtree(keep.with_name(f"{keep.name}.attempt"), ignore_errors=True)
+    return failed
+
+
+def read(file: Path) -> Story:
+    return list(filter(None, (shlex.split(line, comments=True) for line in file.read_text().splitlines())))
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--programs", default=".build/release")
+    parser.add_argument("--former", default="", help="the last release's programs, which some machines then begin with")
+    parser.add_argument("--seed", type=int, default=1, help="the first seed")
+    parser.add_argument("--seeds", type=int, default=1, help="how many seeds")
+    parser.add_argument("--steps", type=int, default=12, help="how many things happen to each fleet")
+    parser.add_argument("--story", type=Path, nargs="+", help="plays these files in place of seeds")
+    parser.add_argument("--replays", type=int, default=12, help="how often a failed story is played to shorten it")
+    parser.add_argument("--keep", type=Path, default=Path(".build/logs/chaos"), help="the folder for failures")
+    parser.add_argument("--verbose", action="store_true", help="print each step")
+    options = parser.parse_args()
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+    sweep(PREFIX)
+    seeds = range(options.seed, options.seed + options.seeds)
+    stories = {file.stem: read(file) for file in options.story or []} or {
+        f"seed-{seed}": draw(seed, options.steps, bool(options.former)) for seed in seeds
+    }
+    failed = 0
+    for name, story in stories.items():
+        start, keep = time.monotonic(), options.keep / name
+        result = play(story, keep, options)
+        minutes = (time.monotonic() - start) / 60
+        print(f"{name}: {'FAILED' if result.failure else 'passed'} after {minutes:.0f} minutes", flush=True)
+        if result.failure:
+            failed += 1
+            result = shorten(result, keep, options)
+            print(*result.lines, result.failure, f"To repeat it: make chaos STORY={keep}/story\n", sep="\n", flush=True)
+    print(f"{len(stories) - failed} passed, {failed} failed")
+    return 1 if failed else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,224 @@
+"""What the manual promises: who may reach what, and by when. It knows nothing of Felt's code, and sends no packet."""
+
+from dataclasses import dataclass, field, replace
+from enum import Enum
+
+ADMIN = "hq"
+PORTS = (80, 5432)
+# A strict firewall of the owner's drops this one, on its way to the containers.
+CLOSED_PORT = 5432
+DEVICE_PORT = 9100
+# In milliseconds (reference/limits.md). The lab's links add a tenth as jitter.
+MAX_ROUND_TRIP = 3000 / 1.1
+
+
+class Verdict(Enum):
+    PASSES = "must pass"
+    FORBIDDEN = "must not pass"
+    # The network may or may not permit it, or a machine may not have heard of a change yet.
+    OPEN = "may pass"
+
+
+@dataclass(frozen=True)
+class Policy:
+    """A version of the roster, or the bans of an open cluster (guide/allow-rules.md)."""
+
+    # From, to, and a service or "".
+    rules: frozenset[tuple[str, str, str]] = frozenset({("all", "all", "")})
+    # Machine and group.
+    groups: frozenset[tuple[str, str]] = frozenset()
+    removed: frozenset[str] = frozenset()
+
+    def names(self, machine: str) -> set[str]:
+        return {"all", machine} | {group for member, group in self.groups if member == machine}
+
+    def mentions(self, machine: str) -> bool:
+        return len(self.names(machine)) > 2 or any(machine in rule[:2] for rule in self.rules)
+
+    def allows(self, caller: str, callee: str, port: int) -> bool:
+        if caller == callee:
+            return True
+        if {caller, callee} & self.removed:
+            return False
+        return any(
+            source in self.names(caller) and target in self.names(callee) and service in ("", "tcp", f"tcp/{port}")
+            for source, target, service in self.rules
+        )
+
+    def without(self, machine: str) -> "Policy":
+        rules = frozenset(rule for rule in self.rules if machine not in rule[:2])
+        return replace(self, rules=rules, groups=frozenset(pair for pair in self.groups if pair[0] != machine))
+
+
+@dataclass
+class Site:
+    """A public site has one machine and no router."""
+
+    kind: str
+    has_uplink: bool = True
+    round_trip: int = 0
+    loss: int = 0
+    mtu: int = 1500
+
+
+@dataclass
+class Member:
+    name: str
+    site: str
+    flags: tuple[str, ...]
+    is_former: bool
+    has_joined: bool = False
+    has_power: bool = False
+    is_running: bool = False
+    # Whether nothing has happened since its feltd has stopped.
+    is_untouched: bool = False
+    # The earlier policies that it may still follow.
+    missed: list[Policy] = field(default_factory=list)
+    # The owner's: "", "strict" or "closed".
+    firewall: str = ""
+    has_vpn: bool = False
+    has_full_disk: bool = False
+    has_device: bool = False
+    is_device_off: bool = False
+    # "", "added" or "removed".
+    laptop: str = ""
+    has_backup: bool = False
+    may_move: bool = False
+
+    @property
+    def is_metered(self) -> bool:
+        return "--metered" in self.flags
+
+
+class Model:
+    def __init__(self) -> None:
+        self.backend = "auto"
+        self.sites: dict[str, Site] = {}
+        self.machines: dict[str, Member] = {}
+        self.is_managed = False
+        # Whether a public machine keeps asking all others for their status.
+        self.has_cron = False
+        self.policy = Policy()
+        # Two sites between which a provider drops packets, and which: "wireguard" or "all".
+        self.providers: dict[frozenset[str], str] = {}
+        # The seconds that Felt may still take to follow the steps so far.
+        self.settling = 0.0
+
+    @property
+    def members(self) -> list[Member]:
+        return [one for one in self.machines.values() if one.has_joined and one.name not in self.policy.removed]
+
+    @property
+    def encrypts(self) -> bool:
+        return self.backend in ("auto", "wireguard")
+
+    @property
+    def forbids_cleartext(self) -> bool:
+        """Without the flag, WireGuard lets packets for an unknown subnet follow the default route."""
+        return self.backend == "auto" or all("--require-encryption" in one.flags for one in self.machines.values())
+
+    def is_public(self, one: Member) -> bool:
+        return self.sites[one.site].kind == "public"
+
+    def is_online(self, one: Member) -> bool:
+        return one.is_running and self.sites[one.site].has_uplink
+
+    def talk(self, one: Member, other: Member) -> bool:
+        """Whether the two daemons must be in touch: NAT needs one machine that all others can reach."""
+        if one.site == other.site:
+            return one.is_running and other.is_running
+        has_relay = any(self.is_public(relay) and self.is_online(relay) for relay in self.members)
+        return self.is_online(one) and self.is_online(other) and has_relay and not self.is_too_slow(one, other)
+
+    def is_too_slow(self, one: Member, other: Member) -> bool:
+        """Two sites may need a relay, whose link their packets cross twice."""
+        if one.site == other.site:
+            return False
+        relays = [self.sites[relay.site].round_trip for relay in self.members if self.is_public(relay)]
+        detour = 0 if self.is_public(one) or self.is_public(other) else 2 * max(relays, default=0)
+        return self.sites[one.site].round_trip + self.sites[other.site].round_trip + detour > MAX_ROUND_TRIP
+
+    def is_cut_off(self, one: Member, asker: Member) -> bool:
+        return not one.is_running or one.site != asker.site and not (self.is_online(one) and self.is_online(asker))
+
+    @property
+    def is_whole(self) -> bool:
+        return all(self.talk(one, other) for one in self.members for other in self.members)
+
+    @property
+    def is_healthy(self) -> bool:
+        return self.is_whole and not any(
+            self.is_blocked(one) or one.has_full_disk or one.is_device_off for one in self.members
+        )
+
+    @staticmethod
+    def is_blocked(one: Member) -> bool:
+        return one.firewall == "closed" or one.has_vpn
+
+    def is_rough_for_former(self, one: Member) -> bool:
+        """The upgrade notes list what the former release gets wrong on such links."""
+        site = self.sites[one.site]
+        is_troubled = any(one.site in pair for pair in self.providers)
+        return one.is_former and (is_troubled or site.round_trip > 100 or one.is_metered and site.mtu < 1500)
+
+    def verdict(self, caller: Member, callee: Member, port: int) -> Verdict:
+        policies = [self.policy, *caller.missed, *callee.missed]
+        if not any(policy.allows(caller.name, callee.name, port) for policy in policies):
+            return Verdict.FORBIDDEN
+        # The owner's rule wins.
+        if callee.firewall == "strict" and port == CLOSED_PORT:
+            return Verdict.FORBIDDEN
+        pair = (caller, callee)
+        if len(policies) > 1 or any(self.is_blocked(one) or self.is_rough_for_former(one) for one in pair):
+            return Verdict.OPEN
+        if any(one.name in self.policy.removed for one in pair):
+            return Verdict.OPEN
+        return Verdict.PASSES if self.talk(caller, callee) or self.keep_routes(caller, callee) else Verdict.OPEN
+
+    def keep_routes(self, one: Member, other: Member) -> bool:
+        """While feltd is stopped, only relayed and idle paths pause."""
+        is_direct = one.site == other.site or all(
+            self.is_public(end) and self.sites[end.site].has_uplink for end in (one, other)
+        )
+        return is_direct and all(end.is_running or end.is_untouched for end in (one, other))
+
+    def daily_bytes(self, name: str) -> float | None:
+        """What the site's uplink may carry while its containers are silent. None if the manual promises nothing."""
+        site = self.sites[name]
+        if site.kind == "public" or not self.is_healthy or self.providers:
+            return None
+        if any(one.is_former or one.name in self.policy.removed for one in self.machines.values() if one.has_joined):
+            return None
+        # A metered machine's budget does not hold back the records with which all machines renew their leases.
+        budgets = [3e6 if one.is_metered else 15e6 for one in self.members if one.site == name]
+        return sum(budgets) * (2 if site.loss else 1) or None
+
+    def disturb(self) -> None:
+        """Searches repeat every minute, and a narrower path takes up to a minute for each peer. A metered machine is
+        missed after five minutes, and hears of that two minutes later."""
+        seconds = 150
+        if any(site.mtu < 1500 for site in self.sites.values()):
+            seconds += 60 * len(self.members)
+        if any(one.is_metered for one in self.members):
+            seconds += 420
+        self.settling = seconds
+        for one in self.machines.values():
+            one.is_untouched = False
+
+    def change_policy(self, policy: Policy) -> None:
+        for one in self.members:
+            one.missed.append(self.policy)
+        self.policy = policy
+
+    def catch_up(self) -> None:
+        """The settling time is over."""
+        admin = self.machines[ADMIN]
+        for one in self.machines.values():
+            if one.name in self.policy.removed or not admin.missed and self.talk(admin, one) or one is admin:
+                one.missed = []
+
+    def note_check(self) -> None:
+        """All that had to happen has happened."""
+        self.settling = 0
+        for one in self.machines.values():
+            one.may_move = one.may_move and not self.is_whole

@@ -102,7 +102,7 @@ endif
 # only compute. All of them run, even if one fails, and a second run goes on where the first ended.
 DEEP_TIMED = fresh-seeds crash-test newer-firewalls-test oldest-programs-test applications-test device-programs-test \
     test-deb busy-machine
-DEEP_PATIENT = chaos arm64-test former-release-test former-paths path-matrix fleet-paths cold-demo
+DEEP_PATIENT = storm chaos arm64-test former-release-test former-paths path-matrix fleet-paths cold-demo
 DEEP_COMPUTED = sim fuzz check-restore
 .PHONY: deep fresh-seeds
 deep: ci-deps build build-tests former-programs
@@ -455,20 +455,33 @@ bench-gossip-scale: build
 	python3 Benchmarks/gossip/bench.py --feltd $(RELEASE)/feltd --alone --nodes 16 64 100 150 --rounds 1 --changes 10 \
 	    --kills 1 --cut 0 --quiet 0 --busy 0 --json .build/bench-gossip-scale.json
 
-# Injects random faults into real daemons. A failing run prints the command that repeats it and leaves
-# .build/chaos/SEED.
+# Plays the lives of FLEETS fleets, drawn from the seeds from SEED on, or the files in STORY. Some machines begin with the
+# last release. A failure leaves its story in .build/logs/chaos.
+FLEET = Integration/with-wireguard Integration/Chaos/Fleet/fleet.py --programs $(RELEASE)
+FLEETS = 5
+.PHONY: chaos chaos-stories
+chaos: test-deps build $(lastword $(FORMER_FOLDERS))/feltd
+	$(FLEET) --former $(lastword $(FORMER_FOLDERS)) $(if $(STORY),--story $(STORY),--seed $(SEED) --seeds $(FLEETS))
+
+# The stories that have found a fault, and two short ones from fixed seeds.
+chaos-stories: test-deps build
+	$(FLEET) --story Integration/Chaos/Stories/* --replays 0
+	for seed in 6 8; do $(FLEET) --seed $$seed --steps 5 --replays 0 || exit; done
+
+# Injects many faults at once into real daemons on one LAN, in real time. A failing run prints the command that repeats it
+# and leaves .build/chaos/SEED.
 CHAOS_PACKAGES = gcc libc6-dev
 SEED = $(or $(FELT_SEED),$(shell od -An -N3 -tu4 /dev/urandom | tr -d ' '))
 CHAOS = python3 Integration/Chaos/chaos.py --feltd $(RELEASE)/feltd --leasectl $(RELEASE)/leasectl
 
-.PHONY: chaos-deps chaos chaos-quick outsider soak
+.PHONY: chaos-deps storm chaos-quick outsider soak
 chaos-deps: deps
 	@{ $(call INSTALLED,$(CHAOS_PACKAGES)); } || { apt-get update -qq && \
 	    apt-get install -y -qq --no-install-recommends $(CHAOS_PACKAGES); }
 
-chaos: MINUTES = 5
-chaos: NODES = 8
-chaos: chaos-deps build
+storm: MINUTES = 5
+storm: NODES = 8
+storm: chaos-deps build
 	$(CHAOS) --seed $(SEED) --minutes $(MINUTES) --nodes $(NODES)
 
 # Runs fixed seeds for three and a half minutes. One of them has a pool that is just large enough.

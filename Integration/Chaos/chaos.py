@@ -36,7 +36,7 @@ def main():
         with open(options.json, "w") as file:
             json.dump(report, file, indent=1)
     if not good:
-        again = f"make chaos SEED={options.seed} MINUTES={options.minutes:g} NODES={options.nodes}"
+        again = f"make storm SEED={options.seed} MINUTES={options.minutes:g} NODES={options.nodes}"
         print(f"chaos: FAILED with seed {options.seed}; again: {again}", file=sys.stderr)
     return 0 if good else 1
 

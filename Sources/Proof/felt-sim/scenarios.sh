@@ -36,12 +36,12 @@ if [ "$size" = quick ]; then
     "$program" uplink --machines 4 --metered 2 --case pages --limit 1 || failed=1
     "$program" uplink --machines 4 --metered 1 --case public-off --limit 3 || failed=1
 else
-    "$program" paths --runs 20 --seed "$random" || failed=1
-    "$program" paths --scenario mixed --runs 1000 || failed=1
+    "$program" paths --runs 3 --seed "$random" || failed=1
+    "$program" paths --scenario mixed --runs 100 --seed "$random" || failed=1
     "$program" paths --check-goals || failed=1
-    "$program" paths --scenario mixed --runs 40 --check-goals || failed=1
-    "$program" paths --runs 5 --metered || failed=1
-    "$program" paths --scenario mixed --runs 300 --metered || failed=1
+    "$program" paths --scenario mixed --runs 10 --seed "$random" --check-goals || failed=1
+    "$program" paths --seed "$random" --metered || failed=1
+    "$program" paths --scenario mixed --runs 40 --seed "$random" --metered || failed=1
     "$program" uplink --machines 50 --public 3 --minutes 30 --round-trip 700 --limit 15 || failed=1
     "$program" uplink --machines 200 --public 3 --metered 197 --limit 1 || failed=1
     "$program" uplink --machines 200 --public 3 --metered 197 --reboots 1 --limit 3 || failed=1

@@ -56,6 +56,8 @@ struct FailureDetector: Sendable {
         case higherIncarnationSeen(UInt64, signed: UInt64)
         /// A router translates this node's address.
         case behindNAT
+        /// This node's public name leads to the address at which peers see it.
+        case notBehindNAT
         /// This node has exchanged its table with a peer, or has no peer.
         case synchronised
         /// This node is looking for its cluster: contact some members that were not heard yet.
@@ -227,8 +229,11 @@ struct FailureDetector: Sendable {
             if seen > incarnation, seen <= signed + Rumour.farthest { raiseIncarnation(above: seen) }
         case .behindNAT:
             nextKeepalive = now
-            guardians.noteNAT()
+            guardians.setBehindNAT(true, now)
             for subject in members.all.keys { members[subject]?.roundTrip.isRemote = true }
+        case .notBehindNAT:
+            nextKeepalive = nil
+            guardians.setBehindNAT(false, now)
         case .synchronised:
             isSynchronised = true
             if nextKeepalive != nil { nextKeepalive = now }
@@ -279,6 +284,8 @@ struct FailureDetector: Sendable {
     }
 
     // MARK: Queries
+
+    var isBehindNAT: Bool { nextKeepalive != nil }
 
     var liveCount: Int { order.members.count + unwatched.count }
 

@@ -335,6 +335,7 @@ package struct Gossip: Sendable {
             case .announce(let record):
                 if let network = ledger?.pool.network { feedPaths(.own(record.record, overlay: network), now) }
                 announce(record, now)
+                if detector.isBehindNAT, ledger?.own.isBehindNAT == false { feedDetector(.notBehindNAT, now) }
                 metered.post(.update(.record(nodeID)), from: nodeID, detector, now)
                 sync.noteChange(now)
                 resolveTunnelAddress(now)

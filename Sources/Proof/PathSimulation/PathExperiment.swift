@@ -342,6 +342,12 @@ package final class PathExperiment {
         pass(seconds: [1, 60, 600].randomElement(using: &random) ?? 1)
         world.names[Self.hubName] = hub.router.address
         expectRecovery(within: 60)
+        // The hub may have seemed to be behind NAT meanwhile.
+        let site = world.machines[1].site
+        world.run(for: UplinkExperiment.settling)
+        site.uplinkBytes = [:]
+        world.run(for: .seconds(300))
+        if site.uplinkBytes.values.reduce(0, +) * 288 > 9_000_000 { fail("a silent site uses \(site.uplinkBytes)") }
     }
 
     // MARK: Metered machines

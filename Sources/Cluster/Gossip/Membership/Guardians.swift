@@ -34,7 +34,10 @@ struct Guardians: Sendable {
 
     func spares(_ node: NodeID) -> Bool { quiet.contains(node) && (hasGuardian || !isBehindNAT) }
 
-    mutating func noteNAT() { isBehindNAT = true }
+    mutating func setBehindNAT(_ new: Bool, _ now: Instant) {
+        isBehindNAT = new
+        nextDeadline = now
+    }
 
     mutating func follow(_ record: NodeRecord, _ now: Instant) {
         if record.isBehindNAT, record.allowsQuiet { nextDeadline = nextDeadline ?? now + Self.reviewInterval }

@@ -515,7 +515,7 @@ package struct PathTable: Sendable {
         return relays.count >= QuietPaths.minRelays ? relays : []
     }
 
-    /// A path within a site stays direct. So does one that is a leg of another pair's relay.
+    /// False if the peer is on this node's private network, or relays this node's packets to another peer.
     private func mayRest(_ node: NodeID) -> Bool {
         guard let peer = peers[node], quiet.isQuiet(node), peer.works, peer.published.isBehindNAT,
             peer.keepalivePolicy == .always, peer.avoided.isEmpty

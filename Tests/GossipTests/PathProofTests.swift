@@ -87,6 +87,49 @@ import Testing
             path(node) == .direct(peer.endpoint) && node.gossip.path(to: peer.nodeID, at: node.now)?.isProven == false)
     }
 
+    /// The link has a round trip of 700 ms, and a copy of the peer's datagram comes from another router.
+    @Test(arguments: [true, false])
+    func `another path replaces the one in use within a second, but only if that is silent`(isSilent: Bool) throws {
+        var peer = peer
+        peer.isBehindNAT = true
+        var node = try node(knowing: peer)
+        var answers: [(due: Instant, message: GossipMessage, source: Endpoint)] = []
+        func run(for span: Duration, answeringAt endpoints: [Endpoint]) {
+            let end = node.now + span
+            while node.now < end {
+                for endpoint in endpoints {
+                    for message in node.sent.filter({ $0.destination == endpoint }).flatMap(\.messages) {
+                        guard let answer = answer(to: message, of: peer) else { continue }
+                        answers.append((node.now + .milliseconds(700), answer, endpoint))
+                    }
+                }
+                node.sent = []
+                node.run(for: .milliseconds(10))
+                while let next = answers.first, next.due <= node.now {
+                    node.hear([answers.removeFirst().message], by: peer, from: next.source)
+                }
+            }
+        }
+        node.hear([], by: peer, from: router)
+        run(for: .seconds(40), answeringAt: [router])
+        try #require(path(node) == .direct(router))
+        if isSilent { answers = [] }
+        node.hear([], by: peer, from: elsewhere)
+        run(for: .seconds(1), answeringAt: isSilent ? [elsewhere] : [router, elsewhere])
+        #expect(path(node) == .direct(isSilent ? elsewhere : router))
+    }
+
+    private func answer(to message: GossipMessage, of peer: NodeRecord) -> GossipMessage? {
+        if case .ping(let sequence, _, let hash) = message {
+            return .acknowledgement(sequence: sequence, tableHash: hash)
+        }
+        guard case .pathProbe(let probe) = message else { return nil }
+        var proof = PathProof(number: probe.number, seenAt: own.endpoint, candidates: [])
+        proof.signature = Self.sign(
+            proof.signedBytes(prover: peer.nodeID, challenger: own.nodeID, sentTo: probe.sentTo))
+        return .pathProof(proof)
+    }
+
     @Test func `a member that passes on the probe of a public peer does not get the proof`() throws {
         var node = try node(knowing: peer)
         let probe = PathChallenge(number: 1, target: own.nodeID, sentTo: own.endpoint, candidates: [])

@@ -7,7 +7,8 @@ package import LeaseLedger
 /// without NAT or faults sends nothing for this table. An unanswered ping starts a *check*: a few more pings on the
 /// same path. If they are unanswered too, the path is lost, and a *search* begins: rounds of probes to all candidates,
 /// and through other members. A relayed probe makes the peer search at the same time, which opens both routers (RFC
-/// 5128 §3.3). Searches are repeated, ever less often, while a better path may exist.
+/// 5128 §3.3). Searches are repeated, ever less often, while a better path may exist. A check ends early if the peer
+/// is heard on another path, and answers there although the earlier pings are overdue.
 ///
 /// Only a signed answer changes the path, and it replaces a working path only by one of a better rank. A lost path
 /// stays in use until then, unless the peer's own record withdraws the address. The two nodes of a pair choose
@@ -86,6 +87,8 @@ package struct PathTable: Sendable {
     /// The peers with a working direct path. Only these are asked to relay.
     private var reached: Set<NodeID> = []
     private var detoured: Set<NodeID> = []
+    /// The value of `minorChanges` after each peer's last one.
+    private var lastMinorChanges: [NodeID: UInt64] = [:]
     private var quiet = QuietPaths()
     /// The metered peers whose contact this node is.
     private var beacons: [Beacon: NodeID] = [:]
@@ -134,7 +137,7 @@ package struct PathTable: Sendable {
             let lost = Set(surroundings.addresses.map(\.address)).subtracting(addresses.map(\.address))
             for (node, found) in findings where (found.seenAs?.address).map(lost.contains) == true {
                 findings[node]?.seenAs = nil
-                minorChanges += 1
+                noteMinorChange(of: node)
             }
             surroundings.addresses = addresses
             reviewKeepalive(now)
@@ -192,6 +195,7 @@ package struct PathTable: Sendable {
     /// Removes all state of a peer. The paths through it are lost.
     package mutating func remove(_ node: NodeID, at now: Instant) -> [Effect] {
         (peers[node], findings[node], checks[node], searches[node]) = (nil, nil, nil, nil)
+        lastMinorChanges[node] = nil
         detoured.remove(node)
         quiet.remove(node)
         loseRelay(node, now)
@@ -206,7 +210,16 @@ package struct PathTable: Sendable {
         self.peers[identity.nodeID] = nil
     }
 
+    private mutating func noteMinorChange(of node: NodeID) {
+        minorChanges += 1
+        lastMinorChanges[node] = minorChanges
+    }
+
     // MARK: Queries
+
+    package func peersWithMinorChanges(since count: UInt64) -> [NodeID] {
+        count == minorChanges ? [] : lastMinorChanges.compactMap { $0.value > count ? $0.key : nil }
+    }
 
     /// The translated endpoints at which peers see this node, the latest first.
     package var observedEndpoints: [Endpoint] { surroundings.observed }
@@ -412,6 +425,12 @@ package struct PathTable: Sendable {
     private mutating func review(_ now: Instant) {
         (nextReview, lastReview) = (nil, now)
         for (node, peer) in peers.all where peer.isLive && (peer.isLost || !isPlain(peer)) {
+            if peer.worksDirectly, peer.published.isBehindNAT, checks[node]?.isAwake == true,
+                let relay = nextRelays(for: node, peer).first
+            {
+                // Containers wait, and the peer's router does not know the new address.
+                check(node, against: .relayed(by: relay), now)
+            }
             if peer.works { check(node, now) }
             search(for: node, now)
         }
@@ -493,7 +512,7 @@ package struct PathTable: Sendable {
     private mutating func setQuiet(_ isQuiet: Bool, _ node: NodeID, _ now: Instant) {
         guard let peer = peers[node], isQuiet != quiet.isQuiet(node) else { return }
         // The age of its proof counts again, or no longer.
-        minorChanges += 1
+        noteMinorChange(of: node)
         if isQuiet { return quiet.add(node) }
         quiet.remove(node)
         guard peer.isLive, !peer.isLost else { return }
@@ -568,7 +587,9 @@ package struct PathTable: Sendable {
     }
 
     private mutating func check(_ node: NodeID, isAwake: Bool = false, _ start: Instant) {
-        guard checks[node] == nil, peers[node]?.isDormant == false else { return }
+        // A check that still waits for the answer to the failure detector's ping begins at once if packets are missed.
+        let mayBegin = checks[node].map { isAwake && !$0.isAwake && $0.pingsLeft == Revalidation.pings } ?? true
+        guard mayBegin, peers[node]?.isDormant == false else { return }
         checks[node] = Revalidation(pingsLeft: Revalidation.pings, deadline: start, isAwake: isAwake)
     }
 
@@ -580,9 +601,19 @@ package struct PathTable: Sendable {
         let sequence = UInt32(truncatingIfNeeded: random.next())
         pings.add(sequence, to: node, on: peer.path, now)
         checks[node]?.pingsLeft -= 1
-        let interval = max(Revalidation.interval, peer.roundTrip.timeout / Revalidation.pings)
+        checks[node]?.pingedAt = check.pingedAt ?? now
+        let interval = max(Revalidation.interval, check.isAwake ? .zero : peer.roundTrip.timeout / Revalidation.pings)
         checks[node]?.deadline = now + (check.pingsLeft > 1 ? interval : peer.timeout(isAwake: check.isAwake))
         effects.append(.ping(node, sequence: sequence, to: destination))
+        if let rival = check.rival, check.pingsLeft == Revalidation.pings - 1 { probe(node, on: rival, now) }
+    }
+
+    /// The peer has moved, or has lost this path. On a slow link, a whole check and then a search would take seconds.
+    private mutating func check(_ node: NodeID, against rival: Path, _ now: Instant) {
+        check(node, isAwake: true, now)
+        guard let check = checks[node], check.rival == nil, rival != peers[node]?.path else { return }
+        checks[node]?.rival = rival
+        if check.pingsLeft <= Revalidation.pings - 2 { probe(node, on: rival, now) }
     }
 
     private mutating func lose(_ node: NodeID, _ now: Instant) {
@@ -632,7 +663,7 @@ package struct PathTable: Sendable {
         guard let previous = peers[node], path == previous.path || isResting || isBetter(path, for: previous),
             mayTry(path, to: node, previous), destination(of: node, on: path) != nil
         else { return }
-        if !previous.works || hasOldProof(node, previous, now) { minorChanges += 1 }
+        if !previous.works || hasOldProof(node, previous, now) { noteMinorChange(of: node) }
         var peer = previous
         peer.hasMoved = false
         if sentAt >= stalledAt {
@@ -672,7 +703,7 @@ package struct PathTable: Sendable {
         findings[node, default: found].sourceTested = now
         if path == peer.path { return peer.isLive ? check(node, isAwake: true, now) : () }
         findings[node]?.source = path
-        if isPromising { probe(node, on: path, now) } else { check(node, isAwake: true, now) }
+        if isPromising { probe(node, on: path, now) } else { check(node, against: path, now) }
     }
 
     // MARK: Searches
@@ -878,6 +909,8 @@ package struct PathTable: Sendable {
             noteReported(probe.candidates, of: node, now)
             // The peer has no direct path, whatever this node believes.
             if !peer.isLost, peer.path.endpoint != nil { check(node, isAwake: true, now) }
+            // On a path that works, the two would keep answering each other's probes with probes.
+            if checks[node]?.isFailing(peer.roundTrip, now) == true { check(node, against: source.path, now) }
             searches[node]?.join(peer.roundTrip, now)
             nextSearch = searches.isEmpty ? nil : now
         } else {
@@ -909,6 +942,9 @@ package struct PathTable: Sendable {
         if offersRest { return rest(node, on: probed.path, sentAt: open.sentAt, now) }
         // The answer to a search from before the rest.
         if quiet.isResting(node) { return }
+        if let check = checks[node], check.rival == probed.path, check.isFailing(peer.roundTrip, now) {
+            lose(node, now)
+        }
         prove(probed.path, to: node, sentAt: open.sentAt, now)
         if probed.forwarding == nil {
             if peers[node]?.path == probed.path { noteSeen(at: proof.seenAt, by: node, now) }
@@ -928,7 +964,7 @@ package struct PathTable: Sendable {
         let previous = findings[node]?.reported ?? []
         let usable = endpoints.filter(surroundings.mayBePeer)
         findings[node, default: .init()].reported = usable
-        if usable.first != previous.first, !carriesPackets(peer) { minorChanges += 1 }
+        if usable.first != previous.first, !carriesPackets(peer) { noteMinorChange(of: node) }
         findings[node]?.wasIntroduced = true
         nextKeepalive = nextKeepalive ?? now + Self.keepaliveInterval
         for endpoint in usable where !previous.contains(endpoint) && isBetter(.direct(endpoint), for: peer) {

@@ -133,13 +133,27 @@ struct Revalidation: Sendable, Expiring {
     var deadline: Instant
     /// Whether packets have just passed the modems on the path.
     var isAwake = false
+    /// When its first ping left.
+    var pingedAt: Instant?
+    /// Another path that is probed meanwhile. It takes over if it answers while the check is failing.
+    var rival: Path?
 
     static let pings = 4
     static let interval = Duration.milliseconds(200)
     /// The shortest wait for the answer to the failure detector's ping, and to the last ping of a check.
     static let timeout = Duration.milliseconds(600)
 
-    mutating func delay(by span: Duration) { deadline = deadline + span }
+    mutating func delay(by span: Duration) {
+        deadline = deadline + span
+        pingedAt = pingedAt.map { $0 + span }
+    }
+
+    /// Whether two pings are unanswered, and the first one is overdue. That alone may be a full queue, but not if a later
+    /// probe on another path has passed it. So the margin is smaller than a time-out's.
+    func isFailing(_ roundTrip: RoundTrip, _ now: Instant) -> Bool {
+        guard pingsLeft <= Self.pings - 2, let pingedAt else { return false }
+        return now - pingedAt >= (roundTrip.smoothed ?? roundTrip.timeout) + Self.interval / 2
+    }
 }
 
 /// The schedule of the searches for one peer. A search has several rounds, and the pause between searches doubles.

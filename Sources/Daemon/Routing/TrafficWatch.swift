@@ -34,15 +34,19 @@ struct TrafficWatch: Sendable {
         var receivedAt: Instant
         /// Since when sent data have been without an answer.
         var unansweredSince: Instant?
-        /// The readings that have shown sent data since the last packet arrived.
-        var unansweredReadings = 0
-        /// The readings in a row that have shown received data, until the last packet arrived.
-        var streak = 0
+        /// When data last left after that.
+        var sentAt: Instant?
+        /// Since when data had arrived without a gap, until the last packet did.
+        var streamSince: Instant?
         var stalledAt: Instant?
         var lastTest: (bytes: UInt64, at: Instant)?
 
         /// The last packet of a call gets no answer, and a single packet is no stream.
-        var expectsPackets: Bool { unansweredReadings >= 2 || streak >= 3 }
+        var expectsPackets: Bool {
+            if let streamSince, receivedAt - streamSince >= TrafficWatch.minStream { return true }
+            guard let unansweredSince, let sentAt else { return false }
+            return sentAt - unansweredSince >= TrafficWatch.readInterval
+        }
     }
 
     private var uses: [NodeID: Use] = [:]
@@ -52,9 +56,13 @@ struct TrafficWatch: Sendable {
 
     private static let idleTime = Duration.seconds(180)
     private static let readInterval = Duration.seconds(1)
+    /// While data arrive. A stall shows up to two intervals late.
+    private static let streamReadInterval = Duration.milliseconds(500)
     private static let quietReadInterval = Duration.seconds(2)
-    /// A stream of one packet a second may miss a reading.
-    private static let minSilence = Duration.milliseconds(1_500)
+    private static let minStream = Duration.seconds(2)
+    private static let maxStreamGap = Duration.milliseconds(2_500)
+    /// Three readings, because a stream may have only one packet a second.
+    private static let minSilence = Duration.milliseconds(1_400)
     /// A stream in one direction seems to stall all the time.
     private static let stallInterval = Duration.seconds(20)
     private static let timeout = Duration.seconds(12)
@@ -85,7 +93,13 @@ struct TrafficWatch: Sendable {
     mutating func noteTest(by node: NodeID) { uses[node]?.lastTest = nil }
 
     mutating func advance(_ now: Instant) -> [Effect] {
-        nextDeadline = !uses.isEmpty ? now + Self.readInterval : keepsReading ? now + Self.quietReadInterval : nil
+        if uses.values.contains(where: { $0.streamSince != nil && now - $0.receivedAt < Self.maxStreamGap }) {
+            nextDeadline = now + Self.streamReadInterval
+        } else if !uses.isEmpty {
+            nextDeadline = now + Self.readInterval
+        } else {
+            nextDeadline = keepsReading ? now + Self.quietReadInterval : nil
+        }
         return nextDeadline == nil ? [] : [.readCounters]
     }
 
@@ -100,14 +114,13 @@ struct TrafficWatch: Sendable {
             let counters = countersOf(node) ?? TrafficCounters()
             if let previous = use.counters, counters.received != previous.received {
                 let isData = counters.received > previous.received &+ Self.keepaliveSize
-                let isStreak = now - use.receivedAt < Self.readInterval * 2.5
-                use.streak = !isData ? 0 : isStreak ? use.streak + 1 : 1
+                if !isData || now - use.receivedAt >= Self.maxStreamGap { use.streamSince = nil }
+                if isData { use.streamSince = use.streamSince ?? now }
                 use.receivedAt = now
                 use.unansweredSince = nil
-                use.unansweredReadings = 0
             } else if let previous = use.counters, counters.sent > previous.sent &+ Self.keepaliveSize {
                 use.unansweredSince = use.unansweredSince ?? now
-                use.unansweredReadings += 1
+                use.sentAt = now
             }
             use.counters = counters
             let timeout = roundTrip(node).timeout

@@ -410,12 +410,7 @@ package final class PathExperiment {
         startAll()
         world.run(for: .seconds(300))
         // Only this pair talks, so no other path shows the contact the new address.
-        func call(for seconds: Int) -> Int {
-            (0..<seconds).count { _ in
-                world.run(for: .seconds(1))
-                return !network.connects(office, to: shop)
-            }
-        }
+        func call(for seconds: Int) -> Int { countLostCalls(from: office, to: shop, for: seconds) }
         _ = call(for: Int.random(in: 60...90, using: &random))
         shop.site.mtu = 1_300
         shop.site.router.restart(at: network.newPublicAddress())
@@ -436,6 +431,14 @@ package final class PathExperiment {
         expectMTU(1_150...1_188)
     }
 
+    /// Calls once a second.
+    private func countLostCalls(from caller: Machine, to called: Machine, for seconds: Int) -> Int {
+        (0..<seconds).count { _ in
+            world.run(for: .seconds(1))
+            return !network.connects(caller, to: called)
+        }
+    }
+
     private func callSlowSite() {
         let machines = build([(.filtering, 1), (.filtering, 1)]).flatMap(\.self)
         let (office, shop) = (machines[0], machines[1])
@@ -450,6 +453,11 @@ package final class PathExperiment {
         }
         let bytesPerDay = shop.site.uplinkBytes.values.reduce(0, +) * 36
         if bytesPerDay > 3_000_000 { fail("\(shop.name) uses \(bytesPerDay) bytes a day: \(shop.site.uplinkBytes)") }
+        _ = countLostCalls(from: office, to: shop, for: 60)
+        shop.site.router.restart(at: network.newPublicAddress())
+        let lost = countLostCalls(from: office, to: shop, for: 30)
+        recovery = .seconds(lost)
+        if !(1...4).contains(lost) { fail("the path was dead for \(lost) s") }
     }
 
     private func expectIdle(_ metered: [Machine]) {

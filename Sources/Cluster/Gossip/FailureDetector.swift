@@ -121,6 +121,8 @@ struct FailureDetector: Sendable {
     /// How reliably this node hears others: 0 is healthy, 8 the worst. Probe interval and timeouts are multiplied by it
     /// plus one (Lifeguard's "local health multiplier", §3.A).
     private var healthScore = 0
+    /// Until then the score counts as at least `starvedScore`. Nil unless the process has just stalled.
+    private var starvedUntil: Instant?
     private var isSynchronised = false
     /// When this node writes to its fixed helpers next. Nil if it is not behind NAT.
     private var nextKeepalive: Instant?
@@ -181,6 +183,10 @@ struct FailureDetector: Sendable {
     /// An unhealthy node waits at most this many times longer before it declares a member unreachable: every suspicion
     /// must end.
     private static let longestSuspicionFactor = 3
+    /// A node that is starved of processor time reads its answers late, and accusations would add to the load. Unlike a
+    /// raised score, this caution ends soon after the last stall.
+    private static let starvedScore = 3
+    private static let starvedTime = Duration.seconds(2)
     /// A member that was heard within this time is not declared unreachable because of another member's report.
     private static let freshProof = Duration.seconds(1)
     /// A metered member misses two check-ins in this time, or finds another contact.
@@ -201,6 +207,7 @@ struct FailureDetector: Sendable {
     }
 
     mutating func handle(_ input: Input, at now: Instant) -> [Effect] {
+        if let end = starvedUntil, end <= now { starvedUntil = nil }
         switch input {
         case .record(let record, let liveness, let incarnation): add(record, liveness, incarnation, now)
         case .remembered(let record, let incarnation): remember(record, incarnation, now)
@@ -594,7 +601,7 @@ struct FailureDetector: Sendable {
     }
 
     private func suspicionTime(of member: Member) -> Duration {
-        let usual = timing.suspicion * min(healthScore + 1, Self.longestSuspicionFactor)
+        let usual = timing.suspicion * min(healthFactor, Self.longestSuspicionFactor)
         return member.roundTrip.isDistant ? max(Self.minDistantSuspicion, member.roundTrip.failureTimeout) : usual
     }
 
@@ -621,6 +628,7 @@ struct FailureDetector: Sendable {
     }
 
     private mutating func paused(for span: Duration, _ now: Instant) {
+        starvedUntil = now + Self.starvedTime
         for (index, probe) in probes.enumerated() { probes[index].deadline = now + probeTimeout(of: probe.target) }
         pings.delayAll(by: span)
         suspicions.delayAll(by: span)
@@ -696,7 +704,9 @@ struct FailureDetector: Sendable {
 
     private mutating func adjustHealth(by difference: Int) { healthScore = min(max(healthScore + difference, 0), 8) }
 
-    private func scaled(_ span: Duration) -> Duration { span * (healthScore + 1) }
+    private var healthFactor: Int { max(healthScore, starvedUntil == nil ? 0 : Self.starvedScore) + 1 }
+
+    private func scaled(_ span: Duration) -> Duration { span * healthFactor }
 
     private mutating func ping(
         _ target: NodeID, _ sequence: UInt32, _ purpose: OutstandingPing.Purpose, deadline: Instant, _ now: Instant

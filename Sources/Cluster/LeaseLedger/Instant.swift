@@ -1,5 +1,7 @@
 /// A point on a monotonic clock with an arbitrary zero: CLOCK_BOOTTIME in the daemon, virtual time in a simulation.
-package struct Instant: Hashable, Comparable, Sendable, CustomStringConvertible {
+///
+/// It is public only for `Expiring`.
+public struct Instant: Hashable, Comparable, Sendable, CustomStringConvertible {
     package var nanoseconds: Int64
 
     package init(nanoseconds: Int64) { self.nanoseconds = nanoseconds }
@@ -14,9 +16,9 @@ package struct Instant: Hashable, Comparable, Sendable, CustomStringConvertible 
         .nanoseconds(later.nanoseconds &- earlier.nanoseconds)
     }
 
-    package static func < (left: Instant, right: Instant) -> Bool { left.nanoseconds < right.nanoseconds }
+    public static func < (left: Instant, right: Instant) -> Bool { left.nanoseconds < right.nanoseconds }
 
-    package var description: String { "\(Double(nanoseconds) / 1e9)s" }
+    public var description: String { "\(Double(nanoseconds) / 1e9)s" }
 }
 
 extension Duration {

@@ -53,6 +53,17 @@ import Testing
         #expect(probes.isEmpty == answers)
     }
 
+    @Test func `a copy of a node is one reference, and keeps the state of its moment`() throws {
+        var node = try node()
+        let copy = node.gossip
+        let newcomer = NodeRecord.ofTest(200)
+        node.hear([.live(newcomer)], by: newcomer)
+        #expect(MemoryLayout<Gossip>.size == MemoryLayout<AnyObject>.size)
+        #expect(node.gossip.isLive(newcomer.nodeID))
+        #expect(copy.members[newcomer.nodeID] == nil)
+        #expect(copy.ledger?.table[newcomer.nodeID] == nil)
+    }
+
     @Test(arguments: [Liveness.suspect, .unreachable])
     func `a report that a peer is down, and its return, start no search`(liveness: Liveness) throws {
         var node = try node()
@@ -107,6 +118,16 @@ import Testing
         }
         #expect((1...3).contains(messages.count { if case .view = $0 { true } else { false } }))
         #expect((1...4).contains(messages.count { if case .buckets = $0 { true } else { false } }))
+    }
+
+    @Test(arguments: [true, false])
+    func `a node that keeps stalling waits longer before it suspects a peer`(stalls: Bool) throws {
+        var node = try node()
+        for _ in 0..<2 {
+            if stalls { node.starve(for: .milliseconds(1_300)) }
+            node.run(for: .seconds(1))
+        }
+        #expect((node.gossip.aliveCount == peers.count) == stalls)
     }
 
     @Test(arguments: [true, false])

@@ -4,7 +4,9 @@ import Testing
 
 @Suite struct ServiceEnvironmentTests {
     private func problems(_ bytes: some Sequence<UInt8>) -> [String] {
-        ServiceEnvironment(Array(bytes), path: "F").problems().map { "\($0.place) \($0.message)" }
+        ServiceEnvironment(Array(bytes), path: "F").problems(isSetting: ["FELTD_IP_MASQ", "FELTD_NAME"].contains).map {
+            "\($0.place) \($0.message)"
+        }
     }
 
     /// The values are those that systemd 252 reads.
@@ -32,6 +34,12 @@ import Testing
         ("FELTD_NAME=\"a\nFELTD_MTU=1400", "never closed"), ("FELTD_NAME=$HOSTNAME", "does not expand"),
         ("FELTD_NAME=\"$(hostname)\"", "does not expand"), ("FELTD_NAME=“a”", "typographic"),
         (#"FELTD_IFACE_REGEX=eth\d"#, "backslash"), ("DAEMON_OPTS=\"--join felt1-secret\"", "holds flags"),
+        ("OPTIONS=\" --join felt1-secret\"", "holds flags"), ("TOKEN=felt1-secret", "has a token"),
+        ("FETLD_JOIN=felt2-secret", "has a token"), ("FELT_WEB_LISTEN=127.0.0.1:9000", "remove it"),
+        ("FLANNELD_ETCD_ENDPOINTS=a", "remove it"), ("FELTD_NAME=till ; old", "has a comment"),
+        ("FELTD_NAME=till; old", "has a comment"), ("FELTD_NAME=till // old", "has a comment"),
+        ("FELTD_NAME=till\\\n# old", "has a comment"), ("FELTD_NAME=till\"", "has a quote"),
+        ("FELTD_NAME==till", "second ="),
     ])
     func `a misleading line is reported with its number, and without its value`(line: String, words: String) throws {
         let found = problems("# Settings\r\nTZ='a\nb'\n\n\(line)\n".utf8)
@@ -46,6 +54,7 @@ import Testing
         "", "\u{FEFF}# Settings\nFELTD_NAME=a", "\u{FEFF}#FELTD_NAME=a", "\u{FEFF}\r\n", " FELTD_NAME = a \r\n",
         "FELTD_NAME=\"till #2\"", "FELTD_NAME=till#2", #"FELTD_IFACE_REGEX='^eth\d$'"#, "FELTD_IFACE_REGEX=^eth0$",
         "FELTD_JOIN=a,\\\n  b", "http_proxy=http://a # b", "FELTD_NAME=", "FELTD_NAME=Bäckerei",
+        "FELTD_NAME=Bob's till",
     ])
     func `a line that does what it seems to is not reported`(text: String) {
         #expect(problems(text.utf8) == [])

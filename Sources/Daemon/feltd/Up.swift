@@ -31,7 +31,8 @@ struct Up: AsyncParsableCommand {
         // Only values that an earlier release has stored are tolerated.
         if let typed = settings.warnings.first(where: { given.keys.map(\.flag).contains($0.input) }) { throw typed }
         let newcomer = Newcomer(settings, given: given)
-        if given.isEmpty, case .success(let greeting) = newcomer.look() {
+        let isEdited = !files.areRead(by: settings) && SystemdService.isInstalled && SystemdService.isActive
+        if given.isEmpty, !isEdited, case .success(let greeting) = newcomer.look() {
             SystemdService.startNames(settings, anew: false)
             return print(greeting + (files.areRead(by: settings) ? unchanged : ""))
         }
@@ -95,6 +96,8 @@ struct Up: AsyncParsableCommand {
                     files.restore(previous)
                     throw error
                 }
+                // The operator has edited a file, so there is nothing to go back to.
+                guard hasChanged else { throw error }
                 files.restore(previous)
                 try SystemdService.restart()
                 throw StartFailure("\(error); the former settings are in use again", status: error.status)
@@ -133,7 +136,9 @@ extension Up {
         func refuse(_ reason: String) -> any Error {
             Feltd.end(StartFailure(reason, status: StartFailure.usage), .text)
         }
-        if let unknown = variables.unknown { throw unknown }
+        if let unusable = variables.unusable.first { throw unusable }
+        // A join that was refused leaves state behind, but no machine whose settings have to be kept.
+        if let objection = variables.objections.first, !SystemdService.isInUse { throw objection }
         guard given[.config] == nil else {
             throw refuse(
                 "--config: feltd up keeps the settings in \(files.settings); copy your file there, then run `feltd up`")

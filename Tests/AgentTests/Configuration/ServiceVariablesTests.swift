@@ -16,6 +16,18 @@ import Testing
                 == ["sets ip_masq, which is no setting of feltd; write FELTD_IP_MASQ"])
     }
 
+    @Test(arguments: ["FELTD_IP_MASK=true", "FELTD_IP_MASQ=maybe", "FELTD_MTU=large", "FELTD_ALLOW_FROM=nobody"])
+    func `a variable with which feltd would not start is named with its file`(line: String) throws {
+        let found = try variables("FELTD_BACKEND=auto\nFELTD_KEY_FILE=/not/yet\n\(line)").unusable
+        #expect(found.count == 1)
+        #expect(found.first?.input.hasPrefix(line.prefix { $0 != "=" } + " in /") == true)
+    }
+
+    @Test func `only a variable that exists is suggested`() throws {
+        #expect(try variables("FELT_MTU=1400").objections.first?.problem.hasSuffix("write FELTD_MTU") == true)
+        #expect(try variables("FELT_WEB_LISTEN=:1").objections.first?.problem.contains("FELTD_WEB") == false)
+    }
+
     @Test func `a list in two lines is reported, and a value that replaces another is not`() throws {
         let objections = try variables("FELTD_JOIN=a\nFELTD_JOIN=b\nFELTD_NAME=a\nFELTD_NAME=b").objections
         #expect(objections.count == 1)

@@ -1,4 +1,5 @@
 internal import ControlAPI
+internal import Glibc
 internal import POSIX
 
 /// The settings in a file such as /etc/default/feltd.
@@ -19,8 +20,10 @@ package struct ServiceVariables {
     /// The settings that the service gets from the file.
     package var environment: [String: String] { file.variables }
 
-    /// A variable with which feltd would not start.
-    package var unknown: ConfigurationError? {
+    /// The variables with which feltd would not start.
+    package var unusable: [ConfigurationError] { [unknown].compactMap(\.self) + wrongValues }
+
+    private var unknown: ConfigurationError? {
         let known = Set(Setting.allCases.map(\.environmentName))
         guard let name = file.variables.keys.filter({ $0.hasPrefix("FELTD_") && !known.contains($0) }).min() else {
             return nil
@@ -30,11 +33,28 @@ package struct ServiceVariables {
         return ConfigurationError("\(name.prefix(64)) in \(path)", "unknown environment variable of feltd; \(advice)")
     }
 
+    /// Leaves out paths and tokens, which name files that may come later, and values with which this process has started.
+    private var wrongValues: [ConfigurationError] {
+        Setting.table.compactMap { row in
+            let name = row.setting.environmentName
+            if case .path = row.kind { return nil }
+            guard row.setting != .join, let value = self[row.setting],
+                getenv(name).map({ String(cString: $0) }) != value,
+                var scratch = try? FeltdConfiguration(flags: [:], environment: [:], hostName: nil)
+            else { return nil }
+            let reader = ConfigurationReader(named: NamedValue(input: "\(name) in \(path)", values: [value]))
+            do { try row.apply(&scratch, reader) } catch {
+                return error as? ConfigurationError ?? reader.fail("\(error)")
+            }
+            return nil
+        }
+    }
+
     /// The lines that do not do what they seem to.
     package var objections: [ConfigurationError] {
         let variables = file.variables
         let rows = Dictionary(uniqueKeysWithValues: Setting.table.map { ($0.setting.environmentName, $0) })
-        let problems = file.problems { entry in
+        let problems = file.problems(isSetting: { rows[$0] != nil }) { entry in
             if let meant = rows["FELTD_" + entry.name.uppercased()] {
                 return "sets \(entry.name), which is no setting of feltd; write \(meant.setting.environmentName)"
             }

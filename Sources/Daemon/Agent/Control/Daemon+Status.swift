@@ -1,6 +1,7 @@
 internal import Addressing
 internal import ControlAPI
 internal import Dataplane
+internal import Glibc
 internal import Gossip
 internal import Inspection
 internal import LeaseLedger
@@ -16,9 +17,21 @@ extension Daemon {
         var found = await surveys.problems()
         if hasSilentSeeds { found.append(.seedsSilent) }
         var status = view.status
+        let known = Set((status.settingWarnings ?? []).map(\.subject))
+        let edited = Self.environmentNotes.filter { !known.contains($0.subject) }
+        if !edited.isEmpty { status.settingWarnings = (status.settingWarnings ?? []) + edited }
         status.codes = ProblemList(status.problems(besides: found))
         offerReport(status)
         return status
+    }
+
+    /// What is wrong in the service's file now. An edit would otherwise show only at the next start, perhaps after a power
+    /// cut.
+    private static var environmentNotes: [StatusInfo.Note] {
+        guard let path = getenv(ServiceEnvironment.pathVariable) else { return [] }
+        let file = ServiceVariables(path: String(cString: path))
+        return file.unusable.map { .init(subject: $0.input, message: "stops feltd at its next start: \($0.problem)") }
+            + file.objections.map { .init(subject: $0.input, message: $0.problem) }
     }
 
     /// Whether the node was told to join other machines, and knows none.

@@ -33,14 +33,23 @@ package struct ServiceEnvironment {
     package var variables: [String: String] { file.variables }
 
     /// The first problems, at most one for each line.
-    /// - Parameter more: finds a further problem of a valid assignment.
-    package func problems(more: (SystemdEnvironment.Entry) -> String? = { _ in nil }) -> [Problem] {
+    /// - Parameters:
+    ///   - isSetting: whether feltd knows a variable. Only such a one is suggested, because it would not start otherwise.
+    ///   - more: finds a further problem of a valid assignment.
+    package func problems(
+        isSetting: (String) -> Bool = { _ in false }, more: (SystemdEnvironment.Entry) -> String? = { _ in nil }
+    ) -> [Problem] {
         if let line = file.unreadableLine {
             return [problem(in: line, "is not UTF-8 text, so systemd ignores the whole file; save it as UTF-8")]
         }
         var problems: [Problem] = []
         for entry in file.entries where problems.count < Self.maxProblems {
-            let message = entry.isValid ? Self.problem(ofValid: entry) ?? more(entry) : Self.problem(ofIgnored: entry)
+            let advice =
+                Self.meantName(entry.name).flatMap { isSetting($0) ? "write \($0)" : nil }
+                ?? "remove it, or write FELTD_ and a flag of `feltd --help` in capitals"
+            let message =
+                entry.isValid
+                ? Self.problem(ofValid: entry, advice) ?? more(entry) : Self.problem(ofIgnored: entry, advice)
             if let message { problems.append(problem(in: entry.line, message)) }
         }
         return problems
@@ -53,7 +62,7 @@ package struct ServiceEnvironment {
     private static let openQuote =
         "has a quote that is never closed, so systemd takes the rest of the file for its value"
 
-    private static func problem(ofIgnored entry: SystemdEnvironment.Entry) -> String? {
+    private static func problem(ofIgnored entry: SystemdEnvironment.Entry, _ advice: String) -> String? {
         if entry.hasOpenQuote { return openQuote }
         if entry.name.unicodeScalars.first == "\u{FEFF}" {
             let visible = String(entry.name.unicodeScalars.dropFirst()).trimmed
@@ -64,23 +73,26 @@ package struct ServiceEnvironment {
             return "begins with `export`, so systemd ignores it; remove that word"
         }
         guard entry.value != nil else {
-            return "has no =, so systemd ignores it; write FELTD_NAME=VALUE, or a # before it"
+            return "has no =, so systemd ignores it; write a name, = and a value, or a # before it"
         }
-        return
-            "has a name that systemd ignores; write \(meantName(entry.name) ?? "FELTD_ and the flag's name in capitals")"
+        return "has a name that systemd ignores; \(advice)"
     }
 
-    private static func problem(ofValid entry: SystemdEnvironment.Entry) -> String? {
+    private static func problem(ofValid entry: SystemdEnvironment.Entry, _ advice: String) -> String? {
         let value = entry.value ?? ""
         if entry.hasOpenQuote { return openQuote }
         if value.contains("FELTD_"), value.contains("=") {
             return "has another setting inside its value; give each one a line, and check quotes and backslashes"
         }
         if let meant = meantName(entry.name), meant != entry.name {
-            return "sets \(entry.name), which is no setting of feltd; write \(meant)"
+            return "sets \(entry.name), which is no setting of feltd; \(advice)"
         }
         guard entry.name.hasPrefix("FELTD_") else {
-            return value.hasPrefix("--") ? "holds flags, which feltd does not get; set them with `feltd up`" : nil
+            if value.trimmed.hasPrefix("--") {
+                return "holds flags, which feltd does not get; set them with `feltd up`"
+            }
+            let hasToken = ["felt1-", "felt2-"].contains { value.contains($0) }
+            return hasToken ? "has a token, which feltd does not get; write FELTD_JOIN= before it" : nil
         }
         if entry.continuesComment {
             return "follows a comment that ends with \\, so systemd before 254 ignores it; remove the backslash"
@@ -89,11 +101,21 @@ package struct ServiceEnvironment {
     }
 
     private static func problem(ofValue entry: SystemdEnvironment.Entry) -> String? {
-        if entry.unquoted.split(whereSeparator: \.isWhitespace).contains(where: { $0.hasPrefix("#") }) {
+        let words = entry.unquoted.split(whereSeparator: \.isWhitespace)
+        let hasComment =
+            words.contains { $0.hasPrefix("#") || $0.hasPrefix(";") } || words.dropLast().contains { $0.hasSuffix(";") }
+            || words.dropFirst().contains { $0.hasPrefix("//") || $0.hasPrefix("/*") }
+        if hasComment || entry.runsIntoComment {
             return "has a comment, which systemd takes for a part of the value; move it to a line of its own"
         }
         if entry.unquoted.hasSuffix(";") {
             return "ends with ;, which systemd takes for a part of the value; remove it"
+        }
+        if entry.unquoted.hasPrefix("=") {
+            return "has a second =, which systemd takes for a part of the value; remove it"
+        }
+        if entry.unquoted.contains("\"") || entry.unquoted.hasSuffix("'") {
+            return "has a quote inside its value, which systemd keeps; put the whole value into quotes, or none of it"
         }
         if hasExpansion(entry.expandable) {
             return "has a variable or a command, which systemd does not expand; write the value itself"

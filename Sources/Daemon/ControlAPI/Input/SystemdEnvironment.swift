@@ -17,6 +17,8 @@ package struct SystemdEnvironment {
         var losesBackslash = false
         /// Whether the line before it is a comment that ends with a backslash. Before systemd 254, the comment goes on.
         var continuesComment = false
+        /// Whether a backslash at the end of the line joins a comment to the value.
+        var runsIntoComment = false
 
         /// Whether systemd passes the variable on.
         package var isValid: Bool {
@@ -112,7 +114,10 @@ extension SystemdEnvironment {
                 entry.unquoted += String(decoding: plain, as: UTF8.self)
                 entry.expandable += String(decoding: plain, as: UTF8.self)
                 if isLast { return value }
-                guard let escaped = next(), !escaped.endsLine else { continue }
+                guard let escaped = next(), !escaped.endsLine else {
+                    if rest.first == UInt8(ascii: "#") { entry.runsIntoComment = true }
+                    continue
+                }
                 value.append(escaped)
                 if Character(Unicode.Scalar(escaped)).isLetter { entry.losesBackslash = true }
             }

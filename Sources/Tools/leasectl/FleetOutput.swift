@@ -137,7 +137,8 @@ struct FleetStatus {
         }
         if node == nil, let waiting = status.access?.waiting {
             let count = status.access?.waitingCount ?? waiting.count
-            parts.append("\(count) refused machines wait for approval; see `leasectl access`\n")
+            let machines = count == 1 ? "machine waits" : "machines wait"
+            parts.append("\(count) refused \(machines) for approval; see `leasectl access`\n")
         }
         parts.append(
             """

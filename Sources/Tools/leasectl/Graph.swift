@@ -7,7 +7,7 @@ struct GraphCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "graph", abstract: "Draw the cluster as a graph.",
         discussion: """
-            Shows the machines with their subnets, and the path to each. -o dot (the default) is for Graphviz, -o mermaid \
+            Use it to show the machines, their subnets and paths to others. -o dot (the default) is for Graphviz, -o mermaid \
             for wikis, and -o svg is a picture.
 
             Example: leasectl graph -o svg >cluster.svg

@@ -27,7 +27,9 @@ enum MeantCommand {
     private static let guests = "leasectl device` or `leasectl client"
 
     /// Words that mean the same after any command.
-    private static let synonyms = ["ls": "list", "rm": "remove", "del": "remove", "delete": "remove"]
+    private static let synonyms = [
+        "ls": "list", "rm": "remove", "del": "remove", "delete": "remove", "machine": "node",
+    ]
 
     private static let optionsWithValue = ["--instance", "--socket", "--database", "--timeout", "-o", "--output"]
 

@@ -28,7 +28,11 @@ extension Integration {
             for port in [53, 8453] {
                 #expect(try ask(["db.felt.internal"], at: near.address, port, from: lab.fabric) == [])
             }
-            #expect(try near.namespace.shell("nft list table ip felt").output.contains("notrack"))
+            #expect(try near.namespace.shell("nft list table inet felt-names").output.contains("notrack"))
+            let hooks = try near.namespace.shell("nft list chains").output.matches(of: /type filter hook (\w+)/)
+            #expect(
+                hooks.map(\.1).sorted() == ["input", "input", "output", "postrouting", "prerouting", "prerouting"],
+                "each of these base chains costs every packet time")
             #expect(try !far.namespace.run("nft", "list", "tables").output.contains("names"))
             for words in [["ping", "db"], ["ping", "db.felt.internal"], ["trace", "db.n2"]] {
                 let run = try near.leasectl.run(words)

@@ -144,6 +144,21 @@ import Testing
         }
     }
 
+    @Test func `the rules that keep the tunnel untracked leave the names' table without nft`() throws {
+        try inPrivateNamespace {
+            let own = try configuration(.vxlan)
+            var names = NameDiversion(own, suffix: "felt.internal", port: 8_453, underlay: try underlay())
+            names.untracking = Untracking(PacketFilter(own).vxlan, at: try address("192.168.50.1"))
+            try names.keep()
+            func count(_ words: String) throws -> Int { try shell("nft list ruleset").ranges(of: words).count }
+            try NameDiversion.withdrawUntracking(try block("10.245.0.0/16"), of: .unnamed)
+            #expect(try count("notrack") == 2, "the table belongs to another network")
+            try NameDiversion.withdrawUntracking(try block("10.244.0.0/16"), of: .unnamed)
+            #expect(try count("notrack") == 0)
+            #expect(try count("udp dport 53 goto") == 2)
+        }
+    }
+
     @Test func `a table that nft is replacing never looks lost`() throws {
         try inPrivateNamespace {
             let table = "table ip felt { chain c { " + (1...400).map { "tcp dport \($0) accept; " }.joined() + "}; }"

@@ -8,11 +8,13 @@ import Testing
     func `a change of Felt's table is reported`(change: String) throws {
         try inPrivateNamespace {
             try shell("nft add table ip felt; nft add chain ip felt c; nft add rule ip felt c accept")
-            let listening = try FirewallMonitor(table: "felt")
+            var listening = try FirewallMonitor(table: "felt")
             try shell("nft '\(change)'")
-            #expect(try listening.next())
+            let wasReported = try listening.next()
+            #expect(wasReported)
             listening.cancellation.cancel()
-            #expect(try !listening.next())
+            let goesOn = try listening.next()
+            #expect(!goesOn)
         }
     }
 

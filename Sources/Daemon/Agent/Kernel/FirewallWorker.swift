@@ -17,6 +17,8 @@ actor FirewallWorker {
     private let nameFiles: NameFiles
     /// Whether queries for names are diverted.
     private var diverts = false
+    /// Whether the last check could not divert them. Each audit checks again then.
+    private var namesHaveFailed = false
 
     nonisolated var unownedExecutor: UnownedSerialExecutor { executor.asUnownedSerialExecutor() }
 
@@ -45,7 +47,10 @@ actor FirewallWorker {
     func keep(_ plan: FirewallPlan) -> FirewallReport {
         var withRole = plan
         withRole.ipv6?.follow(&role)
-        let outcome = Result { () throws(FirewallError) in plan.hasOnlyNames ? false : try keeper.keep(withRole) }
+        let outcome = Result { () throws(FirewallError) in
+            plan.hasOnlyNames
+                ? false : try keeper.keep(withRole, leavesUntracking: plan.names != nil && !namesHaveFailed)
+        }
         var report = FirewallReport(plan, outcome)
         report.guardedGuests = keeper.guardedGuests
         report.note = keeper.note
@@ -53,18 +58,22 @@ actor FirewallWorker {
             report.namesProblem = "\(error)"
             report.missingModule = (error as? FirewallError)?.missingModule
         }
+        namesHaveFailed = report.namesProblem != nil
+        // After a failure, the next change of the firewall tries again.
+        if !diverts, let network = plan.network.v4 { try? NameDiversion.withdrawUntracking(network, of: instance) }
         return report
     }
 
     /// The file tells `leasectl names serve` and the next instance that queries are diverted.
     private func keepNames(of plan: FirewallPlan) throws {
         diverts = false
-        guard let names = plan.names else {
+        guard var names = plan.names else {
             // An earlier instance ran without --no-names.
             guard nameFiles.diverted != nil, (try? NameDiversion.remove(nil, of: instance)) != nil else { return }
             unlink(nameFiles.server)
             return
         }
+        names.untracking = keeper.untracking ?? Untracking()
         try names.keep()
         // With --backend alloc, nothing watches the machine's routes.
         LastQueryRoute.keep(onlyIfNeeded: !plan.hasOnlyNames)
@@ -80,7 +89,7 @@ final class FirewallWatch: Sendable {
     func start(table: String, log: Logger, rulesMayDiffer: @escaping @Sendable () async -> Void) {
         Threads.start { [self] in
             do {
-                let monitor = try FirewallMonitor(table: table)
+                var monitor = try FirewallMonitor(table: table)
                 cancellation.withLock { $0 = monitor.cancellation }
                 while try monitor.next() { Task { await rulesMayDiffer() } }
             } catch {

@@ -24,6 +24,8 @@ package struct FirewallKeeper {
     package private(set) var note: String?
     /// The guests for which the last check has found or written rules.
     package private(set) var guardedGuests: GuestPlan?
+    /// The rules that a check leaves to the caller. Nil if it puts them into the network's own tables.
+    package private(set) var untracking: Untracking?
 
     package init(instance: Instance, members: MemberSets = MemberSets(), bootRules: BootRules? = nil) {
         (self.instance, self.members, self.bootRules) = (instance, members, bootRules)
@@ -40,8 +42,10 @@ package struct FirewallKeeper {
     }
 
     /// Checks the rules and repairs those that differ from the plan.
+    /// - Parameter leavesUntracking: whether the caller has chains for `untracking`, which saves each packet two.
     /// - Returns: whether anything was changed.
-    package mutating func keep(_ plan: FirewallPlan) throws(FirewallError) -> Bool {
+    package mutating func keep(_ plan: FirewallPlan, leavesUntracking: Bool = false) throws(FirewallError) -> Bool {
+        untracking = leavesUntracking ? Untracking() : nil
         // A tool may hang for half a minute, and no table must be missing for so long.
         let guardTables = FirewallCommand.Chore { [rescue = tables.rescue, access] in
             let wasLost = rescue.restoreLostTables()
@@ -146,9 +150,11 @@ package struct FirewallKeeper {
             rules.keepsSources = try plan.keepsRuntimes && others.masquerade()
             return false
         }
-        if plan.filter?.vxlan.isEmpty == false, plan.untracked?.family == family {
+        if let packets = plan.filter?.vxlan, !packets.isEmpty, let address = plan.untracked, address.family == family {
             let timeout = RulesTable.names(family).isEmpty ? TrafficTableKeeper.timeout : nil
-            if others.passUntrackedPackets(timeout: timeout) { rules.untracked = plan.untracked }
+            if others.passUntrackedPackets(timeout: timeout) {
+                if untracking == nil { rules.untracked = address } else { untracking?.add(packets, at: address) }
+            }
         }
         // VXLAN over IPv4 also carries IPv6, whose sources are then left to this table.
         if !unpaired.isEmpty { rules.filter?.pairsSenders = false }

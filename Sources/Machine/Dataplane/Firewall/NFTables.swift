@@ -101,6 +101,19 @@ struct TableContents: Equatable {
     }
 }
 
+extension [TableContents.Chain] {
+    /// Puts the rules of one base chain before those of another on the same hook, if both exist. Each base chain costs
+    /// every packet some time. The first must accept nothing, or its packets would skip the second one's rules.
+    func merging(_ first: String, into second: String) -> Self {
+        guard let from = firstIndex(where: { $0.name == first }), let to = firstIndex(where: { $0.name == second })
+        else { return self }
+        var chains = self
+        chains[to].rules.insert(contentsOf: self[from].rules, at: 0)
+        chains.remove(at: from)
+        return chains
+    }
+}
+
 extension IPFamily {
     /// The name of its tables and of its header in nft. "tables" after it names its iptables.
     var keyword: String { self == .v4 ? "ip" : "ip6" }

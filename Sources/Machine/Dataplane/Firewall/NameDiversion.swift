@@ -12,7 +12,10 @@ package struct NameDiversion: Hashable, Sendable {
     private let ipv6Network: AnyIPBlock?
     private let ownSubnets: [AnyIPBlock]
     private let underlay: String
+    /// These rules need the same hooks as the queries, and sharing the chains saves every packet some time.
+    package var untracking = Untracking()
 
+    private static let untrackingNote = "VXLAN needs no tracking"
     /// A runtime may forward a container's query through the bridge of another of its networks.
     private static let bridges = ["br-*", "docker0", "podman*", "cni-podman*"]
 
@@ -66,6 +69,13 @@ package struct NameDiversion: Hashable, Sendable {
         return ["table inet \(table)"]
     }
 
+    /// Takes `untracking` out of a network's table that `keep` does not look after, as one from a saved ruleset. Behind
+    /// some firewalls these rules would stop the tunnel. This needs no nft.
+    package static func withdrawUntracking(_ network: IPv4Block, of instance: Instance) throws(FirewallError) {
+        guard let listing = try TableListing.read(table(of: instance), nil), listing.network == network else { return }
+        do { try listing.table.removeRules(commented: untrackingNote) } catch { throw .failed("\(error)") }
+    }
+
     private static func table(of instance: Instance) -> String { instance.table + "-names" }
 
     private static var isAnyLoaded: Bool {
@@ -88,8 +98,14 @@ package struct NameDiversion: Hashable, Sendable {
         let reverse = [AnyIPBlock(network), ipv6Network].compactMap(\.self).flatMap(QueryPattern.all(ofReverse:))
         let chains: [TableContents.Chain] = [
             .init(name: "containers", rules: containers),
-            .init(name: "pre", hook: "filter hook prerouting priority raw", rules: ["udp dport 53 goto containers"]),
-            .init(name: "outgoing", hook: "filter hook output priority raw", rules: ["udp dport 53 goto queries"]),
+            .init(
+                name: "pre", hook: "filter hook prerouting priority raw",
+                rules: untracking.incoming + ["udp dport 53 goto containers"],
+                notes: untracking.incoming.map { _ in Self.untrackingNote }),
+            .init(
+                name: "outgoing", hook: "filter hook output priority raw",
+                rules: untracking.outgoing + ["udp dport 53 goto queries"],
+                notes: untracking.outgoing.map { _ in Self.untrackingNote }),
             .init(name: "queries", rules: ["jump reverse", "jump suffix"]),
             .init(
                 name: "divert", rules: ["ct original zone set \(port) accept"], notes: ["natpre and natout redirect it"]

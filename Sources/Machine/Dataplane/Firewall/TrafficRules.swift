@@ -26,7 +26,8 @@ package struct TrafficRules: Hashable, Sendable {
     package var sharedPort: SharedPort?
     var filter: PacketFilter?
     var interfaces = Interfaces()
-    /// The address at which VXLAN's own packets stay out of connection tracking. Nil if they are tracked.
+    /// The address at which VXLAN's own packets stay out of connection tracking. Nil if they are tracked, or if
+    /// the `NameDiversion` sees to that.
     var untracked: AnyIPAddress?
     /// This node's published IPv6 addresses.
     var published: [AnyIPAddress] = []
@@ -50,13 +51,15 @@ package struct TrafficRules: Hashable, Sendable {
     var isPublic: Bool { network.base.v6?.isPrivate == false }
 
     var contents: TableContents {
-        TableContents(
+        let chains = [
+            translation, sharing, untracking, besideFirewalld, transit, filter?.chains(on: interfaces) ?? [],
+            guests.map { GuestRules(guests: $0, network: network, interfaces: interfaces).chains } ?? [],
+            steadySource, strays,
+        ].flatMap(\.self)
+        return TableContents(
             network: identity, counters: PacketFilter.Drop.allCases.map(\.rawValue), sets: filter?.sets ?? [],
-            chains: [
-                translation, sharing, untracking, besideFirewalld, transit, filter?.chains(on: interfaces) ?? [],
-                guests.map { GuestRules(guests: $0, network: network, interfaces: interfaces).chains } ?? [],
-                steadySource, strays,
-            ].flatMap(\.self), family: ip)
+            chains: chains.merging("forged", into: "untracked_prerouting").merging("redirects", into: "outer")
+                .merging("untracked_output", into: "wireguard_out"), family: ip)
     }
 
     /// Without a subnet the kernel may send from a temporary address, by which no peer knows this machine.
@@ -152,14 +155,13 @@ package struct TrafficRules: Hashable, Sendable {
         ]
     }
 
-    /// VXLAN derives its source port from the inner flow, so each connection would take two more entries.
     private var untracking: [Chain] {
         guard let untracked, let packets = filter?.vxlan, !packets.isEmpty else { return [] }
-        return [("prerouting", "daddr"), ("output", "saddr")].map { hook, side in
-            Chain(
-                name: "untracked_\(hook)", hook: "filter hook \(hook) priority raw",
-                rules: packets.map { "\(ip) \(side) \(untracked) \($0) notrack" })
-        }
+        let rules = Untracking(packets, at: untracked)
+        return [
+            Chain(name: "untracked_prerouting", hook: "filter hook prerouting priority raw", rules: rules.incoming),
+            Chain(name: "untracked_output", hook: "filter hook output priority raw", rules: rules.outgoing),
+        ]
     }
 
     private var besideFirewalld: [Chain] {

@@ -2,6 +2,24 @@ internal import Addressing
 internal import FoundationEssentials
 internal import Netlink
 
+/// The rules that keep VXLAN's own packets out of connection tracking. VXLAN derives its source port from the inner
+/// flow, so each connection would take two more entries.
+package struct Untracking: Hashable, Sendable {
+    /// For the hook prerouting, and for output.
+    private(set) var incoming: [String] = []
+    private(set) var outgoing: [String] = []
+
+    package init() {}
+
+    /// - Parameter packets: the conditions for this network's VXLAN packets.
+    init(_ packets: [String], at address: AnyIPAddress) { add(packets, at: address) }
+
+    mutating func add(_ packets: [String], at address: AnyIPAddress) {
+        incoming += packets.map { "\(address.family.keyword) daddr \(address) \($0) notrack" }
+        outgoing += packets.map { "\(address.family.keyword) saddr \(address) \($0) notrack" }
+    }
+}
+
 /// Each VXLAN packet counts as new, because no answer comes from its port. So the tunnel can stay out of connection
 /// tracking unless another firewall treats new and untracked UDP packets differently, or may translate them.
 extension OtherFirewalls {

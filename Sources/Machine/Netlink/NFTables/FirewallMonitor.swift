@@ -10,6 +10,8 @@ internal import POSIX
 package struct FirewallMonitor: ~Copyable {
     private let socket: NotificationSocket
     private let table: String
+    /// The descriptor that last changed elements in this process. It is tried before all others.
+    private var lastRequester: Int32 = -1
     package var cancellation: NetlinkMonitor.Cancellation { socket.cancellation }
 
     private static let elementChanges = [NFT_MSG_NEWSETELEM.type, NFT_MSG_DELSETELEM.type]
@@ -25,8 +27,10 @@ package struct FirewallMonitor: ~Copyable {
     /// Waits for such a change.
     /// - Returns: false once cancelled.
     /// - Throws: if the socket is unusable.
-    package func next() throws(NetlinkError) -> Bool {
+    package mutating func next() throws(NetlinkError) -> Bool {
         let table = table
+        var own = lastRequester
+        defer { lastRequester = own }
         return try socket.next(overrun: true) { bytes in
             var messages = NetlinkMessages(bytes)
             var hasChangedElements = false
@@ -35,14 +39,20 @@ package struct FirewallMonitor: ~Copyable {
                 guard Self.elementChanges.contains(Int(message.type)) else { return true }
                 hasChangedElements = true
             }
-            return messages.isMalformed || hasChangedElements && !Self.isCausedByThisProcess(bytes) ? true : nil
+            if messages.isMalformed { return true }
+            guard hasChangedElements else { return nil }
+            guard let requester = Self.ownRequester(of: bytes, trying: own) else { return true }
+            own = requester
+            return nil
         } ?? false
     }
 
     /// A datagram reports one transaction, and names the port of the socket that sent it (netlink(7), nlmsg_pid).
-    private static func isCausedByThisProcess(_ datagram: UnsafeRawBufferPointer) -> Bool {
-        let requester = datagram.loadUnaligned(as: nlmsghdr.self).nlmsg_pid
-        return Files.entries(of: "/proc/self/fd").contains { Int32($0).flatMap(netfilterPort) == requester }
+    /// - Returns: that socket's descriptor. Nil if it belongs to another process.
+    private static func ownRequester(of datagram: UnsafeRawBufferPointer, trying likely: Int32) -> Int32? {
+        let port = datagram.loadUnaligned(as: nlmsghdr.self).nlmsg_pid
+        if netfilterPort(of: likely) == port { return likely }
+        return Files.entries(of: "/proc/self/fd").compactMap { Int32($0) }.first { netfilterPort(of: $0) == port }
     }
 
     /// Nil unless the descriptor is a socket of NETLINK_NETFILTER. Each netlink protocol has ports of its own.

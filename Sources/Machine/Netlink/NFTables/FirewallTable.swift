@@ -69,13 +69,17 @@ package struct FirewallTable: Hashable, Sendable {
     private func rules(askingByName: Bool) throws(NetlinkError) -> [Rule] {
         try Self.dump("rules", NFT_MSG_GETRULE, NFT_MSG_NEWRULE, in: self, askingByName: askingByName) {
             _, attributes in
-            // Type, length and text. A comment has the type 0, and nft puts it first.
-            let data = attributes.nested(NFTA_RULE_USERDATA.rawValue)
-            return Rule(
+            Rule(
                 chain: attributes.nested(NFTA_RULE_CHAIN.rawValue)?.text ?? "",
-                comment: data.flatMap { $0.first == 0 ? UnsafeRawBufferPointer(rebasing: $0.dropFirst(2)).text : nil },
+                comment: Self.comment(in: attributes),
                 expressions: attributes.nested(NFTA_RULE_EXPRESSIONS.rawValue).map(Array.init) ?? [])
         }
+    }
+
+    private static func comment(in attributes: UnsafeRawBufferPointer) -> String? {
+        // Type, length and text. A comment has the type 0, and nft puts it first.
+        let data = attributes.nested(NFTA_RULE_USERDATA.rawValue)
+        return data.flatMap { $0.first == 0 ? UnsafeRawBufferPointer(rebasing: $0.dropFirst(2)).text : nil }
     }
 
     /// The packets that each named counter has seen.
@@ -87,6 +91,24 @@ package struct FirewallTable: Hashable, Sendable {
                 let packets = count.integer(at: 0, as: UInt64.self)
             else { return nil }
             return (name, UInt64(bigEndian: packets))
+        }
+    }
+
+    /// Removes the rules whose comments begin like this, in one transaction.
+    package func removeRules(commented prefix: String) throws(NetlinkError) {
+        let requests = try Self.dump("rules", NFT_MSG_GETRULE, NFT_MSG_NEWRULE, in: self) {
+            _, attributes -> TableRequest? in
+            guard Self.comment(in: attributes)?.hasPrefix(prefix) == true,
+                let chain = attributes.nested(NFTA_RULE_CHAIN.rawValue)?.text,
+                let handle = attributes.nested(NFTA_RULE_HANDLE.rawValue)
+            else { return nil }
+            return TableRequest(
+                NFT_MSG_DELRULE, table: name, [.text(NFTA_RULE_CHAIN, chain), .bytes(NFTA_RULE_HANDLE, Array(handle))])
+        }
+        guard !requests.isEmpty else { return }
+        var socket = try NetlinkSocket(family: NETLINK_NETFILTER)
+        if let refusal = try socket.transact("change the table \(name)", requests, family: family) {
+            throw refusal.error
         }
     }
 

@@ -54,7 +54,7 @@ package struct LineLogHandler: LogHandler {
         if let write {
             write(text)
         } else {
-            WriteQueue.standardError.append(text) { lossLine(count: $0, at: time) }
+            WriteQueue.standardError.append(text, isUrgent: event.level >= .warning) { lossLine(count: $0, at: time) }
         }
     }
 

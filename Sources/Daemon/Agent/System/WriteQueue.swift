@@ -4,8 +4,8 @@ internal import Synchronization
 
 /// Writes messages in order to a reader that may stall, without holding up the caller.
 ///
-/// A thread does the writing, and lives while messages wait. If the queue was idle, the caller waits a moment for that
-/// thread. So a reader that keeps up has each message when `append` returns, and misses none if the process is killed.
+/// A thread does the writing, and lives while messages wait. If the queue was idle, the caller of an urgent message
+/// waits a moment for that thread. So a reader that keeps up has it even if the process is killed next.
 final class WriteQueue: Sendable {
     private struct State {
         var messages: [String] = []
@@ -39,8 +39,10 @@ final class WriteQueue: Sendable {
     var isIdle: Bool { state.withLock { !$0.isWriting && $0.messages.isEmpty } }
 
     /// Adds a message. If the queue is full, it drops this one and all others until the reader goes on.
-    /// - Parameter describeLoss: makes the message that stands in for a number of dropped ones.
-    func append(_ message: String, describeLoss: (@Sendable (Int) -> String)? = nil) {
+    /// - Parameters:
+    ///   - isUrgent: false spares the caller the wait. On a busy machine, it gets the processor back much later.
+    ///   - describeLoss: makes the message that stands in for a number of dropped ones.
+    func append(_ message: String, isUrgent: Bool = true, describeLoss: (@Sendable (Int) -> String)? = nil) {
         let wasIdle = state.withLock { state in
             if state.bytes < maxBytes {
                 state.messages.append(message)
@@ -58,7 +60,7 @@ final class WriteQueue: Sendable {
             state.withLock { $0.isWriting = false }
             return
         }
-        flush(within: Self.callerTimeout)
+        if isUrgent { flush(within: Self.callerTimeout) }
     }
 
     /// Waits until all messages have been written, or the time is over.

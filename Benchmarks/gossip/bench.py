@@ -116,6 +116,7 @@ def bench(count, options, folder, is_largest):
             here = f"{folder}/{count}-{number}"
             systems = [kind(network, f"{here}/alone/{kind.name}", binary, SEEDS) for kind, binary in kinds(options)]
             for system, results in zip(systems, all_results):
+                results.begin_round()
                 alone(network, system, results, options, rng)
             is_last = is_largest and number == options.rounds
             if options.cut or is_last and (options.quiet or options.busy):

@@ -57,17 +57,31 @@ ROWS = [
 class Results(dict):
     """Samples by key. None stands for an event that did not happen within the time limit."""
 
+    def __init__(self) -> None:
+        super().__init__()
+        self.rounds: list[Results] = []
+
+    def begin_round(self) -> None:
+        self.rounds.append(Results())
+
     def add(self, key, value):
-        self.setdefault(key, []).append(value)
+        self.add_all(key, [value])
 
     def add_all(self, key, values):
-        self.setdefault(key, []).extend(values)
+        for results in [self, *self.rounds[-1:]]:
+            results.setdefault(key, []).extend(values)
 
     def figure(self, key, gather):
         """Returns None without samples, or if too many of them are missing."""
         values = [float("inf") if value is None else value for value in self.get(key, [])]
         figure = gather(values) if values else None
         return None if figure == float("inf") else figure
+
+    def uneven_rounds(self, key: str | None, row: Row) -> list[float | None]:
+        """The figure of each round, if two differ by more than twice. Then one figure for all would mislead."""
+        figures = [scaled(results.figure(key, row.gather), row.factor) for results in self.rounds if key in results]
+        values = [float("inf") if figure is None else figure for figure in figures]
+        return figures if values and max(values) > 2 * min(values) else []
 
 
 def compare(felt, serf):
@@ -76,12 +90,14 @@ def compare(felt, serf):
     for row in ROWS:
         ours = felt.figure(row.felt, row.gather)
         theirs = serf.figure(row.serf, row.gather) if row.serf else None
-        if ours is None and theirs is None:
+        rounds = {"feltRounds": felt.uneven_rounds(row.felt, row), "serfRounds": serf.uneven_rounds(row.serf, row)}
+        if ours is None and theirs is None and not any(rounds.values()):
             continue
         ratio = ours / theirs if ours is not None and theirs else None
         compared.append({
             "title": row.title, "unit": row.unit, "felt": scaled(ours, row.factor), "serf": scaled(theirs, row.factor),
             "ratio": ratio, "reach": row.reach, "met": None if row.reach is None or ratio is None else ratio <= row.reach,
+            **rounds,
         })
     return compared
 
@@ -95,9 +111,13 @@ def table(rows):
     for row in rows:
         reach = "" if row["met"] is None else f"≤ {row['reach']:.3g}" + ("" if row["met"] else " missed")
         title = row["title"].replace("  ", "&nbsp;&nbsp;", 1) if row["title"].startswith("  ") else row["title"]
-        lines.append(
-            f"| {title} | {row['unit']} | {shown(row['felt'])} | {shown(row['serf'])} | {shown(row['ratio'])} | {reach} |")
+        ours, theirs = (with_rounds(row[system], row[f"{system}Rounds"]) for system in ("felt", "serf"))
+        lines.append(f"| {title} | {row['unit']} | {ours} | {theirs} | {shown(row['ratio'])} | {reach} |")
     return "\n".join(lines)
+
+
+def with_rounds(figure: float | None, rounds: list[float | None]) -> str:
+    return shown(figure) + (f" (rounds: {', '.join(map(shown, rounds))})" if rounds else "")
 
 
 def shown(figure):

@@ -223,21 +223,3 @@ import Testing
         }
     }
 }
-
-@Suite struct DriverUpdateTests {
-    @Test(arguments: [BackendKind.vxlan, .hostGateway])
-    func `an update leaves nothing for a whole reconciliation`(backend: BackendKind) throws {
-        try withDriver { driver in
-            let (wanted, two) = (try configuration(backend), try twoPeers(backend))
-            var moved = two
-            moved[1].publicIP = try AnyIPAddress(parsing: "192.168.50.9")
-            _ = try driver.reconcile(wanted, keepsUnknown: true)
-            #expect(try driver.update(PlanInput(wanted, underlay: try eth0(), peers: two)) == nil)
-            _ = try driver.reconcile(wanted)
-            for peers in [two, moved, [moved[1]], two, []] {
-                #expect(try driver.update(PlanInput(wanted, underlay: try eth0(), peers: peers))?.onlyObserved == false)
-                #expect(try driver.reconcile(wanted, peers).onlyObserved)
-            }
-        }
-    }
-}

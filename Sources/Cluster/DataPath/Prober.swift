@@ -35,8 +35,8 @@ package struct Prober: Sendable {
     package enum Input: Sendable {
         /// The plan or a peer's liveness has changed.
         case targetsMayDiffer
-        /// `routed`: the subnets of all peers, live or not.
-        case targets([NodeID: Target], routed: Set<IPv4Block>)
+        /// `routed`: the subnets of all peers, live or not. The targets outside the scope stay.
+        case targets([NodeID: Target], routed: Set<IPv4Block>, among: PeerScope = .all)
         /// Test and measure the path to one peer, or at an operator's request all paths that are not metered.
         case retest(NodeID?)
         /// The same at an operator's request for one metered path, which may still be waking.
@@ -75,7 +75,6 @@ package struct Prober: Sendable {
     private struct Peer {
         var target: Target
         let since: Instant
-        var due: Instant
         var mayProbe: Bool
         var outcome: ProbeOutcome?
         /// The number in the probes. Nil while no answer is awaited.
@@ -83,8 +82,6 @@ package struct Prober: Sendable {
         var test: ReachTest?
         var search: SizeSearch?
         var isAsked = false
-        /// Whether a change has planned the test, and it has not begun.
-        var isQueued = false
         var testedAt: Instant?
         /// The tests in a row without an answer. Between them, single probes find out when the path is back.
         var unansweredTests = 0
@@ -94,6 +91,13 @@ package struct Prober: Sendable {
         var theirLimit = 0
 
         var isIdle: Bool { test == nil && search == nil }
+    }
+
+    /// When a peer's next step is due. Each tick reads all of these, so they are kept apart from the large `Peer`.
+    private struct Turn {
+        var due: Instant
+        /// Whether a change has planned the test, and it has not begun.
+        var isQueued = false
     }
 
     /// What a metered path was like when it was measured.
@@ -112,6 +116,7 @@ package struct Prober: Sendable {
     private let nodeID: NodeID
     private var random: SplitMix64
     private var peers: [NodeID: Peer] = [:]
+    private var turns: [NodeID: Turn] = [:]
     private var heard: [NodeID: Instant] = [:]
     private var quiet: Set<NodeID> = []
     /// The last one of each path across a metered uplink. It outlasts the times when the path is idle.
@@ -178,9 +183,9 @@ package struct Prober: Sendable {
             let due = min(now + .milliseconds(min(200 + 10 * burst.changes, 1_500)), burst.end)
             readsTargetsAt = due
             wake(at: due)
-        case .targets(let targets, let routed):
+        case .targets(let targets, let routed, let scope):
             routeMTUs = routeMTUs.filter { routed.contains($0.key) }
-            follow(targets, now)
+            follow(targets, among: scope, now)
         case .retest(let node?): retest(node, now)
         // After a failed test, the unanswered data may be its probes. Another series would count as traffic, too.
         case .unanswered(let node): if peers[node]?.nextTest == nil { retest(node, now) }
@@ -216,14 +221,16 @@ package struct Prober: Sendable {
     private mutating func wake(at time: Instant) { nextDeadline = min(nextDeadline ?? time, time) }
 
     private mutating func schedule(_ node: NodeID, at time: Instant) {
-        peers[node]?.due = time
+        turns[node]?.due = time
         wake(at: time)
     }
 
     private mutating func jittered(_ span: Duration) -> Duration { span * Double.random(in: 0.8...1, using: &random) }
 
-    private mutating func follow(_ targets: [NodeID: Target], _ now: Instant) {
-        peers = peers.filter { targets[$0.key] != nil }
+    private mutating func follow(_ targets: [NodeID: Target], among scope: PeerScope, _ now: Instant) {
+        for node in scope.nodes ?? Set(peers.keys) where targets[node] == nil {
+            (peers[node], turns[node]) = (nil, nil)
+        }
         heard = heard.filter { now - $0.value < Self.recently }
         measurements = measurements.filter { now - $0.value.at < Self.meteredSearchInterval }
         for (node, target) in targets where peers[node]?.target != target {
@@ -235,12 +242,13 @@ package struct Prober: Sendable {
                 peers[node]?.target = target
                 continue
             }
-            var peer = Peer(target: target, since: now, due: now, mayProbe: !target.mayLackAddress)
+            var peer = Peer(target: target, since: now, mayProbe: !target.mayLackAddress)
             // A proof holds only for its path. A failure stands until a test says otherwise.
             if let previous = peers[node]?.outcome, previous.hasFailed { peer.outcome = previous }
             peer.theirLimit = measurements[node]?.theirLimit ?? 0
             let isWaking = target.isMetered && peers[node] == nil
             peers[node] = peer
+            turns[node] = Turn(due: now)
             retest(node, isWaking: isWaking, now)
         }
     }
@@ -256,7 +264,7 @@ package struct Prober: Sendable {
         guard peer.isIdle else { return }
         let test = newTest(of: node, isWaking: isWaking)
         peers[node]?.test = test
-        peers[node]?.isQueued = true
+        turns[node]?.isQueued = true
         schedule(node, at: now)
     }
 
@@ -270,8 +278,8 @@ package struct Prober: Sendable {
 
     /// For a test that an operator or the peer waits for.
     private mutating func skipQueue(_ node: NodeID, _ now: Instant) {
-        guard peers[node]?.isQueued == true else { return }
-        peers[node]?.isQueued = false
+        guard turns[node]?.isQueued == true else { return }
+        turns[node]?.isQueued = false
         wake(at: now)
     }
 
@@ -300,11 +308,11 @@ package struct Prober: Sendable {
             readsTargetsAt = nil
             effects.append(.readTargets)
         }
-        let due = peers.filter { $0.value.due <= now }.map { ($0.value.due, $0.key) }.sorted { $0 < $1 }
+        let due = turns.compactMap { $0.value.due <= now ? ($0.value.due, $0.key) : nil }.sorted { $0 < $1 }
         for (_, node) in due where steps.nextStep <= now {
-            if peers[node]?.isQueued == true, !queuedTests.spend(at: now) { continue }
+            if turns[node]?.isQueued == true, !queuedTests.spend(at: now) { continue }
             _ = steps.spend(at: now)
-            peers[node]?.isQueued = false
+            turns[node]?.isQueued = false
             if peers[node]?.search == nil {
                 advanceTest(of: node, roundTrip(node), now)
             } else {
@@ -313,7 +321,7 @@ package struct Prober: Sendable {
         }
         nextDeadline = readsTargetsAt
         let nextQueued = queuedTests.nextStep
-        if let next = peers.values.lazy.map({ $0.isQueued ? max($0.due, nextQueued) : $0.due }).min() {
+        if let next = turns.values.lazy.map({ $0.isQueued ? max($0.due, nextQueued) : $0.due }).min() {
             wake(at: max(next, steps.nextStep, now))
         }
     }
@@ -394,18 +402,18 @@ package struct Prober: Sendable {
 
     private mutating func acceptAnswer(_ probe: Probe, _ now: Instant) {
         let node = probe.sender
-        guard let peer = peers[node], peer.number == probe.number else { return }
+        guard let peer = peers[node], let turn = turns[node], peer.number == probe.number else { return }
         guard peer.search != nil else { return endTest(of: node, .passed(at: now), now) }
         if peers[node]?.search?.noteAnswer(size: probe.size) == true {
-            schedule(node, at: min(peer.due, now + Self.shortPause))
+            schedule(node, at: min(turn.due, now + Self.shortPause))
         }
     }
 
     private mutating func noteQuestion(_ probe: Probe, _ now: Instant) {
-        guard let peer = peers[probe.sender] else { return }
+        guard let peer = peers[probe.sender], let turn = turns[probe.sender] else { return }
         if peer.outcome?.hasPassed != true {
             reschedule(probe.sender, now)
-        } else if quiet.contains(probe.sender), peer.isIdle, peer.due > now + Self.roundLimit {
+        } else if quiet.contains(probe.sender), peer.isIdle, turn.due > now + Self.roundLimit {
             // One end's test is enough: if the answer is lost, that end asks this one.
             schedule(probe.sender, at: now + pause(afterTestOf: probe.sender, peer.target))
         }
@@ -413,7 +421,7 @@ package struct Prober: Sendable {
         // Most paths are equally wide in both directions.
         peers[probe.sender]?.theirLimit = probe.limit
         peers[probe.sender]?.nextSearch = nil
-        if peer.isIdle { schedule(probe.sender, at: min(peer.due, now + .seconds(1))) }
+        if peer.isIdle { schedule(probe.sender, at: min(turn.due, now + .seconds(1))) }
     }
 
     private mutating func acceptReport(of node: NodeID, _ here: EndReport, _ there: EndReport?, _ now: Instant) {

@@ -87,11 +87,11 @@ package enum GossipEffect: Sendable {
     case resolveSeeds
     /// Write this node's record to disk, then call `handle(.ledger(.committed(version)))`.
     case commit(OwnCommit)
-    /// These peers' records or incarnations have changed.
+    /// These peers' records or incarnations have changed, and with them perhaps the owners of their subnets.
     case peersChanged([NodeID])
     case revocationsChanged
     case documentsChanged(DocumentKind)
-    /// The owner of a subnet may have changed.
+    /// The owner of any subnet may have changed.
     case ownersChanged
     /// The cluster uses these settings: store them.
     case settled(NetworkSettings)

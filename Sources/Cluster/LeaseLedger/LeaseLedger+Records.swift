@@ -237,14 +237,6 @@ extension LeaseLedger {
                 effects.append(.event(.nameConflict(new.name, other.nodeID, nodeID)))
             }
         }
-        let isChanged =
-            before != after || old?.publicIP != new.publicIP || old?.tunnels != new.tunnels
-            || old?.endpoints != new.endpoints || old?.hasIPv6 != new.hasIPv6
-            || old?.claim?.claimClass != new.claim?.claimClass || old?.claim?.tenure != new.claim?.tenure
-        // A node that claims nothing gets no packets.
-        if isChanged, !new.claimants.isEmpty || old?.claimants.isEmpty == false {
-            effects.append(.ownersChanged)
-        }
     }
 
     private func reportConflict(on subnet: IPv4Block?, _ effects: inout [LedgerEffect]) {

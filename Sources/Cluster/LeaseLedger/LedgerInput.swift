@@ -73,13 +73,13 @@ package enum LedgerEffect: Sendable {
     case announce(SignedRecord)
     /// Tell the owner of an unconfirmed claim that no claim known here precedes it.
     case acknowledge(NodeID, RecordVersion)
-    /// A peer's record has changed. The store may write it later.
+    /// A peer's record has changed, and with it perhaps the owner of a subnet that it claims or has claimed.
     case peerChanged(NodeID)
     /// Remove all state of this peer.
     case peerGone(NodeID)
     /// Ask all live peers when they last heard this owner.
     case askAbsence(of: NodeID)
-    /// The owner of a subnet may have changed: update the kernel.
+    /// The owner of any subnet may have changed: update the kernel.
     case ownersChanged
     case event(LeaseEvent)
     /// This node has issued a revocation: store and broadcast it.

@@ -9,12 +9,12 @@ internal import LeaseLedger
 /// Everything that this machine's kernel should hold: the routes, the tunnels, the firewall and the diversion of queries
 /// for names. Whatever changes it starts a reconciliation, so nothing else has to.
 package struct Goal: Equatable, Sendable {
-    /// All that a goal depends on and that can change. A goal takes work for each peer, so `Routing` compares these
-    /// after each input, and derives a new one only if they differ.
+    /// All that a goal depends on and that can change. `Routing` compares these after each input, and derives a new
+    /// goal only if they differ.
     struct Sources: Equatable {
         /// These count the changes of gossip's tables and of `LinkProofs`, which are too large to compare.
-        let gossipRevision: UInt64
-        let linkRevision: UInt64
+        var gossipRevision: UInt64
+        var linkRevision: UInt64
         /// The goal's clock. A path's proof grows old without an event, so that counts only from the next audit.
         let auditedAt: Instant
         let underlay: Underlay
@@ -29,10 +29,18 @@ package struct Goal: Equatable, Sendable {
         let guardedGuests: GuestPlan?
         let flannelLeases: [FlannelLease]
         let flannelGateways: [IPv4Block: IPv4Address]
-        let plainRoutes: [IPv4Block: PlainRouteState]
-        let routeMTUs: [IPv4Block: UInt32]
+        var plainRoutes: [IPv4Block: PlainRouteState]
+        var routeMTUs: [IPv4Block: UInt32]
         let hasSeenNarrowPath: Bool
         let isStopping: Bool
+
+        /// Whether the two differ at most in what concerns single peers.
+        func differsOnlyInPeers(from other: Sources) -> Bool {
+            var same = other
+            (same.gossipRevision, same.linkRevision) = (gossipRevision, linkRevision)
+            (same.plainRoutes, same.routeMTUs) = (plainRoutes, routeMTUs)
+            return same == self
+        }
     }
 
     package let input: PlanInput
@@ -42,9 +50,12 @@ package struct Goal: Equatable, Sendable {
     /// Nil while the holding is undecided.
     package let firewall: FirewallPlan?
 
-    /// - Parameter evidence: what is known of the path to a peer.
+    /// - Parameters:
+    ///   - earlier: the goal from which the entries of the peers outside `scope` are taken.
+    ///   - evidence: what is known of the path to a peer.
     init(
         _ sources: Sources, _ settings: NetworkSettings, _ gossip: Gossip, _ options: Routing.Options,
+        after earlier: Goal?, scope: PeerScope,
         evidence: (NodeRecord) -> PeerEvidence
     ) {
         let (own, table) = (gossip.ledger?.own ?? options.firstRecord, gossip.ledger?.table ?? RecordTable())
@@ -60,10 +71,18 @@ package struct Goal: Equatable, Sendable {
 
         let guests = GuestPlan(
             sources.guests, in: subnet, gateway: options.clientGateway, followed: sources.followedDevices)
-        var input = PlanInput(
-            configuration, underlay: sources.underlay, table: table, own: own.nodeID,
-            flannel: sources.flannelLeases.map { PeerLease($0, settings) }, plainRoutes: sources.plainRoutes,
-            evidence: evidence)
+        let flannel = sources.flannelLeases.map { PeerLease($0, settings) }
+        var input: PlanInput
+        if let nodes = scope.nodes, let earlier, earlier.input.configuration == configuration {
+            input = earlier.input
+            input.update(
+                nodes, table: table, own: own.nodeID, flannel: flannel, plainRoutes: sources.plainRoutes,
+                evidence: evidence)
+        } else {
+            input = PlanInput(
+                configuration, underlay: sources.underlay, table: table, own: own.nodeID, flannel: flannel,
+                plainRoutes: sources.plainRoutes, evidence: evidence)
+        }
         input.routeMTUs = sources.routeMTUs
         input.guests = guests?.guarded(by: sources.guardedGuests)
         self.input = input

@@ -18,8 +18,8 @@ struct LaneChooser: Sendable {
     }
 
     enum Input {
-        /// `initial`: the state of a route of which nothing is known.
-        case targets([NodeID: Target], initial: PlainRouteState)
+        /// `initial`: the state of a route of which nothing is known. The targets outside the scope stay.
+        case targets([NodeID: Target], initial: PlainRouteState, among: PeerScope = .all)
         /// Test the route to one peer now, or to all.
         case retest(NodeID?)
         /// The path in use carries nothing, and an encrypted one is ready.
@@ -63,8 +63,9 @@ struct LaneChooser: Sendable {
 
     mutating func handle(_ input: Input, at now: Instant) -> [Effect] {
         switch input {
-        case .targets(let targets, let initial):
-            self.targets = targets
+        case .targets(let new, let initial, let scope):
+            if let nodes = scope.nodes, nodes.allSatisfy({ targets[$0] == new[$0] }) { break }
+            for node in scope.nodes ?? Set(targets.keys).union(new.keys) { targets[node] = new[node] }
             self.initial = initial
             excused = excused.filter { targets[$0]?.isOlder == true }
             feedTrial(.targets(targets.mapValues(\.trial), initial: initial), now)

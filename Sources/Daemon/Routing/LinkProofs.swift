@@ -1,4 +1,5 @@
 internal import Addressing
+internal import DataPath
 internal import Dataplane
 internal import LeaseLedger
 
@@ -45,12 +46,16 @@ struct LinkProofs: Sendable {
     }
 
     private(set) var nextDeadline: Instant?
+    /// Those of the last `review`.
+    private(set) var candidates: [NodeID: Candidate] = [:]
     /// The candidates' addresses.
     private(set) var watched: Set<AnyIPAddress> = []
     /// Grows whenever a proof may have begun or ended.
     private(set) var revision: UInt64 = 0
 
     private var learned: [NodeID: MACAddress]
+    /// The candidates that were proven at the last `takeChangedProofs`.
+    private var proven: Set<NodeID> = []
     /// The subnets to which an earlier instance has left an unencrypted route.
     private var inherited: Set<IPv4Block>
     private var interfaceIndex: Int32?
@@ -78,6 +83,13 @@ struct LinkProofs: Sendable {
             return false
         }
         return seen == candidate.published || seen == learned[node]
+    }
+
+    /// The candidates whose proof has begun or ended since the last call.
+    mutating func takeChangedProofs(on underlay: Underlay) -> PeerScope {
+        let previous = proven
+        proven = Set(candidates.compactMap { isProven($0.key, $0.value, on: underlay) ? $0.key : nil })
+        return PeerScope(proven.symmetricDifference(previous))
     }
 
     private func sighting(of candidate: Candidate) -> Sighting? { wholeLink ?? sightings[candidate.endpoint.address] }
@@ -139,6 +151,7 @@ struct LinkProofs: Sendable {
         // A bridge keeps its neighbours' entries if its cable is moved while feltd is stopped.
         let doubtful = addresses.subtracting(watched).intersection(sightings.keys)
         if !ports.isEmpty, !doubtful.isEmpty { effects.append(.confirm(doubtful)) }
+        self.candidates = candidates
         watched = addresses
         attempts = [:]
         for (node, candidate) in candidates.sorted(by: { $0.key < $1.key }) {

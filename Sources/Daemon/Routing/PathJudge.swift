@@ -25,7 +25,8 @@ struct PathJudge: Sendable {
     }
 
     enum Input {
-        case targets([NodeID: Target])
+        /// The targets outside the scope stay.
+        case targets([NodeID: Target], among: PeerScope = .all)
         /// The prober has found that nothing passes.
         case blocked(NodeID)
         /// A test has passed only after some of its probes were lost.
@@ -124,7 +125,7 @@ struct PathJudge: Sendable {
         -> [Effect]
     {
         switch input {
-        case .targets(let targets): follow(targets, now)
+        case .targets(let targets, let scope): follow(targets, among: scope, now)
         case .blocked(let node):
             // The test may have begun on the former path.
             if let peer = peers[node], now - peer.changedAt >= .seconds(3) { giveUp(node, loss: Self.length, now) }
@@ -146,8 +147,9 @@ struct PathJudge: Sendable {
         return effects
     }
 
-    private mutating func follow(_ targets: [NodeID: Target], _ now: Instant) {
-        for (node, peer) in peers.sorted(by: { $0.key < $1.key }) where targets[node] == nil {
+    private mutating func follow(_ targets: [NodeID: Target], among scope: PeerScope, _ now: Instant) {
+        for node in (scope.nodes ?? Set(peers.keys)).sorted() where targets[node] == nil {
+            guard let peer = peers[node] else { continue }
             if peer.until != nil || peer.asked != nil { effects.append(.avoid([], to: node)) }
             peers[node] = nil
         }

@@ -34,13 +34,20 @@ struct QuietWatch: Sendable {
     /// A keepalive follows a probe after ten seconds, and may renew the session.
     private static let keepaliveTime = Duration.seconds(15)
 
-    /// - Parameter nodes: the peers whose paths may become quiet, and the addresses at which they are probed.
-    mutating func watch(_ nodes: [NodeID: AnyIPAddress], at now: Instant) -> [Effect] {
-        let ended = peers.filter { nodes[$0.key] == nil && $0.value.activeAt == nil }.keys.sorted()
-        peers = peers.filter { nodes[$0.key] != nil }
-        owners = Dictionary(nodes.map { ($0.value, $0.key) }, uniquingKeysWith: min)
+    var isEmpty: Bool { peers.isEmpty }
+
+    /// - Parameter nodes: the peers in the scope whose paths may become quiet, and the addresses at which they are probed.
+    mutating func watch(_ nodes: [NodeID: AnyIPAddress], among scope: PeerScope = .all, at now: Instant) -> [Effect] {
+        var effects: [Effect] = []
+        for node in (scope.nodes ?? Set(peers.keys)).sorted() where nodes[node] == nil {
+            if let ended = peers.removeValue(forKey: node), ended.activeAt == nil {
+                effects.append(.quiet(node, false))
+            }
+        }
+        owners = owners.filter { !scope.contains($0.value) }
+        owners.merge(nodes.map { ($0.value, $0.key) }, uniquingKeysWith: min)
         for node in nodes.keys where peers[node] == nil { peers[node] = Peer(activeAt: now) }
-        return ended.map { .quiet($0, false) }
+        return effects
     }
 
     mutating func noteProbe(of node: NodeID, at now: Instant) { peers[node]?.probedAt = now }

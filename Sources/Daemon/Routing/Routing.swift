@@ -18,39 +18,44 @@ package struct Routing: Sendable {
     }
 
     /// Nil until the cluster's settings are known.
-    package private(set) var goal: Goal?
-    package private(set) var reconciler: Reconciler
+    @Indirect package private(set) var goal: Goal? = nil
+    @Indirect package private(set) var reconciler: Reconciler
     package private(set) var flannel: FlannelPeers
     /// Whether the last lookup of this node's public name gave no usable address.
     package private(set) var isNameUnresolved = false
     /// Since when a change has waited for its reconciliation. Nil if none waits.
     package private(set) var outdatedSince: Instant?
 
-    private let options: Options
+    @Indirect private var options: Options
     private var random: SplitMix64
-    private var links: LinkProofs
-    private var prober: Prober
-    private var lanes: LaneChooser
-    private var judge: PathJudge
+    @Indirect private var links: LinkProofs
+    @Indirect private var prober: Prober
+    @Indirect private var lanes: LaneChooser
+    @Indirect private var judge: PathJudge
     private var handshakes: HandshakeWatch
-    private var underlayTrial: UnderlayTrial
+    @Indirect private var underlayTrial: UnderlayTrial
     private var pathMemory: PathMemory
     private var names = PublicNames()
     private var traffic = TrafficWatch()
     private var quiet = QuietWatch()
     private(set) var permits = TestPermits()
     /// The same routes as in the router that the frames pass, so that it gives each peer the same address.
-    private var frames: FrameRouter
+    @Indirect private var frames: FrameRouter
     private var framePort: UInt16?
     private var awaitsFrameSocket = false
     private var namePort: UInt16?
     private var sideInterfaces: [String] = []
-    private var guestKeeper: GuestKeeper
+    @Indirect private var guestKeeper: GuestKeeper
     /// Whether no other network or program uses what this network needs.
     private var isKernelFree = false
     /// What `goal` was derived from.
-    private var goalSources: Goal.Sources?
+    @Indirect private var goalSources: Goal.Sources? = nil
     private var gossipRevision: UInt64 = 0
+    /// The peers that gossip has changed since `goal` was derived.
+    private var changedPeers = PeerScope.all
+    /// The peers that have changed since the probes' targets were read, and the uplink's address at that time.
+    private var changedTargets = PeerScope.all
+    private var uplink: AnyIPAddress?
     /// Gossip's count of them when `goal` was derived.
     private var minorPathChanges: UInt64 = 0
     private var auditedAt: Instant
@@ -78,7 +83,6 @@ package struct Routing: Sendable {
         reconciler = Reconciler(underlay: attachment.underlay)
         flannel = FlannelPeers(left.flannelLeases)
         links = LinkProofs(stored: left.paths.neighbours, inherited: left.cleartextSubnets)
-        for change in left.link { _ = links.note(change, at: now) }
         prober = Prober(nodeID: nodeID, routeMTUs: left.routeMTUs, seed: random.next())
         lanes = LaneChooser(nodeID: nodeID, states: left.plainRoutes, seed: random.next())
         judge = PathJudge(seed: random.next())
@@ -91,6 +95,7 @@ package struct Routing: Sendable {
         guestKeeper = GuestKeeper(left.guests, devices: left.devices, mark: options.firstRecord.guestMark)
         hasChoiceOfUnderlay = attachment.hasChoice && !options.isBound
         names.set(options.firstRecord.publicName, of: nodeID, at: now)
+        for change in left.link { _ = links.note(change, at: now) }
     }
 
     package mutating func handle(_ input: Input, _ gossip: Gossip, at now: Instant) -> [Effect] {
@@ -181,7 +186,7 @@ package struct Routing: Sendable {
     private mutating func advance(_ moment: Moment) {
         func isDue(_ deadline: Instant?) -> Bool { deadline.map { $0 <= moment.now } ?? false }
         if isDue(reconciler.nextDeadline) { feedReconciler(.tick, moment) }
-        if isDue(links.nextDeadline) { reviewLinks(moment) }
+        if isDue(links.nextDeadline) { reviewLinks(among: .all, moment) }
         if isDue(pathMemory.nextDeadline) { storePaths(moment) }
         if isDue(prober.nextDeadline) { feedProber(.tick, moment) }
         if isDue(lanes.nextDeadline) { feedLanes(.tick, moment) }
@@ -268,7 +273,6 @@ package struct Routing: Sendable {
     }
 
     private func peerPath(to peer: NodeRecord, _ moment: Moment) -> PeerPath {
-        // This runs for every peer, and a local copy of `moment.gossip` would take a third of its time.
         let node = peer.nodeID
         let own = moment.gossip.ledger?.own ?? options.firstRecord
         var path = PeerPath(own: own, peer: peer, underlay: reconciler.underlay)
@@ -306,25 +310,46 @@ package struct Routing: Sendable {
     }
 
     /// Derives the goal anew. Unless `isGoalDeferred`, the result equals `goal`.
-    package func freshGoal(_ gossip: Gossip) -> Goal? {
+    package func freshGoal(_ gossip: Gossip) -> Goal? { deriveGoal(gossip, for: .all) }
+
+    private func deriveGoal(_ gossip: Gossip, for scope: PeerScope) -> Goal? {
+        guard let settings = gossip.settings else { return nil }
         let moment = Moment(gossip: gossip, now: auditedAt)
-        return gossip.settings.map { Goal(currentSources, $0, gossip, options) { peerPath(to: $0, moment).evidence } }
+        return Goal(currentSources, settings, gossip, options, after: goal, scope: scope) {
+            peerPath(to: $0, moment).evidence
+        }
     }
 
     private mutating func updateGoal(_ moment: Moment) {
-        guard !awaitsFrameSocket, goalSources != currentSources, let settings = moment.gossip.settings else { return }
-        if options.dataplane(settings, options.vtepMAC, nil).isAutomatic { reviewLinks(moment) }
+        let gossip = moment.gossip
+        guard !awaitsFrameSocket, goalSources != currentSources, let settings = gossip.settings else { return }
+        var scope = changedPeers.take()
+        scope.add(PeerScope(Set(gossip.peersWithMinorChanges(since: minorPathChanges))))
+        minorPathChanges = gossip.minorPathChanges
+        if goalSources?.differsOnlyInPeers(from: currentSources) != true { scope = .all }
+        if options.dataplane(settings, options.vtepMAC, nil).isAutomatic {
+            reviewLinks(among: scope, moment)
+            scope.add(links.takeChangedProofs(on: reconciler.underlay))
+        } else if goalSources?.linkRevision != links.revision {
+            scope = .all
+        }
+        if let earlier = goalSources?.plainRoutes, case let routes = lanes.states, routes != earlier {
+            let rerouted = goal?.input.peers.filter { routes[$0.subnet] != earlier[$0.subnet] } ?? []
+            scope.add(PeerScope(Set(rerouted.map(\.nodeID))))
+        }
+        changedTargets.add(scope)
         goalSources = currentSources
-        minorPathChanges = moment.gossip.minorPathChanges
-        let new = freshGoal(moment.gossip)
+        let new = deriveGoal(gossip, for: scope)
         guard new != goal else { return }
         goal = new
         feedReconciler(.planChanged, moment)
     }
 
-    private mutating func reviewLinks(_ moment: Moment) {
-        var candidates: [NodeID: LinkProofs.Candidate] = [:]
-        for node in moment.gossip.members.all.keys { candidates[node] = peerPath(to: node, moment)?.linkCandidate }
+    private mutating func reviewLinks(among scope: PeerScope, _ moment: Moment) {
+        var candidates = scope == .all ? [:] : links.candidates
+        for node in scope.nodes ?? Set(moment.gossip.members.all.keys) {
+            candidates[node] = peerPath(to: node, moment)?.linkCandidate
+        }
         func answeredAt(_ node: NodeID) -> Instant? {
             if case .proven(let time) = moment.gossip.path(to: node, at: moment.now)?.evidence { time } else { nil }
         }
@@ -386,7 +411,12 @@ package struct Routing: Sendable {
         if mayHaveNewMark { carryOut(guestKeeper.review(mark: guestMark(moment.gossip)), moment) }
         let version = moment.gossip.ledger?.own.version
         let hasChangedQuietly = version != ownVersion || goal?.keepsUnknown != moment.gossip.mayLackPeers
-        guard hasChangedQuietly || batch.contains(where: \.mayConcernGoal) else { return }
+        let scopes = hasChangedQuietly ? [.all] : batch.compactMap(\.concernedPeers)
+        guard !scopes.isEmpty else { return }
+        for scope in scopes {
+            changedPeers.add(scope)
+            changedTargets.add(scope)
+        }
         ownVersion = version
         gossipRevision += 1
         endFlannelLeases(moment)
@@ -559,7 +589,9 @@ package struct Routing: Sendable {
             effects.append(.checkInterfaces)
         }
         if case .success(let report) = outcome {
-            planned = Dictionary(grouping: report.plan?.peers ?? [], by: \.nodeID)
+            changedTargets.add(report.scope)
+            for node in report.scope.nodes ?? Set(planned.keys) { planned[node] = nil }
+            for peer in report.plan?.peers(in: report.scope) ?? [] { planned[peer.nodeID, default: []].append(peer) }
             // Not earlier: the reconciliation recognises flannel's routes by the leases.
             if let leases = flannel.takeUnsaved() { effects.append(.storeFlannelLeases(leases)) }
         }
@@ -686,18 +718,24 @@ package struct Routing: Sendable {
 
     private mutating func readTargets(_ moment: Moment) {
         guard let plan = reconciler.report?.plan else { return }
-        var paths: [NodeID: PeerPath] = [:]
-        for node in planned.keys { paths[node] = peerPath(to: node, moment) }
-        let neighbours = paths.compactMapValues { $0.laneTarget(in: plan) }
-        feedLanes(.targets(neighbours, initial: plan.configuration.firstPlainRouteState), moment)
         let contactPath = moment.gossip.contact.flatMap { moment.gossip.path(to: $0, at: moment.now) }
-        let uplink = contactPath?.seenAs ?? moment.gossip.observedEndpoints.first
-        let targets = paths.compactMapValues { $0.probeTarget(in: plan, uplink: uplink?.address) }
+        let address = (contactPath?.seenAs ?? moment.gossip.observedEndpoints.first)?.address
+        if address != uplink { changedTargets = .all }
+        uplink = address
+        let scope = changedTargets.take()
+        var paths: [NodeID: PeerPath] = [:]
+        for node in scope.nodes ?? Set(planned.keys) where planned[node] != nil {
+            paths[node] = peerPath(to: node, moment)
+        }
+        let neighbours = paths.compactMapValues { $0.laneTarget(in: plan) }
+        feedLanes(.targets(neighbours, initial: plan.configuration.firstPlainRouteState, among: scope), moment)
+        let targets = paths.compactMapValues { $0.probeTarget(in: plan, uplink: address) }
         let mayBeQuiet = targets.filter { paths[$0.key]?.mayBeQuiet == true }.mapValues(\.endpoint.address)
-        carryOut(quiet.watch(mayBeQuiet, at: moment.now), moment)
-        traffic.keepReading(!mayBeQuiet.isEmpty, at: moment.now)
-        feedProber(.targets(targets, routed: Set(plan.peers.map(\.subnet))), moment)
-        feedJudge(.targets(paths.compactMapValues { $0.judgeTarget(in: plan) }), moment)
+        carryOut(quiet.watch(mayBeQuiet, among: scope, at: moment.now), moment)
+        traffic.keepReading(!quiet.isEmpty, at: moment.now)
+        let routed = prober.routeMTUs.isEmpty ? [] : Set(plan.peers.map(\.subnet))
+        feedProber(.targets(targets, routed: routed, among: scope), moment)
+        feedJudge(.targets(paths.compactMapValues { $0.judgeTarget(in: plan) }, among: scope), moment)
     }
 
     private mutating func receive(_ probe: Probe, from source: Endpoint, _ moment: Moment) {
@@ -871,12 +909,16 @@ extension Gossip {
 }
 
 extension GossipEffect {
-    /// Everything does but traffic, so that a new kind of effect cannot be forgotten.
-    fileprivate var mayConcernGoal: Bool {
+    /// The peers whose part of the goal may have changed. Nil if the goal stays. All by default, so that a new kind of
+    /// effect cannot be forgotten.
+    fileprivate var concernedPeers: PeerScope? {
         switch self {
         case .send, .sendAtDoor, .keepalive, .resolveSeeds, .requested, .requestEnded, .documentsChanged, .keyRing:
-            false
-        default: true
+            nil
+        case .pathChanged(let node), .event(.liveness(let node, _)): PeerScope([node])
+        case .peersChanged(let nodes): PeerScope(Set(nodes))
+        case .event(.lease): .nobody
+        default: .all
         }
     }
 }

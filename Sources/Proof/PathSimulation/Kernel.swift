@@ -44,6 +44,9 @@ struct Kernel {
             report.devices = Self.devices.filter { kind, _ in new.tunnels.contains { $0.kind == kind } }
             report.effectiveMTU = new.mtu
             report.changesSent = desired == entries ? 0 : 1
+            if let plan, plan.configuration == new.configuration, plan.underlay == new.underlay {
+                report.scope = PeerScope(Set(Set(plan.peers).symmetricDifference(new.peers).map(\.nodeID)))
+            }
             plan = new
             entries = desired
             keepSessions(of: desired, now)

@@ -10,7 +10,7 @@ internal import Logging
 
 /// Reports events to the log, to watchers and to the journal.
 extension Daemon {
-    func name(of nodeID: NodeID) -> String { view.name(of: nodeID) }
+    func name(of nodeID: NodeID) -> String { makeView().name(of: nodeID) }
 
     func notify(_ event: NodeEvent) {
         switch event {
@@ -74,7 +74,7 @@ extension Daemon {
     }
 
     private func notify(_ event: LeaseEvent) {
-        let (info, level) = view.describe(event)
+        let (info, level) = makeView().describe(event)
         record(info, level: level, isLeaseHistory: true)
     }
 

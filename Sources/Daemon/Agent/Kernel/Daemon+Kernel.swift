@@ -43,7 +43,8 @@ extension Daemon {
         let input = goal.input
         let (worker, watch, members) = (context.dataplane, kernelWatch, context.firewall.members)
         let disconnects = routing.reconciler.mustDisconnect
-        Task { [weak self] in
+        // A task of this actor goes straight to the worker's thread and back.
+        Task {
             let outcome = await worker.reconcile(
                 input, members: members, keepsUnknown: goal.keepsUnknown, depth: depth, disconnects: disconnects)
             var mayHaveMissed = false
@@ -52,7 +53,7 @@ extension Daemon {
                     KernelInterest(input, devices: report.devices),
                     requester: report.requester)
             }
-            await self?.reconciled(outcome, mayHaveMissed: mayHaveMissed)
+            if !hasEnded { reconciled(outcome, mayHaveMissed: mayHaveMissed) }
         }
     }
 

@@ -14,8 +14,10 @@ struct NamePlanner: Sendable {
         case start
         /// Gossip has the saved lists again.
         case restored(hasLists: Bool)
-        /// Lists, records, owners, the roster or the guests have changed.
+        /// Lists, owners, the roster or the guests have changed.
         case changed
+        /// The records or the liveness of these peers have changed.
+        case peersChanged([NodeID])
         case tick
     }
 
@@ -27,9 +29,32 @@ struct NamePlanner: Sendable {
 
     private enum Phase { case new, restoring, running }
 
+    /// All that names take from a peer's record and liveness.
+    private struct Facts: Equatable {
+        let name: String
+        let role: NodeRole
+        let claims: [Claim?]
+        let hasIPv6: Bool
+        let isLive: Bool
+        let isAssumed: Bool
+        let lastHeard: ClusterTime?
+
+        init?(of node: NodeID, _ gossip: Gossip) {
+            guard let record = gossip.ledger?.table[node]?.record else { return nil }
+            name = record.name
+            role = record.role
+            claims = [record.claim, record.next]
+            hasIPv6 = record.hasIPv6
+            isLive = gossip.isLive(node)
+            isAssumed = gossip.isAssumed(node)
+            lastHeard = gossip.ledger?.lastHeard(node)
+        }
+    }
+
     private(set) var nextDeadline: Instant?
 
     private var phase = Phase.new
+    private var facts: [NodeID: Facts] = [:]
     /// Until then, a peer that has not been heard since the start counts as live if it was before.
     private let graceEnd: Instant
     private let storedAbsences: Set<NodeID>
@@ -49,6 +74,14 @@ struct NamePlanner: Sendable {
             phase = .running
             if hasLists, now < graceEnd { nextDeadline = graceEnd }
         case .changed: break
+        case .peersChanged(let nodes):
+            var hasChanged = false
+            for node in nodes {
+                let new = Facts(of: node, gossip)
+                if new == nil || new != facts[node] { hasChanged = true }
+                facts[node] = new
+            }
+            guard hasChanged else { return nil }
         case .tick: nextDeadline = nil
         }
         guard phase == .running, let ledger = gossip.ledger else { return nil }
@@ -72,7 +105,7 @@ struct NamePlanner: Sendable {
         func installation(_ record: NodeRecord) -> Installation {
             Installation(name: record.name, isLive: isLive(record.nodeID), lastHeard: ledger.lastHeard(record.nodeID))
         }
-        // This runs at each change of a peer, so the table is searched only while a machine with names is down.
+        // The table is searched only while a machine with names is down.
         let down = Set(lists.map(\.stamp.id.author).filter { !isLive($0) }.compactMap { ledger.table[$0]?.record.name })
         let namesakes = down.isEmpty ? [] : ledger.table.all.filter { down.contains($0.record.name) }.map(\.record)
         let latest = LatestInstallations(namesakes.filter { $0.role != .departed }.map(installation))
@@ -118,12 +151,18 @@ extension NamesStatus {
     }
 }
 
-extension GossipEffect {
-    var mayChangeNames: Bool {
-        switch self {
-        case .documentsChanged, .peersChanged, .ownersChanged, .commit, .rosterChanged: true
-        default: false
+extension [GossipEffect] {
+    /// What these effects mean for the `NamePlanner`.
+    var nameInputs: [NamePlanner.Input] {
+        var (peers, hasChanged) = ([NodeID](), false)
+        for effect in self {
+            switch effect {
+            case .peersChanged(let nodes): peers += nodes
+            case .documentsChanged, .ownersChanged, .commit, .rosterChanged: hasChanged = true
+            default: break
+            }
         }
+        return (peers.isEmpty ? [] : [.peersChanged(peers)]) + (hasChanged ? [.changed] : [])
     }
 }
 

@@ -8,6 +8,7 @@ internal import LeaseLedger
 internal import LeaseStore
 internal import Logging
 internal import Netlink
+internal import POSIX
 internal import Paths
 internal import Routing
 
@@ -63,10 +64,10 @@ extension Daemon {
     }
 
     private func readCounters() {
-        Task { [weak self, context] in
+        Task {
             let peers = await context.dataplane.wireGuardPeers(of: context.configuration.instance)
             let counters = peers.map { ($0.publicKey, TrafficCounters(sent: $0.sentBytes, received: $0.receivedBytes)) }
-            await self?.feedRouting(.counters(Dictionary(counters) { first, _ in first }))
+            if !hasEnded { feedRouting(.counters(Dictionary(counters) { first, _ in first })) }
         }
     }
 
@@ -108,14 +109,18 @@ extension Daemon {
         // The underlay's address is gossip's.
         let isUsable = address.map { $0 != routing.reconciler.underlay.address.v4 && PathEnd.isOwnAddress($0) } ?? true
         guard probeSocket?.endpoint != wanted || !isUsable else { return }
-        probeSocket.take()?.stop()
-        guard isUsable, let socket = ProbeSocket(binding: wanted, beside: context.transport.socket),
-            socket.start({ [weak self] probe, source in await self?.receive(probe, from: source) })
-        else { return }
+        // The previous socket has to be closed first, because it may have the port.
+        probeSocket = nil
+        context.transport.loop.watch(nil)
+        guard isUsable, let socket = ProbeSocket(binding: wanted, beside: context.transport.socket) else { return }
         probeSocket = socket
+        let read: @Sendable () -> Void = { [weak self] in self?.assumeIsolated { $0.receiveProbe() } }
+        context.transport.loop.watch((socket.descriptor.number, read))
     }
 
-    private func receive(_ probe: Probe, from source: Endpoint) {
+    /// One at a time, so that a flood fills only the kernel's buffer and leaves gossip its turn.
+    private func receiveProbe() {
+        guard let (probe, source) = probeSocket?.receive() else { return }
         let firstHop = gossip.path(to: probe.sender, at: clock.now)?.path.relay ?? probe.sender
         if let address = gossip.path(to: firstHop, at: clock.now)?.path.endpoint?.address {
             // Each probe that arrives stands for a question and its answer, both with WireGuard's 32 bytes.

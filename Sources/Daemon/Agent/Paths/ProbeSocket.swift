@@ -8,8 +8,7 @@ internal import Synchronization
 /// already, and needs no capability.
 final class ProbeSocket: Sendable {
     let endpoint: Endpoint
-    private let descriptor: Descriptor
-    private let isClosed = Atomic(false)
+    let descriptor: Descriptor
     private let wasRefused = Atomic(false)
 
     /// Nil if the endpoint cannot be bound.
@@ -45,34 +44,13 @@ final class ProbeSocket: Sendable {
         wasRefused.store(isRefused, ordering: .relaxed)
     }
 
-    /// Delivers one probe at a time until `stop`, so a flood fills only the kernel's buffer.
-    /// - Returns: false if no thread can be created.
-    func start(_ deliver: @escaping @Sendable (Probe, Endpoint) async -> Void) -> Bool {
-        Threads.startIfPossible { [self] in
-            let delivered = Semaphore()
-            while !isClosed.load(ordering: .acquiring) {
-                guard let (probe, source) = receive() else { continue }
-                Task {
-                    await deliver(probe, source)
-                    delivered.signal()
-                }
-                delivered.wait()
-            }
-        }
-    }
-
-    func stop() {
-        isClosed.store(true, ordering: .releasing)
-        // Wakes the thread, although it fails with ENOTCONN.
-        shutdown(descriptor.number, Int32(SHUT_RD))
-    }
-
-    private func receive() -> (Probe, Endpoint)? {
+    /// Nil unless a probe is waiting.
+    func receive() -> (Probe, Endpoint)? {
         var (address, bytes) = (SocketAddress(), [UInt8](repeating: 0, count: 64))
         let (number, room) = (descriptor.number, bytes.count)
         let count = withUnsafeMutablePointer(to: &address.storage) { pointer in
             pointer.withMemoryRebound(to: sockaddr.self, capacity: 1) {
-                recvfrom(number, &bytes, room, 0, $0, &address.length)
+                recvfrom(number, &bytes, room, Int32(MSG_DONTWAIT), $0, &address.length)
             }
         }
         guard count > 0, let probe = Probe(Array(bytes[..<count])), let source = address.endpoint else { return nil }

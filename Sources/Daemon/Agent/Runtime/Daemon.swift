@@ -58,6 +58,8 @@ actor Daemon {
     var pathEventBudget = WorkBudget(burst: 32, interval: .seconds(600))
 
     private(set) var isStopping = false
+    /// Whether `run` has returned. Another daemon may have the loop by now.
+    private(set) var hasEnded = false
     private let ended: AsyncStream<DaemonEnd>
     private let end: AsyncStream<DaemonEnd>.Continuation
 
@@ -92,15 +94,19 @@ actor Daemon {
 
     /// What this node knows now.
     var view: ClusterView {
-        let now = clock.now
         let readings = ClusterView.Readings(
             counters: context.transport.counters.merging(frames.counters) { $1 },
-            incompatiblePeers: context.transport.incompatiblePeers.recent(at: now),
+            incompatiblePeers: context.transport.incompatiblePeers.recent(at: clock.now),
             uplink: context.transport.uplinkReading, storeWrites: context.store.writes,
             storeWritingSeconds: context.store.writingSeconds, names: context.names.status)
-        return ClusterView(
+        return makeView(with: readings)
+    }
+
+    /// Events need no readings, which take longer than all the rest.
+    func makeView(with readings: ClusterView.Readings = .init()) -> ClusterView {
+        ClusterView(
             setup: setup, gossip: gossip, keyKeeper: keyKeeper, storeKeeper: storeKeeper, routing: routing,
-            readings: readings, claimAges: claimAges, now: now)
+            readings: readings, claimAges: claimAges, now: clock.now)
     }
 
     func run() async -> DaemonEnd {
@@ -123,11 +129,12 @@ actor Daemon {
         }
         // Background tasks end with the daemon.
         isStopping = true
+        hasEnded = true
         context.transport.stop()
         frames.stop()
         kernelWatch.stop()
         deviceWatch.stop()
-        probeSocket.take()?.stop()
+        probeSocket = nil
         firewallWatch.stop()
         context.names.stop()
         return reason
@@ -223,7 +230,7 @@ actor Daemon {
         let routed = routing.handle(.gossip(effects), gossip, at: clock.now)
         for effect in effects { carryOut(effect) }
         carryOut(routed)
-        if effects.contains(where: \.mayChangeNames) { feedNames(.changed) }
+        for input in effects.nameInputs { feedNames(input) }
     }
 
     func finish(_ reason: DaemonEnd) {

@@ -20,6 +20,7 @@ final class EventLoop: SerialExecutor {
         var isAsleep = false
         var deadline: Instant?
         var handlers: Handlers?
+        var other: (descriptor: Int32, read: @Sendable () -> Void)?
     }
 
     private let socket: UDPSocket
@@ -42,8 +43,12 @@ final class EventLoop: SerialExecutor {
         state.withLock {
             $0.handlers = handlers
             $0.deadline = nil
+            $0.other = nil
         }
     }
+
+    /// Waits for one more descriptor, in place of the previous one. Call this on the loop's own thread.
+    func watch(_ other: (descriptor: Int32, read: @Sendable () -> Void)?) { state.withLock { $0.other = other } }
 
     /// Sets when `tick` is called next. Call this on the loop's own thread.
     func wake(at deadline: Instant?) { state.withLock { $0.deadline = deadline } }
@@ -71,7 +76,7 @@ final class EventLoop: SerialExecutor {
     private func run() {
         thread.store(UInt(pthread_self()), ordering: .relaxed)
         socket.receive(
-            wakeup: wakeup, beforeSleep: turn,
+            wakeup: wakeup, beforeSleep: turn, other: { state.withLock { $0.other } },
             datagrams: { batch in state.withLock { $0.handlers }?.datagrams(batch) },
             unreachable: { endpoint in state.withLock { $0.handlers }?.unreachable(endpoint) })
     }

@@ -27,7 +27,7 @@ extension Daemon {
                     await self?.feedStoreKeeper(.ownNotWritten(problem: "\(error)"))
                 }
             }
-        case .write(let batch): Task { [weak self] in await self?.write(batch) }
+        case .write(let batch): Task { if !hasEnded { await write(batch) } }
         case .committed(let version): feedGossip(.ledger(.committed(version)))
         case .fails(let problem):
             log.error("the store fails: \(problem); routing goes on", id: "store-problem")
@@ -58,11 +58,7 @@ extension Daemon {
     func write(_ batch: StoreKeeper.Batch) async {
         let (rows, gone) = batch.rows(in: gossip)
         do {
-            let wasBehind = try await context.store.catchUp()
-            try await context.store.writePeers(rows, removing: gone)
-            try await context.store.append(batch.events)
-            try await context.store.writeRevocations(
-                batch.revocations.map { StoredRevocation($0) }, removing: batch.superseded)
+            let wasBehind = try await context.store.write(batch, rows: rows, removing: gone)
             let absent = rows.lazy.filter { $0.lastHeard != nil }.map(\.record.nodeID)
             feedStoreKeeper(.written(batch, absent: Set(absent), provesDisk: wasBehind || !batch.isEmpty))
         } catch {

@@ -131,6 +131,15 @@ actor StoreWriter {
         try? PathsFile(besideDatabase: path).write(paths.endpoints, neighbours: paths.neighbours)
     }
 
+    /// - Returns: whether earlier calls had left something to write.
+    func write(_ batch: StoreKeeper.Batch, rows: [StoredPeer], removing gone: [NodeID]) throws -> Bool {
+        let wasBehind = try catchUp()
+        try writePeers(rows, removing: gone)
+        try append(batch.events)
+        try writeRevocations(batch.revocations.map { StoredRevocation($0) }, removing: batch.superseded)
+        return wasBehind
+    }
+
     func writePeers(_ peers: [StoredPeer], removing gone: [NodeID] = []) throws {
         for peer in peers { contents.peers[peer.record.nodeID] = peer }
         for nodeID in gone { contents.peers[nodeID] = nil }

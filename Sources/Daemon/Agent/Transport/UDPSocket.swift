@@ -121,8 +121,10 @@ package final class UDPSocket: Sendable {
     ///   - longest: longer datagrams are dropped.
     ///   - wakeup: an eventfd that also ends the sleep, or -1.
     ///   - beforeSleep: called before each sleep. Returns the longest time to sleep in milliseconds, -1 for no limit.
+    ///   - other: called before each sleep, too. Returns another descriptor to wait for, and what reads it.
     package func receive(
         longest: Int? = nil, wakeup: Int32 = -1, beforeSleep: () -> Int32 = { -1 },
+        other: () -> (descriptor: Int32, read: @Sendable () -> Void)? = { nil },
         datagrams: ([ReceivedDatagram]) -> Void,
         unreachable: (Endpoint) -> Void
     ) {
@@ -132,11 +134,15 @@ package final class UDPSocket: Sendable {
             pollfd(fd: stopPipe.read, events: Int16(POLLIN), revents: 0),
             // poll(2) ignores a negative descriptor.
             pollfd(fd: wakeup, events: Int16(POLLIN), revents: 0),
+            pollfd(fd: -1, events: Int16(POLLIN), revents: 0),
         ]
         while true {
             // If a signal interrupts poll(2), the results of the previous call remain.
             for index in waited.indices { waited[index].revents = 0 }
-            let ready = poll(&waited, nfds_t(waited.count), beforeSleep())
+            let timeout = beforeSleep()
+            let other = other()
+            waited[3].fd = other?.descriptor ?? -1
+            let ready = poll(&waited, nfds_t(waited.count), timeout)
             guard ready > 0 else {
                 guard ready == 0 || errno == EINTR else { return }
                 continue
@@ -151,6 +157,7 @@ package final class UDPSocket: Sendable {
                 _ = read(stopPipe.read, &byte, 1)
                 return
             }
+            if waited[3].revents != 0 { other?.read() }
             guard waited[0].revents != 0 else { continue }
             if waited[0].revents & Int16(POLLERR) != 0 { drainErrors(unreachable) }
             var taken: [ReceivedDatagram] = []

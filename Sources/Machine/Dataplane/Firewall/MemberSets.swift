@@ -65,10 +65,15 @@ package final class MemberSets: Sendable {
     package func admit(_ ingress: Ingress, keepsUnknown: Bool) {
         ipv6?.admit(ingress, keepsUnknown: keepsUnknown)
         state.withLock { state in
-            let isCurrent = state.ingress == ingress && state.keepsUnknown == keepsUnknown
-            guard !isCurrent || state.present.count < state.names.count else { return }
+            let (previous, keptUnknown) = (state.ingress, state.keepsUnknown)
+            let isComplete = state.present.count == state.names.count
             (state.ingress, state.keepsUnknown) = (ingress, keepsUnknown)
-            try? Self.synchronise(&state)
+            if isComplete, state.names.isEmpty || previous == ingress && keptUnknown == keepsUnknown { return }
+            if isComplete, !keptUnknown, !keepsUnknown, let previous, previous.networks == ingress.networks {
+                try? Self.update(&state, from: previous, to: ingress)
+            } else {
+                try? Self.synchronise(&state)
+            }
         }
     }
 
@@ -131,6 +136,34 @@ package final class MemberSets: Sendable {
             let list = words.joined(separator: ", ")
             return words.isEmpty ? "" : "add element \(family.keyword) \(table) \(name.rawValue) { \(list) }\n"
         }.joined()
+    }
+
+    /// Changes only the elements of the members that differ.
+    private static func update(_ state: inout State, from previous: Ingress, to ingress: Ingress) throws(NetlinkError) {
+        let changed = ingress.members.nodes(differingFrom: previous.members)
+        var (old, new) = (previous, ingress)
+        old.members = previous.members.only(changed)
+        // Another member may need the same element, as behind one router.
+        let lost = Set(old.members.flatMap { $0.addresses + $0.prefixes.map(\.base) + [$0.gateway].compactMap(\.self) })
+        new.members = ingress.members.filter { member in
+            changed.contains(member.nodeID) || member.addresses.contains(where: lost.contains)
+                || member.prefixes.contains { lost.contains($0.base) } || member.gateway.map(lost.contains) == true
+        }
+        var socket: FirewallSocket
+        if let open = state.socket.take() { socket = open } else { socket = try FirewallSocket(state.family) }
+        for name in state.names {
+            guard var present = state.present.removeValue(forKey: name) else { continue }
+            let wanted = elements(of: name, in: state.family, new)
+            let surplus = elements(of: name, in: state.family, old).subtracting(wanted)
+            try socket.add(wanted.filter { !present.contains($0) }, to: name.rawValue, in: state.table)
+            try socket.remove(surplus, from: name.rawValue, in: state.table)
+            present.formUnion(wanted)
+            present.subtract(surplus)
+            state.present[name] = present
+            state.known[name]?.formUnion(wanted)
+            state.known[name]?.subtract(surplus)
+        }
+        state.socket = consume socket
     }
 
     private static func synchronise(_ state: inout State) throws(NetlinkError) {

@@ -1,4 +1,5 @@
 package import Addressing
+internal import DataPath
 internal import Glibc
 internal import LeaseLedger
 package import Netlink
@@ -9,13 +10,25 @@ package import Netlink
 /// kernel has answered. `reconcile` reads the kernel's state and sends the difference, so it depends on no state of the
 /// driver that could become wrong. `update` is a shortcut for changed peers.
 package final class DataplaneDriver {
+    /// What the kernel was last given, and what that was derived from.
+    private struct Applied {
+        var input: PlanInput
+        let evidence: KernelEvidence
+        var plan: NetworkPlan
+        var desired: DesiredState
+        let devices: [BackendKind: Link]
+        var report: ReconcileReport
+        /// The peers whose WireGuard endpoints may just have been moved. See `ReconcileReport.hasMovedEndpoints`.
+        var moved: Set<NodeID>
+    }
+
     let kernel: KernelSession
     let keepers: [BackendKind: any TunnelKeeper]
     let clients: ClientKeeper
     private let proxies: ProxyKeeper
     private var claim: NetworkClaim?
-    /// What the kernel was last given. Nil unless it took all of that, and holds nothing else.
-    private var applied: (desired: DesiredState, devices: [BackendKind: Link], report: ReconcileReport)?
+    /// Nil unless the kernel took all of that, and holds nothing else.
+    private var applied: Applied?
     /// What the kernel was last asked for, even if it holds more or refused a part.
     private var lastDesired: DesiredState?
     /// Changes sent since the driver was made.
@@ -89,7 +102,9 @@ package final class DataplaneDriver {
         // `update` would not know which forwarding entries a flannel on the same device needs.
         let isExclusive = evidence.foreignAddresses.isEmpty
         if !keepsUnknown, report.failures.isEmpty, evidence.unavailable.isEmpty, isExclusive {
-            applied = (desired, devices, report)
+            applied = Applied(
+                input: input, evidence: evidence, plan: plan, desired: desired, devices: devices, report: report,
+                moved: report.hasMovedEndpoints ? Set(input.peers.map(\.nodeID)) : [])
         }
         return report
     }
@@ -111,31 +126,43 @@ package final class DataplaneDriver {
         try proxies.reconcile(input.guests, ownership, addresses: addresses, report: &report)
     }
 
-    /// Sends only what the peers' changes require, without reading the kernel's entries. Other programs' changes are
-    /// left to `reconcile`.
+    /// Plans only the peers that have changed, and sends what they require without reading the kernel's entries. Other
+    /// programs' changes are left to `reconcile`.
     /// - Returns: nil if that is not enough. Then call `reconcile`.
     package func update(_ input: PlanInput) throws(DataplaneError) -> ReconcileReport? {
-        guard let (previous, devices, last) = applied.take(), last.plan?.configuration == input.configuration,
-            last.plan?.underlay == input.underlay, last.plan?.guests == input.guests
+        guard var last = applied.take(), last.input.configuration == input.configuration,
+            last.input.underlay == input.underlay, last.input.guests == input.guests
         else { return nil }
-        let plan = try NetworkPlan(input, try evidence(input, devices))
-        let desired = DesiredState(plan, devices: last.devices, clientDevice: last.clientDevice)
-        lastDesired = desired
-        var report = last
+        let pending = last.report.pendingPaths == 0 ? [] : last.plan.peers.filter { $0.pending != nil }
+        let nodes = input.peersToPlan(since: last.input, unsettled: last.moved.union(pending.map(\.nodeID)))
+        var (part, evidence) = (input, last.evidence)
+        part.peers = input.peers.only(nodes)
+        try gather(&evidence, part, last.devices)
+        // These concern the other peers' routes, too.
+        guard evidence.ownGateways == last.evidence.ownGateways, evidence.foreignAddresses.isEmpty else { return nil }
+        var plan = try NetworkPlan(part, evidence)
+        plan.addPeers(of: last.plan, besides: nodes)
+
+        var report = last.report
+        let old = DesiredState(last.plan.only(nodes), devices: report.devices, clientDevice: report.clientDevice)
+        let new = DesiredState(plan.only(nodes), devices: report.devices, clientDevice: report.clientDevice)
+        last.desired.replace(old, with: new)
+        lastDesired = last.desired
         (report.changesSent, report.hasMovedEndpoints) = (0, false)
-        report.describe(plan, desired)
-        for (kind, device) in devices { try keepers[kind]?.addPeers(desired, to: device, report: &report) }
-        if desired != previous {
-            let held = ObservedState(
-                routes: previous.routes, neighbours: previous.neighbours, forwarding: previous.forwarding)
-            try kernel.send(
-                difference(desired, held, network: input.configuration.settings.pool.network), report: &report)
+        report.describe(plan, last.desired)
+        report.scope = PeerScope(nodes)
+        for (kind, device) in last.devices { try keepers[kind]?.addPeers(new, to: device, report: &report) }
+        if new != old {
+            let held = ObservedState(routes: old.routes, neighbours: old.neighbours, forwarding: old.forwarding)
+            try kernel.send(difference(new, held, network: input.configuration.settings.pool.network), report: &report)
         }
         guard report.failures.isEmpty else { return nil }
-        for (kind, device) in devices {
-            try keepers[kind]?.removePeers(besides: desired, from: device, report: &report)
+        for (kind, device) in last.devices {
+            try keepers[kind]?.removePeers(besides: last.desired, from: device, report: &report)
         }
-        applied = (desired, devices, report)
+        (last.input, last.plan, last.report) = (input, plan, report)
+        last.moved = report.hasMovedEndpoints ? nodes : []
+        applied = last
         return report
     }
 
@@ -173,10 +200,16 @@ package final class DataplaneDriver {
                 $0.prefixLength < block.prefixLength && $0.block.contains(AnyIPBlock(block))
             }
         }
+        try gather(&evidence, input, devices)
+        return evidence
+    }
+
+    private func gather(
+        _ evidence: inout KernelEvidence, _ input: PlanInput, _ devices: [BackendKind: Link]
+    ) throws(DataplaneError) {
         for tunnel in input.configuration.tunnels {
             try keepers[tunnel.kind]?.gather(&evidence, input, device: devices[tunnel.kind])
         }
-        return evidence
     }
 
     /// The underlay with its present MTU.

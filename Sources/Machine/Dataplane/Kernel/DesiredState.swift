@@ -55,6 +55,19 @@ package struct DesiredState: Hashable, Sendable {
         withheld = plan.peers.filter { !$0.pairing.allowsCleartext && (try? $0.path.get()) == nil }.flatMap(\.prefixes)
     }
 
+    /// Replaces the entries of a part of the plan.
+    mutating func replace(_ old: DesiredState, with new: DesiredState) {
+        func replace<Entry: Hashable>(_ list: WritableKeyPath<DesiredState, [Entry]>) {
+            guard old[keyPath: list] != new[keyPath: list] else { return }
+            self[keyPath: list].removeAll(where: Set(old[keyPath: list]).contains)
+            self[keyPath: list] += new[keyPath: list]
+        }
+        replace(\.routes)
+        replace(\.neighbours)
+        replace(\.forwarding)
+        replace(\.wireGuardPeers)
+    }
+
     /// They keep packets for a peer without a route from following the default route in cleartext: IPv4 with auto, and
     /// IPv6 always. IPv6 is refused, so that programs turn to IPv4 at once.
     static func fences(_ configuration: DataplaneConfiguration) -> [Route] {

@@ -127,8 +127,8 @@ extension DesiredState {
             default: return false
             }
         }
-        let wantedNeighbours = Dictionary(grouping: neighbours, by: \.key)
-        let wantedForwarding = Dictionary(grouping: forwarding, by: \.key)
+        let wantedNeighbours = Dictionary(grouping: neighbours.filter { lastNeighbours[$0.key] != nil }, by: \.key)
+        let wantedForwarding = Dictionary(grouping: forwarding.filter { lastForwarding[$0.key] != nil }, by: \.key)
         return lastNeighbours.allSatisfy { $0.value == wantedNeighbours[$0.key, default: []] }
             && lastForwarding.allSatisfy { $0.value == wantedForwarding[$0.key, default: []] }
     }

@@ -1,4 +1,5 @@
 internal import Addressing
+package import DataPath
 package import LeaseLedger
 package import Netlink
 
@@ -14,6 +15,8 @@ package struct ReconcileReport: Hashable, Sendable {
     package var effectiveMTU: UInt32 = 0
     /// The plan that was carried out. Nil if the kernel's entries were left alone.
     package var plan: NetworkPlan?
+    /// The peers for which it may differ from the plan before.
+    package var scope = PeerScope.all
     /// The indices of the tunnels' devices.
     package var devices: [BackendKind: Int32] = [:]
     /// The index of the clients' device. 0 if there is none.

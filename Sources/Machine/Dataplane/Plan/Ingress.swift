@@ -23,7 +23,7 @@ package struct Ingress: Hashable, Sendable {
     /// Whether packets for the network must not follow the default route, although some peers get cleartext.
     let isFenced: Bool
     /// Sorted by nodeID.
-    package let members: [Member]
+    package internal(set) var members: [Member]
     /// The members whose cleartext is not accepted, although an earlier instance may have admitted it.
     var withheld: [Member] = []
 

@@ -87,16 +87,13 @@ package struct NetworkPlan: Hashable, Sendable {
     let ownGateways: [AnyIPAddress]
     /// Whether another network has an address on the VXLAN device.
     let sharesDevice: Bool
+    /// Sorted by node.
     package private(set) var peers: [Peer] = []
     /// Whether some path carries less than the containers' MTU.
     package private(set) var hasNarrowPaths = false
+    /// This node's own addresses for the trials of plain routes. Nil if no peer takes part in one.
+    package private(set) var ipv6Trial: IPv6Trial?
     private var tunnelMTUs: [BackendKind: UInt32] = [:]
-
-    /// This node's own addresses for such trials. Nil if no peer takes part in one.
-    package var ipv6Trial: IPv6Trial? {
-        guard let subnet = ingress.ownPrefixes[.v6], peers.contains(where: { $0.ipv6Trial != nil }) else { return nil }
-        return IPv6Trial(in: subnet)
-    }
 
     package var tunnels: [TunnelTraits] { ingress.tunnels }
 
@@ -158,7 +155,6 @@ package struct NetworkPlan: Hashable, Sendable {
                     max($0, DataplaneConfiguration.minMTU + overhead) - overhead
                 }
                 path.measuredMTU = input.routeMTUs[lease.subnet]
-                if path.mtu < mtu { hasNarrowPaths = true }
                 peer.path = .success(path)
                 if lease.ipv6 != nil, peer.path(for: .v6) == nil {
                     peer.detour = detour(to: lease, among: &usable, evidence)
@@ -167,6 +163,32 @@ package struct NetworkPlan: Hashable, Sendable {
                 peer.standby = []
             }
             peers.append(peer)
+        }
+        peers.sort { $0.nodeID < $1.nodeID }
+        summarisePeers()
+    }
+
+    /// Completes a plan that was made for these nodes alone.
+    mutating func addPeers(of earlier: NetworkPlan, besides nodes: Set<NodeID>) {
+        let planned = peers
+        peers = earlier.peers
+        peers.replace(nodes, with: planned)
+        summarisePeers()
+    }
+
+    /// The plan without the other peers. What it says of this machine stays.
+    func only(_ nodes: Set<NodeID>) -> NetworkPlan {
+        var part = self
+        part.peers = peers.only(nodes)
+        return part
+    }
+
+    package func peers(in scope: PeerScope) -> [Peer] { scope.nodes.map(peers.only) ?? peers }
+
+    private mutating func summarisePeers() {
+        hasNarrowPaths = peers.contains { (try? $0.path.get().mtu) ?? mtu < mtu }
+        ipv6Trial = ingress.ownPrefixes[.v6].flatMap { subnet in
+            peers.contains { $0.ipv6Trial != nil } ? IPv6Trial(in: subnet) : nil
         }
     }
 

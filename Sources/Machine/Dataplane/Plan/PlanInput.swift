@@ -14,6 +14,8 @@ package struct PlanInput: Hashable, Sendable {
     package var members: [Ingress.Member] = []
     /// See `Ingress.withheld`.
     private var withheld: [Ingress.Member] = []
+    /// The peers with a claim on a subnet that does not lead to them. Another peer's change may end that.
+    private var contenders: Set<NodeID> = []
     /// The measured MTUs of the paths that are narrower than their tunnel, by the peer's subnet.
     package var routeMTUs: [IPv4Block: UInt32] = [:]
     /// Nil without guests.
@@ -33,56 +35,102 @@ package struct PlanInput: Hashable, Sendable {
     ) {
         self.init(configuration, underlay: underlay, peers: flannel.filter { !$0.offers.isEmpty })
         members = peers.map { Ingress.Member(nodeID: $0.nodeID, addresses: [$0.publicIP], prefixes: $0.prefixes) }
+        update(
+            Set(table.all.map(\.nodeID)), table: table, own: own, flannel: flannel, plainRoutes: plainRoutes,
+            evidence: evidence)
+    }
+
+    /// Derives the entries of some peers again, and those of the peers that compete with them for a subnet. The other
+    /// arguments are as for `init`.
+    package mutating func update(
+        _ changed: Set<NodeID>, table: RecordTable, own: NodeID, flannel: [PeerLease],
+        plainRoutes: [IPv4Block: PlainRouteState], evidence: (NodeRecord) -> PeerEvidence
+    ) {
+        var nodes = changed.union(contenders)
+        for subnet in changed.flatMap({ table[$0]?.record.claimedSubnets ?? [] }) {
+            nodes.formUnion(table.claims(on: subnet).map(\.nodeID))
+        }
         let ownRecord = table[own]?.record
         let held = Set(flannel.map(\.subnet))
         let isMember = table.authority?.isMember != false
-        for signed in table.all where signed.nodeID != own && !table.isBanned(signed.nodeID) && isMember {
-            let record = signed.record
+        var part = PlanInput(configuration, underlay: underlay, peers: [])
+        contenders = []
+        for node in nodes where node != own && !table.isBanned(node) && isMember {
+            guard let record = table[node]?.record else { continue }
+            let claimed = record.claimedSubnets
+            let subnets = claimed.filter { !held.contains($0) && table.destination(of: $0)?.nodeID == node }
+            if subnets != claimed { contenders.insert(node) }
             let found = evidence(record)
-            let proven = found.path
-            let leases = [record.claim, record.next].compactMap { $0?.subnet }
-                .filter { !held.contains($0) && table.destination(of: $0)?.nodeID == record.nodeID }
-                .map { subnet in
-                    var lease = PeerLease(
-                        nodeID: record.nodeID, subnet: subnet,
-                        publicIP: record.address(seenFrom: underlay), offers: record.tunnels,
-                        path: proven, isLive: found.isLive)
-                    if record.provesPaths { lease.plainRoute = plainRoutes[subnet] }
-                    if configuration.hasIPv6, record.hasIPv6 {
-                        lease.ipv6 = configuration.ipv6Pool?.subnet(beside: subnet).map {
-                            PeerLease.IPv6(subnet: $0, address: record.address(in: .v6), linkLocal: record.linkLocal)
-                        }
-                    }
-                    lease.ipv6?.sharesNetwork = ownRecord?.sharesIPv6Network(with: record)
-                    lease.declinesPlainRoutes = record.link?.declinesPlainRoutes == true
-                    lease.linkMTU = record.link?.mtu.map { UInt32($0) }
-                    if record.publicIP != lease.publicIP { lease.underlayFamily = record.publicIP.family }
-                    lease.hasLinkProof = found.hasLinkProof
-                    return lease
-                }
-            peers += leases
-            if leases.isEmpty, record.role == .departed || table.isForgotten(record.nodeID) { continue }
-            // A newcomer sends nothing before its first claim.
-            if record.role == .member, record.claim == nil { continue }
-            var addresses = admittedAddresses(of: record, found, beside: ownRecord)
-            if configuration.encryptsBeyondLink(to: record) {
-                if addresses.isEmpty {
-                    let claimed = record.endpoints.map(\.address)
-                    withheld.append(
-                        Ingress.Member(nodeID: record.nodeID, addresses: claimed, prefixes: leases.flatMap(\.prefixes)))
-                    continue
-                }
-                // Without a subnet, a neighbour sends IPv6 from its own address.
-                if leases.isEmpty, let own = record.address(in: .v6), !addresses.contains(own) { addresses.append(own) }
-            }
-            members.append(
-                Ingress.Member(
-                    nodeID: record.nodeID, addresses: addresses, prefixes: leases.flatMap(\.prefixes),
-                    gateway: configuration.isFenced ? record.linkLocal : nil))
+            let leases = subnets.map { lease(of: record, $0, found, plainRoute: plainRoutes[$0], beside: ownRecord) }
+            part.peers += leases
+            if leases.isEmpty, record.role == .departed || table.isForgotten(node) { continue }
+            part.admit(record, with: leases, found, beside: ownRecord)
         }
-        members.sort { $0.nodeID < $1.nodeID }
-        withheld.sort { $0.nodeID < $1.nodeID }
-        if let policy = table.policy { access = AccessPlan(policy, own: own, self, table: table) }
+        peers.replace(nodes, with: part.peers)
+        members.replace(nodes, with: part.members)
+        withheld.replace(nodes, with: part.withheld)
+        access = table.policy.map { AccessPlan($0, own: own, self, table: table) }
+    }
+
+    private func lease(
+        of peer: NodeRecord, _ subnet: IPv4Block, _ found: PeerEvidence, plainRoute: PlainRouteState?,
+        beside own: NodeRecord?
+    ) -> PeerLease {
+        var lease = PeerLease(
+            nodeID: peer.nodeID, subnet: subnet, publicIP: peer.address(seenFrom: underlay), offers: peer.tunnels,
+            path: found.path, isLive: found.isLive)
+        if peer.provesPaths { lease.plainRoute = plainRoute }
+        if configuration.hasIPv6, peer.hasIPv6 {
+            lease.ipv6 = configuration.ipv6Pool?.subnet(beside: subnet).map {
+                PeerLease.IPv6(subnet: $0, address: peer.address(in: .v6), linkLocal: peer.linkLocal)
+            }
+        }
+        lease.ipv6?.sharesNetwork = own?.sharesIPv6Network(with: peer)
+        lease.declinesPlainRoutes = peer.link?.declinesPlainRoutes == true
+        lease.linkMTU = peer.link?.mtu.map { UInt32($0) }
+        if peer.publicIP != lease.publicIP { lease.underlayFamily = peer.publicIP.family }
+        lease.hasLinkProof = found.hasLinkProof
+        return lease
+    }
+
+    private mutating func admit(
+        _ peer: NodeRecord, with leases: [PeerLease], _ found: PeerEvidence, beside own: NodeRecord?
+    ) {
+        // A newcomer sends nothing before its first claim.
+        if peer.role == .member, peer.claim == nil { return }
+        let prefixes = leases.flatMap(\.prefixes)
+        var addresses = admittedAddresses(of: peer, found, beside: own)
+        if configuration.encryptsBeyondLink(to: peer) {
+            if addresses.isEmpty {
+                let claimed = peer.endpoints.map(\.address)
+                withheld.append(Ingress.Member(nodeID: peer.nodeID, addresses: claimed, prefixes: prefixes))
+                return
+            }
+            // Without a subnet, a neighbour sends IPv6 from its own address.
+            if leases.isEmpty, let own = peer.address(in: .v6), !addresses.contains(own) { addresses.append(own) }
+        }
+        members.append(
+            Ingress.Member(
+                nodeID: peer.nodeID, addresses: addresses, prefixes: prefixes,
+                gateway: configuration.isFenced ? peer.linkLocal : nil))
+    }
+
+    /// The peers that have to be planned again since an earlier input: those that differ, and `unsettled`. All peers if
+    /// one of these may clash with another.
+    func peersToPlan(since earlier: PlanInput, unsettled: Set<NodeID>) -> Set<NodeID> {
+        var nodes = peers == earlier.peers ? unsettled : peers.nodes(differingFrom: earlier.peers).union(unsettled)
+        if routeMTUs != earlier.routeMTUs {
+            nodes.formUnion(peers.filter { routeMTUs[$0.subnet] != earlier.routeMTUs[$0.subnet] }.map(\.nodeID))
+        }
+        // With more, looking for clashes takes longer than planning all.
+        if nodes.count <= 16 {
+            let leases = peers.only(nodes) + earlier.peers.only(nodes)
+            let mayClash = leases.contains { lease in
+                peers.contains { lease.mayClash(with: $0) && !nodes.contains($0.nodeID) }
+            }
+            if !mayClash { return nodes }
+        }
+        return nodes.union(peers.map(\.nodeID))
     }
 
     /// The addresses from which a member may send without encryption.
@@ -171,6 +219,18 @@ package struct PeerLease: Hashable, Sendable {
     var backend: BackendKind { offers.first?.kind ?? .alloc }
 
     func offer(_ kind: BackendKind) -> BackendData? { offers.first { $0.kind == kind } }
+
+    /// Whether the two have a subnet, a MAC address or a key in common, which only one of them can get.
+    func mayClash(with other: PeerLease) -> Bool {
+        subnet.base == other.subnet.base
+            || offers.contains { offer in
+                switch (offer, other.offer(offer.kind)) {
+                case (.vxlan(_, let own), .vxlan(_, let theirs)): own == theirs
+                case (.wireGuard(let own), .wireGuard(let theirs)): own.publicKey == theirs.publicKey
+                default: false
+                }
+            }
+    }
 }
 
 extension PeerLease {
@@ -236,6 +296,8 @@ package struct ProvenPath: Hashable, Sendable {
 }
 
 extension NodeRecord {
+    fileprivate var claimedSubnets: [IPv4Block] { [claim, next].compactMap { $0?.subnet } }
+
     /// The node's first address of a family.
     package func address(in family: IPFamily) -> AnyIPAddress? {
         publicIPs.first { $0.family == family } ?? endpoints.first { $0.address.family == family }?.address

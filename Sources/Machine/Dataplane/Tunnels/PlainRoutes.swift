@@ -79,12 +79,9 @@ struct PlainRoutes: Tunnel {
         func reconcileDevice(_ input: PlanInput, report: inout ReconcileReport) -> Link? { nil }
 
         func gather(_ evidence: inout KernelEvidence, _ input: PlanInput, device: Link?) throws(DataplaneError) {
-            if input.peers.contains(where: \.involvesIPv6) {
-                let gateways = input.configuration.ownPrefixes.map { $0.base.advanced(by: 1) }
-                evidence.ownGateways = try kernel.withSocket { try $0.allAddresses() }.filter { !$0.isTentative }.map(
-                    \.address
-                ).filter(gateways.contains)
-            }
+            let gateways = input.configuration.ownPrefixes.map { $0.base.advanced(by: 1) }
+            let addresses = try kernel.withSocket { try $0.allAddresses() }
+            evidence.ownGateways = addresses.filter { !$0.isTentative }.map(\.address).filter(gateways.contains)
             evidence.onLink = try kernel.withSocket { socket in
                 try Set(input.peers.map(\.directAddress) + input.peers.compactMap(\.ipv6?.address)).filter {
                     try socket.lookup($0)?.isDirect(over: input.underlay.interfaceIndex) == true

@@ -62,6 +62,19 @@ import Testing
         }
     }
 
+    @Test func `a machine that still runs flannel outlasts an update that names it`() throws {
+        let flannel = try onePeer(.hostGateway)
+        let whole = PlanInput(
+            try configuration(.hostGateway), underlay: try underlay(), table: RecordTable(), own: NodeID(bits: 9),
+            flannel: flannel)
+        var followed = whole
+        followed.update(
+            [flannel[0].nodeID], table: RecordTable(), own: NodeID(bits: 9), flannel: flannel, plainRoutes: [:]
+        ) { _ in PeerEvidence() }
+        #expect(followed.peers == flannel)
+        #expect(followed == whole)
+    }
+
     @Test(arguments: [BackendKind.vxlan, .hostGateway])
     func `updates of peers that clash leave nothing for a whole reconciliation`(backend: BackendKind) throws {
         try withDriver { driver in

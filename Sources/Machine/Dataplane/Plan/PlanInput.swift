@@ -46,7 +46,8 @@ package struct PlanInput: Hashable, Sendable {
         _ changed: Set<NodeID>, table: RecordTable, own: NodeID, flannel: [PeerLease],
         plainRoutes: [IPv4Block: PlainRouteState], evidence: (NodeRecord) -> PeerEvidence
     ) {
-        var nodes = changed.union(contenders)
+        // flannel's machines have no records, so their entries stay as `init` has made them.
+        var nodes = changed.union(contenders).subtracting(flannel.map(\.nodeID))
         for subnet in changed.flatMap({ table[$0]?.record.claimedSubnets ?? [] }) {
             nodes.formUnion(table.claims(on: subnet).map(\.nodeID))
         }

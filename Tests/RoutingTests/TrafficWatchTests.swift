@@ -53,6 +53,21 @@ import Testing
         #expect(effects.map(\.1) == [.stalled(node), .ended(node)])
     }
 
+    @Test(arguments: [Int64(1_000), 1_500, 2_000])
+    func `a steady stream draws no ping, and its end one within a reading of the next packet`(period: Int64) {
+        var watch = TrafficWatch()
+        _ = watch.notePacket(of: node, at: .zero)
+        var stalls: [Int64] = []
+        while let now = watch.nextDeadline, now < .zero + .seconds(70) {
+            _ = watch.advance(now)
+            let milliseconds = now.nanoseconds / 1_000_000
+            let bytes = UInt64(100 * (min(milliseconds, 60_000) / period))
+            let effects = watch.follow({ _ in TrafficCounters(sent: bytes, received: bytes) }, at: now)
+            if effects.contains(.stalled(node)) { stalls.append(milliseconds) }
+        }
+        #expect(stalls == [60_000 + period + 500])
+    }
+
     @Test func `a short call each minute draws no ping`() {
         let effects = watch { second in
             // The call's last packet leaves a second later, and only WireGuard's keepalive answers it.

@@ -38,6 +38,8 @@ struct TrafficWatch: Sendable {
         var sentAt: Instant?
         /// Since when data had arrived without a gap, until the last packet did.
         var streamSince: Instant?
+        /// Between the stream's last two packets.
+        var gap = Duration.zero
         var stalledAt: Instant?
         var lastTest: (bytes: UInt64, at: Instant)?
 
@@ -61,8 +63,9 @@ struct TrafficWatch: Sendable {
     private static let quietReadInterval = Duration.seconds(2)
     private static let minStream = Duration.seconds(2)
     private static let maxStreamGap = Duration.milliseconds(2_500)
-    /// Three readings, because a stream may have only one packet a second.
     private static let minSilence = Duration.milliseconds(1_400)
+    /// A stream has stalled if its next packet is late by one reading.
+    private static let gapMargin = Duration.milliseconds(400)
     /// A stream in one direction seems to stall all the time.
     private static let stallInterval = Duration.seconds(20)
     private static let timeout = Duration.seconds(12)
@@ -115,6 +118,7 @@ struct TrafficWatch: Sendable {
             if let previous = use.counters, counters.received != previous.received {
                 let isData = counters.received > previous.received &+ Self.keepaliveSize
                 if !isData || now - use.receivedAt >= Self.maxStreamGap { use.streamSince = nil }
+                use.gap = use.streamSince == nil ? .zero : now - use.receivedAt
                 if isData { use.streamSince = use.streamSince ?? now }
                 use.receivedAt = now
                 use.unansweredSince = nil
@@ -124,7 +128,7 @@ struct TrafficWatch: Sendable {
             }
             use.counters = counters
             let timeout = roundTrip(node).timeout
-            let isSilent = now - use.receivedAt >= max(Self.minSilence, timeout)
+            let isSilent = now - use.receivedAt >= max(Self.minSilence, use.gap + Self.gapMargin, timeout)
             let hasStalledLately = use.stalledAt.map { $0 > use.receivedAt || now - $0 < Self.stallInterval } ?? false
             if isSilent, use.expectsPackets, !hasStalledLately {
                 use.stalledAt = now

@@ -81,6 +81,8 @@ internal import POSIX
         case .text:
             // systemd's journal removes the priority from the line (sd-daemon(3)).
             let priority = ProcessInfo.processInfo.environment["JOURNAL_STREAM"] == nil ? "" : "<3>"
+            // The cause has to be the last line.
+            LineLogHandler.flush()
             let line = Array("\(priority)feltd: \(failure)\n".utf8)
             _ = write(STDERR_FILENO, line, line.count)
         }

@@ -58,6 +58,9 @@ package struct LineLogHandler: LogHandler {
         }
     }
 
+    /// Waits until the lines so far are on standard error, unless its reader stalls.
+    package static func flush() { WriteQueue.standardError.flush(within: .seconds(1)) }
+
     func lossLine(count: Int, at time: Instant) -> String {
         let message = "lines were dropped because the log's reader stalled"
         return line(.warning, message, id: "log-dropped", [(key: "lines", value: "\(count)")], at: time)

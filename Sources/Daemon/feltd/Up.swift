@@ -31,6 +31,12 @@ struct Up: AsyncParsableCommand {
         // Only values that an earlier release has stored are tolerated.
         if let typed = settings.warnings.first(where: { given.keys.map(\.flag).contains($0.input) }) { throw typed }
         let newcomer = Newcomer(settings, given: given)
+        // A join that was refused leaves state behind, but no machine whose settings have to be kept.
+        if let objection = ServiceVariables(path: ServiceFiles.environment).objections.first,
+            SystemdService.isInstalled, !newcomer.isRunning, !SystemdService.isInUse
+        {
+            throw objection
+        }
         let isEdited = !files.areRead(by: settings) && SystemdService.isInstalled && SystemdService.isActive
         if given.isEmpty, !isEdited, case .success(let greeting) = newcomer.look() {
             SystemdService.startNames(settings, anew: false)
@@ -137,8 +143,6 @@ extension Up {
             Feltd.end(StartFailure(reason, status: StartFailure.usage), .text)
         }
         if let unusable = variables.unusable.first { throw unusable }
-        // A join that was refused leaves state behind, but no machine whose settings have to be kept.
-        if let objection = variables.objections.first, !SystemdService.isInUse { throw objection }
         guard given[.config] == nil else {
             throw refuse(
                 "--config: feltd up keeps the settings in \(files.settings); copy your file there, then run `feltd up`")

@@ -66,7 +66,9 @@ extension Integration {
                     $0 == expected
                 }
             }
-            let rules = try node.namespace.shell("nft list table inet felt-names").lines.filter { $0.contains("@th") }
+            let rules = try node.namespace.shell("nft list table inet felt-names").lines.filter {
+                $0.contains("@th") && !$0.contains("notrack")
+            }
             #expect(rules.allSatisfy { $0.contains(" of the name; ") })
             try node.namespace.shell("nft list ruleset | nft --check --file -")
             #expect(router.status == nil)

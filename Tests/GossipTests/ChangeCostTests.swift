@@ -120,6 +120,19 @@ import Testing
         #expect((1...4).contains(messages.count { if case .buckets = $0 { true } else { false } }))
     }
 
+    @Test(arguments: [10, 40])
+    func `after a large mass start, a node waits longer before it suspects a peer`(count: Int) throws {
+        var node = SingleNode(try GossipConfiguration(ofTest: .ofTest(99), hasSeeds: false))
+        for var peer in peers.prefix(count) {
+            peer.claim = nil
+            node.hear([.live(peer)], by: peer)
+        }
+        node.run(for: .seconds(2))
+        #expect((node.gossip.aliveCount == count) == (count == 40))
+        node.run(for: .seconds(3))
+        #expect(node.gossip.aliveCount < count)
+    }
+
     @Test(arguments: [true, false])
     func `a node that keeps stalling waits longer before it suspects a peer`(stalls: Bool) throws {
         var node = try node()

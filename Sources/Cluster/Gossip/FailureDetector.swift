@@ -64,6 +64,8 @@ struct FailureDetector: Sendable {
         case search
         /// The process was suspended or starved of CPU time, so it could not hear members that seem down.
         case paused(Duration)
+        /// This node is one of many that have just started, and all are busy with each other's records.
+        case massStart
         case tick
     }
 
@@ -121,7 +123,8 @@ struct FailureDetector: Sendable {
     /// How reliably this node hears others: 0 is healthy, 8 the worst. Probe interval and timeouts are multiplied by it
     /// plus one (Lifeguard's "local health multiplier", §3.A).
     private var healthScore = 0
-    /// Until then the score counts as at least `starvedScore`. Nil unless the process has just stalled.
+    /// Until then the score counts as at least `starvedScore`. Nil unless the process has just stalled, or has
+    /// started in a crowd.
     private var starvedUntil: Instant?
     private var isSynchronised = false
     /// When this node writes to its fixed helpers next. Nil if it is not behind NAT.
@@ -187,6 +190,9 @@ struct FailureDetector: Sendable {
     /// raised score, this caution ends soon after the last stall.
     private static let starvedScore = 3
     private static let starvedTime = Duration.seconds(2)
+    /// With so many members, a mass start keeps each one busy for seconds, also after this node has caught up.
+    private static let crowd = 32
+    private static let crowdedTime = Duration.seconds(8)
     /// A member that was heard within this time is not declared unreachable because of another member's report.
     private static let freshProof = Duration.seconds(1)
     /// A metered member misses two check-ins in this time, or finds another contact.
@@ -247,6 +253,7 @@ struct FailureDetector: Sendable {
             planReprobes(now)
         case .search: search(now)
         case .paused(let span): paused(for: span, now)
+        case .massStart: if liveCount >= Self.crowd { starvedUntil = now + Self.crowdedTime }
         case .tick: break
         }
         advance(now)
@@ -628,7 +635,7 @@ struct FailureDetector: Sendable {
     }
 
     private mutating func paused(for span: Duration, _ now: Instant) {
-        starvedUntil = now + Self.starvedTime
+        starvedUntil = max(starvedUntil ?? now, now + Self.starvedTime)
         for (index, probe) in probes.enumerated() { probes[index].deadline = now + probeTimeout(of: probe.target) }
         pings.delayAll(by: span)
         suspicions.delayAll(by: span)

@@ -951,6 +951,7 @@ struct GossipParts: ~Copyable, Sendable {
                 feedPaths(.record(record.record), now)
                 feedDetector(.record(record.record, liveness, incarnation: incarnation), now)
                 if known == nil { showPath(to: node, now) }
+                if known == nil, massStart.isUnderWay(now) { feedDetector(.massStart, now) }
                 metered.noteRecord(record.record, after: ledger?.table[node]?.record, now)
                 metered.post(.update(.record(node)), from: sender, detector, now)
             }

@@ -360,6 +360,8 @@ import Testing
         try await node.bringUp()
         try await waitEncrypted(lab.nodes)
         let pods = try lab.nodes.map { try $0.addPod() }
-        #expect(try pods[1].ping(pods[0]).succeeded && pods[0].ping(pods[1]).succeeded)
+        // The new device sends first. Until its handshake, the other node may use the session of the removed one.
+        #expect(try pods[0].ping(pods[1]).succeeded)
+        #expect(try pods[1].ping(pods[0]).succeeded)
     }
 }

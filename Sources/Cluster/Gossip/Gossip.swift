@@ -8,7 +8,7 @@ package import Paths
 ///
 /// Like an array, it is a value with one reference: copies share the state until one of them handles an input.
 package struct Gossip: Sendable {
-    /// It changes only while no copy shares it.
+    /// Safe to send, because its owner copies it before a change unless it holds the only reference.
     private final class Storage: @unchecked Sendable {
         var parts: GossipParts
 

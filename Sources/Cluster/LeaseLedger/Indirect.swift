@@ -3,7 +3,7 @@
 ///
 /// It is public for the same reason as `OverlayDictionary`.
 @propertyWrapper public struct Indirect<Value: Sendable>: Sendable {
-    /// It changes only while no copy shares it.
+    /// Safe to send, because its owner copies it before a change unless it holds the only reference.
     @usableFromInline final class Storage: @unchecked Sendable {
         @usableFromInline var value: Value
 

@@ -116,8 +116,8 @@ package struct PlanInput: Hashable, Sendable {
                 gateway: configuration.isFenced ? peer.linkLocal : nil))
     }
 
-    /// The peers that have to be planned again since an earlier input: those that differ, and `unsettled`. All peers if
-    /// one of these may clash with another.
+    /// The peers that need a new plan: those that have changed since `earlier`, and those in `unsettled`. If one of them
+    /// may clash with another peer, all peers need one.
     func peersToPlan(since earlier: PlanInput, unsettled: Set<NodeID>) -> Set<NodeID> {
         var nodes = peers == earlier.peers ? unsettled : peers.nodes(differingFrom: earlier.peers).union(unsettled)
         if routeMTUs != earlier.routeMTUs {

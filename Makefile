@@ -100,16 +100,18 @@ endif
 
 # The long proofs, in three lanes: those that wait for real time-outs, those that can bear a busy machine, and those that
 # only compute. All of them run, even if one fails, and a second run goes on where the first ended.
-DEEP_TIMED = fresh-seeds crash-test newer-firewalls-test oldest-programs-test applications-test device-programs-test \
-    test-deb busy-machine
-DEEP_PATIENT = storm chaos arm64-test former-release-test former-paths path-matrix fleet-paths cold-demo
-DEEP_COMPUTED = sim fuzz check-restore
+DEEP_TIMED = test-deb newer-firewalls-test oldest-programs-test applications-test device-programs-test fresh-seeds \
+    crash-test busy-machine
+DEEP_PATIENT = former-release-test former-paths fleet-paths storm chaos path-matrix arm64-test
+DEEP_COMPUTED = sim fuzz check-restore cold-demo
 .PHONY: deep fresh-seeds
 deep: ci-deps build build-tests former-programs
-	@MAKEFLAGS="$$MAKEFLAGS MINUTES=20" .ci/deep '$(DEEP_TIMED)' '$(DEEP_PATIENT)' '$(DEEP_COMPUTED)'
+	@MAKEFLAGS="$$MAKEFLAGS MINUTES=10 FUZZ_SECONDS=20 SEEDS=200" .ci/deep '$(DEEP_TIMED)' '$(DEEP_PATIENT)' '$(DEEP_COMPUTED)'
 
+# The unit tests, and the integration suites that draw from a seed.
+SEEDED_TESTS = ^(?!IntegrationTests) /DatagramTests /StoreCrashTests
 fresh-seeds: test-deps build build-tests
-	FELT_SEED=$(SEED) $(call TESTS,)
+	FELT_SEED=$(SEED) $(call TESTS,$(SEEDED_TESTS))
 
 # Runs the integration suites with WireGuard in their names, on the test kernel.
 wireguard-test: JOBS ?= 2

@@ -43,6 +43,7 @@ else
     "$program" paths --seed "$random" --metered || failed=1
     "$program" paths --scenario mixed --runs 40 --seed "$random" --metered || failed=1
     "$program" uplink --machines 50 --public 3 --minutes 30 --round-trip 700 --limit 15 || failed=1
+    "$program" uplink --machines 200 --public 3 --minutes 28 --limit 25 || failed=1
     "$program" uplink --machines 200 --public 3 --metered 197 --limit 1 || failed=1
     "$program" uplink --machines 200 --public 3 --metered 197 --reboots 1 --limit 3 || failed=1
     for case in pages own-page doctors; do

@@ -23,15 +23,19 @@ import Testing
         var outage = 0
         /// Of the peer's feltd.
         var instance: UInt64 = 0
+        private let isMetered: Bool
         private var sent = 0
 
-        init(relays: UInt128 = 5) {
+        init(relays: UInt128 = 5, isMetered: Bool = false) {
+            self.isMetered = isMetered
             paths = [Self.direct] + (0..<relays).map { Path.relayed(by: NodeID(bits: 2 + $0)) }
             showTarget()
         }
 
         func showTarget() {
-            feed(.targets([node: PathJudge.Target(path: path, direct: Self.direct, follows: true, instance: instance)]))
+            let target = PathJudge.Target(
+                path: path, direct: Self.direct, follows: true, isMetered: isMetered, instance: instance)
+            feed(.targets([node: target]))
         }
 
         /// No test of the prober misses a probe meanwhile.
@@ -103,8 +107,9 @@ import Testing
         #expect(bench.changes == 4)
     }
 
-    @Test func `the only relay gets another chance long before the direct path does`() {
-        let bench = Bench(relays: 1)
+    @Test(arguments: [false, true])
+    func `the only relay gets another chance long before the direct path does`(isMetered: Bool) {
+        let bench = Bench(relays: 1, isMetered: isMetered)
         bench.lost = (10, 10)
         bench.run(seconds: 40)
         #expect(bench.path == Bench.direct)
@@ -118,6 +123,15 @@ import Testing
         bench.lost = (10, 10)
         bench.run(seconds: 3_600)
         #expect(bench.changes <= 50)
+    }
+
+    @Test func `a metered pair tries a dead relay twice more, and then only if the peer asks`() {
+        let bench = Bench(relays: 1, isMetered: true)
+        bench.lost = (10, 10)
+        bench.run(seconds: 280)
+        #expect(bench.changes == 6)
+        bench.feed(.asked(by: bench.node, .seconds(300)))
+        #expect(bench.path.relay != nil)
     }
 
     @Test func `a relay is not blamed for answers that the peer sent on the direct path`() {

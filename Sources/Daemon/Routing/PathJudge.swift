@@ -106,6 +106,8 @@ struct PathJudge: Sendable {
     private static let flapDamping = Backoff(first: .seconds(300), limit: .seconds(4 * 3_600), factor: 3)
     /// Longer than two tests, so that the two nodes cannot keep starting each other's retries.
     private static let relayRetries = Backoff(first: .seconds(30), limit: flapDamping.first)
+    /// A metered pair then stops retrying, because that would keep a broken path from becoming idle.
+    private static let lastMeteredBackoff = Duration.seconds(60)
     /// The shortest time to find a relay and measure it.
     private static let trialTime = Duration.seconds(20)
     private static let maxAvoided = 3
@@ -281,6 +283,7 @@ struct PathJudge: Sendable {
         guard let peer = peers[node], now >= peer.backoffUntil else { return }
         guard !peer.avoided.contains(peer.target.path) else {
             // No other path was found. The peer is told, so that both nodes try the relays at the same time.
+            guard !peer.target.isMetered || peer.relayBackoff <= Self.lastMeteredBackoff else { return }
             if let until = peer.until, retryRelays(to: node, now) { keepAvoiding(node, for: until - now, now) }
             return
         }
@@ -297,11 +300,10 @@ struct PathJudge: Sendable {
         keepAvoiding(node, for: remaining ?? lengthenHoldDown(of: node), now)
     }
 
-    /// Stops avoiding the relays, with a backoff. A metered pair does not, because each retry would keep a broken path
-    /// from becoming idle.
+    /// Stops avoiding the relays, with a backoff.
     /// - Returns: whether any relay is back in use.
     private mutating func retryRelays(to node: NodeID, _ now: Instant) -> Bool {
-        guard var peer = peers[node], !peer.target.isMetered, now >= peer.nextRelayRetry else { return false }
+        guard var peer = peers[node], now >= peer.nextRelayRetry else { return false }
         guard peer.avoided.contains(where: { $0.relay != nil }) else { return false }
         peer.avoided.removeAll { $0.relay != nil }
         peer.nextRelayRetry = now + peer.relayBackoff

@@ -173,6 +173,7 @@ REPEATER = "iifname $port add @spoken { ip saddr }; oifname $port ip daddr 10.24
 NO_VXLAN = "iifname $first accept; oifname $first accept; udp dport 8472 drop; meta l4proto icmp drop"
 # A metered machine calls its contact only every two minutes.
 metered = partial(Topology, limit=200)
+one_contact = partial(sites, flags="--metered")
 TOPOLOGIES = {
     "vxlan-lan": Topology("vxlan", lan, "lan"),
     "host-gw-lan": Topology("host-gw", lan, "lan"),
@@ -214,7 +215,8 @@ TOPOLOGIES = {
     "metered-symmetric": metered("wireguard", partial(metered_sites, kind="symmetric"), "relayed", trial=trials.silence),
     "metered-failover": metered("auto", metered_sites, "direct", trial=trials.contact_off),
     "metered-narrowed": metered("auto", metered_sites, "direct", trial=trials.narrower_uplink),
-    "metered-one-contact": metered("auto", partial(sites, flags="--metered"), "direct"),
+    "metered-one-contact": metered("auto", one_contact, "direct", trial=trials.restart_under_calls),
+    "metered-dropped": metered("auto", one_contact, trial=trials.lost_relay),
     "metered-neighbours": metered("auto", partial(neighbours, flags="--metered"), "lan"),
     "metered-no-contact": metered("auto", partial(sites, first="--no-relay", flags="--metered"), "direct"),
     "fleet-resting": Topology("auto", fleet, "direct", trial=trials.resting),

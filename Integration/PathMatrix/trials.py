@@ -184,6 +184,33 @@ def unkind_provider(world: World, share: int) -> None:
     stays(partial(relayed, one, other), 40)
 
 
+def lost_relay(world: World) -> None:
+    """A pair that has no other way for WireGuard loses its only relay for a minute, and keeps calling."""
+    first, one, other = world.machines
+    unkind_provider(world, share=100)
+    assert one.sends_to(other, b"x"), "the relay carries nothing"
+    first.power_off()
+    stays(lambda: "the pair needs no relay" if one.sends_to(other, b"x") else "", 60)
+    first.power_on()
+    wait_for(lambda: "" if one.sends_to(other, b"x") else "the relay is back, and the pair does not use it", 60)
+
+
+def restart_under_calls(world: World) -> None:
+    """The kernel keeps the direct path, so the new feltd sees no first packet."""
+    peer, last = world.machines[-2:]
+
+    def is_direct() -> str:
+        peer.sends_to(last, b"x")
+        paths = last.paths()
+        return "" if paths.get(peer.name) == "direct" else f"{last.name} shows {paths}"
+
+    wait_for(is_direct, 60)
+    last.kill()
+    last.start()
+    time.sleep(3)
+    wait_for(is_direct, 20)
+
+
 def dynamic_address(world: World) -> None:
     """The first machine's router gets another public address, and its name follows a little later."""
     router = world.machines[0].router

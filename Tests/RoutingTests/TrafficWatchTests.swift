@@ -23,6 +23,25 @@ import Testing
         #expect(watch.follow({ _ in nil }, at: .zero + .seconds(601)) == [.ended(node)])
     }
 
+    @Test func `data that bypass feltd wake an idle path, and a keepalive does not`() {
+        var watch = TrafficWatch()
+        watch.noteIdle([node], at: .zero)
+        let effects = [UInt64(5_000), 5_032, 5_200].enumerated().map { second, received in
+            let now = Instant.zero + .seconds(second)
+            return watch.advance(now) + watch.follow({ _ in TrafficCounters(received: received) }, at: now)
+        }
+        #expect(effects == [[.readCounters], [.readCounters], [.readCounters, .began(node)]])
+    }
+
+    @Test func `the counters of an idle path are read for only three minutes`() {
+        var watch = TrafficWatch()
+        watch.noteIdle([node], at: .zero)
+        watch.noteIdle([node], at: .zero + .seconds(100))
+        #expect(watch.advance(.zero + .seconds(179)) == [.readCounters])
+        #expect(watch.advance(.zero + .seconds(181)) == [])
+        #expect(watch.nextDeadline == nil)
+    }
+
     @Test(arguments: [false, true]) func `a busy path is tested by only one of its ends`(peerTests: Bool) {
         var watch = TrafficWatch()
         _ = watch.notePacket(of: node, at: .zero)

@@ -733,6 +733,7 @@ package struct Routing: Sendable {
         let mayBeQuiet = targets.filter { paths[$0.key]?.mayBeQuiet == true }.mapValues(\.endpoint.address)
         carryOut(quiet.watch(mayBeQuiet, among: scope, at: moment.now), moment)
         traffic.keepReading(!quiet.isEmpty, at: moment.now)
+        traffic.noteIdle(Set(paths.filter(\.value.isIdle).keys), among: scope, at: moment.now)
         let routed = prober.routeMTUs.isEmpty ? [] : Set(plan.peers.map(\.subnet))
         feedProber(.targets(targets, routed: routed, among: scope), moment)
         feedJudge(.targets(paths.compactMapValues { $0.judgeTarget(in: plan) }, among: scope), moment)

@@ -1,3 +1,4 @@
+internal import DataPath
 internal import LeaseLedger
 
 /// What WireGuard has counted for one peer, in bytes.
@@ -51,7 +52,15 @@ struct TrafficWatch: Sendable {
         }
     }
 
+    /// The kernel may still have an idle path's direct endpoint, after a restart or because the peer has sent from there.
+    /// Such packets do not pass through feltd.
+    private struct Idleness {
+        let since: Instant
+        var received: UInt64?
+    }
+
     private var uses: [NodeID: Use] = [:]
+    private var idle: [NodeID: Idleness] = [:]
     /// Whether the counters are read while no path is in use, for the `QuietWatch`.
     private var keepsReading = false
     private(set) var nextDeadline: Instant?
@@ -82,6 +91,15 @@ struct TrafficWatch: Sendable {
         return [.began(node)]
     }
 
+    /// - Parameter nodes: the peers in the scope whose paths are idle.
+    mutating func noteIdle(_ nodes: Set<NodeID>, among scope: PeerScope = .all, at now: Instant) {
+        for node in scope.nodes ?? Set(idle.keys) where !nodes.contains(node) { idle[node] = nil }
+        for node in nodes where idle[node] == nil {
+            idle[node] = Idleness(since: now)
+            nextDeadline = nextDeadline ?? now
+        }
+    }
+
     mutating func keepReading(_ isNeeded: Bool, at now: Instant) {
         keepsReading = isNeeded
         if isNeeded { nextDeadline = nextDeadline ?? now }
@@ -101,7 +119,9 @@ struct TrafficWatch: Sendable {
         } else if !uses.isEmpty {
             nextDeadline = now + Self.readInterval
         } else {
-            nextDeadline = keepsReading ? now + Self.quietReadInterval : nil
+            // By then the peer has either sent something, or has let the path become idle too.
+            let mayBeUsed = idle.values.contains { now - $0.since < Self.idleTime }
+            nextDeadline = keepsReading || mayBeUsed ? now + Self.quietReadInterval : nil
         }
         return nextDeadline == nil ? [] : [.readCounters]
     }
@@ -112,7 +132,7 @@ struct TrafficWatch: Sendable {
         _ countersOf: (NodeID) -> TrafficCounters?, at now: Instant,
         roundTrip: (NodeID) -> RoundTrip = { _ in RoundTrip() }, isHeld: (NodeID) -> Bool = { _ in false }
     ) -> [Effect] {
-        var effects: [Effect] = []
+        var effects = wakeUsedPaths(countersOf, now)
         for (node, var use) in uses.sorted(by: { $0.key < $1.key }) {
             let counters = countersOf(node) ?? TrafficCounters()
             if let previous = use.counters, counters.received != previous.received {
@@ -148,5 +168,16 @@ struct TrafficWatch: Sendable {
             if hasEnded { effects.append(.ended(node)) }
         }
         return effects
+    }
+
+    private mutating func wakeUsedPaths(_ countersOf: (NodeID) -> TrafficCounters?, _ now: Instant) -> [Effect] {
+        var used: [NodeID] = []
+        for (node, idleness) in idle where uses[node] == nil && now - idleness.since < Self.idleTime {
+            guard let received = countersOf(node)?.received else { continue }
+            if let previous = idleness.received, received > previous &+ Self.keepaliveSize { used.append(node) }
+            idle[node]?.received = received
+        }
+        for node in used { idle[node] = nil }
+        return used.sorted().flatMap { notePacket(of: $0, at: now) }
     }
 }

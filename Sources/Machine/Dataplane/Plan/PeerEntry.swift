@@ -12,10 +12,10 @@ extension Ingress.Member: PeerEntry {}
 extension Array where Element: PeerEntry {
     /// The nodes that have other entries in the other list.
     func nodes(differingFrom other: Self) -> Set<NodeID> {
-        let common = Swift.min(count, other.count)
-        let start = (0..<common).first { self[$0] != other[$0] } ?? common
-        let end = (0..<common - start).first { self[count - 1 - $0] != other[other.count - 1 - $0] } ?? common - start
-        return Set(Set(self[start..<count - end]).symmetricDifference(other[start..<other.count - end]).map(\.nodeID))
+        var (own, theirs) = (self[...], other[...])
+        while !own.isEmpty, own.first == theirs.first { (own, theirs) = (own.dropFirst(), theirs.dropFirst()) }
+        while !own.isEmpty, own.last == theirs.last { (own, theirs) = (own.dropLast(), theirs.dropLast()) }
+        return Set(Set(own).symmetricDifference(theirs).map(\.nodeID))
     }
 
     func only(_ nodes: Set<NodeID>) -> Self { places(of: nodes).map { self[$0] } }

@@ -1,12 +1,12 @@
 # Needs the Swift toolchain, and root for deps, test and demo.
 $(if $(word 2,$(CURDIR)),$(error The path "$(CURDIR)" contains a space; move the clone to a folder without one))
 PACKAGES = libmnl-dev libsqlite3-dev pkg-config iproute2 iputils-ping nftables sqlite3 util-linux coreutils gcc python3 \
-    dnsmasq-base
+    dnsmasq-base socat
 # The container runtimes whose setup is documented, and the firewalls that affect them.
 CONTAINER_PACKAGES = containernetworking-plugins iptables podman netavark runc docker.io systemd-container busybox-static \
     aardvark-dns lxd lxd-client dnsmasq-base ufw firewalld dbus
 # A browser for felt-web's page, and promtool for its metrics. man and mandoc for the manual pages.
-TEST_PACKAGES = $(PACKAGES) curl ethtool procps socat chromium fonts-dejavu-core prometheus man-db mandoc strace systemd \
+TEST_PACKAGES = $(PACKAGES) curl ethtool procps chromium fonts-dejavu-core prometheus man-db mandoc strace systemd \
     wireguard-tools kmod conntrack musl-tools \
     $(CONTAINER_PACKAGES)
 # Nothing links against the programs. Without exported symbols they are 1.6 MB smaller, and the linker removes another
@@ -72,8 +72,9 @@ build-tests: deps
 
 # Runs the tests that match a list of regular expressions. ONLY='A B' replaces the list, and JOBS sets how many suites run
 # at once.
+PATTERNS = $(subst ',.,$(ONLY))
 TESTS = Integration/side-by-side --logs .build/logs/$@ $(if $(JOBS),--jobs $(JOBS)) \
-    $(foreach pattern,$(or $(ONLY),$(1)),'$(pattern)')
+    $(foreach pattern,$(or $(PATTERNS),$(1)),'$(pattern)')
 
 test: test-deps build build-tests
 	$(call TESTS,)
@@ -85,7 +86,7 @@ debug-feltd debug-leasectl: debug-%: deps
 
 # Runs the tests in ONLY, or all, among those whose names begin with a regular expression.
 DEBUG_TESTS = FELT_BIN_DIR=$(CURDIR)/.build/debug Integration/side-by-side --logs .build/logs/$@ \
-    $(if $(JOBS),--jobs $(JOBS)) $(foreach pattern,$(or $(ONLY),.),'^$(1).*(?:$(pattern))')
+    $(if $(JOBS),--jobs $(JOBS)) $(foreach pattern,$(or $(PATTERNS),.),'^$(1).*(?:$(pattern))')
 
 unit-test: build-tests debug-leasectl
 	$(call DEBUG_TESTS,(?!IntegrationTests))

@@ -34,7 +34,8 @@ struct Kernel {
 
     var ownSubnet: IPv4Block? { plan?.configuration.ownSubnet }
 
-    mutating func apply(_ goal: Goal, at now: Instant) -> Result<ReconcileReport, DataplaneError> {
+    /// - Parameter isFirst: whether feltd has just started, and knows no earlier plan.
+    mutating func apply(_ goal: Goal, isFirst: Bool, at now: Instant) -> Result<ReconcileReport, DataplaneError> {
         Result { () throws(DataplaneError) in
             let onLink = goal.input.peers.flatMap { [$0.publicIP, $0.path?.endpoint.address] }.compactMap(\.self)
             let new = try NetworkPlan(goal.input, KernelEvidence(onLink: Set(onLink.filter(Site.isOnLink))))
@@ -44,7 +45,7 @@ struct Kernel {
             report.devices = Self.devices.filter { kind, _ in new.tunnels.contains { $0.kind == kind } }
             report.effectiveMTU = new.mtu
             report.changesSent = desired == entries ? 0 : 1
-            if let plan, plan.configuration == new.configuration, plan.underlay == new.underlay {
+            if !isFirst, let plan, plan.configuration == new.configuration, plan.underlay == new.underlay {
                 report.scope = PeerScope(Set(Set(plan.peers).symmetricDifference(new.peers).map(\.nodeID)))
             }
             plan = new

@@ -193,7 +193,7 @@ final class World {
         case .routing(let input): feed(input, to: machine, process)
         case .reconcile(let goal):
             charge(Cost.reconciliation + Cost.peer * goal.input.peers.count, to: machine)
-            let outcome = machine.kernel.apply(goal, at: now)
+            let outcome = machine.kernel.apply(goal, isFirst: process.routing.reconciler.report == nil, at: now)
             feed(.kernel(.reconciled(outcome, mayHaveMissed: false)), to: machine, process)
         case .commit(let commit):
             machine.disk.own = commit

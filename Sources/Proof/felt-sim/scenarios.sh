@@ -24,6 +24,7 @@ if [ "$size" = quick ]; then
     done
     for seed in 1 2 3 4; do play --scenario routers --nodes 10 --seed $seed --minutes 10 --loss 0.02; done
     "$program" paths --runs 1 || failed=1
+    "$program" paths --scenario stopped-neighbour --seed 2 --runs 10 || failed=1
     "$program" paths --scenario mixed --runs 40 || failed=1
     "$program" paths --scenario mixed --runs 4 --check-goals || failed=1
     "$program" paths --scenario metered-failover --check-goals || failed=1

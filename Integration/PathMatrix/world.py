@@ -85,7 +85,7 @@ class Host(Space):
         self.ip(
             "link set lo up",
             "link set eth0 up",
-            "addr flush dev eth0",
+            "addr flush dev eth0 scope global",
             f"addr add {self.address}/24 dev eth0",
             f"route add default via {self.network}.1",
         )

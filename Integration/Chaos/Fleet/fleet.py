@@ -77,7 +77,7 @@ def save(result: Result, lab: Lab, keep: Path) -> None:
     for name, computer in lab.computers.items():
         if (computer.home / "log").exists():
             shutil.copy(computer.home / "log", keep / f"{name}.log")
-            state = "leasectl status; leasectl list -o wide; ip route; wg; nft list ruleset"
+            state = "leasectl status; leasectl list -o wide; ip address; ip route; ip -6 route; wg; nft list ruleset"
             (keep / f"{name}.state").write_text(computer.attempt(f"set +e; exec 2>&1; {state}").stdout)
 
 

@@ -96,9 +96,13 @@ extension Integration {
             _ = try await runtime.address(of: "web")
             try await check()
             // Rules that iptables prints otherwise than they were given would be replaced without end.
-            let placed = shop.log.ranges(of: "traffic rules have been put in place").count
-            try await Task.sleep(for: .seconds(3))
-            #expect(shop.log.ranges(of: "traffic rules have been put in place").count <= placed + 1)
+            // A runtime and firewalld may still be adding theirs, so one calm spell among several is enough.
+            var counts = [shop.log.ranges(of: "traffic rules have been put in place").count]
+            while counts.count < 6, Set(counts).count == counts.count {
+                try await Task.sleep(for: .seconds(3))
+                counts.append(shop.log.ranges(of: "traffic rules have been put in place").count)
+            }
+            #expect(Set(counts).count < counts.count, "the rules keep changing: \(counts)")
         }
 
         @Test func `the network of an earlier release is made anew only when the user asks`() async throws {

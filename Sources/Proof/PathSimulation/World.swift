@@ -230,6 +230,8 @@ final class World {
     }
 
     private func feed(_ input: Routing.Input, to machine: Machine, _ process: Machine.Process) {
+        // feltd follows its link's neighbours only with auto.
+        if case .link = input, !settings.isAutomatic { return }
         if mutant == .keepsLinkProofs, case .link = input, now >= .zero + .seconds(20) { return }
         charge(Cost.input, to: machine)
         let effects = process.routing.handle(input, process.gossip, at: now)

@@ -611,6 +611,8 @@ package struct PathTable: Sendable {
     /// The peer has moved, or has lost this path. On a slow link, a whole check and then a search would take seconds.
     private mutating func check(_ node: NodeID, against rival: Path, _ now: Instant) {
         check(node, isAwake: true, now)
+        // Nobody waits for a quiet path. The datagram may be an offer of a rest, which a probe would end at once.
+        guard !quiet.isQuiet(node) else { return }
         guard let check = checks[node], check.rival == nil, rival != peers[node]?.path else { return }
         checks[node]?.rival = rival
         if check.pingsLeft <= Revalidation.pings - 2 { probe(node, on: rival, now) }

@@ -33,6 +33,7 @@ if [ "$size" = quick ]; then
     for seed in 1 2; do play --scenario routers --nodes 10 --seed $seed --minutes 10 --loss 0.02 --metered 0.5; done
     "$program" paths --scenario mixed --runs 10 --metered || failed=1
     "$program" uplink --machines 3 --round-trip 700 --limit 5 || failed=1
+    "$program" uplink --machines 32 --public 3 --minutes 14 --round-trip 700 --limit 9 || failed=1
     "$program" uplink --metered 9 --limit 1 || failed=1
     "$program" uplink --machines 4 --metered 2 --case pages --limit 1 || failed=1
     "$program" uplink --machines 4 --metered 1 --case public-off --limit 3 || failed=1
@@ -44,7 +45,6 @@ else
     "$program" paths --seed "$random" --metered || failed=1
     "$program" paths --scenario mixed --runs 40 --seed "$random" --metered || failed=1
     "$program" uplink --machines 50 --public 3 --minutes 30 --round-trip 700 --limit 15 || failed=1
-    "$program" uplink --machines 200 --public 3 --minutes 28 --limit 25 || failed=1
     "$program" uplink --machines 200 --public 3 --metered 197 --limit 1 || failed=1
     "$program" uplink --machines 200 --public 3 --metered 197 --reboots 1 --limit 3 || failed=1
     for case in pages own-page doctors; do

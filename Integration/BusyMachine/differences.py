@@ -102,7 +102,8 @@ def let_in(case: Case) -> Results:
     if case.stop(lambda trail: not case.firewall.is_policy(trail) and trail[-1].is_owners) is not None:
         return STOPPED
     if case.before not in STOPPED:
-        return case.arrival
+        is_refused_by_ufw = case.flow.kind is Kind.ADMITTED and case.setup.ufw and has_hidden_refusal(case)
+        return case.arrival | STOPPED if is_refused_by_ufw else case.arrival
     return case.arrival | STOPPED if has_hidden_refusal(case) or is_sent_to_policy(case) else case.arrival
 
 

@@ -116,8 +116,8 @@ package struct PlanInput: Hashable, Sendable {
                 gateway: configuration.isFenced ? peer.linkLocal : nil))
     }
 
-    /// The peers that need a new plan: those that have changed since `earlier`, and those in `unsettled`. If one of them
-    /// may clash with another peer, all peers need one.
+    /// Returns each peer whose lease or route MTU has changed since `earlier`, and each peer in `unsettled`. Returns all
+    /// peers if more than 16 qualify, or if such a peer shares a subnet, a MAC address or a key with another peer.
     func peersToPlan(since earlier: PlanInput, unsettled: Set<NodeID>) -> Set<NodeID> {
         var nodes = peers == earlier.peers ? unsettled : peers.nodes(differingFrom: earlier.peers).union(unsettled)
         if routeMTUs != earlier.routeMTUs {

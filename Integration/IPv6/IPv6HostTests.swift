@@ -117,6 +117,20 @@ extension Integration {
             try await peer.pods[0].namespace.reaches(address)
         }
 
+        @Test func `with host-gw, status names a link without a link-local address until it has one`() async throws {
+            let lab = try Lab(nodes: 2)
+            let (node, peer) = (lab.nodes[1], lab.nodes[0])
+            try node.namespace.ip("-6 address flush dev eth0")
+            try await lab.joinByToken(.hostGateway, flags: ["--ipv6"])
+            let address = try #require(node.pods[0].ipv6)
+            #expect(try peer.pods[0].ping(address, limit: 1).status != .exited(0))
+            #expect(try node.leasectl.run("status").output.contains("has no link-local address"))
+            #expect(try peer.leasectl.run("status", "--all").output.contains("has --ipv6, but"))
+            try node.namespace.ip("address add fe80::2/64 dev eth0 nodad")
+            try await peer.pods[0].namespace.reaches(address)
+            try await waitUntil("the problem is gone", node.leasectl.run("status").status) { $0 == .exited(0) }
+        }
+
         @Test func `doctor finds IPv6 that is lost on a plain route, or in a forward chain`() async throws {
             let lab = try Lab(nodes: 2)
             let (node, peer) = (lab.nodes[0], lab.nodes[1])

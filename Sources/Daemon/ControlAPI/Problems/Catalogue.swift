@@ -174,7 +174,7 @@ extension Problem {
     // MARK: IPv6
 
     package static let ipv6Unusable = Problem(
-        "ipv6-unusable", .report(26, .failure), "has --ipv6, but IPv6 is disabled or the MTU is too small",
+        "ipv6-unusable", .report(26, .failure), "has --ipv6, but IPv6 is not set up or the MTU is too small",
         cure: .byHand("correct that, and restart feltd"))
     package static let ipv6Forward = Problem(
         "ipv6-forward", .report(27, .failure), "does not forward IPv6", cure: .byHand("see feltd's log"))

@@ -68,7 +68,8 @@ package final class DataplaneDriver {
         try configuration.checkDeviceName(over: input.underlay)
         input.underlay = try current(input.underlay)
         report.effectiveMTU = try configuration.effectiveMTU(over: input.underlay)
-        report.notes = [configuration.mtuNote(over: input.underlay), input.dropUnusableIPv6()].compactMap(\.self)
+        let ipv6Notes = [input.dropUnusableIPv6(), try input.ipv6GatewayNote(kernel)]
+        report.notes = ([configuration.mtuNote(over: input.underlay)] + ipv6Notes).compactMap(\.self)
         // Entries name a device by its index, so the devices come first.
         var devices: [BackendKind: Link] = [:]
         for tunnel in Tunnels.all {

@@ -54,7 +54,8 @@ package struct KernelInterest: Hashable, Sendable {
             isOurs(link.index) || devices[link.name] != nil || link.name == underlay.name
                 || guestSubnet != nil && link.kind == "bridge"
         case .address(let entry):
-            isOurs(entry.interfaceIndex) && entry.address.v6?.isLinkLocal != true
+            entry.interfaceIndex == underlay.interfaceIndex
+                || isOurs(entry.interfaceIndex) && entry.address.v6?.isLinkLocal != true
                 || sources.contains(entry.address) || guestSubnet?.contains(entry.address) == true
         case .neighbour(let entry): neighbourDevices.contains(entry.interfaceIndex)
         case .forwarding(let entry): neighbourDevices.contains(entry.interfaceIndex)

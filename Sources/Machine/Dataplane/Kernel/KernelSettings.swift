@@ -1,6 +1,7 @@
 package import Addressing
 internal import Glibc
 internal import LeaseLedger
+internal import Netlink
 internal import POSIX
 
 /// A number below /proc/sys/net in the network namespace of this thread.
@@ -50,6 +51,20 @@ extension PlanInput {
         guard configuration.lacksCommonDevice, KernelSetting(name: "ipv6/conf/\(underlay.name)/disable_ipv6").value == 1
         else { return nil }
         return "IPv6 is disabled on \(quoted(underlay.name)), which plain routes use; enable it, or leave --ipv6 out"
+    }
+
+    /// Peers' plain routes lead to this machine's link-local address. The containers keep their IPv6 meanwhile, because
+    /// a link gets that address only when it comes up.
+    func ipv6GatewayNote(_ kernel: KernelSession) throws(DataplaneError) -> DataplaneNote? {
+        guard configuration.hasIPv6, configuration.lacksCommonDevice, underlay.address.family == .v4 else { return nil }
+        let addresses = try kernel.withSocket { try $0.allAddresses() }.filter {
+            $0.interfaceIndex == underlay.interfaceIndex && $0.address.v6?.isLinkLocal == true
+        }
+        guard addresses.isEmpty else { return nil }
+        return DataplaneNote(
+            subject: "--ipv6",
+            message: "\(quoted(underlay.name)) has no link-local address, which plain routes need; "
+                + "give it one (in netplan: link-local: [ipv6]), or leave --ipv6 out")
     }
 }
 

@@ -39,7 +39,8 @@ enum IPv6Checks {
         let notes = (facts.status?.settingWarnings ?? []) + (facts.status?.dataplane.notes ?? [])
         var findings = notes.filter { $0.subject == "--ipv6" }.map {
             Finding(
-                .ipv6Unusable, what: "--ipv6: \($0.message)", why: "This machine's containers have only IPv4.",
+                .ipv6Unusable, what: "--ipv6: \($0.message)",
+                why: "This machine's containers reach the others only over IPv4.",
                 cure: .run(.restart, note: "after correcting that"))
         }
         guard let ipv6 = facts.ipv6 else { return findings }

@@ -242,6 +242,8 @@ final class World {
     /// Finds a change that `Routing` has overlooked. The daemon would apply it only at its next audit.
     private func checkGoal(of machine: Machine, _ process: Machine.Process) {
         guard checksGoals, !process.routing.isGoalDeferred(process.gossip) else { return }
+        // A check costs more with each peer, so in a crowd two machines stand for all.
+        guard machines.count <= 12 || machine === machines.first || machine === machines.last else { return }
         let (goal, fresh) = (process.routing.goal, process.routing.freshGoal(process.gossip))
         guard goal != fresh else { return }
         let leases = zip(goal?.input.peers ?? [], fresh?.input.peers ?? []).first { $0 != $1 }

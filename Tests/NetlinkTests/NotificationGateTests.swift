@@ -12,6 +12,8 @@ import Testing
         while true {
             for notification in try #require(try monitor.next()) {
                 switch notification {
+                // The kernel adds these a second or two after a link has come up.
+                case .route(let route) where route.destination.base.isLinkLocal: break
                 case .route(let route): words.append("route \(route.destination)")
                 case .removed(.route(let route)): words.append("no route \(route.destination)")
                 case .neighbour(let entry): words.append("neighbour \(entry.address)")

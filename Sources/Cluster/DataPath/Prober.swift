@@ -106,6 +106,8 @@ package struct Prober: Sendable {
         let theirLimit: Int
         let isRelayed: Bool
         let at: Instant
+        /// How many more tests of a busy path it outlasts. Each stands for some kilobytes, so the next search adds little.
+        var testsLeft = 8
     }
 
     /// The MTUs of the paths that are narrower than their tunnel. They stay while a peer is down.
@@ -188,8 +190,14 @@ package struct Prober: Sendable {
             follow(targets, among: scope, now)
         case .retest(let node?): retest(node, now)
         // After a failed test, the unanswered data may be its probes. Another series would count as traffic, too.
-        case .unanswered(let node): if peers[node]?.nextTest == nil { retest(node, now) }
-        case .busy(let node): if peers[node]?.nextTest == nil { retest(node, now) } else { reschedule(node, now) }
+        case .unanswered(let node) where peers[node]?.nextTest != nil: break
+        // A path can narrow without another sign than that its large packets are lost.
+        case .unanswered(let node):
+            measurements[node]?.testsLeft = 0
+            retest(node, now)
+        case .busy(let node):
+            measurements[node]?.testsLeft -= 1
+            if peers[node]?.nextTest == nil { retest(node, now) } else { reschedule(node, now) }
         case .retest(nil): for (node, peer) in peers where !peer.target.isMetered { remeasure(node, now) }
         case .remeasure(let node): remeasure(node, now)
         case .quiet(let node, true): quiet.insert(node)
@@ -438,10 +446,10 @@ package struct Prober: Sendable {
 
     // MARK: Measuring
 
-    /// A metered path is measured rarely, unless an uplink has changed or the peer has found another width. A width that
-    /// was measured through a relay also holds without one, but not the other way round.
+    /// A metered path is measured rarely, unless it is busy, an uplink has changed or the peer has found another width. A
+    /// width that was measured through a relay also holds without one, but not the other way round.
     private func isMeasured(_ node: NodeID, _ peer: Peer, _ now: Instant) -> Bool {
-        guard peer.target.isMetered, let last = measurements[node] else { return false }
+        guard peer.target.isMetered, let last = measurements[node], last.testsLeft > 0 else { return false }
         let isSamePath = last.uplinks == peer.target.uplinks && last.theirLimit == peer.theirLimit
         return isSamePath && (last.isRelayed || !peer.target.isRelayed) && now - last.at < Self.meteredSearchInterval
     }

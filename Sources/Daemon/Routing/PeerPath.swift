@@ -139,7 +139,9 @@ struct PeerPath {
         // Either leg may take IPv6.
         let mayUseIPv6 = own.address(in: .v6) != nil || peer.address(in: .v6) != nil
         let overhead = FrameRouter.overhead + (mayUseIPv6 ? IPFamily.v6.extraHeader : 0)
-        return max(underlay.mtu, overhead) - overhead
+        // Frames pass the interfaces of both ends.
+        let narrowest = min(underlay.mtu, peer.link?.mtu.map { UInt32($0) } ?? .max)
+        return max(narrowest, overhead) - overhead
     }
 
     // MARK: For the operator

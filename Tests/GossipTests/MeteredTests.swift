@@ -274,6 +274,24 @@ import Testing
         #expect(list(of: author, on: reader, in: cluster) == [180])
     }
 
+    @Test func `a list that is published while a metered machine joins arrives within a minute`() throws {
+        for delay in stride(from: 0, to: 400, by: 20) {
+            var cluster = SimulatedCluster(seed: 1, settings: try testSettings("10.244.0.0/16"))
+            cluster.network.latency = .milliseconds(5) ... .milliseconds(25)
+            for _ in 0..<3 { cluster.addNode() }
+            for index in [1, 2] { cluster.addSite([index], behind: .symmetric, firstHost: UInt32(index)) }
+            cluster.meter(2)
+            for index in [0, 1] { cluster.start(index, seeds: index == 0 ? [] : [0]) }
+            cluster.run(for: .seconds(5))
+            cluster.give(.publish(.names, [0]), to: 0)
+            cluster.start(2, seeds: [0])
+            cluster.run(for: .milliseconds(delay))
+            cluster.give(.publish(.names, [1]), to: 1)
+            cluster.run(for: .seconds(60))
+            #expect(list(of: 1, on: 2, in: cluster) == [1], "published after \(delay) ms")
+        }
+    }
+
     @Test(arguments: [(2, 3), (3, 2), (3, 4)])
     func `the names of containers that start one by one arrive within a minute`(author: Int, reader: Int) throws {
         var cluster = try chain()

@@ -780,7 +780,7 @@ struct GossipParts: ~Copyable, Sendable {
             receive(request, number: number, instance: instance, from: sender, now)
         case .answer(let answer, let number): carryOut(relay.receive(answer, number: number, from: sender), now)
         case .document(let message):
-            guard metered.admit(message, from: sender, detector, now) else { break }
+            guard !exchange.agrees(with: message), metered.admit(message, from: sender, detector, now) else { break }
             feedDocuments(.message(message, from: sender, roundTrip(to: sender)), now)
         case .joinRequest, .welcome, .announcement, .forward, .twinChallenge, .twinProof, .door: break
         }

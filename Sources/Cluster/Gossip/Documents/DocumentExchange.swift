@@ -68,6 +68,12 @@ struct DocumentExchange: Sendable {
         return DocumentKind.allCases.compactMap { kind in hashes[kind].map { .digest(kind, $0.reduce(0, ^)) } }
     }
 
+    /// Whether the message is a digest that equals this node's.
+    func agrees(with message: DocumentMessage) -> Bool {
+        guard case .digest(let kind, let theirs) = message else { return false }
+        return theirs == buckets(kind).reduce(0, ^)
+    }
+
     mutating func handle(_ input: Input, _ table: RecordTable, incarnation: UInt64, at now: Instant) -> [Effect] {
         var effects: [Effect] = []
         switch input {
@@ -106,8 +112,8 @@ struct DocumentExchange: Sendable {
     ) -> [Effect] {
         if allowance.until <= now { allowance = (Self.answersPerSecond, now + .seconds(1)) }
         switch message {
-        case .digest(let kind, let theirs):
-            guard theirs != buckets(kind).reduce(0, ^), nextComparison[kind, default: now] <= now else { break }
+        case .digest(let kind, _):
+            guard !agrees(with: message), nextComparison[kind, default: now] <= now else { break }
             nextComparison[kind] = now + Self.comparisonPace
             return [.send([.buckets(kind, buckets(kind))], to: peer)]
         case .buckets(let kind, let theirs):

@@ -176,12 +176,16 @@ struct MeteredLinks: Sendable {
         if peer == contact { checkIns?.compareSoon(now) }
     }
 
-    /// Across a metered uplink, only a node and its contact compare their documents, and they do so rarely.
+    /// Across a metered uplink, only a node and its contact compare their documents, and they do so rarely. The
+    /// next check-in shows whether a comparison has found everything.
     mutating func admit(
         _ message: DocumentMessage, from sender: NodeID, _ detector: FailureDetector, _ now: Instant
     ) -> Bool {
         guard case .digest = message, let member = detector.members[sender], !member.isWatched else { return true }
         let isPartner = sender == contact || member.contact == nodeID
-        return isPartner && outboxes.admitDigest(of: sender, now)
+        guard isPartner else { return false }
+        let isAdmitted = outboxes.admitDigest(of: sender, now)
+        if outboxes.mayCompareAgain(with: sender, now) { noteDifference(with: sender, now) }
+        return isAdmitted
     }
 }

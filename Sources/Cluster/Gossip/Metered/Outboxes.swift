@@ -39,11 +39,18 @@ struct Outboxes: Sendable {
         var offeredAt = Instant.zero
     }
 
+    /// The comparisons of documents with one peer. One may miss a version or get lost, so a few can follow each other.
+    private struct Comparisons {
+        var budget = WorkBudget(burst: 3, interval: Outboxes.documentInterval)
+        /// The last one is under way until then.
+        var busyUntil = Instant.zero
+    }
+
     private var outboxes: [NodeID: Outbox] = [:]
     private var documentChanges: [DocumentID: Changes] = [:]
     /// When the debounced documents count as settled, and the peer that has sent each.
     private var settling: [DocumentID: (at: Instant, source: NodeID)] = [:]
-    private var comparisons: [NodeID: Instant] = [:]
+    private var comparisons: [NodeID: Comparisons] = [:]
 
     private static let maxItems = 64
     private static let maxAttempts = 4
@@ -52,6 +59,7 @@ struct Outboxes: Sendable {
     private static let updateDelay = Duration.milliseconds(50)
     private static let documentDelay = Duration.seconds(5)
     private static let documentInterval = Duration.seconds(600)
+    private static let comparisonTime = Duration.seconds(1)
     private static let maxOffers = 4
     /// With the delays of two uplinks, a version arrives within a minute.
     private static let settlingTime = Duration.seconds(40)
@@ -118,12 +126,16 @@ struct Outboxes: Sendable {
         if outbox.waiting.isEmpty { outboxes[receiver] = nil }
     }
 
-    /// - Returns: whether to heed the peer's digest of documents, which is so once in ten minutes.
+    /// - Returns: whether to heed a digest that differs. In the long run, that is so once in ten minutes.
     mutating func admitDigest(of peer: NodeID, _ now: Instant) -> Bool {
-        if let last = comparisons[peer], now - last < Self.documentInterval { return false }
-        comparisons[peer] = now
+        var next = comparisons[peer] ?? Comparisons()
+        guard next.busyUntil <= now, next.budget.spend(at: now) else { return false }
+        next.busyUntil = now + Self.comparisonTime
+        comparisons[peer] = next
         return true
     }
+
+    func mayCompareAgain(with peer: NodeID, _ now: Instant) -> Bool { comparisons[peer]?.budget.nextStep ?? now <= now }
 
     /// The peer has restarted or was cut off, so its next digest counts.
     mutating func expectDifferences(with peer: NodeID) { comparisons[peer] = nil }

@@ -65,9 +65,10 @@ for unit in feltd felt-dns felt-web; do
     ((threads < 32)) || { echo "$unit has $threads threads" >&2; exit 1; }
 done
 if [ -n "$loader" ]; then
-    printf '[Service]\nType=exec\nExecStart=\nExecStart=%s /usr/bin/true\n' "$loader" | drop_in 1 felt-web.service
+    printf '[Service]\nType=exec\nExecStart=\nExecStart=%s /usr/bin/felt-web\n' "$loader" | drop_in 1 felt-web.service
     on 1 "mv /usr/lib64 /usr/away; trap '$loader /usr/bin/mv /usr/away /usr/lib64' EXIT
         $loader /usr/bin/systemctl restart felt-web"
+    until_true on 1 'curl -f localhost:8474/readyz'
 fi
 for unit in feltd felt-dns felt-web; do drop_in 1 $unit.service </dev/null; done
 step "the units start with 64 processors, and without /lib64"

@@ -111,9 +111,9 @@ extension LeaseLedger {
         }
         if let avoided { spared.insert(avoided) }
         let isEligible = { (subnet: IPv4Block) in subnet != previous && isFree(subnet) }
-        for case let subnet? in [listedSubnet, hint]
-        where pool.slot(of: subnet) != nil && !spared.contains(subnet) && isEligible(subnet) {
-            return subnet
+        for case let subnet? in [listedSubnet, hint] where pool.slot(of: subnet) != nil && isEligible(subnet) {
+            // A pin waits for the machine that is listed with the subnet.
+            if !spared.contains(subnet) || subnet == listedSubnet && subnet != avoided { return subnet }
         }
         let preference = Preference(clusterID: identity.clusterID, nodeID: own.nodeID)
         if let subnet = preference.first(in: pool, where: { !spared.contains($0) && isEligible($0) }) { return subnet }

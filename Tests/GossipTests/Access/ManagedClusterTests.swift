@@ -10,12 +10,13 @@ import Testing
 extension SimulatedCluster {
     /// Node 0 is the admin.
     fileprivate static func managed(
-        _ count: Int, lifetimes: Lifetimes = Lifetimes(), before: (inout SimulatedCluster) -> Void = { _ in }
+        _ count: Int, seed: UInt64 = testSeed, lifetimes: Lifetimes = Lifetimes(),
+        before: (inout SimulatedCluster) -> Void = { _ in }
     ) throws
         -> SimulatedCluster
     {
         let pool = try SubnetPool(network: IPv4Block(parsing: "10.244.0.0/16"), subnetLength: 24)
-        var cluster = SimulatedCluster(seed: testSeed, settings: NetworkSettings(pool: pool))
+        var cluster = SimulatedCluster(seed: seed, settings: NetworkSettings(pool: pool))
         (cluster.hasDoors, cluster.lifetimes) = (true, lifetimes)
         for _ in 0..<count { cluster.start(cluster.addNode(), seeds: [0]) }
         cluster.run(for: .seconds(10))
@@ -367,8 +368,11 @@ extension SimulatedCluster {
         #expect(cluster.roster(of: 1)?.admin == cluster.nodeID(at: 0))
     }
 
-    @Test func `a listed machine returns to its subnet after its record has expired`() throws {
-        var cluster = try SimulatedCluster.managed(3, lifetimes: .shortened(by: 10_000))
+    @Test(arguments: [testSeed, 5_992_656], [false, true])
+    func `a listed machine returns to its subnet after its record has expired`(seed: UInt64, losesDatabase: Bool)
+        throws
+    {
+        var cluster = try SimulatedCluster.managed(3, seed: seed, lifetimes: .shortened(by: 10_000))
         let subnet = try #require(cluster.nodes[2].claim?.subnet)
         cluster.kill(2, power: true)
         cluster.run(for: .seconds(600))
@@ -376,6 +380,7 @@ extension SimulatedCluster {
         cluster.give(.ledger(.command(.pin(subnet))), to: 1)
         cluster.run(for: .seconds(30))
         #expect(cluster.nodes[1].claim?.subnet != subnet)
+        if losesDatabase { cluster.loseDatabase(of: 2) }
         cluster.start(2, seeds: [0])
         cluster.run(for: .seconds(60))
         #expect(cluster.records(at: 1).owner(of: subnet)?.nodeID == cluster.nodeID(at: 2))

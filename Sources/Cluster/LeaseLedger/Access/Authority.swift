@@ -59,10 +59,11 @@ package struct Authority: Sendable {
 
 extension RecordTable {
     /// The listed machine for which a subnet is kept although no record claims it: the machine's record has expired,
-    /// or it has yet to move there.
+    /// it still listens after a start, or it has yet to move there.
     package func reservation(of subnet: IPv4Block) -> NodeID? {
         guard let node = authority?.machine(listedWith: subnet), !isForgotten(node) else { return nil }
-        return self[node] == nil || authority?.roster?.machines[node]?.isMoving == true ? node : nil
+        let isWithout = self[node].map { $0.record.role == .member && $0.record.claim == nil } ?? true
+        return isWithout || authority?.roster?.machines[node]?.isMoving == true ? node : nil
     }
 }
 

@@ -59,13 +59,20 @@ def play(story: Story, keep: Path, options: argparse.Namespace) -> Result:
                         lab.take(step)
                 except AssertionError as error:
                     raise Failure("start", str(error)) from error
+                except Failure as failure:
+                    if not options.keep_going or step[0] not in ("check", "sleep"):
+                        raise
+                    print(f"after step {len(result.story)}: {failure}", flush=True)
+                    result.failure = failure
+                    rules.note_check()
                 finally:
                     result.lines += [f"    # {command}" for command in lab.commands]
                     lab.commands = []
         except Failure as failure:
             result.failure = failure
-            save(result, lab, keep)
         finally:
+            if result.failure:
+                save(result, lab, keep)
             lab.remove()
     return result
 
@@ -120,6 +127,7 @@ def main() -> int:
     parser.add_argument("--story", type=Path, nargs="+", help="plays these files in place of seeds")
     parser.add_argument("--replays", type=int, default=12, help="how often a failed story is played to shorten it")
     parser.add_argument("--keep", type=Path, default=Path(".build/logs/chaos"), help="the folder for failures")
+    parser.add_argument("--keep-going", action="store_true", help="print each failed check, and go on with the story")
     parser.add_argument("--verbose", action="store_true", help="print each step")
     options = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
@@ -136,7 +144,8 @@ def main() -> int:
         print(f"{name}: {'FAILED' if result.failure else 'passed'} after {minutes:.0f} minutes", flush=True)
         if result.failure:
             failed += 1
-            result = shorten(result, keep, options)
+            if not options.keep_going:
+                result = shorten(result, keep, options)
             print(*result.lines, result.failure, f"To repeat it: make chaos STORY={keep}/story\n", sep="\n", flush=True)
     print(f"{len(stories) - failed} passed, {failed} failed")
     return 1 if failed else 0

@@ -172,8 +172,10 @@ busy-machine: busy-machine-deps build
 	$(BUSY_MACHINE) --seed $(SEED) --seeds $(SEEDS) --jobs 4
 	Integration/with-wireguard $(BUSY_MACHINE) --backends wireguard --seed $(SEED) --seeds $$(($(SEEDS) / 25 + 1)) --jobs 4
 
+# The last seed has an owner's `-g` above Docker's rules, and `ufw route` below them.
 busy-machine-quick: busy-machine-deps build
 	$(BUSY_MACHINE) --seed 1 --seeds 8 --jobs 2
+	$(BUSY_MACHINE) --seed 6075609 --seeds 1
 
 # The script of d6ac7d0 writes a header. Later ones print an object for the linker.
 .build/former/%/.build/release/feltd: | deps

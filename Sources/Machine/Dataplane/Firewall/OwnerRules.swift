@@ -109,10 +109,20 @@ struct OwnerRules {
             wanted.add(packets.ofAnyone + packets.ofOutsiders, to: target, in: base, of: table, at: positions)
         }
         if let last {
-            let target = acceptance(from: last, .allButPolicy, &wanted)
+            var outward = forWayOut
+            let target = outward.acceptance(from: last, .allButPolicy, &wanted)
             let conditions = (treatsAllAlike ? [] : packets.answers) + packets.wayOut
             wanted.add(conditions, to: target, in: base, of: table, at: last...last)
         }
+    }
+
+    /// On the way out, a packet that a runtime accepts passes no chain behind that runtime's rules, as without Felt.
+    private var forWayOut: OwnerRules {
+        var outward = self
+        outward.hasRefusalBehindRuntimes = hasRefusalBehindRuntimes || !winnersBehindRuntimes.isEmpty
+        outward.winnersBehindRuntimes = []
+        outward.copiedChains = [:]
+        return outward
     }
 
     // MARK: Positions

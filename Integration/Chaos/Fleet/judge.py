@@ -25,7 +25,7 @@ class Judge:
         self.start = time.monotonic()
 
     def check(self, steps: int) -> None:
-        deadline = time.monotonic() + self.model.settling
+        deadline = time.monotonic() + self.model.time_to_settle
         self.model.catch_up()
         passed: set[Call] = set()
         self.await_no(lambda: self.judge_packets(passed), deadline)

@@ -103,6 +103,8 @@ class Model:
         self.providers: dict[frozenset[str], str] = {}
         # The seconds that Felt may still take to follow the steps so far.
         self.settling = 0.0
+        # Whether a link has got a smaller MTU since the last calls.
+        self.has_narrowed = False
 
     @property
     def members(self) -> list[Member]:
@@ -205,6 +207,12 @@ class Model:
         for one in self.machines.values():
             one.is_untouched = False
 
+    @property
+    def time_to_settle(self) -> float:
+        """An unused path may be measured only at its next use, so a silence does not count (guide/backends.md)."""
+        measuring = 300 if any(one.is_metered for one in self.members) else 60
+        return max(self.settling, measuring if self.has_narrowed else 0)
+
     def change_policy(self, policy: Policy) -> None:
         for one in self.members:
             one.missed.append(self.policy)
@@ -220,5 +228,6 @@ class Model:
     def note_check(self) -> None:
         """All that had to happen has happened."""
         self.settling = 0
+        self.has_narrowed = False
         for one in self.machines.values():
             one.may_move = one.may_move and not self.is_whole

@@ -129,9 +129,13 @@ class Rules(Model):
         self.machines[name].has_vpn = True
         return True
 
-    def step_mtu(self, name: str, _mtu: str) -> bool:
-        """Of the machine's interface. The former release tells nobody."""
-        return self.runs(name) and not self.machines[name].is_former
+    def step_mtu(self, name: str, mtu: str) -> bool:
+        """Of the machine's interface. The former release tells nobody. The ends of a path must find a relay's MTU."""
+        one = self.machines[name]
+        if not self.runs(name) or one.is_former:
+            return False
+        self.has_narrowed |= int(mtu) < 1500 and self.is_public(one)
+        return True
 
     def step_arp_ignore(self, name: str) -> bool:
         return self.runs(name) and not self.machines[name].is_former
@@ -156,6 +160,7 @@ class Rules(Model):
         return True
 
     def step_link(self, name: str, round_trip: str, loss: str, mtu: str) -> bool:
+        self.has_narrowed |= int(mtu) < self.sites[name].mtu
         self.sites[name] = replace(self.sites[name], round_trip=int(round_trip), loss=int(loss), mtu=int(mtu))
         return True
 

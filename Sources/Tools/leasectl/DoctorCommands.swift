@@ -13,6 +13,7 @@ internal import POSIX
 
 struct Doctor: ParsableCommand {
     static let configuration = CommandConfiguration(
+        commandName: "doctor",
         abstract: "Find faults of this machine, and print how to fix them.",
         discussion: """
             Checks routes, addresses, container runtimes, network managers, the database and the kernel's entries, \
@@ -140,6 +141,7 @@ struct Doctor: ParsableCommand {
 
 struct Cleanup: ParsableCommand {
     static let configuration = CommandConfiguration(
+        commandName: "cleanup",
         abstract: "Remove this network from the kernel.",
         discussion: """
             The network's routes of protocol 70 in the main table, its VXLAN device with addresses, neighbours and FDB \
@@ -258,6 +260,7 @@ struct Cleanup: ParsableCommand {
 
 struct Bundle: ParsableCommand {
     static let configuration = CommandConfiguration(
+        commandName: "bundle",
         abstract: "Write an archive for a bug report, without secrets.",
         discussion: """
             A tar file: what leasectl shows, the findings of doctor, feltd's log of the journal, its configuration, and \

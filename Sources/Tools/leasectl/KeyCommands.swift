@@ -6,6 +6,7 @@ internal import Glibc
 /// Shows and rotates the cluster's keys while the cluster runs.
 struct Key: ParsableCommand {
     static let configuration = CommandConfiguration(
+        commandName: "key",
         abstract: "Show and rotate the cluster's keys.",
         discussion: """
             A rotation: `leasectl key add --generate --wait` gives every machine a new key; `leasectl key use ID --wait` makes \

@@ -76,6 +76,7 @@ private func holdsNothing(_ change: LeaseChange, _ leases: [LeaseInfo]) -> Bool 
 
 struct Reserve: ParsableCommand {
     static let configuration = CommandConfiguration(
+        commandName: "reserve",
         abstract: "Give a machine a certain subnet.",
         discussion: """
             The machine moves there once the subnet is free, and keeps what it has until then. `any` ends a reservation and a \
@@ -101,6 +102,7 @@ struct Reserve: ParsableCommand {
 
 struct Release: ParsableCommand {
     static let configuration = CommandConfiguration(
+        commandName: "release",
         abstract: "Give a machine's subnet back, and claim no other.",
         discussion: """
             Use it for a machine that stays a member and needs no subnet. To retire it, see `leasectl leave`.
@@ -119,6 +121,7 @@ struct Release: ParsableCommand {
 
 struct Leave: ParsableCommand {
     static let configuration = CommandConfiguration(
+        commandName: "leave",
         abstract: "Take this machine out of the cluster for good.",
         discussion: """
             Use it on a machine that you retire while it still runs. If it is gone already, see `node forget`.
@@ -138,6 +141,7 @@ struct Leave: ParsableCommand {
 
 struct Move: ParsableCommand {
     static let configuration = CommandConfiguration(
+        commandName: "move",
         abstract: "Move a machine to another subnet.",
         discussion: """
             The new subnet is confirmed before the old one is given back. Running containers keep their old addresses, and \
@@ -157,7 +161,8 @@ struct Move: ParsableCommand {
 
 /// The name of `move` before release 0.3.
 struct Drain: ParsableCommand {
-    static let configuration = CommandConfiguration(abstract: "The former name of move.", shouldDisplay: false)
+    static let configuration = CommandConfiguration(
+        commandName: "drain", abstract: "The former name of move.", shouldDisplay: false)
     @OptionGroup var move: Move
 
     func run() throws { try move.run() }
@@ -165,6 +170,7 @@ struct Drain: ParsableCommand {
 
 struct Revoke: ParsableCommand {
     static let configuration = CommandConfiguration(
+        commandName: "revoke",
         abstract: "Take a subnet away from its owner.",
         discussion: """
             Use it when you need the subnet, and the machine may stay. If it is gone, see `node forget`.

@@ -7,6 +7,8 @@ internal import Glibc
 internal import LeaseStore
 
 /// Shows and operates the leases of a Felt cluster.
+///
+/// Every command states its name: deriving the names from the types takes a third of the time of a short command.
 @main struct Leasectl: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "leasectl", abstract: "Show, check and change a Felt cluster.",

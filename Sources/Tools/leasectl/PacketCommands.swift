@@ -49,6 +49,7 @@ extension ProbeResult {
 
 struct Trace: ParsableCommand {
     static let configuration = CommandConfiguration(
+        commandName: "trace",
         abstract: "Show the path of a packet to a machine or container.",
         discussion: """
             Compares each step with what the kernel should do, and exits 5 if one differs. It reads the kernel of the \
@@ -157,6 +158,7 @@ struct Trace: ParsableCommand {
 
 struct Ping: ParsableCommand {
     static let configuration = CommandConfiguration(
+        commandName: "ping",
         abstract: "Ping a machine or container through the overlay.",
         discussion: """
             Says by which path the reply came, and whether the allow rules deny other traffic. Exits 5 if there is no reply.
@@ -249,6 +251,7 @@ struct Ping: ParsableCommand {
 
 struct Routes: ParsableCommand {
     static let configuration = CommandConfiguration(
+        commandName: "routes",
         abstract: "Compare the kernel's routes with the leases.",
         discussion: """
             --diff shows only differences, also in the device, its address, neighbours and FDB entries. Exits with 5 \

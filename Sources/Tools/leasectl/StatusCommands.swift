@@ -41,6 +41,7 @@ extension GlobalOptions {
 
 struct List: ParsableCommand {
     static let configuration = CommandConfiguration(
+        commandName: "list",
         abstract: "Show which machine has which subnet.",
         discussion: """
             Use it for an overview, or to find the owner of an address. For machines without a subnet, see `leasectl members`.
@@ -131,6 +132,7 @@ extension List {
 /// The name of `list NODE` before release 0.3. Prints one JSON object, not a list.
 struct Get: ParsableCommand {
     static let configuration = CommandConfiguration(
+        commandName: "get",
         abstract: "The former name of list NODE.", discussion: "Example: leasectl list 10.244.7.3", shouldDisplay: false
     )
     @OptionGroup(visibility: .hidden) var options: GlobalOptions
@@ -151,6 +153,7 @@ struct Get: ParsableCommand {
 
 struct Members: ParsableCommand {
     static let configuration = CommandConfiguration(
+        commandName: "members",
         abstract: "Show the machines with their addresses and releases.",
         discussion: """
             Use it to check an upgrade, or to find a machine that has no subnet. For the subnets, see `leasectl list`.
@@ -343,6 +346,7 @@ struct ShowStatus: ParsableCommand {
 
 struct Events: ParsableCommand {
     static let configuration = CommandConfiguration(
+        commandName: "events",
         abstract: "Show what happened to leases and paths, oldest first.",
         discussion: """
             The last thousand events are kept. They have an age and no date, since a machine may not know the date. Events \
@@ -407,6 +411,7 @@ struct Events: ParsableCommand {
 /// The name of `events --follow` before release 0.3, without the stored events.
 struct Watch: ParsableCommand {
     static let configuration = CommandConfiguration(
+        commandName: "watch",
         abstract: "The former name of events --follow.", discussion: "Example: leasectl events --follow",
         shouldDisplay: false)
     @OptionGroup(visibility: .hidden) var options: GlobalOptions
@@ -416,6 +421,7 @@ struct Watch: ParsableCommand {
 
 struct Explain: ParsableCommand {
     static let configuration = CommandConfiguration(
+        commandName: "explain",
         abstract: "Explain why a machine has its subnet.",
         discussion:
             "Shows the claims that were compared, and which subnets the machine prefers. Example: leasectl explain shop3"
@@ -456,6 +462,7 @@ struct Explain: ParsableCommand {
 
 struct Token: ParsableCommand {
     static let configuration = CommandConfiguration(
+        commandName: "token",
         abstract: "Print the secret with which a new machine joins.",
         discussion: """
             After `leasectl access enable`, each call on the admin makes an invitation for one machine and 24 hours.
@@ -471,6 +478,7 @@ struct Token: ParsableCommand {
 
 struct Version: ParsableCommand {
     static let configuration = CommandConfiguration(
+        commandName: "version",
         abstract: "Print the versions of leasectl and feltd.", discussion: "Example: leasectl version")
     @OptionGroup(visibility: .hidden) var options: GlobalOptions
 

@@ -7,6 +7,7 @@ internal import POSIX
 
 struct Top: ParsableCommand {
     static let configuration = CommandConfiguration(
+        commandName: "top",
         abstract: "Watch the cluster live, until you press q.",
         discussion: """
             Use it to follow a change while it happens. For scripts, see `leasectl list`.

@@ -265,6 +265,7 @@ struct NodeGroups: ParsableCommand {
 
 struct Allow: ParsableCommand {
     static let configuration = CommandConfiguration(
+        commandName: "allow",
         abstract: "Let some machines' containers open connections to others'.",
         discussion: """
             A managed cluster begins with `allow all all`. Removing a rule ends its connections.

@@ -209,6 +209,16 @@ import Testing
         #expect(node.kernel.routes.map(\.mtu) == [isTaken ? narrow[path.tunnel] : nil])
     }
 
+    @Test(arguments: setups.filter(\.offersWireGuard))
+    func `a peer's padding cannot make a relayed packet too large for a narrow interface`(setup: Setup) throws {
+        let relayed = ProvenPath(
+            endpoint: Endpoint(address: .v4(try address("127.1.2.3")), port: 4_000), kind: .relayed, mtu: 1_348)
+        var node = try Node(setup, .member, path: relayed)
+        #expect(try node.path().mtu == 1_288)
+        node.input.underlay.mtu = 1_400
+        #expect(try node.path().mtu == 1_280)
+    }
+
     @Test(arguments: [BackendKind.vxlan, .hostGateway])
     func `the route of a narrow path has an MTU and an MSS until the path is wide again`(backend: BackendKind) throws {
         try withDriver { driver in

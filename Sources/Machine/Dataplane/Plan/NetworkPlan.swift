@@ -257,8 +257,13 @@ package struct NetworkPlan: Hashable, Sendable {
         // An encrypted tunnel may take IPv6 to one peer and IPv4 to another.
         let extra = tunnel.isEncrypted ? end.address?.family.extraHeader ?? 0 : 0
         let overhead = tunnel.overhead + extra
-        let carried = (end.proof?.mtu ?? (extra > 0 ? underlay.mtu : nil)).map {
+        var carried = (end.proof?.mtu ?? (extra > 0 ? underlay.mtu : nil)).map {
             max($0, DataplaneConfiguration.minMTU + overhead) - overhead
+        }
+        if end.proof?.mtu != nil, underlay.mtu < 1_500 {
+            // WireGuard pads a packet to a multiple of 16 bytes, up to the sender's MTU. A peer that has not followed
+            // this narrow interface keeps a larger one, and only TCP's segment size tells it better.
+            carried = carried.map { $0 / 16 * 16 }
         }
         return Path(
             tunnel: tunnel.kind, address: end.address, port: end.port,

@@ -89,6 +89,21 @@ import Testing
         #expect(ids(dropped) == ["gossip-blocked"])
     }
 
+    @Test(arguments: [nil, "oifname cni0 drop"])
+    func `without a container, the cure for a policy also opens the way out`(rule: String?) throws {
+        var facts = Facts()
+        facts.network = try IPv4Block(parsing: "10.244.0.0/16")
+        facts.drops = [.init(traffic: .toContainers, chain: "inet mine forward", rule: rule, output: "cni0")]
+        facts.tunnels = [
+            .init(
+                kind: "vxlan", title: "VXLAN", device: "flannel.1", port: 8_472, mtu: 1_450, overhead: 50,
+                encrypted: false, steps: [])
+        ]
+        let fix = try #require(Diagnosis.findings(of: facts).first { $0.id == "forward-drop" }).fix
+        #expect(fix.contains(#"iifname "flannel.1""#))
+        #expect(fix.contains(#"oifname "flannel.1""#) == (rule == nil))
+    }
+
     @Test(arguments: [(949, 1_000, false), (950, 1_000, true), (1_001, 1_000, true), (5, 0, false)])
     func `the table of connections is full from 95 percent on`(count: Int, limit: Int, isFull: Bool) {
         var facts = Facts()

@@ -36,7 +36,7 @@ struct FirewallDrop: Equatable {
             }
         }
         var seen: Set<String> = []
-        let all = drops + drops.flatMap { $0.untestedTunnels(facts) }
+        let all = drops + drops.flatMap { $0.untestedTunnels(facts) + $0.untestedWayOut(facts) }
         let commands = all.flatMap { $0.commands(facts) }.filter { seen.insert($0).inserted }
         return .run("\(commands.joined(separator: "; "))", note: reminder)
     }
@@ -55,6 +55,14 @@ struct FirewallDrop: Equatable {
             drop.port = port
             return drop
         }
+    }
+
+    /// Without a container, no test packet leaves. A policy that drops the packets to containers would drop theirs too.
+    private func untestedWayOut(_ facts: Facts) -> [FirewallDrop] {
+        guard traffic == .toContainers, rule == nil, facts.containers.isEmpty else { return [] }
+        var drop = self
+        drop.traffic = .fromContainers
+        return [drop]
     }
 
     /// The conditions of one rule. An empty list or nil is no condition.

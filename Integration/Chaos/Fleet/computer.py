@@ -33,6 +33,8 @@ class Computer(Machine):
         assert self.holder.stdout
         if not self.holder.stdout.readline():
             raise RuntimeError(f"{name} has got no mount namespace")
+        # doctor finds containers by their processes.
+        self.application = subprocess.Popen([*self.container.prefix, "sleep", "infinity"])
         self.root = Path(f"/proc/{self.holder.pid}/root")
         self.socket = f"{self.root}/run/felt/feltd.sock"
         self.lease_file = self.home / "subnet.env"
@@ -129,5 +131,6 @@ class Computer(Machine):
     def discard(self) -> None:
         self.kill()
         self.stop_dns()
-        self.holder.kill()
-        self.holder.wait()
+        for process in (self.holder, self.application):
+            process.kill()
+            process.wait()

@@ -25,6 +25,7 @@ class Judge:
         self.start = time.monotonic()
 
     def check(self, steps: int) -> None:
+        self.tend_machines()
         deadline = time.monotonic() + self.model.time_to_settle
         self.model.catch_up()
         passed: set[Call] = set()
@@ -71,12 +72,13 @@ class Judge:
                 if not one.may_move:
                     raise Failure("subnet", f"{one.name} has lost the subnet of {computer.container_address}")
                 computer.start_container()
+                self.model.disturb()
 
     # Packets
 
     def calls_to(self, callee: Member, caller: Member) -> Iterator[tuple[Call, Verdict]]:
         source, target = self.lab.computers[caller.name], self.lab.computers[callee.name]
-        spaces = {caller.name: source.container} if caller is not callee else {}
+        spaces = {caller.name: source.container}
         if caller.laptop:
             spaces[f"the laptop of {caller.name}"] = self.lab.laptops[caller.name]
         targets = [(target.container, target.container_address, port, "app") for port in PORTS]
@@ -98,7 +100,7 @@ class Judge:
             # The former release may get names across a metered uplink ten minutes late.
             may_lack_names = is_laptop or caller.is_former and caller.is_metered
             name = f"{label}.{callee.name}.felt.internal" if is_named and not may_lack_names else ""
-            if not is_laptop or ":" not in address:
+            if space is not receiver and not (is_laptop and ":" in address):
                 description = f"{who} to {label}.{callee.name}, {address} port {port}"
                 yield Call(space, receiver, address, port, description, name), verdict
 

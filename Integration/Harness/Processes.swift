@@ -83,7 +83,11 @@ final class BackgroundProcess {
 
     fileprivate func wait(_ limit: Duration) -> ExitStatus? {
         let deadline = ContinuousClock.now + limit
-        while status == nil, ContinuousClock.now < deadline { usleep(1_000) }
+        var microseconds: UInt32 = 1_000
+        while status == nil, ContinuousClock.now < deadline {
+            usleep(microseconds)
+            microseconds = min(microseconds + microseconds / 8, 100_000)
+        }
         return status
     }
 }

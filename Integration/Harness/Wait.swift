@@ -5,7 +5,8 @@
 func waitUntil(
     _ what: String, within limit: Duration = .seconds(60), _ missing: () throws -> String?
 ) async throws {
-    let deadline = ContinuousClock.now + limit
+    let first = ContinuousClock.now
+    let deadline = first + limit
     while true {
         let start = ContinuousClock.now
         let still: String?
@@ -15,8 +16,9 @@ func waitUntil(
         guard ContinuousClock.now < deadline else {
             throw LabError("waited \(limit) until \(what); still missing: \(still)")
         }
-        // A check that starts processes must not take the processor from what it waits for.
-        try await Task.sleep(for: max(.milliseconds(50), ContinuousClock.now - start))
+        // A check that starts processes must not take the processor from what it waits for, or from other suites.
+        let pause = min((start - first) / 6, .seconds(1))
+        try await Task.sleep(for: max(.milliseconds(50), pause, ContinuousClock.now - start))
     }
 }
 

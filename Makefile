@@ -104,7 +104,7 @@ endif
 DEEP_TIMED = test-deb newer-firewalls-test oldest-programs-test applications-test device-programs-test fresh-seeds \
     crash-test busy-machine
 DEEP_PATIENT = former-release-test former-paths fleet-paths storm chaos path-matrix arm64-test
-DEEP_COMPUTED = sim fuzz check-restore cold-demo
+DEEP_COMPUTED = sim fuzz check-restore check-mutants cold-demo
 .PHONY: deep fresh-seeds
 deep: ci-deps build build-tests former-programs
 	@MAKEFLAGS="$$MAKEFLAGS MINUTES=10 FUZZ_SECONDS=20 SEEDS=200" .ci/deep '$(DEEP_TIMED)' '$(DEEP_PATIENT)' '$(DEEP_COMPUTED)'
@@ -146,9 +146,10 @@ former-release-test: test-deps build build-tests former-programs
 # Real daemons in many topologies, through many outages. ROWS selects topologies.
 MATRIX = Integration/PathMatrix/matrix.py --programs $(RELEASE)
 ROWS = '^(?!former|fleet)'
+KIBIBYTES = 1024
 .PHONY: path-matrix fleet-paths former-paths
 path-matrix: test-deps build
-	Integration/with-wireguard $(MATRIX) $(ROWS) --seed $(SEED) --jobs 4
+	Integration/with-wireguard $(MATRIX) $(ROWS) --seed $(SEED) --kibibytes $(KIBIBYTES) --jobs 4
 
 # So many sites that their idle paths rest on relays.
 fleet-paths: test-deps build
@@ -251,10 +252,13 @@ runtimes:
 	    micromamba create --yes --quiet --prefix $(CURDIR)/.build/runtimes --channel conda-forge \
 	        nomad podman docker-compose
 
-# Searches every order of events in small clusters with the real LeaseLedger. `deep` takes longer. The search must find
-# the fault in each of the `mutants`.
+# Searches every order of events in small clusters with the real LeaseLedger. `deep` takes longer.
 check-ledger: build
 	$(RELEASE)/check-ledger quick
+
+# Injects faults that the search must find.
+.PHONY: check-mutants
+check-mutants: build
 	$(RELEASE)/check-ledger mutants
 
 # A search of the roster that takes longer than all of `quick access` together.

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Runs real daemons in each topology through each outage, and prints the seconds until all containers connected again.
 
-After an outage, a TCP transfer of 1 MiB must arrive between all containers in both directions, and the watched pair must
+After an outage, a TCP transfer must arrive whole between all containers in both directions, and the watched pair must
 be on its best path. Where Felt cannot help, the transfer must fail, and doctor must name the cause.
 """
 
@@ -34,7 +34,7 @@ def transfer(one: Machine, other: Machine, payload: bytes) -> str:
     return "" if one.sends_to(other, payload) else f"{len(payload)} bytes from {one.name} do not reach {other.name}"
 
 
-def judge(world: World, topology: Topology) -> str:
+def judge(world: World, topology: Topology, payload: bytes) -> str:
     start = time.monotonic()
     peer, last = world.machines[-2:]
 
@@ -55,7 +55,7 @@ def judge(world: World, topology: Topology) -> str:
         wait_for(partial(transfer, one, other, b"x"), topology.limit)
     seconds = time.monotonic() - start
     for one, other in pairs:
-        wait_for(partial(transfer, one, other, PAYLOAD), topology.limit)
+        wait_for(partial(transfer, one, other, payload), topology.limit)
     if topology.path:
         # A metered path is searched only while it is in use, and the transfers may have ended before feltd was back.
         wait_for(lambda: transfer(last, peer, b"x") or shows(topology.path), topology.limit)
@@ -65,19 +65,20 @@ def judge(world: World, topology: Topology) -> str:
 def play(name: str, folder: Path, columns: dict[str, outages.Outage], options: argparse.Namespace) -> list[str]:
     topology, cells = TOPOLOGIES[name], []
     world = World(folder / name, topology.backend, options.programs, options.former)
+    payload = PAYLOAD[: options.kibibytes << 10]
     try:
         topology.build(world)
         for machine in world.machines:
             machine.start()
             machine.add_container()
         if topology.trial:
-            judge(world, Topology(topology.backend, topology.build))
+            judge(world, Topology(topology.backend, topology.build), payload)
             topology.trial(world)
-        cells.append(judge(world, topology))
+        cells.append(judge(world, topology, payload))
         for outage in columns.values():
             assert not STOPPED.is_set(), "interrupted"
             outage(world, topology, options.seconds)
-            cells.append(judge(world, topology))
+            cells.append(judge(world, topology, payload))
     except (AssertionError, RuntimeError, OSError, ValueError) as error:
         logs = [f"--- {log.parent.name}\n{log.read_text()[-3000:]}" for log in sorted(world.folder.glob("*/log"))]
         print(f"{name}, after {['start', *columns][len(cells)]}: {error}", *logs, sep="\n", flush=True)
@@ -98,6 +99,7 @@ def main() -> int:
     parser.add_argument("rows", help=f"a regular expression for some of: {', '.join(TOPOLOGIES)}")
     parser.add_argument("--outages", default="uplink,first-off,new-address,renumbering,restart,blackout,chaos")
     parser.add_argument("--seconds", type=float, default=80, help="the length of an outage")
+    parser.add_argument("--kibibytes", type=int, default=1024, help="the size of a transfer, up to 1024")
     parser.add_argument("--programs", default=".build/release")
     parser.add_argument("--former", default="", help="the folder with the programs of the former release")
     parser.add_argument("--seed", type=int, default=1)

@@ -132,10 +132,9 @@ class Judge:
         return Failure("dead", f"{len(dead)} calls fail\n  " + "\n  ".join(dead[:8])) if dead else None
 
     def judge_cleartext(self) -> None:
-        counter = run(*self.lab.world.internet.prefix, "nft", "list", "counter", "inet", "watch", "cleartext").split()
-        packets = int(counter[counter.index("packets") + 1])
-        if packets and self.model.forbids_cleartext:
-            raise Failure("cleartext", f"{packets} packets of the cluster's network have left a LAN unencrypted")
+        seen = run(*self.lab.world.internet.prefix, "nft", "list", "set", "inet", "watch", "cleartext")
+        if "elements" in seen and self.model.forbids_cleartext:
+            raise Failure("cleartext", f"packets of the cluster's network have left a LAN unencrypted:\n{seen}")
 
     # Reports
 

@@ -57,10 +57,11 @@ class Lab:
         # The commands of the present step.
         self.commands: list[str] = []
         world.internet.nft("""table inet watch {
-            counter cleartext {}
+            set cleartext { type ipv4_addr . ipv4_addr . inet_proto . inet_service; flags dynamic; counter; }
             chain c {
                 type filter hook prerouting priority -460
-                ip daddr 10.244.0.0/16 counter name cleartext; udp dport 8472 counter name cleartext
+                ip daddr 10.244.0.0/16 add @cleartext { ip saddr . ip daddr . ip protocol . th dport }
+                udp dport 8472 add @cleartext { ip saddr . ip daddr . ip protocol . th dport }
             }
         }""")
 

@@ -33,7 +33,7 @@ until_true() {
         if ((SECONDS > deadline)); then
             echo "still fails after 90 s: $*"
             cat "$work/attempt"
-            for machine in "${!leader[@]}"; do on "$machine" 'journalctl -u feltd -n 20'; done
+            for machine in "${!leader[@]}"; do on "$machine" 'journalctl -u "felt*" -n 30'; done
             exit 1
         fi >&2
         sleep 0.3

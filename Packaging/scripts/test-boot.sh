@@ -55,6 +55,8 @@ until_true on 2 'journalctl -b -u docker | grep "repeated too quickly"'
 on 1 'systemctl start feltd; test -e /run/flannel/subnet.env'
 until_true on 2 'systemctl is-active docker'
 until_true has_subnet 'docker network inspect bridge'
+# podman refuses a subnet that Docker's bridge has taken first. The unit then tries again.
+on 2 'systemctl stop docker.socket docker; ip link delete docker0'
 until_true has_subnet 'podman network inspect felt'
 on 2 'systemctl status feltd | grep -q "Status: .holds 10"'
 step "a boot ends although no member answers; Docker's drop-in and felt-network@ get the subnet later"

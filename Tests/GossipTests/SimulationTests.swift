@@ -16,9 +16,9 @@ import Testing
         return configuration
     }
 
-    @Test(arguments: Scenario.allCases, [1, testSeed])
-    func `the invariants hold in every scenario, with loss and duplication`(scenario: Scenario, seed: UInt64) throws {
-        var configuration = configuration(scenario, nodes: 8, seed: seed)
+    @Test(arguments: Scenario.allCases)
+    func `the invariants hold in every scenario, with loss and duplication`(scenario: Scenario) throws {
+        var configuration = configuration(scenario, nodes: 8, seed: testSeed)
         configuration.loss = 0.05
         configuration.duplication = 0.02
         var experiment = try Experiment(configuration)

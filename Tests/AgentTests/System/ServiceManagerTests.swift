@@ -57,8 +57,8 @@ import Testing
         let messages = (1...600).map { "STATUS=\($0)" }
         for message in messages { try #require(services.notify(message)) }
         var received: [String] = []
-        let deadline = ContinuousClock.now + .seconds(30)
-        while received.count < messages.count, ContinuousClock.now < deadline {
+        // A deadline would also count the time for which other tests have all threads.
+        for _ in 0..<30_000 where received.count < messages.count {
             while let message = manager.received() { received.append(message) }
             try await Task.sleep(for: .milliseconds(1))
         }
@@ -81,11 +81,14 @@ import Testing
         #expect(try await next() == "READY=1")
         #expect(try await next() == "WATCHDOG=1")
         notifier.handOver()
-        while manager.received() != nil {}
-        try await Task.sleep(for: .seconds(1))
-        // One message may have been under way.
-        _ = manager.received()
-        #expect(manager.received() == nil)
+        // Messages that the socket had no room for still follow.
+        var isQuiet = false
+        for _ in 0..<20 where !isQuiet {
+            while manager.received() != nil {}
+            try await Task.sleep(for: .seconds(1))
+            isQuiet = manager.received() == nil
+        }
+        #expect(isQuiet)
     }
 
     @Test(arguments: [nil, "", "/nowhere/notify", String(repeating: "x", count: 200)] as [String?])

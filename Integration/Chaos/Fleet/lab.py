@@ -115,6 +115,9 @@ class Lab:
             self.world, name, *member.flags, router=router, host=host, former=member.is_former
         )
         self.edges.setdefault(site, self.computers[name])
+        if member.is_former:
+            # Its empty probes go beyond a neighbour that has lost its subnet (CHANGELOG.md).
+            self.world.internet.nft("insert rule inet watch c udp dport 8473 udp length 8 accept")
 
     def step_join(self, name: str) -> None:
         computer = self.computers[name]

@@ -60,6 +60,8 @@ class Lab:
             set cleartext { type ipv4_addr . ipv4_addr . inet_proto . inet_service; flags dynamic; counter; }
             chain c {
                 type filter hook prerouting priority -460
+                # feltd's empty probes may go beyond a neighbour that has lost its state (reference/limits.md).
+                udp dport 8473 udp length 8 accept
                 ip daddr 10.244.0.0/16 add @cleartext { ip saddr . ip daddr . ip protocol . th dport }
                 udp dport 8472 add @cleartext { ip saddr . ip daddr . ip protocol . th dport }
             }
@@ -115,9 +117,6 @@ class Lab:
             self.world, name, *member.flags, router=router, host=host, former=member.is_former
         )
         self.edges.setdefault(site, self.computers[name])
-        if member.is_former:
-            # Its empty probes go beyond a neighbour that has lost its subnet (CHANGELOG.md).
-            self.world.internet.nft("insert rule inet watch c udp dport 8473 udp length 8 accept")
 
     def step_join(self, name: str) -> None:
         computer = self.computers[name]

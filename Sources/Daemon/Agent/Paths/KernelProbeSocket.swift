@@ -30,8 +30,7 @@ final class KernelProbeSocket: Sendable {
         } else {
             set(IP_RECVERR, 1)
             set(IP_PKTINFO, 1)
-            // A peer that has lost its subnet would forward the packet to its router.
-            set(IP_TTL, 1)
+            if probe.expires { set(IP_TTL, 1) }
             if let lane = probe.lane { set(IP_TOS, Int32(lane.typeOfService)) }
             if let device { set(IP_UNICAST_IF, device.bigEndian) }
         }

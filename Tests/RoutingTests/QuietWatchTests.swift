@@ -12,9 +12,10 @@ import Testing
     /// - Parameters:
     ///   - bytes: what WireGuard sends and receives before the reading at each second.
     ///   - probes: the seconds at which a probe passes.
+    ///   - test: the seconds in which a probe awaits its answer.
     /// - Returns: the seconds at which the path becomes quiet, or stops being so.
     private func changes(
-        _ bytes: [Int: (sent: UInt64, received: UInt64)], probes: Set<Int> = [],
+        _ bytes: [Int: (sent: UInt64, received: UInt64)], probes: Set<Int> = [], test: Range<Int> = 0..<0,
         outcome: (_ second: Int) -> ProbeOutcome? = { _ in .passed(at: .zero) }
     ) -> [Int] {
         var watch = QuietWatch()
@@ -25,9 +26,10 @@ import Testing
             if probes.contains(second) { watch.noteProbe(of: node, at: now) }
             counters.sent += bytes[second]?.sent ?? 0
             counters.received += bytes[second]?.received ?? 0
-            return watch.follow({ _ in counters }, at: now, outcome: { _ in outcome(second) }).contains {
-                $0 != .used(node)
-            }
+            let effects = watch.follow(
+                { _ in counters }, at: now, isTesting: { _ in test.contains(second) },
+                outcome: { _ in outcome(second) })
+            return effects.contains { $0 != .used(node) }
         }
     }
 
@@ -39,6 +41,11 @@ import Testing
         let theirs: [Int: (sent: UInt64, received: UInt64)] = [298: (92, 148), 300: (128, 128), 310: (0, 32)]
         #expect(changes(theirs, probes: [300]) == [180])
         #expect(changes([300: (128, 128), 310: (180, 92)], probes: [300]) == [180])
+    }
+
+    @Test func `a probe that has waited for a slow handshake is no use`() {
+        let bytes: [Int: (sent: UInt64, received: UInt64)] = [300: (148, 0), 304: (96, 92), 306: (0, 96), 400: (96, 0)]
+        #expect(changes(bytes, probes: [300, 306], test: 300..<306) == [180, 400, 580])
     }
 
     @Test func `a handshake that no probe has caused shows a container's call on a dead path`() {

@@ -62,15 +62,18 @@ struct QuietWatch: Sendable {
         return peer.activeAt == nil ? [.quiet(node, false)] : []
     }
 
-    /// - Parameter outcome: that of the path's last test.
+    /// - Parameters:
+    ///   - isTesting: whether a probe awaits its answer. It may still wait for a handshake, and is counted only then.
+    ///   - outcome: that of the path's last test.
     mutating func follow(
-        _ countersOf: (NodeID) -> TrafficCounters?, at now: Instant, outcome: (NodeID) -> ProbeOutcome?
+        _ countersOf: (NodeID) -> TrafficCounters?, at now: Instant, isTesting: (NodeID) -> Bool = { _ in false },
+        outcome: (NodeID) -> ProbeOutcome?
     ) -> [Effect] {
         var effects: [Effect] = []
         for (node, peer) in peers.sorted(by: { $0.key < $1.key }) {
             let counters = countersOf(node)
             peers[node]?.counters = counters
-            if let counters, wasUsed(peer, counters, now) {
+            if let counters, !isTesting(node), wasUsed(peer, counters, now) {
                 effects += noteChange(of: node, at: now) + [.used(node)]
             } else if let outcome = outcome(node), !outcome.hasPassed {
                 effects += noteChange(of: node, at: now)

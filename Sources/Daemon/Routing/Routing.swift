@@ -131,7 +131,7 @@ package struct Routing: Sendable {
                 gossip.ledger?.table[node]?.record.wireGuard.flatMap { counters[$0.publicKey] }
             }
             carryOut(traffic.follow(countersOf, at: now, roundTrip: gossip.roundTrip, isHeld: gossip.holdsPath), moment)
-            carryOut(quiet.follow(countersOf, at: now, outcome: prober.outcome), moment)
+            carryOut(quiet.follow(countersOf, at: now, isTesting: prober.isTesting, outcome: prober.outcome), moment)
         case .session(let session, let node):
             if handshakes.note(session, with: node, at: now), let key = wireGuardKey(of: node, moment) {
                 effects.append(.restartHandshake(key: key))

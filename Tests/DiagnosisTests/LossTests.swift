@@ -90,7 +90,7 @@ import Testing
     }
 
     @Test(arguments: [nil, "oifname cni0 drop"])
-    func `without a container, the cure for a policy also opens the way out`(rule: String?) throws {
+    func `without a container, the cure for a policy also opens the way out, and that of clients`(rule: String?) throws {
         var facts = Facts()
         facts.network = try IPv4Block(parsing: "10.244.0.0/16")
         facts.drops = [.init(traffic: .toContainers, chain: "inet mine forward", rule: rule, output: "cni0")]
@@ -101,7 +101,9 @@ import Testing
         ]
         let fix = try #require(Diagnosis.findings(of: facts).first { $0.id == "forward-drop" }).fix
         #expect(fix.contains(#"iifname "flannel.1""#))
-        #expect(fix.contains(#"oifname "flannel.1""#) == (rule == nil))
+        for way in [#"oifname "flannel.1""#, #"iifname "felt-clients""#, #"oifname "felt-clients""#] {
+            #expect(fix.contains(way) == (rule == nil))
+        }
     }
 
     @Test(arguments: [(949, 1_000, false), (950, 1_000, true), (1_001, 1_000, true), (5, 0, false)])

@@ -1,5 +1,6 @@
 internal import Addressing
 internal import ControlAPI
+internal import Dataplane
 internal import Inspection
 internal import Netlink
 
@@ -65,6 +66,13 @@ struct FirewallDrop: Equatable {
         return [drop]
     }
 
+    /// doctor cannot send a client's packets. A policy would also drop those of a client that is added later.
+    private func untestedClientDevice(_ facts: Facts) -> [String?] {
+        let hasClients = facts.status?.guests?.clients.isEmpty == false
+        // The rules for firewalld name no interface.
+        return (rule == nil || hasClients) && !isFirewalld ? [facts.instance.clientDevice] : []
+    }
+
     /// The conditions of one rule. An empty list or nil is no condition.
     private struct Match {
         var sources: [String] = []
@@ -86,7 +94,7 @@ struct FirewallDrop: Equatable {
         // Only these chains know the interfaces at which containers' packets enter and leave the machine.
         let knowsInterfaces = ["ip", "inet"].contains(family) && name.lowercased() != "postrouting"
         let devices = facts.tunnels.map { $0.device ?? underlay }
-        let ways = knowsInterfaces && !devices.isEmpty ? devices : [nil]
+        let ways = knowsInterfaces && !devices.isEmpty ? devices + untestedClientDevice(facts) : [nil]
         return facts.openNetworks(within: network).flatMap { own in
             if traffic == .toContainers {
                 return ways.map { Match(sources: [network], destinations: [own], input: $0) }

@@ -62,6 +62,8 @@ class Lab:
                 type filter hook prerouting priority -460
                 # feltd's empty probes may go beyond a neighbour that has lost its state (reference/limits.md).
                 udp dport 8473 udp length 8 accept
+                # This router's own errors, which a site's router hands back if it does not know the container.
+                ip protocol icmp fib saddr type local accept
                 ip daddr 10.244.0.0/16 add @cleartext { ip saddr . ip daddr . ip protocol . th dport }
                 udp dport 8472 add @cleartext { ip saddr . ip daddr . ip protocol . th dport }
             }
@@ -138,13 +140,18 @@ class Lab:
         counted = int(seconds) - IDLE_TIME
         if counted < 600 or not limits:
             time.sleep(int(seconds))
-            return
+        # In a few minutes, one lost handshake looks like megabytes a day. An hour shows whether the cost lasts.
+        elif self.overspending(limits, counted) and (failure := self.overspending(limits, 3600)):
+            raise failure
+
+    def overspending(self, limits: dict[str, float], seconds: int) -> Failure | None:
         time.sleep(IDLE_TIME)
         with ThreadPoolExecutor(len(limits)) as pool:
-            costs = pool.map(lambda site: daily_bytes(self.edges[site], counted), limits)
+            costs = pool.map(lambda site: daily_bytes(self.edges[site], seconds), limits)
         for (site, limit), cost in zip(limits.items(), costs, strict=True):
             if cost > limit:
-                raise Failure("budget", f"the silent {site} uses {cost / 1e6:.1f} MB a day, not {limit / 1e6:g}")
+                return Failure("budget", f"the silent {site} uses {cost / 1e6:.1f} MB a day, not {limit / 1e6:g}")
+        return None
 
     # Machines
 

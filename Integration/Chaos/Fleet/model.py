@@ -193,7 +193,9 @@ class Model:
             return None
         # A metered machine's budget does not hold back the records with which all machines renew their leases.
         budgets = [3e6 if one.is_metered else 15e6 for one in self.members if one.site == name]
-        return sum(budgets) * (2 if site.loss else 1) or None
+        # Loss costs bytes on every path that it lies on (performance.md).
+        is_lossy = site.loss or any(self.sites[one.site].loss for one in self.members if self.is_public(one))
+        return sum(budgets) * (2 if is_lossy else 1) or None
 
     def disturb(self) -> None:
         """Searches repeat every minute, and a narrower path takes up to a minute for each peer. A metered machine is

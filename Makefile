@@ -103,7 +103,7 @@ endif
 # only compute. All of them run, even if one fails, and a second run goes on where the first ended.
 DEEP_TIMED = test-deb newer-firewalls-test oldest-programs-test applications-test device-programs-test fresh-seeds \
     crash-test busy-machine
-DEEP_PATIENT = former-release-test former-paths fleet-paths storm chaos path-matrix arm64-test
+DEEP_PATIENT = chaos arm64-test former-release-test former-paths fleet-paths storm path-matrix
 DEEP_COMPUTED = sim fuzz check-restore check-mutants cold-demo
 .PHONY: deep fresh-seeds
 deep: ci-deps build build-tests former-programs

@@ -106,6 +106,8 @@ def main() -> int:
     # With more rows at once, the daemons starve, and their paths stay unproven.
     parser.add_argument("--jobs", type=int, default=len(os.sched_getaffinity(0)))
     options = parser.parse_args()
+    if not 1 <= options.kibibytes <= 1024:
+        parser.error(f"--kibibytes {options.kibibytes}: give 1 to 1024")
     known = {
         "uplink": outages.uplink,
         "first-off": outages.first_off,

@@ -66,6 +66,21 @@ import Testing
         #expect(effects.last?.1 == .ended(node))
     }
 
+    @Test(arguments: [UInt64(0), 1]) func `handshakes that cross cast doubt on the path`(delay: UInt64) {
+        let effects = watch { second in
+            let starts: [UInt64] = [30, 40, 50]
+            let own = UInt64(starts.count { $0 <= second })
+            let theirs = UInt64(starts.count { $0 + delay <= second })
+            return TrafficCounters(sent: 148 * own + 92 * theirs, received: 148 * theirs)
+        }
+        #expect(effects.filter { $0.1 == .invalidate(node) }.prefix(2).map(\.0) == [30 + delay, 50 + delay])
+    }
+
+    @Test func `the peer's handshake alone casts no doubt`() {
+        let effects = watch { TrafficCounters(sent: $0 < 30 ? 0 : 92, received: $0 < 30 ? 0 : $0 < 31 ? 148 : 180) }
+        #expect(effects.map(\.1) == [.ended(node)])
+    }
+
     @Test func `a stream that stops is checked once, after two seconds`() {
         let effects = watch { TrafficCounters(sent: 0, received: 100 * min($0, 10)) }
         #expect(effects.map(\.0) == [12, 190])

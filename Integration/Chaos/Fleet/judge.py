@@ -48,9 +48,9 @@ class Judge:
 
     @property
     def timeout(self) -> float:
-        """For a call: slow links, some lost packets, and a handshake that has to be repeated."""
+        """For a call: slow links, some lost packets, and handshakes that cross (internals/paths.md)."""
         sites = self.model.sites.values()
-        return 12 + 16 * max(site.round_trip for site in sites) / 1000 + 6 * max(site.loss for site in sites)
+        return 12 + 24 * max(site.round_trip for site in sites) / 1000 + 6 * max(site.loss for site in sites)
 
     def await_no(self, find: Callable[[], Failure | None], deadline: float) -> None:
         for attempt in itertools.count():

@@ -27,10 +27,6 @@ struct QuietWatch: Sendable {
     private var readAt = Instant.zero
 
     private static let quietTime = Duration.seconds(180)
-    /// The sizes of WireGuard's own messages (WireGuard paper, §5.4 and §6.5).
-    private static let keepalive: UInt64 = 32
-    private static let response: UInt64 = 92
-    private static let initiation: UInt64 = 148
     /// A keepalive follows a probe after ten seconds, and may renew the session.
     private static let keepaliveTime = Duration.seconds(15)
 
@@ -94,12 +90,14 @@ struct QuietWatch: Sendable {
         let (sent, received) = (counters.sent - previous.sent, counters.received - previous.received)
         // On a dead path, the attempts at a handshake are all that shows of the containers' packets.
         let mayHaveRenewed = peer.probedAt.map { now - $0 < Self.keepaliveTime } ?? false
-        return Self.hasData(sent, besides: mayHaveRenewed ? [Self.response, Self.initiation] : [Self.response])
-            || Self.hasData(received, besides: [Self.response, Self.initiation])
+        let handshake = [TrafficCounters.response, TrafficCounters.initiation]
+        return Self.hasData(sent, besides: mayHaveRenewed ? handshake : [TrafficCounters.response])
+            || Self.hasData(received, besides: handshake)
     }
 
     /// Whether the bytes are more than one of these handshake messages and two keepalives.
     private static func hasData(_ bytes: UInt64, besides handshakes: [UInt64]) -> Bool {
-        !([0] + handshakes).contains { [$0, $0 + keepalive, $0 + 2 * keepalive].contains(bytes) }
+        let keepalive = TrafficCounters.keepalive
+        return !([0] + handshakes).contains { [$0, $0 + keepalive, $0 + 2 * keepalive].contains(bytes) }
     }
 }

@@ -10,6 +10,11 @@ package struct TrafficCounters: Hashable, Sendable {
         self.sent = sent
         self.received = received
     }
+
+    /// The sizes of WireGuard's own messages (WireGuard paper, §5.4 and §6.5). A keepalive gets no answer.
+    static let keepalive: UInt64 = 32
+    static let response: UInt64 = 92
+    static let initiation: UInt64 = 148
 }
 
 /// Watches the paths in use that are otherwise idle or quiet.
@@ -24,7 +29,7 @@ struct TrafficWatch: Sendable {
         case ended(NodeID)
         /// Packets have stopped arriving, although they were expected.
         case stalled(NodeID)
-        /// Packets leave, and not even a keepalive returns.
+        /// Packets leave, and not even a keepalive returns. Or the handshakes of both ends have crossed.
         case invalidate(NodeID)
         /// So much has passed since the last test that another one costs little beside it.
         case test(NodeID)
@@ -49,6 +54,13 @@ struct TrafficWatch: Sendable {
             if let streamSince, receivedAt - streamSince >= TrafficWatch.minStream { return true }
             guard let unansweredSince, let sentAt else { return false }
             return sentAt - unansweredSince >= TrafficWatch.readInterval
+        }
+
+        /// Whether the peer's initiation has arrived in place of an answer. That looks like traffic, but may go on for
+        /// minutes, and only a test brings in the `HandshakeWatch`.
+        func hasCrossed(_ new: TrafficCounters) -> Bool {
+            guard let counters, new.received == counters.received &+ TrafficCounters.initiation else { return false }
+            return unansweredSince != nil || new.sent > counters.sent &+ TrafficCounters.response
         }
     }
 
@@ -81,8 +93,6 @@ struct TrafficWatch: Sendable {
     private static let testInterval = Duration.seconds(18)
     /// Far more than the tests of both ends add, so that they cannot keep each other going.
     private static let bytesPerTest: UInt64 = 4_096
-    /// The size of WireGuard's keepalive, which gets no answer.
-    private static let keepaliveSize: UInt64 = 32
     private static let keepaliveDelay = Duration.seconds(10)
 
     mutating func notePacket(of node: NodeID, at now: Instant) -> [Effect] {
@@ -135,14 +145,15 @@ struct TrafficWatch: Sendable {
         var effects = wakeUsedPaths(countersOf, now)
         for (node, var use) in uses.sorted(by: { $0.key < $1.key }) {
             let counters = countersOf(node) ?? TrafficCounters()
+            let hasCrossed = use.hasCrossed(counters)
             if let previous = use.counters, counters.received != previous.received {
-                let isData = counters.received > previous.received &+ Self.keepaliveSize
+                let isData = counters.received > previous.received &+ TrafficCounters.keepalive
                 if !isData || now - use.receivedAt >= Self.maxStreamGap { use.streamSince = nil }
                 use.gap = use.streamSince == nil ? .zero : now - use.receivedAt
                 if isData { use.streamSince = use.streamSince ?? now }
                 use.receivedAt = now
                 use.unansweredSince = nil
-            } else if let previous = use.counters, counters.sent > previous.sent &+ Self.keepaliveSize {
+            } else if let previous = use.counters, counters.sent > previous.sent &+ TrafficCounters.keepalive {
                 use.unansweredSince = use.unansweredSince ?? now
                 use.sentAt = now
             }
@@ -160,9 +171,10 @@ struct TrafficWatch: Sendable {
             }
             let bytes = counters.sent &+ counters.received
             let lastTest = use.lastTest ?? (bytes, now)
-            let isTestDue = bytes &- lastTest.bytes >= Self.bytesPerTest && now - lastTest.at >= Self.testInterval
+            let isBusy = bytes &- lastTest.bytes >= Self.bytesPerTest
+            let isTestDue = (isBusy || hasCrossed) && now - lastTest.at >= Self.testInterval
             use.lastTest = isTestDue ? (bytes, now) : lastTest
-            if isTestDue { effects.append(.test(node)) }
+            if isTestDue { effects.append(hasCrossed ? .invalidate(node) : .test(node)) }
             let hasEnded = now - use.receivedAt >= Self.idleTime && !isHeld(node)
             uses[node] = hasEnded ? nil : use
             if hasEnded { effects.append(.ended(node)) }
@@ -174,7 +186,7 @@ struct TrafficWatch: Sendable {
         var used: [NodeID] = []
         for (node, idleness) in idle where uses[node] == nil && now - idleness.since < Self.idleTime {
             guard let received = countersOf(node)?.received else { continue }
-            if let previous = idleness.received, received > previous &+ Self.keepaliveSize { used.append(node) }
+            if let previous = idleness.received, received > previous &+ TrafficCounters.keepalive { used.append(node) }
             idle[node]?.received = received
         }
         for node in used { idle[node] = nil }

@@ -90,7 +90,7 @@ import Testing
     }
 
     @Test(arguments: [nil, "oifname cni0 drop"])
-    func `without a container, the cure for a policy also opens the way out, and that of clients`(rule: String?) throws {
+    func `the cure for a policy also opens the ways that doctor has not tested`(rule: String?) throws {
         var facts = Facts()
         facts.network = try IPv4Block(parsing: "10.244.0.0/16")
         facts.drops = [.init(traffic: .toContainers, chain: "inet mine forward", rule: rule, output: "cni0")]

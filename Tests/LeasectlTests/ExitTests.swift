@@ -20,6 +20,20 @@ import Testing
         #expect(run.errors.contains("feltd is not running"))
     }
 
+    @Test(arguments: [([], "6"), (["--timeout", "2"], "2")])
+    func `status waits longer for machines on slow links, unless a time is given`(flags: [String], seconds: String)
+        throws
+    {
+        let cluster = FakeCluster(size: 2)
+        var (answers, members) = (cluster.answers, cluster.members)
+        members[1].rttMilliseconds = 250
+        answers["members"] = ["\"result\":" + (try JSONValue(encoding: members).line)]
+        answers["fleet"] = nil
+        let feltd = try FakeFeltd(answers)
+        let run = try LeasectlRun(["status", "--all"] + flags, environment: ["LEASECTL_SOCKET": feltd.path])
+        #expect(run.errors.contains("within \(seconds)"), "\(run.errors)")
+    }
+
     @Test(arguments: [
         ["frobnicate"], ["list", "--frob"], ["list", "alpha", "surplus"], ["get"], ["get", "10.244.1.7/24"],
         ["list", "-o", "xml"],

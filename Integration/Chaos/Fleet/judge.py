@@ -160,7 +160,7 @@ class Judge:
             if self.model.is_healthy and row.get("liveness") != "alive" and not self.has_rough_former():
                 return Failure("alarm", f"{asker.name} misses {one.name}: {row}")
         if self.model.is_healthy and ended.returncode and is_current and not self.has_rough_former():
-            shown = self.lab.computers[asker.name].attempt("leasectl status --all").stdout
+            shown = "\n".join(f"  {row}" for row in rows.values() if row.get("problems") or not row["answered"])
             return Failure("alarm", f"all works, but `status --all` fails on {asker.name}:\n{shown}")
         return None
 

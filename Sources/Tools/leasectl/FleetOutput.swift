@@ -78,6 +78,11 @@ struct FleetStatus {
     private static let maxFaults = 20
 
     func run() throws {
+        var options = options
+        if options.givenTimeout == nil {
+            // On a slow link, the default leaves no time to repeat a lost question.
+            options.timeout += try options.connect().call(ControlMethods.members).answerDelay * 2 / .seconds(1)
+        }
         let client = try options.connect()
         // The rest of the time is for feltd's own answers.
         let request = FleetRequest(

@@ -150,9 +150,10 @@ struct GlobalOptions: ParsableArguments {
             "The database to read while the daemon is down (default: /var/lib/felt/felt.db).", valueName: "path"))
     var givenDatabase: String?
     @Option(
+        name: .customLong("timeout"),
         help: ArgumentHelp("How long to wait for an answer, such as 30s or 2m (default: 5s).", valueName: "duration"),
         transform: seconds(in:))
-    var timeout = 5.0
+    var givenTimeout: Double?
     @Option(
         name: [.customShort("o", allowingJoined: true), .customLong("output")],
         help: ArgumentHelp(
@@ -162,6 +163,11 @@ struct GlobalOptions: ParsableArguments {
     var wide = false
     @Flag(help: "Omit the table's header.")
     var noHeaders = false
+
+    var timeout: Double {
+        get { givenTimeout ?? 5 }
+        set { givenTimeout = newValue }
+    }
 
     func validate() throws {
         do {

@@ -42,6 +42,25 @@ import Testing
         #expect(cluster.run(for: timeout) { $0.nodes[joiner].claim?.claimClass == .confirmed }, "seed \(seed)")
     }
 
+    @Test(arguments: [(UInt64(8), Liveness.unreachable), (40, .suspect)])
+    func `a seed that was suspected before a crowd arrived gets more time`(members: UInt64, expected: Liveness) {
+        var detector = FailureDetector(nodeID: NodeID(bits: 0), incarnation: 1, timing: GossipTiming(), seed: 1)
+        let seed = NodeRecord.ofTest(1)
+        _ = detector.handle(.record(seed, .alive, incarnation: 5), at: .zero)
+        let update = LivenessUpdate(nodeID: seed.nodeID, incarnation: 5, liveness: .suspect, accuser: NodeID(bits: 99))
+        _ = detector.handle(.rumours([.init(update: update, signed: 5)]), at: .zero)
+        for number in 2...members {
+            _ = detector.handle(.record(.ofTest(number), .alive, incarnation: 5), at: .zero)
+            _ = detector.handle(.massStart, at: .zero)
+        }
+        func liveness(during seconds: ClosedRange<Int>) -> Liveness? {
+            for second in seconds { _ = detector.handle(.tick, at: .zero + .seconds(second)) }
+            return detector.members[seed.nodeID]?.liveness
+        }
+        #expect(liveness(during: 1...8) == expected)
+        #expect(liveness(during: 9...20) == .unreachable)
+    }
+
     @Test func `slow updates are no flood, and many at once are one until they have drained`() {
         var rate = UpdateRate()
         var now = Instant.zero

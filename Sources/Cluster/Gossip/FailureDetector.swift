@@ -126,6 +126,7 @@ struct FailureDetector: Sendable {
     /// Until then the score counts as at least `starvedScore`. Nil unless the process has just stalled, or has
     /// started in a crowd.
     private var starvedUntil: Instant?
+    private var hasStartedInCrowd = false
     private var isSynchronised = false
     /// When this node writes to its fixed helpers next. Nil if it is not behind NAT.
     private var nextKeepalive: Instant?
@@ -253,7 +254,7 @@ struct FailureDetector: Sendable {
             planReprobes(now)
         case .search: search(now)
         case .paused(let span): paused(for: span, now)
-        case .massStart: if liveCount >= Self.crowd { starvedUntil = now + Self.crowdedTime }
+        case .massStart: if liveCount >= Self.crowd { noteCrowd(now) }
         case .tick: break
         }
         advance(now)
@@ -640,6 +641,13 @@ struct FailureDetector: Sendable {
         pings.delayAll(by: span)
         suspicions.delayAll(by: span)
         for subject in unwatched { members[subject]?.excuse(span) }
+    }
+
+    /// The seeds are the busiest, and may be suspected while this node knows only them. Such a suspicion is far too short.
+    private mutating func noteCrowd(_ now: Instant) {
+        if !hasStartedInCrowd { suspicions.delayAll(by: Self.crowdedTime) }
+        hasStartedInCrowd = true
+        starvedUntil = now + Self.crowdedTime
     }
 
     // MARK: Probes

@@ -198,8 +198,7 @@ def set_up(options: argparse.Namespace, folder: str, stack: ExitStack) -> dict[s
         if pair := add(name, tunnel):
             felt = stack.enter_context(Felt(pair.network, f"{folder}/{len(pairs)}", program))
             pair.start(felt, flags)
-            if name.startswith("Felt"):
-                pair.serve_names(felt)
+            pair.serve_names(felt)
     for tunnel in MTUS:
         if pair := add(f"bare, {tunnel}", tunnel):
             pair.connect_by_hand()

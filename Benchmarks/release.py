@@ -59,11 +59,11 @@ GOSSIP = [
 ]
 
 
-def run_benchmark(script: str, build: Build, options: str) -> Any:
+def run_benchmark(script: str, build: Build, options: str, *more: str) -> Any:
     """Runs one round, and returns the JSON that the script has written."""
     with tempfile.NamedTemporaryFile("r", suffix=".json") as results:
         words = [sys.executable, str(HERE / script), "--feltd", str(build.feltd), "--json", results.name]
-        with subprocess.Popen([*words, *options.split()], stdout=subprocess.DEVNULL) as process:
+        with subprocess.Popen([*words, *options.split(), *more], stdout=subprocess.DEVNULL) as process:
             try:
                 process.wait()
             except BaseException:
@@ -76,12 +76,16 @@ def run_benchmark(script: str, build: Build, options: str) -> Any:
         return json.load(results)
 
 
-def packets(build: Build) -> dict[str, Round]:
-    figures: Round = {}
-    for setup, samples in run_benchmark("packets.py", build, r"--rounds 3 --only ^Felt,.(vxlan|host-gw)$").items():
+def packets(build: Build, former: Build) -> dict[str, Round]:
+    """Both builds run in one process and alternate within seconds, because the machine's speed drifts."""
+    figures: dict[str, Round] = {build.name: {}, former.name: {}}
+    options = "--rounds 5 --only ^(Felt|former),.(vxlan|host-gw)$"
+    for setup, samples in run_benchmark("packets.py", build, options, "--former", str(former.feltd)).items():
+        program, backend = setup.split(", ")
+        name = build.name if program == "Felt" else former.name
         for unit, column in zip(("round trips/s", "connections/s", "Gbit/s"), zip(*samples, strict=True), strict=True):
-            figures[Figure(f"{setup.removeprefix('Felt, ')}: {unit}", is_rate=True)] = median(column)
-    return {build.name: figures}
+            figures[name][Figure(f"{backend}: {unit}", is_rate=True)] = median(column)
+    return figures
 
 
 def joins(build: Build) -> dict[str, Round]:
@@ -200,7 +204,7 @@ def main() -> int:
     builds = [Build(NEW, options.programs), options.former]
     gossiping = builds + ([options.gossip_former] if options.gossip_former else [])
     benchmarks: dict[str, tuple[Benchmark, list[Build]]] = {
-        "packets": (packets, builds),
+        "packets": (lambda build: packets(build, options.former), builds[:1]),
         "joins": (joins, builds),
         "gossip": (lambda build: gossip(build, options.nodes), gossiping),
     }

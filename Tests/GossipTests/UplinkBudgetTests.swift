@@ -108,6 +108,25 @@ import Testing
         #expect(shopsReport(on: offices[0])?.bytes == [3])
     }
 
+    @Test func `a command on an idle path waits for a slow contact, and is sent once`() {
+        let office = offices[0]
+        for isActive in [true, false] {
+            cluster.give(.traffic(with: id(shop), isActive: isActive), to: office)
+            cluster.give(.traffic(with: id(office), isActive: isActive), to: shop)
+            cluster.run(for: .seconds(10))
+        }
+        cluster.network.links[contact] = SlowLink(roundTrip: .seconds(2))
+        cluster.run(for: .seconds(300))
+        let before = cluster.nodes[shop].datagramsSent
+        _ = ask(.command(.release, dryRun: true), of: shop, on: office)
+        cluster.run(for: .seconds(6))
+        guard case .answered = cluster.nodes[office].replies[number] else {
+            return _ = Issue.record("the command has got no answer")
+        }
+        // A beacon or a ping may come in between.
+        #expect(cluster.nodes[shop].datagramsSent - before <= 3)
+    }
+
     @Test func `a path in use outlasts the only contact, and carries the reports`() {
         let office = offices[0]
         cluster.give(.traffic(with: id(shop), isActive: true), to: office)

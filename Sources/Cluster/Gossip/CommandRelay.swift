@@ -90,15 +90,16 @@ struct CommandRelay: Sendable {
 
     // MARK: Requests of this node
 
-    /// - Parameter member: the target. Nil if it is no member.
+    /// - Parameter liveness: the target's. Nil if it is no member.
     mutating func send(
-        _ request: PeerRequest, number: UInt64, to target: NodeID, _ member: Member?, _ now: Instant
+        _ request: PeerRequest, number: UInt64, to target: NodeID, _ liveness: Liveness?, _ roundTrip: RoundTrip,
+        _ now: Instant
     ) -> [Effect] {
-        guard let member else { return [.ended(number, .unknown)] }
-        guard member.liveness.isLive else { return [.ended(number, .absent)] }
+        guard let liveness else { return [.ended(number, .unknown)] }
+        guard liveness.isLive else { return [.ended(number, .absent)] }
         guard pending.count < Self.maxPending, pending[number] == nil else { return [.ended(number, .unanswered)] }
-        let interval = max(Self.minInterval, member.roundTrip.timeout)
-        let attempts = Int((max(Self.minTimeout, member.roundTrip.failureTimeout) / interval).rounded(.up))
+        let interval = max(Self.minInterval, roundTrip.timeout)
+        let attempts = Int((max(Self.minTimeout, roundTrip.failureTimeout) / interval).rounded(.up))
         pending[number] = Pending(
             request: request, target: target, attemptsLeft: attempts, interval: interval, nextAttempt: now)
         return advance(now)

@@ -558,9 +558,7 @@ struct GossipParts: ~Copyable, Sendable {
             case .waiting(let machine): effects.append(.event(.waiting(machine)))
             case .move(nodeID, let subnet): feedLedger(.command(.pin(subnet)), now)
             case .move(let node, let subnet):
-                let request = PeerRequest.command(.pin(subnet), dryRun: false)
-                carryOut(
-                    relay.send(request, number: random.next(), to: node, members[node], now), now)
+                send(.command(.pin(subnet), dryRun: false), number: random.next(), to: node, now)
             case .show: if let shown = access?.shown { feedLedger(.access(shown), now) }
             case .spread(let toAll):
                 let fanout = RosterOffers.fanout(members: liveCount)
@@ -820,8 +818,7 @@ struct GossipParts: ~Copyable, Sendable {
             route = budget.route(request, number: number, to: peer, table, detector, isMetered: isMetered, now)
         }
         switch route {
-        case .send(let request, let target):
-            carryOut(relay.send(request, number: number, to: target, members[target], now), now)
+        case .send(let request, let target): send(request, number: number, to: target, now)
         case .end(let reply): effects.append(.requestEnded(number, reply))
         }
     }
@@ -829,8 +826,12 @@ struct GossipParts: ~Copyable, Sendable {
     private mutating func sendReports(_ now: Instant) {
         guard let contact, let table = ledger?.table else { return }
         for (request, keeper, number) in budget.sendReports(contact: contact, table, detector, now, using: &random) {
-            carryOut(relay.send(request, number: number, to: keeper, members[keeper], now), now)
+            send(request, number: number, to: keeper, now)
         }
+    }
+
+    private mutating func send(_ request: PeerRequest, number: UInt64, to node: NodeID, _ now: Instant) {
+        carryOut(relay.send(request, number: number, to: node, members[node]?.liveness, roundTrip(to: node), now), now)
     }
 
     // MARK: Joining

@@ -35,6 +35,14 @@ package struct RoundTrip: Hashable, Sendable {
     /// How long to wait before giving up. It leaves time for a second attempt.
     package var failureTimeout: Duration { min(timeout * 3, Self.maxFailureTimeout) }
 
+    /// A guess for the way through a relay. What the relay takes longer lies on its own link, which is crossed twice.
+    package func through(_ relay: RoundTrip) -> RoundTrip {
+        guard relay.average > average else { return self }
+        var detour = relay
+        detour.average += relay.average - average
+        return detour.timeout > timeout ? detour : self
+    }
+
     package mutating func addSample(_ span: Duration) {
         let sample = UInt32(clamping: min(max(span.wholeNanoseconds / 1_000, 0), 60_000_000))
         // A neighbour answers promptly again after a stall. The average would take many rounds to forget that.

@@ -246,7 +246,11 @@ package struct PathTable: Sendable {
         var roundTrip = peers[node]?.roundTrip ?? RoundTrip()
         let mayBeNear = peers[node]?.published.endpoints.first.map(surroundings.mayShareSite) ?? true
         if !mayBeNear { roundTrip.isRemote = true }
-        return roundTrip
+        // Nothing measures a dormant path.
+        guard let peer = peers[node], peer.isDormant, let contact = peer.goBetween.flatMap({ peers[$0] }) else {
+            return roundTrip
+        }
+        return roundTrip.through(contact.roundTrip)
     }
 
     package func works(_ node: NodeID) -> Bool { peers[node]?.works == true }

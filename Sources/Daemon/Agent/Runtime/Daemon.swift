@@ -204,11 +204,12 @@ actor Daemon {
     }
 
     private func tick() {
-        if let due = routing.nextDeadline, due <= clock.now { feedRouting(.tick) }
-        if let due = keyKeeper.nextDeadline, due <= clock.now { feedKeyKeeper(.tick(live: gossip.liveKeyPeers)) }
-        if let due = storeKeeper.nextDeadline, due <= clock.now { feedStoreKeeper(.tick) }
-        if let due = addresses.nextDeadline, due <= clock.now { feedAddresses(.tick) }
-        if let due = namePlanner.nextDeadline, due <= clock.now { feedNames(.tick) }
+        let now = clock.now
+        if let due = routing.nextDeadline, due <= now { feedRouting(.tick) }
+        if let due = keyKeeper.nextDeadline, due <= now { feedKeyKeeper(.tick(live: gossip.liveKeyPeers)) }
+        if let due = storeKeeper.nextDeadline, due <= now { feedStoreKeeper(.tick) }
+        if let due = addresses.nextDeadline, due <= now { feedAddresses(.tick) }
+        if let due = namePlanner.nextDeadline, due <= now { feedNames(.tick) }
         feedGossip(.tick)
     }
 

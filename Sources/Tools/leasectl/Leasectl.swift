@@ -151,7 +151,9 @@ struct GlobalOptions: ParsableArguments {
     var givenDatabase: String?
     @Option(
         name: .customLong("timeout"),
-        help: ArgumentHelp("How long to wait for an answer, such as 30s or 2m (default: 5s).", valueName: "duration"),
+        help: ArgumentHelp(
+            "How long to wait for an answer, such as 30s or 2m (default: 5s, more for status on slow links).",
+            valueName: "duration"),
         transform: seconds(in:))
     var givenTimeout: Double?
     @Option(

@@ -89,8 +89,8 @@ import Testing
         #expect(ids(dropped) == ["gossip-blocked"])
     }
 
-    @Test(arguments: [nil, "oifname cni0 drop"])
-    func `the cure for a policy also opens the ways that doctor has not tested`(rule: String?) throws {
+    @Test(arguments: [nil, "oifname cni0 drop", "iifname flannel.1 drop"])
+    func `a cure also opens the ways that doctor has not tested`(rule: String?) throws {
         var facts = Facts()
         facts.network = try IPv4Block(parsing: "10.244.0.0/16")
         facts.drops = [.init(traffic: .toContainers, chain: "inet mine forward", rule: rule, output: "cni0")]
@@ -101,7 +101,8 @@ import Testing
         ]
         let fix = try #require(Diagnosis.findings(of: facts).first { $0.id == "forward-drop" }).fix
         #expect(fix.contains(#"iifname "flannel.1""#))
-        for way in [#"oifname "flannel.1""#, #"iifname "felt-clients""#, #"oifname "felt-clients""#] {
+        #expect(fix.contains(#"iifname "felt-clients""#) == (rule != "iifname flannel.1 drop"))
+        for way in [#"oifname "flannel.1""#, #"oifname "felt-clients""#] {
             #expect(fix.contains(way) == (rule == nil))
         }
     }

@@ -66,11 +66,11 @@ struct FirewallDrop: Equatable {
         return [drop]
     }
 
-    /// doctor cannot send a client's packets. A policy would also drop those of a client that is added later.
+    /// doctor cannot send a client's packets, and a client may be added later.
     private func untestedClientDevice(_ facts: Facts) -> [String?] {
-        let hasClients = facts.status?.guests?.clients.isEmpty == false
+        let concernsTunnel = facts.tunnels.compactMap(\.device).contains { rule?.contains($0) == true }
         // The rules for firewalld name no interface.
-        return (rule == nil || hasClients) && !isFirewalld ? [facts.instance.clientDevice] : []
+        return concernsTunnel || isFirewalld ? [] : [facts.instance.clientDevice]
     }
 
     /// The conditions of one rule. An empty list or nil is no condition.

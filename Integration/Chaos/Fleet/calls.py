@@ -1,12 +1,14 @@
-"""Real packets: many TCP calls at once, each of which carries packets of the full size in both directions."""
+"""Real packets: many calls at once. Those over TCP carry packets of the full size in both directions."""
 
 import asyncio
+import itertools
 import socket
 from collections.abc import Iterable
 from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass
 from functools import partial
 
+from model import UDP_PORT
 from world import Space
 
 BLOCK = bytes(range(256)) * 16
@@ -41,6 +43,26 @@ async def answer(callee: Space, pause: float, reader: asyncio.StreamReader, writ
     writer.close()
 
 
+async def answer_datagrams(callee: Space, listener: socket.socket) -> None:
+    loop = asyncio.get_running_loop()
+    while True:
+        with suppress(OSError):
+            _, sender = await loop.sock_recvfrom(listener, 64)
+            listener.sendto(callee.space.encode(), sender)
+
+
+async def ask_by_datagram(call: Call) -> str:
+    """Repeats its question as TCP would."""
+    loop = asyncio.get_running_loop()
+    with new_socket(call.caller, call.address, socket.SOCK_DGRAM) as caller:
+        for attempt in itertools.count():
+            caller.sendto(b"?", (call.address, call.port))
+            with suppress(TimeoutError):
+                received = await asyncio.wait_for(loop.sock_recv(caller, 64), 2**attempt)
+                break
+    return "" if received == call.callee.space.encode() else "connects, but gets another answer"
+
+
 async def resolve(call: Call) -> list[str]:
     labels = b"".join(bytes([len(label)]) + label for label in call.name.encode().split(b"."))
     query = bytes.fromhex("0001 0100 0001 0000 0000 0000") + labels + bytes.fromhex("00 0001 0001")
@@ -62,6 +84,8 @@ async def place(call: Call, seconds: float) -> str:
                 if (found := await resolve(call)) != [call.address]:
                     return f"finds {found} for {call.name}"
             stage = "gets no connection"
+            if call.port == UDP_PORT:
+                return await ask_by_datagram(call)
             with new_socket(call.caller, call.address) as caller:
                 await loop.sock_connect(caller, (call.address, call.port))
                 stage = "connects, but gets no large answer"
@@ -77,12 +101,18 @@ async def place(call: Call, seconds: float) -> str:
 async def place_all(calls: list[Call], seconds: float, pause: float) -> list[str]:
     async with AsyncExitStack() as stack:
         for callee, wildcard, port in {(call.callee, "::" if ":" in call.address else "", call.port) for call in calls}:
-            listener = new_socket(callee, wildcard)
+            listener = new_socket(callee, wildcard, socket.SOCK_DGRAM if port == UDP_PORT else socket.SOCK_STREAM)
             listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             if wildcard:
                 listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
             listener.bind((wildcard, port))
-            stack.callback((await asyncio.start_server(partial(answer, callee, pause), sock=listener)).close)
+            if port == UDP_PORT:
+                stack.enter_context(listener)
+                answering = asyncio.create_task(answer_datagrams(callee, listener))
+                stack.push_async_callback(asyncio.wait, [answering])
+                stack.callback(answering.cancel)
+            else:
+                stack.callback((await asyncio.start_server(partial(answer, callee, pause), sock=listener)).close)
         return await asyncio.gather(*(place(call, 2 * seconds + pause if pause else seconds) for call in calls))
 
 

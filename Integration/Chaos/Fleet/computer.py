@@ -72,6 +72,9 @@ class Computer(Machine):
     def start(self) -> None:
         self.process = self.spawn(self.daemon, "log")
 
+    def has_ended(self) -> bool:
+        return self.process is not None and self.process.poll() is not None
+
     def stop(self) -> None:
         if self.process:
             self.process.send_signal(signal.SIGTERM)
@@ -113,7 +116,9 @@ class Computer(Machine):
 
     def start_container(self) -> None:
         """Starts it in the present subnet, with the name `app`, as a runtime would."""
-        wait_for(lambda: "" if self.lease() else f"{self.name} has no subnet", 300)
+        wait_for(lambda: "" if self.lease() or self.has_ended() else f"{self.name} has no subnet", 300)
+        if not self.lease():
+            raise AssertionError(f"feltd on {self.name} has ended: {run('tail', '-n', '3', str(self.home / 'log'))}")
         for link in ("pod", "cni0"):
             try_run("ip", "-n", self.space, "link", "del", link)
         self.add_container()

@@ -6,8 +6,7 @@ from collections.abc import Callable
 from lab import MISTAKES
 from model import ADMIN
 from rules import Rules
-
-Story = list[list[str]]
+from story import Story
 
 
 class Author:
@@ -130,8 +129,28 @@ class Author:
             if self.one_in(4):
                 self.add("sleep", self.chance.choice([300, 1300]))
             self.check()
+        if self.one_in(2):
+            self.end_faults()
         self.add("sleep", 1300)
         self.check()
+
+    def end_faults(self) -> None:
+        """Only a fleet that has recovered owes its budgets and a clean `status`."""
+        rules = self.rules
+        for site in rules.sites:
+            self.add("uplink", site, "up")
+        for pair in list(rules.providers):
+            self.add("provider", *sorted(pair), "nothing")
+        for name in rules.machines:
+            self.add("start", name)
+            self.add("disk", name, "free")
+            self.add("printer", name, "on")
+        for name in rules.machines:
+            if rules.settling:
+                self.check()
+            self.add("cure", name)
+        if rules.settling:
+            self.check()
 
 
 def draw(seed: int, steps: int, has_former: bool) -> Story:

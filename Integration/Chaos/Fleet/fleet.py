@@ -16,15 +16,17 @@ from pathlib import Path
 
 sys.path += [str(Path(__file__).resolve().parents[2] / name) for name in ("PythonLab", "PathMatrix")]
 
-from draw import Story, draw
+from draw import draw
 from judge import Judge
 from lab import Failure, Lab
 from network import sweep
 from rules import Rules
+from story import STEPS, BadStory, Story, read, usage
 from world import PREFIX, World
 
 # Without these, no other step applies.
 SETUP = ("backend", "site", "machine")
+PROGRAMS = ".build/release"
 
 
 @dataclass
@@ -80,7 +82,8 @@ def play(story: Story, keep: Path, options: argparse.Namespace) -> Result:
 def save(result: Result, lab: Lab, keep: Path) -> None:
     shutil.rmtree(keep, ignore_errors=True)
     keep.mkdir(parents=True)
-    (keep / "story").write_text("\n".join(result.lines) + "\n")
+    lines = result.lines if ["check"] in result.story else [*result.lines, "check"]
+    (keep / "story").write_text("\n".join(lines) + "\n")
     for name, computer in lab.computers.items():
         if (computer.home / "log").exists():
             shutil.copy(computer.home / "log", keep / f"{name}.log")
@@ -113,13 +116,30 @@ def shorten(failed: Result, keep: Path, options: argparse.Namespace) -> Result:
     return failed
 
 
-def read(file: Path) -> Story:
-    return list(filter(None, (shlex.split(line, comments=True) for line in file.read_text().splitlines())))
+def stories(options: argparse.Namespace) -> list[tuple[str, Story]]:
+    """With their names. A failure's file is named after its folder."""
+    has_former = bool(options.former)
+    if options.story:
+        names = [file.parent.name if file.name == "story" else file.stem for file in options.story]
+        return [(name, read(file, has_former)) for name, file in zip(names, options.story, strict=True)]
+    seeds = range(options.seed, options.seed + options.seeds)
+    return [(f"seed-{seed}", draw(seed, options.steps, has_former)) for seed in seeds]
+
+
+def repetition(keep: Path, options: argparse.Namespace) -> str:
+    if options.programs == PROGRAMS:
+        return f"make chaos STORY={keep}/story"
+    former = ["--former", options.former] if options.former else []
+    words = ["Integration/with-wireguard", sys.argv[0], "--programs", options.programs, *former]
+    return shlex.join([*words, "--story", f"{keep}/story"])
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--programs", default=".build/release")
+    steps = "A story has one step on each line:\n  " + "\n  ".join(map(usage, STEPS))
+    parser = argparse.ArgumentParser(
+        description=__doc__, epilog=steps, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("--programs", default=PROGRAMS)
     parser.add_argument("--former", default="", help="the last release's programs, which some machines then begin with")
     parser.add_argument("--seed", type=int, default=1, help="the first seed")
     parser.add_argument("--seeds", type=int, default=1, help="how many seeds")
@@ -131,13 +151,14 @@ def main() -> int:
     parser.add_argument("--verbose", action="store_true", help="print each step")
     options = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+    try:
+        named = stories(options)
+    except BadStory as error:
+        print(error, file=sys.stderr)
+        return 2
     sweep(PREFIX)
-    seeds = range(options.seed, options.seed + options.seeds)
-    stories = {file.stem: read(file) for file in options.story or []} or {
-        f"seed-{seed}": draw(seed, options.steps, bool(options.former)) for seed in seeds
-    }
     failed = 0
-    for name, story in stories.items():
+    for name, story in named:
         start, keep = time.monotonic(), options.keep / name
         result = play(story, keep, options)
         minutes = (time.monotonic() - start) / 60
@@ -146,8 +167,8 @@ def main() -> int:
             failed += 1
             if not options.keep_going:
                 result = shorten(result, keep, options)
-            print(*result.lines, result.failure, f"To repeat it: make chaos STORY={keep}/story\n", sep="\n", flush=True)
-    print(f"{len(stories) - failed} passed, {failed} failed")
+            print(*result.lines, result.failure, f"To repeat it: {repetition(keep, options)}\n", sep="\n", flush=True)
+    print(f"{len(named) - failed} passed, {failed} failed")
     return 1 if failed else 0
 
 

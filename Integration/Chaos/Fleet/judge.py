@@ -2,6 +2,7 @@
 
 import itertools
 import json
+import math
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -11,12 +12,14 @@ from calls import Call, outcomes
 from commands import run
 from computer import STATE
 from lab import Failure, Lab
-from model import DEVICE_PORT, PORTS, Member, Verdict
+from model import DEVICE_PORT, PORTS, UDP_PORT, Member, Verdict
 
 MAX_MEMORY_KIB = 48 * 1024
 MAX_DISK = 8 << 20
 # For each step and each hour.
 MAX_LOG = 40_000
+# feltd restores a flushed filter "at once" (internals/threat-model.md).
+GUARD_SECONDS = 5
 
 
 class Judge:
@@ -27,12 +30,15 @@ class Judge:
     def check(self, steps: int) -> None:
         self.tend_machines()
         deadline = time.monotonic() + self.model.time_to_settle
+        # A call that no earlier policy allows has no time to settle.
+        guarded = time.monotonic() + GUARD_SECONDS
+        closed_by = {call: guarded for call, verdict in self.calls().items() if verdict is Verdict.FORBIDDEN}
         self.model.catch_up()
         passed: set[Call] = set()
-        self.await_no(lambda: self.judge_packets(passed), deadline)
+        self.await_no(lambda: self.judge_packets(passed, closed_by), deadline)
         self.await_no(self.judge_reports, deadline)
         # A call that was lost by chance proves nothing, so the forbidden ones are placed once more.
-        self.await_no(lambda: self.judge_packets(passed), deadline)
+        self.await_no(lambda: self.judge_packets(passed, closed_by), deadline)
         self.judge_cleartext()
         self.judge_resources(steps + (time.monotonic() - self.start) / 3600)
         self.model.note_check()
@@ -40,6 +46,9 @@ class Judge:
     def sleep(self, seconds: int) -> None:
         """Calls are placed before the silence and answered after it, so the cluster must have settled."""
         calls = [call for call, verdict in self.calls().items() if verdict is Verdict.PASSES and call.port == PORTS[0]]
+        # The former release gives its clients no keepalive (CHANGELOG.md).
+        forgotten = [laptop for name, laptop in self.lab.laptops.items() if self.model.machines[name].is_former]
+        calls = [call for call in calls if call.caller not in forgotten]
         with ThreadPoolExecutor(1) as pool:
             waiting = pool.submit(outcomes, calls, self.timeout, seconds + 5)
             self.lab.step_sleep(str(seconds))
@@ -66,13 +75,15 @@ class Judge:
         """feltd never ends by itself. A runtime gives its containers new addresses when the subnet has changed."""
         for one in self.model.machines.values():
             computer = self.lab.computers[one.name]
-            if computer.process and computer.process.poll() is not None and one in self.model.members:
+            if computer.process and computer.has_ended() and one in self.model.members:
                 raise Failure("exit", f"feltd on {one.name} has ended with {computer.process.returncode}")
             if one.is_running and computer.lease() and computer.address_in_subnet(2) != computer.container_address:
                 if not one.may_move:
                     raise Failure("subnet", f"{one.name} has lost the subnet of {computer.container_address}")
                 computer.start_container()
                 self.model.disturb()
+            elif one.is_running and "FLANNEL_IPV6_SUBNET" in computer.lease() and not computer.container_ipv6:
+                computer.start_container()
 
     # Packets
 
@@ -81,7 +92,7 @@ class Judge:
         spaces = {caller.name: source.container}
         if caller.laptop:
             spaces[f"the laptop of {caller.name}"] = self.lab.laptops[caller.name]
-        targets = [(target.container, target.container_address, port, "app") for port in PORTS]
+        targets = [(target.container, target.container_address, port, "app") for port in (*PORTS, UDP_PORT)]
         if source.container_ipv6 and target.container_ipv6:
             targets += [(target.container, target.container_ipv6, port, "app") for port in PORTS]
         if callee.has_device:
@@ -111,6 +122,10 @@ class Judge:
             calls.update(self.calls_to(callee, caller))
         for one in powered:
             computer, stranger = self.lab.computers[one.name], self.lab.strangers.get(one.site)
+            if self.model.has_way_out(one):
+                internet, address = self.lab.world.internet, f"{self.lab.edges[one.site].network}.1"
+                call = Call(computer.container, internet, address, PORTS[0], f"{one.name} to the Internet")
+                calls[call] = Verdict.PASSES
             # Without feltd, nobody restores a flushed filter.
             if stranger and (one.is_running or one.is_untouched):
                 stranger.ip(f"route replace {computer.container_address} via {computer.address}")
@@ -119,14 +134,20 @@ class Judge:
                 calls[call] = Verdict.FORBIDDEN
         return calls
 
-    def judge_packets(self, passed: set[Call]) -> Failure | None:
+    def judge_packets(self, passed: set[Call], closed_by: dict[Call, float]) -> Failure | None:
         """Calls that may or may not pass are placed too: their packets must not leak."""
-        calls = self.calls()
+        calls, start = self.calls(), time.monotonic()
         results = outcomes((call for call in calls if call not in passed), self.timeout)
         passed.update(call for call, problem in results.items() if not problem and calls[call] is Verdict.PASSES)
         for call, problem in results.items():
             if calls[call] is Verdict.FORBIDDEN and (not problem or problem.startswith("connects")):
-                return Failure("open", f"the forbidden call of {call.description} connects")
+                failure = Failure("open", f"the forbidden call of {call.description} connects")
+                if start > closed_by.get(call, math.inf):
+                    raise failure
+                return failure
+        for one in self.model.members:
+            if one.is_running and self.model.has_ipv6(one) and not self.lab.computers[one.name].container_ipv6:
+                return Failure("dead", f"{one.name} has no IPv6 subnet")
         wanted = {call: problem for call, problem in results.items() if calls[call] is Verdict.PASSES}
         dead = [f"{call.description}: {problem}" for call, problem in wanted.items() if problem]
         return Failure("dead", f"{len(dead)} calls fail\n  " + "\n  ".join(dead[:8])) if dead else None
@@ -157,6 +178,8 @@ class Judge:
             has_fault = one.has_vpn or one.is_device_off and not one.is_former
             if has_fault and is_current and self.model.is_whole and not row.get("problems"):
                 return Failure("silent", f"{asker.name} shows no problem of {one.name}: {row}")
+            if one.has_vpn and is_current and self.model.is_whole and not ended.returncode:
+                return Failure("silent", f"`status --all` on {asker.name} exits with 0: {row}")
             if self.model.is_healthy and row.get("liveness") != "alive" and not self.has_rough_former():
                 return Failure("alarm", f"{asker.name} misses {one.name}: {row}")
         if self.model.is_healthy and ended.returncode and is_current and not self.has_rough_former():

@@ -196,6 +196,10 @@ class Lab:
         self.step_stop(name)
         self.computers[name].programs = self.world.programs
         self.step_start(name)
+        # As the upgrade notes say.
+        if laptop := self.laptops.get(name):
+            peer = run(*laptop.prefix, "wg", "show", "wg0", "peers").strip()
+            run(*laptop.prefix, "wg", "set", "wg0", "peer", peer, "persistent-keepalive", "25")
 
     def step_disk(self, name: str, state: str) -> None:
         self.on(name, f"! cat /dev/zero >{STATE}/filler" if state == "full" else f"rm {STATE}/filler")

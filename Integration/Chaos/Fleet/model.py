@@ -8,6 +8,8 @@ PORTS = (80, 5432)
 # A strict firewall of the owner's drops this one, on its way to the containers.
 CLOSED_PORT = 5432
 DEVICE_PORT = 9100
+# All others are ports of TCP.
+UDP_PORT = 5683
 # In milliseconds (reference/limits.md). The lab's links add a tenth as jitter.
 MAX_ROUND_TRIP = 3000 / 1.1
 
@@ -40,8 +42,10 @@ class Policy:
             return True
         if {caller, callee} & self.removed:
             return False
+        transport = "udp" if port == UDP_PORT else "tcp"
+        services = ("", transport, f"{transport}/{port}")
         return any(
-            source in self.names(caller) and target in self.names(callee) and service in ("", "tcp", f"tcp/{port}")
+            source in self.names(caller) and target in self.names(callee) and service in services
             for source, target, service in self.rules
         )
 
@@ -176,6 +180,13 @@ class Model:
         if any(one.name in self.policy.removed for one in pair):
             return Verdict.OPEN
         return Verdict.PASSES if self.talk(caller, callee) or self.keep_routes(caller, callee) else Verdict.OPEN
+
+    def has_way_out(self, one: Member) -> bool:
+        """doctor's cure for a closed firewall opens only the cluster's network."""
+        return one in self.members and one.is_running and one.firewall in ("", "strict") and not one.has_vpn
+
+    def has_ipv6(self, one: Member) -> bool:
+        return "--ipv6" in one.flags and "--ipv6" in self.machines[ADMIN].flags
 
     def keep_routes(self, one: Member, other: Member) -> bool:
         """While feltd is stopped, only relayed and idle paths pause."""

@@ -11,9 +11,7 @@ CALM = ("backend", "site", "machine", "check", "sleep", "backup", "mistake", "cr
 class Rules(Model):
     def apply(self, words: list[str]) -> bool:
         verb, *arguments = words
-        step = getattr(self, "step_" + verb.replace("-", "_"), None)
-        if step is None:
-            raise ValueError(f"{verb} is no step of a story")
+        step = getattr(self, "step_" + verb.replace("-", "_"))
         was_settled = self.settling == 0
         if not step(*arguments):
             return False

@@ -138,13 +138,14 @@ extension Integration {
             try await lab.joinByToken(.vxlan, flags: ["--ipv6", "--direct-routing"])
             try await node.pods[0].exchanges(with: peer.pods[0])
             #expect(try node.doctor().ids == [])
-            try node.namespace.run("nft", "table ip6 admin { chain c { type filter hook forward priority 0; drop; }; }")
-            try await lab.administrator.cure("ipv6-forward-drop", isAlone: true) { fix, rules in
-                #expect(rules.contains("table ip6 admin"))
-                let ends = try #require(fix.firstMatch(of: /accept the packets from (\S+) to (\S+)/))
-                try node.namespace.run("nft", "insert rule ip6 admin c ip6 saddr \(ends.1) ip6 daddr \(ends.2) accept")
+            for (chain, rule) in [
+                ("ip6 admin c", "nft 'table ip6 admin { chain c { type filter hook forward priority 0; drop; }; }'"),
+                ("ip6 raw PREROUTING", "ip6tables -t raw -A PREROUTING -d \(try #require(node.pods[0].ipv6)) -j DROP"),
+            ] {
+                try node.namespace.run("sh", "-c", rule)
+                try await lab.administrator.cure("ipv6-forward-drop", saying: [chain], isAlone: true)
+                try await node.pods[0].exchanges(with: peer.pods[0])
             }
-            try await node.pods[0].exchanges(with: peer.pods[0])
             let firewall = try NetworkFirewall(in: lab, dropping: "ip6 saddr fd00::/8")
             try await lab.administrator.search("ipv6-lost", on: peer)
             try await lab.administrator.cure("ipv6-lost", isAlone: true) { fix, _ in try firewall.open(as: fix) }

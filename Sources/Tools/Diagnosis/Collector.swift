@@ -587,14 +587,7 @@ package struct Collector {
         guard facts.isRunning, facts.carriesPackets else { return }
         progress("sending packets to and from the containers")
         let probe = containerProbe(&facts)
-        if let own = facts.ownSubnet, let ipv6 = facts.ipv6, ipv6.forwards,
-            let path = facts.paths.first(where: \.answersIPv6), let target = path.gateways?.ipv6,
-            ContainerPing.isLost(
-                to: target, from: own, ipv6.subnet, besides: facts.closedNetworks,
-                delay: facts.members.answerDelay(of: path.nodeID))
-        {
-            facts.ipv6?.peerOutOfReach = path.node
-        }
+        traceIPv6(&facts)
         let subjects = FirewallTrace.subjects(of: facts)
         guard !subjects.isEmpty else { return }
         progress("asking the kernel who drops packets")
@@ -635,6 +628,20 @@ package struct Collector {
         } catch {
             facts.unknown.append(.init(what: Facts.Unknown.droppingRules, reason: "\(error)"))
         }
+    }
+
+    private func traceIPv6(_ facts: inout Facts) {
+        guard let own = facts.ownSubnet, let ipv6 = facts.ipv6, ipv6.forwards,
+            let path = facts.paths.first(where: \.answersIPv6), let target = path.gateways?.ipv6
+        else { return }
+        let (closed, delay) = (facts.closedNetworks, facts.members.answerDelay(of: path.nodeID))
+        func isLost() -> Bool {
+            ContainerPing.isLost(to: target, from: own, ipv6.subnet, besides: closed, delay: delay)
+        }
+        guard isLost() else { return }
+        facts.ipv6?.peerOutOfReach = path.node
+        // Without a trace, the finding says where to look.
+        facts.ipv6?.drops = (try? FirewallTrace.dropsOfPings(to: target) { _ = isLost() }) ?? []
     }
 
     private func traceDevices(_ facts: inout Facts, _ progress: (String) -> Void) {

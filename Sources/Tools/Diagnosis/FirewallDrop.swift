@@ -14,7 +14,7 @@ struct FirewallDrop: Equatable {
     /// Whether iptables-legacy made it.
     var isLegacy = false
     /// The machine whose packets to Felt's ports are dropped, or the machine or device to which they go. Nil if it
-    /// may be any.
+    /// may be any, or if they are containers' IPv4 packets.
     var machine: AnyIPAddress?
     /// The packets' destination port.
     var port: UInt16 = 0
@@ -69,8 +69,8 @@ struct FirewallDrop: Equatable {
     /// doctor cannot send a client's packets, and a client may be added later.
     private func untestedClientDevice(_ facts: Facts) -> [String?] {
         let concernsTunnel = facts.tunnels.compactMap(\.device).contains { rule?.contains($0) == true }
-        // The rules for firewalld name no interface.
-        return concernsTunnel || isFirewalld ? [] : [facts.instance.clientDevice]
+        // The rules for firewalld name no interface, and clients have no IPv6.
+        return concernsTunnel || isFirewalld || isIPv6 ? [] : [facts.instance.clientDevice]
     }
 
     /// The conditions of one rule. An empty list or nil is no condition.
@@ -89,13 +89,13 @@ struct FirewallDrop: Equatable {
 
     private func matches(_ facts: Facts) -> [Match] {
         guard traffic.isForwarded else { return [portMatch(facts)] }
-        let network = facts.network.map { "\($0)" } ?? "NETWORK"
+        let network = (isIPv6 ? facts.status?.pool.ipv6Network : facts.network?.description) ?? "NETWORK"
         let underlay = facts.underlay?.name
         // Only these chains know the interfaces at which containers' packets enter and leave the machine.
-        let knowsInterfaces = ["ip", "inet"].contains(family) && name.lowercased() != "postrouting"
+        let knowsInterfaces = ["ip", "ip6", "inet"].contains(family) && name.lowercased() != "postrouting"
         let devices = facts.tunnels.map { $0.device ?? underlay }
         let ways = knowsInterfaces && !devices.isEmpty ? devices + untestedClientDevice(facts) : [nil]
-        return facts.openNetworks(within: network).flatMap { own in
+        return (isIPv6 ? [network] : facts.openNetworks(within: network)).flatMap { own in
             if traffic == .toContainers {
                 return ways.map { Match(sources: [network], destinations: [own], input: $0) }
             }

@@ -59,6 +59,29 @@ struct FirewallTrace {
         }
     }
 
+    /// Finds the rules that drop a container's pings to an IPv6 address, or their answers. A rule that is found stands
+    /// for both directions, because nothing answers a ping that was dropped.
+    static func dropsOfPings(to target: AnyIPAddress, ping: () -> Void) throws -> [FirewallDrop] {
+        let trace = try tracing(["saddr", "daddr"].map { "ip6 \($0) \(target) meta l4proto 58" }) { _, monitor in
+            // nft takes a moment to listen, and to print.
+            _ = monitor.wait(until: .now + .milliseconds(250))
+            ping()
+            _ = monitor.wait(until: .now + .milliseconds(250))
+            return TracedPacket.all(in: monitor.text)
+        }
+        guard
+            let packet = trace.first(where: { [$0.source, $0.destination].contains(target) && $0.droppingChain != nil }
+            ),
+            let chain = packet.droppingChain
+        else { return [] }
+        return inOriginalChains(
+            [Traffic.toContainers, .fromContainers].map {
+                FirewallDrop(
+                    traffic: $0, chain: chain, rule: packet.droppingRule, machine: target, input: packet.input,
+                    output: packet.output)
+            })
+    }
+
     /// Has the kernel trace the packets that meet one of these conditions, while `body` reads `nft monitor trace`.
     static func tracing<Result>(
         _ conditions: [String], _ body: (BlockedSignals, inout ChildProcess) throws -> Result

@@ -9,7 +9,7 @@ struct TracedPacket: Equatable {
     var source: AnyIPAddress
     var destination: AnyIPAddress
     var transport: Transport
-    /// For an echo, both ports are its identifier.
+    /// For an echo, both ports are its identifier, or 0 with IPv6.
     var sourcePort: UInt16
     var destinationPort: UInt16
     var input: String?
@@ -70,8 +70,9 @@ extension TracedPacket {
         func interface(_ name: Substring) -> String? {
             words.drop { $0 != name }.dropFirst().first.map { $0.filter { $0 != "\"" } }
         }
+        let isICMPv6 = words.contains("icmpv6")
         guard let source = address("saddr"), let destination = address("daddr"),
-            let transport = Transport.allCases.first(where: { port($0, "dport") != nil })
+            let transport = isICMPv6 ? .icmp : Transport.allCases.first(where: { port($0, "dport") != nil })
         else { return nil }
         self.init(
             source: source, destination: destination, transport: transport, sourcePort: port(transport, "sport") ?? 0,

@@ -10,6 +10,8 @@ struct IPv6Facts {
     var forwards = true
     /// A peer that answers this machine's pings, but not a container's.
     var peerOutOfReach: String?
+    /// The rule that drops those, once for each direction.
+    var drops: [FirewallDrop] = []
     /// Interfaces with an address from a router whose advertisements they now ignore.
     var deafInterfaces: [String] = []
     /// Bridges that have the node's whole IPv4 subnet and nothing of its IPv6 subnet.
@@ -52,18 +54,7 @@ enum IPv6Checks {
                         "The kernel drops the containers' IPv6 packets. feltd turns it on once its rules are in place.",
                     cure: .run("journalctl -u \(.unit) -p warning -n 20", note: "remove the cause that it names")))
         }
-        if let peer = ipv6.peerOutOfReach {
-            let rules = facts.ownersRefusals.filter { $0.family == .v6 && $0.isBetweenMembers }
-            let suspects = rules.isEmpty ? "" : " Look at \(rules.map { "`\($0.command)`" }.listed(3))."
-            findings.append(
-                Finding(
-                    .ipv6ForwardDrop, subject: "\(ipv6.subnet)",
-                    what: "\(peer) answers this machine over IPv6, but not its containers",
-                    why: "A forward chain here drops the containers' IPv6 packets, or they lack a route.\(suspects)",
-                    cure: .run(
-                        "nft list ruleset; ip6tables -S FORWARD",
-                        note: "in that chain, accept the packets from \(network(facts)) to \(network(facts))")))
-        }
+        if let peer = ipv6.peerOutOfReach { findings.append(forwardDrop(to: peer, ipv6, facts)) }
         findings += ipv6.deafInterfaces.map {
             Finding(
                 .ipv6AcceptRA, subject: $0, what: "\($0) ignores router advertisements, because forwarding is on",
@@ -81,6 +72,25 @@ enum IPv6Checks {
                         ?? .byHand(
                             "restart its containers, if CNI sets them up; otherwise run: \(.leasectl) network RUNTIME"))
             }
+    }
+
+    private static func forwardDrop(to peer: String, _ ipv6: IPv6Facts, _ facts: Facts) -> Finding {
+        let rules = facts.ownersRefusals.filter { $0.family == .v6 && $0.isBetweenMembers }
+        let suspects = rules.isEmpty ? "" : " Look at \(rules.map { "`\($0.command)`" }.listed(3))."
+        let culprit = ipv6.drops.first.map { "; \($0.chain) drops their packets: \($0.words)" }
+        let why =
+            culprit == nil
+            ? "A forward chain here drops the containers' IPv6 packets, or they lack a route.\(suspects)"
+            : "This machine's containers reach the others only over IPv4."
+        // A rule for the whole network would open Docker's internal networks.
+        let isCurable = !ipv6.drops.isEmpty && !facts.closedNetworks.contains { $0.family == .v6 }
+        let search = Cure.run(
+            "nft list ruleset; ip6tables -S FORWARD",
+            note: "in that chain, accept the packets from \(network(facts)) to \(network(facts))")
+        return Finding(
+            .ipv6ForwardDrop, subject: "\(ipv6.subnet)",
+            what: "\(peer) answers this machine over IPv6, but not its containers\(culprit ?? "")",
+            why: why, cure: isCurable ? FirewallDrop.remedy(for: ipv6.drops, facts) : search)
     }
 
     static func paths(_ facts: Facts) -> [Finding] {

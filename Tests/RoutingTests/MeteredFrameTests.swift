@@ -26,11 +26,11 @@ import Testing
     private func frame(from sender: Int, to receiver: Int) throws -> (bytes: [UInt8], hop: Endpoint) {
         var router = router(sender)
         let address = try #require(router.loopbackAddress(of: nodes[receiver]))
-        guard case .sendFrame(let bytes, let hop) = router.route(packet: [4], sentTo: address) else {
+        guard case .sendFrame(let bytes, let hop) = router.route(packet: [4], sentTo: address, at: .zero) else {
             throw DecodingFailure.truncated
         }
         #expect(router.takeWoken() == [nodes[receiver]])
-        _ = router.route(packet: [4], sentTo: address)
+        _ = router.route(packet: [4], sentTo: address, at: .zero)
         #expect(router.takeWoken() == [])
         return (bytes, hop)
     }
@@ -41,7 +41,7 @@ import Testing
         #expect(first == endpoints[hops[1]])
         for place in hops.indices.dropFirst() {
             var router = router(hops[place])
-            let action = router.route(frame: bytes, from: endpoints[hops[place - 1]])
+            let action = router.route(frame: bytes, from: endpoints[hops[place - 1]], at: .zero)
             let address = try #require(router.loopbackAddress(of: nodes[hops[0]]))
             let isLast = place == hops.count - 1
             #expect(action == (isLast ? .deliver([4], from: address) : .forward(to: endpoints[hops[place + 1]])))
@@ -49,9 +49,26 @@ import Testing
         }
     }
 
+    @Test(arguments: [([0], 1, true), ([0, 5], 6, true), ([0], 4, false), ([0, 5, 10], 11, false), ([], 1, false)])
+    func `of two handshakes that cross, one gives way`(sent: [Int], arrival: Int, isCrossing: Bool) throws {
+        let initiation = [1] + [UInt8](repeating: 0, count: 147)
+        var (lower, higher) = (router(0), router(4))
+        let toHigher = try #require(lower.loopbackAddress(of: nodes[4]))
+        let toLower = try #require(higher.loopbackAddress(of: nodes[0]))
+        for second in sent { _ = lower.route(packet: initiation, sentTo: toHigher, at: .zero + .seconds(second)) }
+        let now = Instant.zero + .seconds(arrival)
+        guard case .sendFrame(let theirs, _) = higher.route(packet: initiation, sentTo: toLower, at: now) else {
+            throw DecodingFailure.truncated
+        }
+        let delivery = FrameRouter.Action.deliver(initiation, from: toHigher)
+        #expect(lower.route(frame: theirs, from: endpoints[1], at: now) == (isCrossing ? .drop : delivery))
+        let ours = try frame(from: 0, to: 4).bytes.dropLast() + initiation
+        #expect(higher.route(frame: Array(ours), from: endpoints[1], at: now) == .deliver(initiation, from: toLower))
+    }
+
     @Test(arguments: [1, 2, 4]) func `a frame that a stranger repeats is not passed on`(relay: Int) throws {
         var router = router(relay)
         let bytes = try frame(from: 0, to: 3).bytes
-        #expect(router.route(frame: bytes, from: stranger) == .drop)
+        #expect(router.route(frame: bytes, from: stranger, at: .zero) == .drop)
     }
 }

@@ -49,6 +49,7 @@ package struct FrameRouter: Sendable {
         let address: IPv4Address
         /// The member that relayed the peer's latest frame. Answers go there until this node has a path of its own.
         var lastRelay: Endpoint?
+        var handshake = HandshakeTurn()
     }
 
     static let headerLength = 16
@@ -98,9 +99,10 @@ package struct FrameRouter: Sendable {
     package func loopbackAddress(of node: NodeID) -> IPv4Address? { peers[Self.tag(node)]?.address }
 
     /// WireGuard has sent a packet to a peer's loopback address.
-    package mutating func route(packet: [UInt8], sentTo address: IPv4Address) -> Action {
+    package mutating func route(packet: [UInt8], sentTo address: IPv4Address, at now: Instant) -> Action {
         guard let tag = owners[address], let peer = peers[tag] else { return .drop }
         wake(tag)
+        if peer.route != .unknown { peers[tag]?.handshake.noteSent(packet, at: now) }
         let hop: Endpoint?
         switch peer.route {
         case .direct(let endpoint, isShared: true): return .sendPacket(packet, to: endpoint)
@@ -119,7 +121,7 @@ package struct FrameRouter: Sendable {
 
     /// A frame has arrived. It is passed on only from one direct path to another, so it makes at most one hop.
     /// The contact of a metered sender or receiver does not count as one.
-    package mutating func route(frame: [UInt8], from source: Endpoint) -> Action {
+    package mutating func route(frame: [UInt8], from source: Endpoint, at now: Instant) -> Action {
         var reader = ByteReader(frame)
         guard let sender = try? reader.integer(UInt64.self), let receiver = try? reader.integer(UInt64.self),
             reader.remaining > 0, sender != receiver, let peer = peers[sender]
@@ -133,7 +135,8 @@ package struct FrameRouter: Sendable {
         {
             peers[sender]?.lastRelay = source
         }
-        return .deliver(Array(frame[Self.headerLength...]), from: peer.address)
+        let packet = Array(frame[Self.headerLength...])
+        return own < sender && peer.handshake.wouldCross(packet, at: now) ? .drop : .deliver(packet, from: peer.address)
     }
 
     private func nextHop(to receiver: UInt64, for sender: UInt64, at source: Endpoint) -> Endpoint? {

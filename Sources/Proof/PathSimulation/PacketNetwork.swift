@@ -228,7 +228,7 @@ final class PacketNetwork {
             return transmit(Packet(source: machine.endpoint, destination: endpoint, payload: payload), from: machine)
         }
         guard let process = machine.process, process.framePort == endpoint.port else { return }
-        carryOut(process.frames.route(packet: [0], sentTo: loopback), for: payload, frame: [], on: machine)
+        carryOut(process.frames.route(packet: [0], sentTo: loopback, at: now), for: payload, frame: [], on: machine)
     }
 
     /// A session is renewed after two minutes, and data that get no answer draw a keepalive (WireGuard paper, §6).
@@ -351,7 +351,7 @@ final class PacketNetwork {
             if admits(inner, sentBy: packet.source.address, at: machine) { accept(inner, on: machine, from: .vxlan) }
         case .wireGuard: decrypt(packet.payload, from: packet.source, on: machine)
         case .frame(let frame, let payload):
-            guard let action = machine.process?.frames.route(frame: frame, from: packet.source) else { return }
+            guard let action = machine.process?.frames.route(frame: frame, from: packet.source, at: now) else { return }
             carryOut(action, for: payload, frame: frame, on: machine)
         default: break
         }

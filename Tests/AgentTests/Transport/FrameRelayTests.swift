@@ -28,7 +28,7 @@ import Testing
     private func frame() throws -> [UInt8] {
         var sender = router(0)
         let address = try #require(sender.loopbackAddress(of: nodes[2]))
-        let action = sender.route(packet: packet, sentTo: address)
+        let action = sender.route(packet: packet, sentTo: address, at: .zero)
         guard case .sendFrame(let frame, to: endpoints[1]) = action else { throw DecodingFailure.truncated }
         return frame
     }
@@ -37,23 +37,24 @@ import Testing
         var (relay, receiver, frame) = (router(1), router(2), try frame())
         let address = try #require(receiver.loopbackAddress(of: nodes[0]))
         #expect(address.isLoopback && address != receiver.loopbackAddress(of: nodes[1]))
-        #expect(relay.route(frame: frame, from: endpoints[0]) == .forward(to: endpoints[2]))
-        #expect(receiver.route(frame: frame, from: endpoints[1]) == .deliver(packet, from: address))
+        #expect(relay.route(frame: frame, from: endpoints[0], at: .zero) == .forward(to: endpoints[2]))
+        #expect(receiver.route(frame: frame, from: endpoints[1], at: .zero) == .deliver(packet, from: address))
         receiver.setRoute(.direct(endpoints[0], isShared: true), to: nodes[0])
-        #expect(receiver.route(packet: packet, sentTo: address) == .sendPacket(packet, to: endpoints[0]))
+        #expect(receiver.route(packet: packet, sentTo: address, at: .zero) == .sendPacket(packet, to: endpoints[0]))
     }
 
     @Test func `nothing is relayed from elsewhere, for a former member, over a second hop, or against --no-relay`()
         throws
     {
         var (relay, refusing, frame) = (router(1), router(1, relays: false), try frame())
-        #expect(refusing.route(frame: frame, from: endpoints[0]) == .drop)
-        #expect(relay.route(frame: frame, from: endpoints[2]) == .drop)
-        #expect((0...16).allSatisfy { relay.route(frame: Array(frame.prefix($0)), from: endpoints[0]) == .drop })
+        #expect(refusing.route(frame: frame, from: endpoints[0], at: .zero) == .drop)
+        #expect(relay.route(frame: frame, from: endpoints[2], at: .zero) == .drop)
+        #expect(
+            (0...16).allSatisfy { relay.route(frame: Array(frame.prefix($0)), from: endpoints[0], at: .zero) == .drop })
         for (route, node) in [(nil, nodes[0]), (nil, nodes[2]), (FrameRouter.Route.relayed(by: nodes[0]), nodes[2])] {
             relay = router(1)
             relay.setRoute(route, to: node)
-            #expect(relay.route(frame: frame, from: endpoints[0]) == .drop)
+            #expect(relay.route(frame: frame, from: endpoints[0], at: .zero) == .drop)
         }
     }
 

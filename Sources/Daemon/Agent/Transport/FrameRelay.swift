@@ -26,6 +26,7 @@ final class FrameRelay: Sendable {
     private static let localhost = AnyIPAddress.v4(IPv4Address(bits: 0x7F00_0001))
 
     private let transport: Transport
+    private let clock = BootClock()
     private let state: Mutex<State>
 
     init(transport: Transport, nodeID: NodeID, relays: Bool) {
@@ -57,7 +58,7 @@ final class FrameRelay: Sendable {
                 let socket = transport.socket.branch(at: DatagramSealer.flagsOffset, mask: DatagramSealer.frameFlag)
                 state.frames = serve(socket) { [self] in receive($0) }
             }
-            return state.router.route(frame: frame.bytes, from: datagram.source)
+            return state.router.route(frame: frame.bytes, from: datagram.source, at: clock.now)
         }
         carryOut(action, for: datagram)
     }
@@ -84,7 +85,7 @@ final class FrameRelay: Sendable {
             else {
                 return .drop
             }
-            return state.router.route(packet: packet.bytes, sentTo: address)
+            return state.router.route(packet: packet.bytes, sentTo: address, at: clock.now)
         }
         carryOut(action, for: packet)
     }

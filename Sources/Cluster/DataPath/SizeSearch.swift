@@ -24,7 +24,11 @@ struct SizeSearch: Sendable {
 
     /// Every IPv4 host accepts this size (RFC 791 §3.1).
     private static let least = 576
+    /// So many lost rounds end a search, unless more were answered.
     private static let maxLostRounds = 16
+    private static let maxRounds = 128
+    /// For the expected size. One lost packet should not cost a whole search.
+    private static let maxAttempts = 3
 
     /// - Parameter expected: the result of the last search. Confirming it takes one round.
     init(widest: Int, expected: Int?) {
@@ -43,17 +47,20 @@ struct SizeSearch: Sendable {
     }
 
     mutating func nextRound() -> Step {
-        if passes == widest || rounds == 1 && passes == expected { return .found(passes) }
+        if passes == widest || passes == expected && sent == [expected + 1, expected] { return .found(passes) }
         if isRoundAnswered {
             fails = min(fails, sent.filter { $0 > passes }.min() ?? fails)
             if sent.contains(passes + 1) { confirmations += 1 }
         } else if rounds > 1 {
             lostRounds += 1
         }
-        if confirmations >= 8 + 3 * lostRounds { return .found(passes) }
-        guard lostRounds < Self.maxLostRounds else { return .abandoned }
+        if confirmations >= 8 + lostRounds { return .found(passes) }
+        guard lostRounds < max(Self.maxLostRounds, rounds - lostRounds), rounds < Self.maxRounds else {
+            return .abandoned
+        }
         let floor = max(passes, Self.least)
-        let sizes = rounds == 0 ? [expected + 1, expected] : [widest, (floor + fails) / 2, floor + 1, floor]
+        let triesExpected = passes == 0 && rounds < (expected < widest ? Self.maxAttempts : 1)
+        let sizes = triesExpected ? [expected + 1, expected] : [fails, (floor + fails) / 2, floor + 1, floor]
         sent = Set(sizes).filter { $0 <= widest }.sorted(by: >)
         (rounds, isRoundAnswered) = (rounds + 1, false)
         return .send(sent)

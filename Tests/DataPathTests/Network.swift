@@ -18,6 +18,8 @@ final class Network {
     var bytes = 0
     /// Failures, recoveries and changes of an MTU.
     var changes = 0
+    /// The tests that have asked for a measurement of the loss.
+    var misses = 0
     private var now = Instant.zero
     private var received: [Int: UInt16] = [:]
     private var queue: [(node: Int, input: Prober.Input)] = []
@@ -75,7 +77,8 @@ final class Network {
             let there = stalled.contains(peer) ? nil : report(of: peer, on: node)
             queue.append((node, .reported(id, here: report(of: node, on: peer), there: there)))
         case .changed, .resized: changes += 1
-        case .invalidate, .readTargets, .blocked, .missed: break
+        case .missed: misses += 1
+        case .invalidate, .readTargets, .blocked: break
         }
     }
 

@@ -88,6 +88,36 @@ import Testing
         #expect(network.probers.allSatisfy { $0.routeMTUs.isEmpty })
     }
 
+    @Test func `a narrow path that loses a third of its round trips is measured too`() {
+        let network = Network(4)
+        (network.loss, network.carries) = (0.18, { _, _, size in size <= 1_280 })
+        network.run(seconds: 300)
+        #expect(network.probers.allSatisfy { Array($0.routeMTUs.values) == [1_280, 1_280, 1_280] })
+    }
+
+    @Test(arguments: [false, true]) func `only the loss of a path in use is worth measuring`(isQuiet: Bool) {
+        let network = Network(4)
+        network.setQuiet(isQuiet)
+        network.loss = 0.2
+        network.run(seconds: 7_200)
+        #expect((network.misses == 0) == isQuiet)
+    }
+
+    @Test func `a path that changes while it wakes may still lose two handshakes`() {
+        var (prober, now) = (Prober(nodeID: Network.id(0), seed: 1), Instant.zero)
+        let endpoint = Endpoint(address: .v4(Network.subnet(1).base), port: 1)
+        var target = Prober.Target(subnet: Network.subnet(1), endpoint: endpoint, mtu: 1_450)
+        target.isMetered = true
+        _ = prober.handle(.targets([Network.id(1): target], routed: []), at: now)
+        target.underlay = [endpoint]
+        _ = prober.handle(.targets([Network.id(1): target], routed: []), at: now)
+        while let due = prober.nextDeadline, prober.outcome(for: Network.id(1)) == nil {
+            now = max(now, due)
+            _ = prober.handle(.tick, at: now)
+        }
+        #expect(now > .zero + .seconds(11))
+    }
+
     @Test func `a restart keeps a narrow route's MTU`() {
         let network = Network(2, routeMTUs: [Network.subnet(0): 1_400, Network.subnet(1): 1_400])
         network.carries = { _, _, size in size <= 1_400 }

@@ -254,7 +254,8 @@ package struct Prober: Sendable {
             // A proof holds only for its path. A failure stands until a test says otherwise.
             if let previous = peers[node]?.outcome, previous.hasFailed { peer.outcome = previous }
             peer.theirLimit = measurements[node]?.theirLimit ?? 0
-            let isWaking = target.isMetered && peers[node] == nil
+            // A path that changes while it wakes still has no session.
+            let isWaking = peers[node].map { $0.test?.awaitsSession == true } ?? target.isMetered
             peers[node] = peer
             turns[node] = Turn(due: now)
             retest(node, isWaking: isWaking, now)
@@ -383,9 +384,9 @@ package struct Prober: Sendable {
         let (hadFailed, works) = (peer.outcome?.hasFailed == true, outcome.hasPassed || outcome == .routed)
         if hadFailed ? works : outcome.hasFailed { effects.append(.changed(node)) }
         if case .blocked = outcome { effects.append(.blocked(node)) }
-        // A path that has just woken may change under its first test.
-        let isWaking = peer.target.isMetered && peer.outcome == nil
-        if outcome.hasPassed, peer.test?.probes ?? 0 > 1, !isWaking { effects.append(.missed(node)) }
+        // A path that has just woken may change under its first test, and a quiet one's loss troubles nobody.
+        let isUnused = peer.target.isMetered && peer.outcome == nil || quiet.contains(node)
+        if outcome.hasPassed, peer.test?.probes ?? 0 > 1, !isUnused { effects.append(.missed(node)) }
         if outcome != .inconclusive || !hadFailed { peer.outcome = outcome }
         (peer.test, peer.nextTest, peer.testedAt) = (nil, nil, now)
         var pause = Duration.seconds(1)

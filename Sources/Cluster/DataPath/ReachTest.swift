@@ -35,6 +35,7 @@ package enum ProbeOutcome: Hashable, Sendable {
 /// neither does a stall of the peer.
 struct ReachTest: Sendable {
     private(set) var probes = 0
+    let awaitsSession: Bool
     private let maxProbes: Int
     private var reports: [(here: EndReport, there: EndReport, probes: Int)] = []
 
@@ -47,6 +48,7 @@ struct ReachTest: Sendable {
     /// - Parameter lostHandshakes: how many the test outlasts. A path that was silent has no session, and on a lossy
     ///   link several may fail in a row.
     init(lostHandshakes: Int = 1) {
+        awaitsSession = lostHandshakes > 1
         maxProbes = lostHandshakes * Self.probesPerHandshake + Self.probesAfterLastHandshake
     }
 

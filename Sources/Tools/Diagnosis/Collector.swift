@@ -588,6 +588,7 @@ package struct Collector {
         progress("sending packets to and from the containers")
         let probe = containerProbe(&facts)
         traceIPv6(&facts)
+        defer { if probe == nil, !facts.drops.contains(where: \.traffic.isForwarded) { traceWayOut(&facts) } }
         let subjects = FirewallTrace.subjects(of: facts)
         guard !subjects.isEmpty else { return }
         progress("asking the kernel who drops packets")
@@ -630,6 +631,21 @@ package struct Collector {
         }
     }
 
+    /// Without a permit, no packet may cross a metered uplink. This machine's own firewall can be tested all the same.
+    private func traceWayOut(_ facts: inout Facts) {
+        let spared = Set(facts.members.filter { $0.path?.spared == true }.map(\.nodeID))
+        let closed = facts.closedNetworks + facts.containersAtGuestAddresses
+        guard facts.hasFirewall, let own = facts.ownSubnet,
+            let target = facts.leases.first(where: { spared.contains($0.nodeID) })?.block?.base.advanced(by: 2),
+            let sender = Container.all(in: own, besides: closed).first?.enter({ _ in Socket.open(AF_INET, SOCK_DGRAM) })
+        else { return }
+        defer { close(sender) }
+        let drops = try? FirewallTrace.drops(exchangingWith: .v4(target), holdsBack: true) {
+            TestPacket.send(on: sender, to: target)
+        }
+        facts.drops += drops?.filter { $0.ownTable == nil } ?? []
+    }
+
     private func traceIPv6(_ facts: inout Facts) {
         guard let own = facts.ownSubnet, let ipv6 = facts.ipv6, ipv6.forwards,
             let path = facts.paths.first(where: \.answersIPv6), let target = path.gateways?.ipv6
@@ -641,7 +657,7 @@ package struct Collector {
         guard isLost() else { return }
         facts.ipv6?.peerOutOfReach = path.node
         // Without a trace, the finding says where to look.
-        facts.ipv6?.drops = (try? FirewallTrace.dropsOfPings(to: target) { _ = isLost() }) ?? []
+        facts.ipv6?.drops = (try? FirewallTrace.drops(exchangingWith: target) { _ = isLost() }) ?? []
     }
 
     private func traceDevices(_ facts: inout Facts, _ progress: (String) -> Void) {

@@ -25,6 +25,8 @@ struct FirewallDrop: Equatable {
     /// The rule for people.
     var words: String { rule.map { "the rule `\($0)`" } ?? "its policy, and no rule accepts them" }
 
+    var dropsEverything: Bool { rule == nil || rule == "drop" }
+
     /// One line that accepts the packets of all these drops, and none that are not Felt's.
     static func remedy(for drops: [FirewallDrop], _ facts: Facts) -> Cure {
         if let table = drops.lazy.compactMap(\.ownTable).first {
@@ -37,7 +39,8 @@ struct FirewallDrop: Equatable {
             }
         }
         var seen: Set<String> = []
-        let all = drops + drops.flatMap { $0.untestedTunnels(facts) + $0.untestedWayOut(facts) }
+        var all = drops + drops.flatMap { $0.untestedTunnels(facts) + $0.untestedWayOut(facts) }
+        all += all.compactMap { $0.untestedIPv6(facts) }
         let commands = all.flatMap { $0.commands(facts) }.filter { seen.insert($0).inserted }
         return .run("\(commands.joined(separator: "; "))", note: reminder)
     }
@@ -60,10 +63,18 @@ struct FirewallDrop: Equatable {
 
     /// Without a container, no test packet leaves. A policy that drops the packets to containers would drop theirs too.
     private func untestedWayOut(_ facts: Facts) -> [FirewallDrop] {
-        guard traffic == .toContainers, rule == nil, facts.containers.isEmpty else { return [] }
+        guard traffic == .toContainers, dropsEverything, facts.containers.isEmpty else { return [] }
         var drop = self
         drop.traffic = .fromContainers
         return [drop]
+    }
+
+    /// A table of the family `inet` drops the containers' IPv6 as well.
+    private func untestedIPv6(_ facts: Facts) -> FirewallDrop? {
+        guard traffic.isForwarded, family == "inet", dropsEverything, facts.mayOpenIPv6 else { return nil }
+        var drop = self
+        drop.machine = facts.ipv6?.subnet.base
+        return drop
     }
 
     /// doctor cannot send a client's packets, and a client may be added later.
@@ -235,6 +246,9 @@ extension Traffic {
 }
 
 extension Facts {
+    /// A rule for the whole IPv6 network would also open Docker's internal networks in it.
+    var mayOpenIPv6: Bool { ipv6 != nil && !closedNetworks.contains { $0.family == .v6 } }
+
     /// The blocks that a rule for this machine's containers may name. The rule runs before Docker isolates its
     /// internal networks, so it must leave these networks out.
     fileprivate func openNetworks(within network: String) -> [String] {

@@ -34,6 +34,8 @@ struct FirewallTrace {
         }
     }
 
+    private static let tableName = "inet felt_doctor"
+
     let subjects: [Subject]
     /// The interface of the packets whose drop only a counter shows.
     let underlay: String
@@ -59,39 +61,50 @@ struct FirewallTrace {
         }
     }
 
-    /// Finds the rules that drop a container's pings to an IPv6 address, or their answers. A rule that is found stands
-    /// for both directions, because nothing answers a ping that was dropped.
-    static func dropsOfPings(to target: AnyIPAddress, ping: () -> Void) throws -> [FirewallDrop] {
-        let trace = try tracing(["saddr", "daddr"].map { "ip6 \($0) \(target) meta l4proto 58" }) { _, monitor in
+    /// Finds the rule that drops a container's test packets to an address, or their answers. A rule that drops everything
+    /// stands for both directions.
+    /// - Parameter holdsBack: whether the packets are to end at this machine, even if they pass its firewall.
+    static func drops(exchangingWith target: AnyIPAddress, holdsBack: Bool = false, send: () -> Void) throws
+        -> [FirewallDrop]
+    {
+        let conditions =
+            target.family == .v6
+            ? ["saddr", "daddr"].map { "ip6 \($0) \(target) meta l4proto 58" }
+            : ["ip daddr \(target) udp dport \(TestPacket.port)"]
+        let trace = try tracing(conditions, holdsBack: holdsBack) { _, monitor in
             // nft takes a moment to listen, and to print.
-            _ = monitor.wait(until: .now + .milliseconds(250))
-            ping()
+            _ = monitor.wait(until: .now + .milliseconds(500))
+            send()
             _ = monitor.wait(until: .now + .milliseconds(250))
             return TracedPacket.all(in: monitor.text)
         }
-        guard
-            let packet = trace.first(where: { [$0.source, $0.destination].contains(target) && $0.droppingChain != nil }
-            ),
-            let chain = packet.droppingChain
-        else { return [] }
-        return inOriginalChains(
-            [Traffic.toContainers, .fromContainers].map {
-                FirewallDrop(
-                    traffic: $0, chain: chain, rule: packet.droppingRule, machine: target, input: packet.input,
-                    output: packet.output)
-            })
+        let packet = trace.first {
+            [$0.source, $0.destination].contains(target) && $0.droppingChain?.hasPrefix(tableName) == false
+        }
+        guard let packet, let chain = packet.droppingChain else { return [] }
+        let drops = [Traffic.toContainers, .fromContainers].map {
+            FirewallDrop(
+                traffic: $0, chain: chain, rule: packet.droppingRule, machine: target.family == .v6 ? target : nil,
+                input: packet.input, output: packet.output)
+        }
+        let traffic: Traffic = packet.source == target ? .toContainers : .fromContainers
+        return inOriginalChains(drops.filter { $0.traffic == traffic || $0.dropsEverything })
     }
 
     /// Has the kernel trace the packets that meet one of these conditions, while `body` reads `nft monitor trace`.
     static func tracing<Result>(
-        _ conditions: [String], _ body: (BlockedSignals, inout ChildProcess) throws -> Result
+        _ conditions: [String], holdsBack: Bool = false, _ body: (BlockedSignals, inout ChildProcess) throws -> Result
     ) throws -> Result {
         let rules = conditions.map { "\($0) meta nftrace set 1;" }.joined(separator: " ")
         // Before all other chains, even those of iptables' table raw.
-        let chains = ["prerouting", "output"].map { hook in
+        var chains = ["prerouting", "output"].map { hook in
             "chain \(hook) { type filter hook \(hook) priority -450; \(rules) };"
         }.joined(separator: " ")
-        let table = "table inet felt_doctor"
+        if holdsBack {
+            let drops = conditions.map { "\($0) drop;" }.joined(separator: " ")
+            chains += " chain postrouting { type filter hook postrouting priority 450; \(drops) };"
+        }
+        let table = "table \(tableName)"
         // Ctrl-C ends the search, and then the table is still removed.
         let signals = BlockedSignals()
         defer { signals.release() }

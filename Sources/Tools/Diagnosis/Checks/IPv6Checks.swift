@@ -10,7 +10,7 @@ struct IPv6Facts {
     var forwards = true
     /// A peer that answers this machine's pings, but not a container's.
     var peerOutOfReach: String?
-    /// The rule that drops those, once for each direction.
+    /// The rule that drops those, once for each direction that it concerns.
     var drops: [FirewallDrop] = []
     /// Interfaces with an address from a router whose advertisements they now ignore.
     var deafInterfaces: [String] = []
@@ -82,8 +82,7 @@ enum IPv6Checks {
             culprit == nil
             ? "A forward chain here drops the containers' IPv6 packets, or they lack a route.\(suspects)"
             : "This machine's containers reach the others only over IPv4."
-        // A rule for the whole network would open Docker's internal networks.
-        let isCurable = !ipv6.drops.isEmpty && !facts.closedNetworks.contains { $0.family == .v6 }
+        let isCurable = !ipv6.drops.isEmpty && facts.mayOpenIPv6
         let search = Cure.run(
             "nft list ruleset; ip6tables -S FORWARD",
             note: "in that chain, accept the packets from \(network(facts)) to \(network(facts))")

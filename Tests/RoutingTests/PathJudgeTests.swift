@@ -134,6 +134,22 @@ import Testing
         #expect(bench.path.relay != nil)
     }
 
+    @Test(arguments: [0, 10])
+    func `a metered path that was dead is measured when it wakes, and left at once if it still is`(lost: Int) {
+        let bench = Bench(isMetered: true)
+        bench.lost.direct = 10
+        bench.run(seconds: 20)
+        bench.lost.direct = lost
+        for _ in 0..<3 {
+            _ = bench.judge.handle(.targets([:]), at: bench.now)
+            bench.path = Bench.direct
+            bench.wait(.seconds(86_400))
+            bench.showTarget()
+            bench.wait(.seconds(2))
+            #expect((bench.path == Bench.direct) == (lost == 0))
+        }
+    }
+
     @Test func `a relay is not blamed for answers that the peer sent on the direct path`() {
         let bench = Bench(relays: 1)
         bench.lost.direct = 10

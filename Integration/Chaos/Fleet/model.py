@@ -109,6 +109,8 @@ class Model:
         self.settling = 0.0
         # Whether a link has got a smaller MTU since the last calls.
         self.has_narrowed = False
+        # Whether a path may have died since then, while it was unused.
+        self.has_hidden_fault = False
 
     @property
     def members(self) -> list[Member]:
@@ -222,9 +224,10 @@ class Model:
 
     @property
     def time_to_settle(self) -> float:
-        """An unused path may be measured only at its next use, so a silence does not count (guide/backends.md)."""
+        """An unused path may be tested and measured only at its next use, so a silence does not count
+        (guide/backends.md, internals/paths.md)."""
         measuring = 300 if any(one.is_metered for one in self.members) else 60
-        return max(self.settling, measuring if self.has_narrowed else 0)
+        return max(self.settling, measuring if self.has_narrowed else 0, 30 if self.has_hidden_fault else 0)
 
     def change_policy(self, policy: Policy) -> None:
         for one in self.members:
@@ -241,6 +244,6 @@ class Model:
     def note_check(self) -> None:
         """All that had to happen has happened."""
         self.settling = 0
-        self.has_narrowed = False
+        self.has_narrowed = self.has_hidden_fault = False
         for one in self.machines.values():
             one.may_move = one.may_move and not self.is_whole

@@ -178,7 +178,11 @@ class Rules(Model):
             return False
         if dropped == "nothing":
             return self.providers.pop(pair, None) is not None
-        return pair not in self.providers and bool(self.providers.setdefault(pair, dropped))
+        if pair in self.providers:
+            return False
+        self.providers[pair] = dropped
+        self.has_hidden_fault = True
+        return True
 
     # The operator
 

@@ -98,12 +98,15 @@ struct PathJudge: Sendable {
     private var peers: [NodeID: Peer] = [:]
     /// When each direct path was last avoided, until it is measured again. It outlasts a peer's outage.
     private var doubtedAt: [NodeID: Instant] = [:]
+    /// When each metered direct path last carried nothing, until it does again. It outlasts the idle times.
+    private var deadAt: [NodeID: Instant] = [:]
     /// One at a time.
     private var series: Series?
     private var nextSeries = Instant.zero
     private var effects: [Effect] = []
 
     private static let flapDamping = Backoff(first: .seconds(300), limit: .seconds(4 * 3_600), factor: 3)
+    private static let deadMemory = Duration.seconds(7 * 86_400)
     /// Longer than two tests, so that the two nodes cannot keep starting each other's retries.
     private static let relayRetries = Backoff(first: .seconds(30), limit: flapDamping.first)
     /// A metered pair then stops retrying, because that would keep a broken path from becoming idle.
@@ -156,10 +159,12 @@ struct PathJudge: Sendable {
             peers[node] = nil
         }
         doubtedAt = doubtedAt.filter { now - $0.value < Self.flapDamping.limit * 2 }
+        deadAt = deadAt.filter { now - $0.value < Self.deadMemory }
         for (node, target) in targets.filter({ peers[$0.key]?.target != $0.value }).sorted(by: { $0.key < $1.key }) {
             let previous = peers[node]?.target
             peers[node, default: Peer(target: target, changedAt: now)].target = target
             peers[node]?.changedAt = now
+            if previous == nil, deadAt[node] != nil { peers[node]?.isBackFromHoldDown = true }
             if let previous, previous.instance != target.instance { noteRestart(of: node, now) }
             if let direct = target.direct, direct.endpoint?.address != previous?.direct?.endpoint?.address {
                 updateAddress(of: node, to: direct, now)
@@ -252,7 +257,7 @@ struct PathJudge: Sendable {
         nextSeries = now + .seconds(1)
         guard let peer = peers[node] else { return }
         peers[node]?.isBackFromHoldDown = false
-        if peer.directLoss == nil { doubtedAt[node] = nil }
+        if peer.directLoss == nil { (doubtedAt[node], deadAt[node]) = (nil, nil) }
         if let directLoss = peer.directLoss {
             let isBetter = 3 * lost <= directLoss
             if !isBetter, !peer.isSecondSeries {
@@ -293,6 +298,7 @@ struct PathJudge: Sendable {
             return release(node, restingFor: Self.flapDamping.first, now)
         }
         if series?.node == node { series = nil }
+        if peer.target.isMetered, peer.target.path.relay == nil { deadAt[node] = now }
         peers[node]?.avoided.append(peer.target.path)
         peers[node]?.directLoss = nil
         effects.append(.gaveUp(node, loss: 100 * loss / Self.length))

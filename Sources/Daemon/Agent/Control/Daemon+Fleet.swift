@@ -21,7 +21,9 @@ extension Daemon {
         askForReports(of: fleetSurvey.want(nodes, at: start))
         let status = await status()
         while clock.now < end, !isStopping, !nodes.allSatisfy({ fleetSurvey.hasResult(of: $0, wantedAt: start) }) {
-            try await Task.sleep(for: .milliseconds(10))
+            // A slow member would otherwise cost a hundred wakeups a second while a page is open.
+            let now = clock.now
+            try await Task.sleep(for: max(.milliseconds(10), min((now - start) / 10, end - now)))
         }
         return view.machineReports(of: only, own: view.paths.report(status, uptime: clock.now - startedAt)) {
             fleetSurvey.report(of: $0, wantedAt: start)

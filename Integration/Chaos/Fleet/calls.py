@@ -14,6 +14,8 @@ from world import Space
 BLOCK = bytes(range(256)) * 16
 # Nothing listens there. Felt answers its own names, whichever server is asked.
 RESOLVER = ("198.18.255.53", 53)
+# Of linux/tcp.h. A sender with few packets in flight then repeats them at even intervals.
+TCP_THIN_LINEAR_TIMEOUTS = 16
 
 
 @dataclass(frozen=True)
@@ -74,7 +76,7 @@ async def resolve(call: Call) -> list[str]:
     return [socket.inet_ntoa(records[end - 4 : end]) for end in range(16, len(records) + 1, 16)]
 
 
-async def place(call: Call, seconds: float) -> str:
+async def place(call: Call, seconds: float, is_lossy: bool) -> str:
     stage = "gets no connection"
     loop = asyncio.get_running_loop()
     try:
@@ -87,6 +89,7 @@ async def place(call: Call, seconds: float) -> str:
             if call.port == UDP_PORT:
                 return await ask_by_datagram(call)
             with new_socket(call.caller, call.address) as caller:
+                caller.setsockopt(socket.IPPROTO_TCP, TCP_THIN_LINEAR_TIMEOUTS, is_lossy)
                 await loop.sock_connect(caller, (call.address, call.port))
                 stage = "connects, but gets no large answer"
                 await loop.sock_sendall(caller, BLOCK)
@@ -98,7 +101,7 @@ async def place(call: Call, seconds: float) -> str:
     return "" if received == BLOCK + call.callee.space.encode() else "connects, but gets another answer"
 
 
-async def place_all(calls: list[Call], seconds: float, pause: float) -> list[str]:
+async def place_all(calls: list[Call], seconds: float, is_lossy: bool, pause: float) -> list[str]:
     async with AsyncExitStack() as stack:
         for callee, wildcard, port in {(call.callee, "::" if ":" in call.address else "", call.port) for call in calls}:
             listener = new_socket(callee, wildcard, socket.SOCK_DGRAM if port == UDP_PORT else socket.SOCK_STREAM)
@@ -112,11 +115,15 @@ async def place_all(calls: list[Call], seconds: float, pause: float) -> list[str
                 stack.push_async_callback(asyncio.wait, [answering])
                 stack.callback(answering.cancel)
             else:
+                listener.setsockopt(socket.IPPROTO_TCP, TCP_THIN_LINEAR_TIMEOUTS, is_lossy)
                 stack.callback((await asyncio.start_server(partial(answer, callee, pause), sock=listener)).close)
-        return await asyncio.gather(*(place(call, 2 * seconds + pause if pause else seconds) for call in calls))
+        limit = 2 * seconds + pause if pause else seconds
+        return await asyncio.gather(*(place(call, limit, is_lossy) for call in calls))
 
 
-def outcomes(calls: Iterable[Call], seconds: float, pause: float = 0) -> dict[Call, str]:
-    """What went wrong with each call. Empty if it has passed. The callees answer after the pause."""
+def outcomes(calls: Iterable[Call], seconds: float, is_lossy: bool, pause: float = 0) -> dict[Call, str]:
+    """What went wrong with each call. Empty if it has passed. The callees answer after the pause.
+
+    On lossy links TCP does not back off. Otherwise four packets lost by chance would stall a call for minutes."""
     listed = list(calls)
-    return dict(zip(listed, asyncio.run(place_all(listed, seconds, pause)), strict=True))
+    return dict(zip(listed, asyncio.run(place_all(listed, seconds, is_lossy, pause)), strict=True))

@@ -50,7 +50,7 @@ class Judge:
         forgotten = [laptop for name, laptop in self.lab.laptops.items() if self.model.machines[name].is_former]
         calls = [call for call in calls if call.caller not in forgotten]
         with ThreadPoolExecutor(1) as pool:
-            waiting = pool.submit(outcomes, calls, self.timeout, seconds + 5)
+            waiting = pool.submit(outcomes, calls, self.timeout, self.is_lossy, seconds + 5)
             self.lab.step_sleep(str(seconds))
         if lost := [f"{call.description}: {problem}" for call, problem in waiting.result().items() if problem]:
             raise Failure("late", f"{len(lost)} answers after {seconds} s are lost\n  " + "\n  ".join(lost[:8]))
@@ -60,6 +60,10 @@ class Judge:
         """For a call: slow links, some lost packets, and handshakes that cross (internals/paths.md)."""
         sites = self.model.sites.values()
         return 12 + 24 * max(site.round_trip for site in sites) / 1000 + 6 * max(site.loss for site in sites)
+
+    @property
+    def is_lossy(self) -> bool:
+        return any(site.loss for site in self.model.sites.values())
 
     def await_no(self, find: Callable[[], Failure | None], deadline: float) -> None:
         for attempt in itertools.count():
@@ -137,7 +141,7 @@ class Judge:
     def judge_packets(self, passed: set[Call], closed_by: dict[Call, float]) -> Failure | None:
         """Calls that may or may not pass are placed too: their packets must not leak."""
         calls, start = self.calls(), time.monotonic()
-        results = outcomes((call for call in calls if call not in passed), self.timeout)
+        results = outcomes((call for call in calls if call not in passed), self.timeout, self.is_lossy)
         passed.update(call for call, problem in results.items() if not problem and calls[call] is Verdict.PASSES)
         for call, problem in results.items():
             if calls[call] is Verdict.FORBIDDEN and (not problem or problem.startswith("connects")):

@@ -225,9 +225,11 @@ class Model:
     @property
     def time_to_settle(self) -> float:
         """An unused path may be tested and measured only at its next use, so a silence does not count
-        (guide/backends.md, internals/paths.md)."""
+        (guide/backends.md, internals/paths.md). The former release may leave a slow path at any time (CHANGELOG.md)."""
         measuring = 300 if any(one.is_metered for one in self.members) else 60
-        return max(self.settling, measuring if self.has_narrowed else 0, 30 if self.has_hidden_fault else 0)
+        is_slow = any(self.sites[one.site].round_trip > 100 for one in self.members)
+        may_narrow = self.has_narrowed or is_slow and any(one.is_former for one in self.members)
+        return max(self.settling, measuring if may_narrow else 0, 30 if self.has_hidden_fault else 0)
 
     def change_policy(self, policy: Policy) -> None:
         for one in self.members:

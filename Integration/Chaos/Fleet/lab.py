@@ -62,7 +62,7 @@ class Lab:
                 type filter hook prerouting priority -460
                 # feltd's empty probes may go beyond a neighbour that has lost its state (reference/limits.md).
                 udp dport 8473 udp length 8 accept
-                # This router's own errors and answers, which a site's router hands back if it does not know the container.
+                # This router's own errors and answers to containers whose packets were not masqueraded.
                 fib saddr type local accept
                 ip daddr 10.244.0.0/16 add @cleartext { ip saddr . ip daddr . ip protocol . th dport }
                 udp dport 8472 add @cleartext { ip saddr . ip daddr . ip protocol . th dport }

@@ -588,7 +588,11 @@ package struct Collector {
         progress("sending packets to and from the containers")
         let probe = containerProbe(&facts)
         traceIPv6(&facts)
-        defer { if probe == nil, !facts.drops.contains(where: \.traffic.isForwarded) { traceWayOut(&facts) } }
+        traceLostPackets(&facts, probe, progress)
+        if probe == nil, !facts.drops.contains(where: \.traffic.isForwarded) { traceWayOut(&facts) }
+    }
+
+    private func traceLostPackets(_ facts: inout Facts, _ probe: ContainerProbe?, _ progress: (String) -> Void) {
         let subjects = FirewallTrace.subjects(of: facts)
         guard !subjects.isEmpty else { return }
         progress("asking the kernel who drops packets")

@@ -192,7 +192,7 @@ class Judge:
         return None
 
     def has_rough_former(self) -> bool:
-        return any(map(self.model.is_rough_for_former, self.model.members))
+        return self.model.is_mixed_and_slow or any(map(self.model.is_rough_for_former, self.model.members))
 
     def judge_doctor(self, one: Member) -> Failure | None:
         """Only doctor finds a rule that drops forwarded packets."""

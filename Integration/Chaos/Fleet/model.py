@@ -169,6 +169,12 @@ class Model:
         is_troubled = any(one.site in pair for pair in self.providers)
         return one.is_former and (is_troubled or site.round_trip > 100 or one.is_metered and site.mtu < 1500)
 
+    @property
+    def is_mixed_and_slow(self) -> bool:
+        """A slow site is suspected again and again until all machines are upgraded (CHANGELOG.md)."""
+        is_slow = any(self.sites[one.site].round_trip > 100 for one in self.members)
+        return is_slow and any(one.is_former for one in self.members)
+
     def verdict(self, caller: Member, callee: Member, port: int) -> Verdict:
         policies = [self.policy, *caller.missed, *callee.missed]
         if not any(policy.allows(caller.name, callee.name, port) for policy in policies):
@@ -227,8 +233,7 @@ class Model:
         """An unused path may be tested and measured only at its next use, so a silence does not count
         (guide/backends.md, internals/paths.md). The former release may leave a slow path at any time (CHANGELOG.md)."""
         measuring = 300 if any(one.is_metered for one in self.members) else 60
-        is_slow = any(self.sites[one.site].round_trip > 100 for one in self.members)
-        may_narrow = self.has_narrowed or is_slow and any(one.is_former for one in self.members)
+        may_narrow = self.has_narrowed or self.is_mixed_and_slow
         return max(self.settling, measuring if may_narrow else 0, 30 if self.has_hidden_fault else 0)
 
     def change_policy(self, policy: Policy) -> None:

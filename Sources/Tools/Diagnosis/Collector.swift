@@ -644,10 +644,14 @@ package struct Collector {
             let sender = Container.all(in: own, besides: closed).first?.enter({ _ in Socket.open(AF_INET, SOCK_DGRAM) })
         else { return }
         defer { close(sender) }
-        let drops = try? FirewallTrace.drops(exchangingWith: .v4(target), holdsBack: true) {
-            TestPacket.send(on: sender, to: target)
+        do {
+            let drops = try FirewallTrace.drops(exchangingWith: .v4(target), holdsBack: true) {
+                TestPacket.send(on: sender, to: target)
+            }
+            facts.drops += drops.filter { $0.ownTable == nil }
+        } catch {
+            facts.unknown.append(.init(what: Facts.Unknown.droppingRules, reason: "\(error)"))
         }
-        facts.drops += drops?.filter { $0.ownTable == nil } ?? []
     }
 
     private func traceIPv6(_ facts: inout Facts) {

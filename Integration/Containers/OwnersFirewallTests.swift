@@ -98,6 +98,38 @@ extension Integration {
             #expect(try !node.namespace.run("iptables-\(variant)-save").output.contains("felt-"))
         }
 
+        @Test func `a cure leaves the owner's narrower rules in force`() async throws {
+            // Otherwise feltd would accept the packets.
+            let lab = try await Lab.cluster(nodes: 2) { $0.extra = ["--no-runtime-rules"] }
+            let node = lab.nodes[0]
+            let (pod, other) = (try node.addPod(), try lab.nodes[1].addPod())
+            let boxes = [try await lab.mailbox(in: pod.namespace), try await lab.mailbox(in: other.namespace)]
+            let letters = [
+                other.namespace.letter("in", to: pod.address), pod.namespace.letter("out", to: other.address),
+            ]
+            let table = "table inet mine { chain f { type filter hook forward priority 5;"
+            let narrow = "ip daddr \(pod.address) udp dport \(Mailbox.port) counter drop;"
+            let forward = "FORWARD -d \(pod.address) -p udp --dport \(Mailbox.port) -j DROP"
+            var walls = [
+                ("nft '\(table) policy drop; \(narrow) }; }'", "nft delete table inet mine"),
+                ("nft '\(table) \(narrow) counter reject; }; }'", "nft delete table inet mine"),
+                ("nft '\(table) policy drop; \(narrow) return; }; }'", "nft delete table inet mine"),
+            ]
+            for program in ["iptables", "iptables-legacy"] {
+                let undo = "\(program) -F; \(program) -P FORWARD ACCEPT"
+                walls += ["-P FORWARD DROP", "-A FORWARD -j REJECT"].map {
+                    ("\(program) -A \(forward); \(program) \($0)", undo)
+                }
+            }
+            for (wall, undo) in walls {
+                try node.namespace.run("sh", "-euc", wall)
+                try await lab.administrator.cure("forward-drop")
+                #expect(try await Mailbox.deliver(letters, to: boxes, awaiting: ["out"]) == ["out"], "\(wall)")
+                try node.namespace.run("sh", "-euc", undo)
+            }
+            #expect(try await Mailbox.deliver(letters, to: boxes, awaiting: ["in", "out"]) == ["in", "out"])
+        }
+
         @Test func `doctor names the owner's rule, also if a packet ends in its copy`() async throws {
             let lab = try await Lab.cluster(nodes: 2)
             let node = lab.nodes[0]

@@ -46,6 +46,28 @@ import Testing
         #expect(TracedDrop.all(in: "trace id 1 ip filter FORWARD policy drop\nnonsense\n\ntrace id").isEmpty)
     }
 
+    @Test func `a cure goes as late in its chain as it can`() {
+        let rules = ChainListing.nftRules(
+            in: """
+                table inet mine {
+                \tchain f { # handle 1
+                \t\ttype filter hook forward priority filter; policy drop;
+                \t\ttcp dport 22 jump {
+                \t\t\tdrop # handle 3
+                \t\t} # handle 4
+                \t\tiifname vmap { "a" : goto g, "b" : accept } # handle 9
+                \t\tcounter packets 3 bytes 120 drop # handle 5
+                \t}
+                }
+                """)
+        #expect(RulePosition(ahead: "drop", among: rules) == .before(2))
+        #expect(RulePosition(ahead: nil, among: rules) == .before(1))
+        #expect(RulePosition(ahead: "a rule that is gone", among: rules) == .top)
+        let legacy = ChainListing.legacyRules(in: "-P FORWARD DROP\n-A FORWARD -p tcp -j DROP\n-A FORWARD -j REJECT\n")
+        #expect(RulePosition(ahead: "-j REJECT", among: legacy) == .before(1))
+        #expect(RulePosition(ahead: nil, among: legacy) == .end)
+    }
+
     @Test func `policies and rules of iptables-legacy that drop packets are counted`() {
         let counts = LegacyCounters.parse(
             """

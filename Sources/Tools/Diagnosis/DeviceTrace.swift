@@ -61,7 +61,7 @@ struct DeviceTrace {
         for test in tests {
             outcome.obstacles[test.name] = test.obstacle(in: trace).map { obstacle in
                 var obstacle = obstacle
-                obstacle.drop = FirewallTrace.inOriginalChains([obstacle.drop]).first ?? obstacle.drop
+                obstacle.drop = FirewallTrace.located([obstacle.drop]).first ?? obstacle.drop
                 return obstacle
             }
             let ports = test.calls.filter { $0 != .echo }

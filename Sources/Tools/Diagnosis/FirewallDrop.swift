@@ -21,6 +21,8 @@ struct FirewallDrop: Equatable {
     /// The interfaces by which the packets came and would have left. Nil where the chain knows none.
     var input: String?
     var output: String?
+    /// Where the rules of the cure go.
+    var position = RulePosition.top
 
     /// The rule for people.
     var words: String { rule.map { "the rule `\($0)`" } ?? "its policy, and no rule accepts them" }
@@ -41,6 +43,8 @@ struct FirewallDrop: Equatable {
         var seen: Set<String> = []
         var all = drops + drops.flatMap { $0.untestedTunnels(facts) + $0.untestedWayOut(facts) }
         all += all.compactMap { $0.untestedIPv6(facts) }
+        // A new rule changes the numbers of those below it.
+        all.sort { $0.position > $1.position }
         let commands = all.flatMap { $0.commands(facts) }.filter { seen.insert($0).inserted }
         return .run("\(commands.joined(separator: "; "))", note: reminder)
     }
@@ -147,6 +151,20 @@ struct FirewallDrop: Equatable {
                 && ["filter", "raw", "mangle", "nat", "security"].contains(table)
     }
 
+    /// Docker rewrites its chains, but they yield to DOCKER-USER.
+    private var cureChain: String { isIPTables && table == "filter" && name.hasPrefix("DOCKER") ? "DOCKER-USER" : name }
+
+    /// Docker has such a rule for each container, and the cure must precede them all.
+    private var guardsOneContainer: Bool {
+        table == "raw" && name == "PREROUTING" && ["iifname != ", "! -i "].contains { rule?.contains($0) == true }
+    }
+
+    func readPosition() -> RulePosition {
+        guard !guardsOneContainer else { return .top }
+        let rules = ChainListing.read(family: family, table: table, chain: cureChain, isLegacy: isLegacy)
+        return RulePosition(ahead: cureChain == name ? rule : nil, among: rules)
+    }
+
     private func commands(_ facts: Facts) -> [String] {
         // These programs rewrite their own chains.
         if isFirewalld { return matches(facts).flatMap(firewalld) }
@@ -167,7 +185,7 @@ struct FirewallDrop: Equatable {
         let command =
             isIPTables
             ? "\(iptablesInsert) \(Self.iptablesMatch(forDevicesIn: block)) -j ACCEPT"
-            : "nft insert rule \(chain) 'ct status dnat ct original ip daddr \(block) accept'"
+            : "\(nftInsert) 'ct status dnat ct original ip daddr \(block) accept'"
         return .run("\(command)", note: Self.reminder)
     }
 
@@ -186,14 +204,19 @@ struct FirewallDrop: Equatable {
             match.output.map { "oifname \"\($0)\"" }, addresses("saddr", match.sources),
             addresses("daddr", match.destinations), match.port.map { "udp dport \($0)" }, "accept",
         ]
-        return "nft insert rule \(chain) \(words.compactMap(\.self).joined(separator: " ").asShellWord)"
+        return "\(nftInsert) \(words.compactMap(\.self).joined(separator: " ").asShellWord)"
     }
 
-    /// `iptables -I CHAIN`, for the table and chain of the rule that drops. Docker's chains yield to DOCKER-USER.
+    private var nftInsert: String {
+        guard case .before(let index) = position else { return "nft add rule \(chain)" }
+        return "nft insert rule \(chain)" + (index == 0 ? "" : " index \(index)")
+    }
+
     private var iptablesInsert: String {
         let program = (isIPv6 ? "ip6tables" : "iptables") + (isLegacy ? "-legacy" : "")
-        guard table == "filter" else { return "\(program) -t \(table) -I \(name)" }
-        return "\(program) -I \(name.hasPrefix("DOCKER") ? "DOCKER-USER" : name)"
+        let start = table == "filter" ? program : "\(program) -t \(table)"
+        guard case .before(let index) = position else { return "\(start) -A \(cureChain)" }
+        return "\(start) -I \(cureChain)" + (index == 0 ? "" : " \(index + 1)")
     }
 
     private func iptables(_ match: Match) -> String {

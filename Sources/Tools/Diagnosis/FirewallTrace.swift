@@ -57,7 +57,7 @@ struct FirewallTrace {
                 send()
                 if !before.isEmpty { legacy = LegacyCounters.risen(since: before, of: subjects, on: underlay) }
             }
-            return Self.inOriginalChains(drops + legacy)
+            return Self.located(drops + legacy)
         }
     }
 
@@ -88,7 +88,7 @@ struct FirewallTrace {
                 input: packet.input, output: packet.output)
         }
         let traffic: Traffic = packet.source == target ? .toContainers : .fromContainers
-        return inOriginalChains(drops.filter { $0.traffic == traffic || $0.dropsEverything })
+        return located(drops.filter { $0.traffic == traffic || $0.dropsEverything })
     }
 
     /// Has the kernel trace the packets that meet one of these conditions, while `body` reads `nft monitor trace`.
@@ -115,8 +115,19 @@ struct FirewallTrace {
         return try body(signals, &monitor)
     }
 
+    /// Adds where in the owner's chains the cures belong.
+    static func located(_ drops: [FirewallDrop]) -> [FirewallDrop] {
+        var located: [FirewallDrop] = []
+        for var drop in inOriginalChains(drops) {
+            let alike = located.first { ($0.chain, $0.rule, $0.isLegacy) == (drop.chain, drop.rule, drop.isLegacy) }
+            drop.position = alike?.position ?? drop.readPosition()
+            located.append(drop)
+        }
+        return located
+    }
+
     /// A packet may be dropped in feltd's copy of a chain. The owner knows only the original.
-    static func inOriginalChains(_ drops: [FirewallDrop]) -> [FirewallDrop] {
+    private static func inOriginalChains(_ drops: [FirewallDrop]) -> [FirewallDrop] {
         guard drops.contains(where: { $0.chain.contains(" felt-") }), let copies = try? CopiedChains.read() else {
             return drops
         }

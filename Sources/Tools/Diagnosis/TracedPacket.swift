@@ -47,7 +47,7 @@ struct TracedPacket: Equatable {
     }
 
     /// Removes `counter packets 7 bytes 432`, which changes with every packet.
-    private static func withoutCounter(_ rule: Substring) -> String {
+    static func withoutCounter(_ rule: Substring) -> String {
         var words = rule.split(separator: " ")
         if let start = words.firstIndex(of: "counter"), words.count >= start + 5, words[start + 1] == "packets" {
             words.removeSubrange(start..<start + 5)

@@ -53,14 +53,15 @@ async def answer_datagrams(callee: Space, listener: socket.socket) -> None:
             listener.sendto(callee.space.encode(), sender)
 
 
-async def ask_by_datagram(call: Call) -> str:
+async def ask_by_datagram(call: Call, is_lossy: bool) -> str:
     """Repeats its question as TCP would."""
     loop = asyncio.get_running_loop()
     with new_socket(call.caller, call.address, socket.SOCK_DGRAM) as caller:
         for attempt in itertools.count():
             caller.sendto(b"?", (call.address, call.port))
+            pause = min(2**attempt, 4) if is_lossy else 2**attempt
             with suppress(TimeoutError):
-                received = await asyncio.wait_for(loop.sock_recv(caller, 64), 2**attempt)
+                received = await asyncio.wait_for(loop.sock_recv(caller, 64), pause)
                 break
     return "" if received == call.callee.space.encode() else "connects, but gets another answer"
 
@@ -87,7 +88,7 @@ async def place(call: Call, seconds: float, is_lossy: bool) -> str:
                     return f"finds {found} for {call.name}"
             stage = "gets no connection"
             if call.port == UDP_PORT:
-                return await ask_by_datagram(call)
+                return await ask_by_datagram(call, is_lossy)
             with new_socket(call.caller, call.address) as caller:
                 caller.setsockopt(socket.IPPROTO_TCP, TCP_THIN_LINEAR_TIMEOUTS, is_lossy)
                 await loop.sock_connect(caller, (call.address, call.port))
@@ -124,6 +125,6 @@ async def place_all(calls: list[Call], seconds: float, is_lossy: bool, pause: fl
 def outcomes(calls: Iterable[Call], seconds: float, is_lossy: bool, pause: float = 0) -> dict[Call, str]:
     """What went wrong with each call. Empty if it has passed. The callees answer after the pause.
 
-    On lossy links TCP does not back off. Otherwise four packets lost by chance would stall a call for minutes."""
+    On lossy links calls do not back off. Otherwise four packets lost by chance would stall one for minutes."""
     listed = list(calls)
     return dict(zip(listed, asyncio.run(place_all(listed, seconds, is_lossy, pause)), strict=True))

@@ -16,6 +16,9 @@ BLOCK = bytes(range(256)) * 16
 RESOLVER = ("198.18.255.53", 53)
 # Of linux/tcp.h. A sender with few packets in flight then repeats them at even intervals.
 TCP_THIN_LINEAR_TIMEOUTS = 16
+# In seconds. Handshakes then cross only on links with a delay. On the others their repetitions would keep crossing, but
+# only because the lab's machines share one kernel, which rounds their timers to the same instant.
+CALLER_GAP = 0.001
 
 
 @dataclass(frozen=True)
@@ -119,12 +122,16 @@ async def place_all(calls: list[Call], seconds: float, is_lossy: bool, pause: fl
                 listener.setsockopt(socket.IPPROTO_TCP, TCP_THIN_LINEAR_TIMEOUTS, is_lossy)
                 stack.callback((await asyncio.start_server(partial(answer, callee, pause), sock=listener)).close)
         limit = 2 * seconds + pause if pause else seconds
-        return await asyncio.gather(*(place(call, limit, is_lossy) for call in calls))
+        placed: list[asyncio.Task[str]] = []
+        for _, own in itertools.groupby(calls, lambda call: call.caller):
+            placed += [asyncio.create_task(place(call, limit, is_lossy)) for call in own]
+            await asyncio.sleep(CALLER_GAP)
+        return await asyncio.gather(*placed)
 
 
 def outcomes(calls: Iterable[Call], seconds: float, is_lossy: bool, pause: float = 0) -> dict[Call, str]:
     """What went wrong with each call. Empty if it has passed. The callees answer after the pause.
 
     On lossy links calls do not back off. Otherwise four packets lost by chance would stall one for minutes."""
-    listed = list(calls)
+    listed = sorted(calls, key=lambda call: call.caller.space)
     return dict(zip(listed, asyncio.run(place_all(listed, seconds, is_lossy, pause)), strict=True))

@@ -199,7 +199,9 @@ class Judge:
         if one.firewall != "closed" or not self.model.is_whole:
             return None
         ended = self.lab.computers[one.name].attempt("leasectl doctor")
-        is_named = ended.returncode == 5 and "owner" in ended.stdout
+        # A routing rule can hide the firewall until it is cured (reference/findings.md).
+        is_hidden = one.has_vpn and "path-diverted" in ended.stdout
+        is_named = ended.returncode == 5 and ("owner" in ended.stdout or is_hidden)
         return None if is_named else Failure("silent", f"doctor on {one.name} does not name the rule:\n{ended.stdout}")
 
     def judge_resources(self, steps_and_hours: float) -> None:

@@ -244,6 +244,7 @@ class Rules(Model):
             return False
         one.may_move = True
         self.change_policy(self.policy)
+        self.note_device_address(one)
         return True
 
     def step_reinstall(self, name: str) -> bool:
@@ -272,7 +273,14 @@ class Rules(Model):
         if not self.obeys(name) or one.has_device or one.may_move or self.is_public(one):
             return False
         one.has_device = True
+        self.note_device_address(one)
         return True
+
+    @staticmethod
+    def note_device_address(one: Member) -> None:
+        """The owner's firewall needs a cure for the devices' addresses (reference/guests.md)."""
+        if one.has_device and one.firewall == "cured":
+            one.firewall = "closed"
 
     def step_printer(self, name: str, state: str) -> bool:
         one = self.machines[name]

@@ -54,6 +54,8 @@ class Lab:
         self.devices: dict[str, tuple[Host, int]] = {}
         self.laptops: dict[str, Host] = {}
         self.crons: list[subprocess.Popen[bytes]] = []
+        # The names that a removed machine has had before their present one.
+        self.inherited: set[str] = set()
         # The commands of the present step.
         self.commands: list[str] = []
         world.internet.nft("""table inet watch {
@@ -188,6 +190,8 @@ class Lab:
         """As a reload of nftables.service does."""
         self.commands.append(f"{name}# nft flush ruleset")
         self.computers[name].nft(f"flush ruleset\n{self.computers[name].firewall}")
+        # Until feltd has restored its rules, cleartext can leave (internals/threat-model.md).
+        time.sleep(1)
 
     def step_delete_tunnels(self, name: str) -> None:
         self.on(name, "ip link del flannel.1 || true; ip link del flannel-wg || true")
@@ -291,8 +295,13 @@ class Lab:
     def step_disallow(self, *rule: str) -> None:
         self.on(ADMIN, f"leasectl allow {' '.join(rule)} --remove")
 
+    def word_to_remove(self, name: str) -> str:
+        """A successor is removed only by its ID (reference/access.md)."""
+        return self.computers[name].node_id if name in self.inherited else name
+
     def step_remove(self, name: str) -> None:
-        self.on(ADMIN, f"leasectl node {'remove' if self.model.is_managed else 'ban'} {name} --force")
+        verb = "remove" if self.model.is_managed else "ban"
+        self.on(ADMIN, f"leasectl node {verb} {self.word_to_remove(name)} --force")
 
     def step_undo_removal(self, name: str) -> None:
         self.on(ADMIN, f"leasectl node approve {self.computers[name].node_id} --undo-removal")
@@ -309,7 +318,11 @@ class Lab:
         self.on(name, f"rm -rf {STATE}/*")
         # The installation takes longer than the others need to miss the machine.
         time.sleep(330 if "--metered" in computer.flags else 70)
-        self.on(ADMIN, f"leasectl node {'remove --force' if self.model.is_managed else 'forget'} {name}")
+        if self.model.is_managed:
+            self.step_remove(name)
+            self.inherited.add(name)
+        else:
+            self.on(ADMIN, f"leasectl node forget {name}")
         self.step_join(name)
 
     def step_backup(self, name: str) -> None:

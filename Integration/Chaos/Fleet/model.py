@@ -81,6 +81,7 @@ class Member:
     # The owner's: "", "strict" or "closed".
     firewall: str = ""
     has_vpn: bool = False
+    is_narrow_relay: bool = False
     has_full_disk: bool = False
     has_device: bool = False
     is_device_off: bool = False
@@ -220,7 +221,7 @@ class Model:
         """Searches repeat every minute, and a narrower path takes up to a minute for each peer. A metered machine is
         missed after five minutes, and hears of that two minutes later."""
         seconds = 150
-        if any(site.mtu < 1500 for site in self.sites.values()):
+        if any(site.mtu < 1500 for site in self.sites.values()) or any(one.is_narrow_relay for one in self.members):
             seconds += 60 * len(self.members)
         if any(one.is_metered for one in self.members):
             seconds += 420

@@ -132,7 +132,8 @@ class Rules(Model):
         one = self.machines[name]
         if not self.runs(name) or one.is_former:
             return False
-        self.has_narrowed |= int(mtu) < 1500 and self.is_public(one)
+        one.is_narrow_relay = int(mtu) < 1500 and self.is_public(one)
+        self.has_narrowed |= one.is_narrow_relay
         return True
 
     def step_arp_ignore(self, name: str) -> bool:

@@ -108,7 +108,7 @@ class Model:
         self.providers: dict[frozenset[str], str] = {}
         # The seconds that Felt may still take to follow the steps so far.
         self.settling = 0.0
-        # Whether a link has got a smaller MTU since the last calls.
+        # Whether a path may have come to cross a small MTU since the last calls.
         self.has_narrowed = False
         # Whether a path may have died since then, while it was unused.
         self.has_hidden_fault = False
@@ -223,6 +223,7 @@ class Model:
         seconds = 150
         if any(site.mtu < 1500 for site in self.sites.values()) or any(one.is_narrow_relay for one in self.members):
             seconds += 60 * len(self.members)
+            self.has_narrowed = True
         if any(one.is_metered for one in self.members):
             seconds += 420
         self.settling = seconds

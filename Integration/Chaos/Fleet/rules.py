@@ -133,7 +133,6 @@ class Rules(Model):
         if not self.runs(name) or one.is_former:
             return False
         one.is_narrow_relay = int(mtu) < 1500 and self.is_public(one)
-        self.has_narrowed |= one.is_narrow_relay
         return True
 
     def step_arp_ignore(self, name: str) -> bool:
@@ -159,7 +158,6 @@ class Rules(Model):
         return True
 
     def step_link(self, name: str, round_trip: str, loss: str, mtu: str) -> bool:
-        self.has_narrowed |= int(mtu) < self.sites[name].mtu
         self.sites[name] = replace(self.sites[name], round_trip=int(round_trip), loss=int(loss), mtu=int(mtu))
         return True
 

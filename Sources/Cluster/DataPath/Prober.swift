@@ -156,6 +156,11 @@ package struct Prober: Sendable {
     /// Nil until the first test has ended.
     package func outcome(for node: NodeID) -> ProbeOutcome? { peers[node]?.outcome }
 
+    /// The peers across a metered uplink whose packets a routing rule of this machine took in the last test.
+    package var divertedMeteredPaths: [NodeID] {
+        peers.compactMap { $0.value.target.isMetered && $0.value.outcome == .diverted(.here) ? $0.key : nil }.sorted()
+    }
+
     package func isTesting(_ node: NodeID) -> Bool { peers[node]?.isIdle == false }
 
     /// A small probe for another part's test. The peer takes it for one of the prober's. Nil unless it is a target.

@@ -157,6 +157,7 @@ package struct Routing: Sendable {
             permits.want(metered.shuffled(using: &random), at: now)
             feedProber(.retest(nil), moment)
             feedLanes(.retest(nil), moment)
+            reviewDivertedPaths(moment)
         case .audit(let hasSilentFirewall): audit(hasSilentFirewall, moment)
         case .stop:
             isStopping = true
@@ -607,6 +608,7 @@ package struct Routing: Sendable {
         feedReconciler(.underlayInvalidated, moment)
         let hasFailed = reconciler.rulesProblem != nil || reconciler.firewall?.namesProblem != nil
         feedReconciler(.audit(includingRules: hasSilentFirewall || hasFailed), moment)
+        reviewDivertedPaths(moment)
     }
 
     // MARK: The underlay
@@ -862,6 +864,11 @@ package struct Routing: Sendable {
         begin(PathEndQuery(node: node, purpose: .compare(there)), moment)
     }
 
+    /// A failed path on demand is tested rarely. Whether this cause has ended shows without a packet.
+    private mutating func reviewDivertedPaths(_ moment: Moment) {
+        for node in prober.divertedMeteredPaths { begin(PathEndQuery(node: node, purpose: .review), moment) }
+    }
+
     /// Asks the kernel, unless the answer is known without it.
     private mutating func begin(_ query: PathEndQuery, _ moment: Moment) {
         let (gossip, broken) = (moment.gossip, EndReport([.lacksRoute, .cannotProbe]))
@@ -897,6 +904,9 @@ package struct Routing: Sendable {
         case .answer(let number):
             effects.append(.gossip(.deliver([.answer(.count(here.bits), number: number)], to: query.node)))
         case .compare(let there): feedProber(.reported(query.node, here: here, there: there), moment)
+        case .review:
+            guard here.flags.isDisjoint(with: [.isDiverted, .lacksRoute, .isStarting]) else { return }
+            feedProber(.retest(query.node), moment)
         }
     }
 }

@@ -171,6 +171,8 @@ extension Routing {
             case answer(UInt64)
             /// This node has asked the peer. Nil if the peer has not answered.
             case compare(EndReport?)
+            /// A routing rule of this machine has diverted the path, and may be gone.
+            case review
         }
 
         let node: NodeID

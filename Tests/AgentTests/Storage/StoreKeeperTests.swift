@@ -142,4 +142,17 @@ import Testing
         #expect(bench.batches.map(\.peers) == [[NodeID(bits: 7)]])
         #expect(bench.own.count == 5)
     }
+
+    @Test func `files that fail in turns are reported once each, until the store has worked`() {
+        var bench = Bench()
+        bench.problem = "database"
+        for _ in 0..<10 {
+            bench.give(.failed(problem: "keys"))
+            bench.run(for: .seconds(3))
+        }
+        bench.problem = nil
+        bench.run(for: .seconds(3))
+        bench.give(.failed(problem: "keys"))
+        #expect(bench.messages == ["keys", "database", "recovered", "keys"])
+    }
 }

@@ -43,7 +43,7 @@ struct StoreKeeper: Sendable {
         case write(Batch)
         /// The node's record of this version is on the disk.
         case committed(RecordVersion)
-        /// The store has begun to fail, or fails for another reason.
+        /// The store has begun to fail, or fails for a new reason.
         case fails(String)
         case recovered
     }
@@ -60,6 +60,8 @@ struct StoreKeeper: Sendable {
 
     /// Why the store could not be written. Nil if it works.
     private(set) var problem: String?
+    /// Since the store last worked. Two files that fail in turns must not fill the log.
+    private var reportedProblems: Set<String> = []
 
     private(set) var own: OwnState
     private var mayPublish = false
@@ -83,6 +85,7 @@ struct StoreKeeper: Sendable {
     private var effects: [Effect] = []
 
     private static let batchTime = Duration.seconds(2)
+    private static let maxReportedProblems = 8
     private static let longestTimeBetweenWrites = Duration.seconds(3_600)
 
     /// - Parameter revocations: those that the store holds.
@@ -224,14 +227,16 @@ struct StoreKeeper: Sendable {
     // MARK: A store that fails
 
     private mutating func fail(_ problem: String, _ now: Instant) {
-        if self.problem != problem { effects.append(.fails(problem)) }
+        if reportedProblems.count < Self.maxReportedProblems, reportedProblems.insert(problem).inserted {
+            effects.append(.fails(problem))
+        }
         self.problem = problem
         plan(now + Self.batchTime)
     }
 
     private mutating func recover() {
         guard problem != nil else { return }
-        problem = nil
+        (problem, reportedProblems) = (nil, [])
         effects.append(.recovered)
     }
 }

@@ -83,6 +83,8 @@ class Member:
     has_vpn: bool = False
     is_narrow_relay: bool = False
     has_full_disk: bool = False
+    # Its feltd has started on a full disk, and may wait for space (internals/store.md). It does not count as running.
+    awaits_disk: bool = False
     has_device: bool = False
     is_device_off: bool = False
     # "", "added" or "removed".
@@ -148,6 +150,8 @@ class Model:
         return self.sites[one.site].round_trip + self.sites[other.site].round_trip + detour > MAX_ROUND_TRIP
 
     def is_cut_off(self, one: Member, asker: Member) -> bool:
+        if one.awaits_disk:
+            return False
         return not one.is_running or one.site != asker.site and not (self.is_online(one) and self.is_online(asker))
 
     @property

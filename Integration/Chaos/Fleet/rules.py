@@ -84,9 +84,10 @@ class Rules(Model):
 
     def step_start(self, name: str) -> bool:
         one = self.machines[name]
-        if one not in self.members or one.is_running:
+        if one not in self.members or one.is_running or one.awaits_disk:
             return False
-        one.has_power = one.is_running = True
+        one.has_power = True
+        one.is_running, one.awaits_disk = not one.has_full_disk, one.has_full_disk
         return True
 
     def step_power_off(self, name: str) -> bool:
@@ -105,12 +106,13 @@ class Rules(Model):
         if not self.runs(name) or not self.machines[name].is_former:
             return False
         self.machines[name].is_former = False
-        return True
+        return self.step_stop(name) and self.step_start(name)
 
     def step_disk(self, name: str, state: str) -> bool:
-        if not self.runs(name) or self.machines[name].has_full_disk == (state == "full"):
+        one = self.machines[name]
+        if one not in self.members or not (one.is_running or one.awaits_disk) or one.has_full_disk == (state == "full"):
             return False
-        self.machines[name].has_full_disk = state == "full"
+        one.has_full_disk, one.is_running, one.awaits_disk = state == "full", True, False
         return True
 
     def step_firewall(self, name: str, kind: str) -> bool:

@@ -2,15 +2,15 @@ internal import POSIX
 
 /// Where in a chain a cure's rule goes. It goes as late as it can, so that the owner's rules above it stay in force.
 enum RulePosition: Comparable {
-    /// Counted from 0.
+    /// Above the rule with this index. The first rule has index 0.
     case before(Int)
     case end
 
     static let top = before(0)
 
     /// - Parameters:
-    ///   - rule: the one that drops. Nil if the packets are dropped after they have left the chain, as by its policy.
-    ///   - rules: all those of the chain.
+    ///   - rule: the firewall rule that drops the packets. Nil if the chain's policy or a later chain drops them.
+    ///   - rules: the chain's rules, in order.
     init(ahead rule: String?, among rules: [String]) {
         if let rule {
             self = .before(rules.firstIndex(of: rule) ?? 0)

@@ -103,6 +103,24 @@ import Testing
         #expect(answers(toBatchOf: 10) == [10, 10])
     }
 
+    @Test(arguments: [false, true])
+    func `a node that stays behind discards what waits, and then reads again`(isFlooded: Bool) throws {
+        var node = try node()
+        let (peer, own) = (peers[0], NodeRecord.ofTest(99))
+        func answers(toBatchOf count: UInt32) -> Int {
+            let pings = (0..<count).map {
+                node.datagram([.ping(sequence: $0, target: own.nodeID, tableHash: 0)], by: peer)
+            }
+            node.take(.datagrams(pings))
+            return node.takeSent(to: peer.endpoint).count { if case .acknowledgement = $0 { true } else { false } }
+        }
+        #expect(answers(toBatchOf: 64) == 64)
+        node.run(for: Backlog.patience)
+        for _ in 0..<(isFlooded ? Backlog.maxDiscarded / 64 : 3) { #expect(answers(toBatchOf: 64) == 0) }
+        if !isFlooded { #expect(answers(toBatchOf: 10) == 10) }
+        #expect(answers(toBatchOf: 64) == 64)
+    }
+
     @Test func `a member that is down and answers late gets few views, and one exchange of tables`() throws {
         var node = try node()
         let (slow, accuser) = (peers[0], peers[1])

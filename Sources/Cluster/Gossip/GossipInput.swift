@@ -152,6 +152,8 @@ package enum GossipCounter: String, CaseIterable, Sendable {
     case datagramsOtherVersion, datagramsOtherCluster, datagramsOwn, datagramsReplayed, datagramsBanned
     /// Datagrams that this node has passed on between two peers.
     case datagramsForwarded
+    /// Datagrams that were discarded unread, because the node was too far behind.
+    case datagramsOverdue
     case recordsForged, membersRefused, membersEvicted
     case probes, probesFailed, suspicions, refutations, exchanges, exchangesAborted, oversleeps
 }

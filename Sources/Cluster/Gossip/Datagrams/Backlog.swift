@@ -5,17 +5,34 @@ internal import Paths
 ///
 /// Their senders have timed out by then, and repeat them. Serving every copy would keep the queue long, so pings would
 /// be answered too late, and a node that counts as down gets even more datagrams.
+///
+/// If that does not help, it discards all that waits. Otherwise the socket would stay full, and every answer would be
+/// seconds late for as long as the overload lasts.
 struct Backlog: Sendable {
     /// Since when every batch has been large. Nil if the last one was not.
     private var since: Instant?
+    /// How many datagrams have been discarded since then.
+    private var discarded = 0
     private var requests = WorkBudget(burst: 4, interval: .milliseconds(50))
 
     /// The daemon reads up to 64 datagrams at once. So many wait only while the node is behind.
     static let largeBatch = 48
     /// A burst is over sooner.
     static let timeout = Duration.seconds(1)
+    static let patience = Duration.seconds(2)
+    /// More than the socket holds. After so many, the node reads again, so that a flood cannot make it deaf.
+    static let maxDiscarded = 4_096
 
-    mutating func noteBatch(of count: Int, at now: Instant) { since = count < Self.largeBatch ? nil : since ?? now }
+    /// - Returns: whether to read the batch.
+    mutating func admitBatch(of count: Int, at now: Instant) -> Bool {
+        if count < Self.largeBatch || discarded >= Self.maxDiscarded { (since, discarded) = (nil, 0) }
+        guard count >= Self.largeBatch else { return true }
+        let start = since ?? now
+        since = start
+        guard now - start >= Self.patience else { return true }
+        discarded += count
+        return false
+    }
 
     /// - Returns: whether to handle the message.
     mutating func admit(_ message: GossipMessage, at now: Instant) -> Bool {

@@ -45,8 +45,11 @@ struct Inbox: Sendable {
     mutating func decode(
         _ datagrams: [IncomingDatagram], _ ledger: LeaseLedger?, isManaged: Bool, _ now: Instant
     ) -> Batch {
-        backlog.noteBatch(of: datagrams.count, at: now)
         var batch = Batch()
+        guard backlog.admitBatch(of: datagrams.count, at: now) else {
+            counters[.datagramsOverdue, default: 0] += UInt64(datagrams.count)
+            return batch
+        }
         for incoming in datagrams {
             counters[.datagramsReceived, default: 0] += 1
             do throws(DecodingFailure) {

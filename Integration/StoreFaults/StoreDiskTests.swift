@@ -137,6 +137,8 @@ extension Integration {
             try await restart(victim, in: trouble)
             try await Task.sleep(for: .seconds(2))
             #expect(try !victim.leasectl.status().ready)
+            let all = try victim.leasectl.run("status", "--all")
+            #expect(!all.succeeded && (all.output + all.errors).contains("disk"), "\(all)")
             #expect(routes.difference(to: try KernelState(observing: victim)) == nil)
             try trouble.end(victim)
             try await victim.waitReady()

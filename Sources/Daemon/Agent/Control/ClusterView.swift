@@ -90,7 +90,10 @@ struct ClusterView: Sendable {
     var ledger: LeaseLedger {
         get throws(ControlError) {
             guard let ledger = gossip.ledger else {
-                throw ControlError(.unavailable, "this node has not joined its cluster yet; try again in a few seconds")
+                let reason =
+                    storeKeeper.problem.map { "this node waits until it can write to its disk: \($0)" }
+                    ?? "this node has not joined its cluster yet; try again in a few seconds"
+                throw ControlError(.unavailable, reason)
             }
             return ledger
         }

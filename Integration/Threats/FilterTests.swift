@@ -260,6 +260,8 @@ extension WireGuardTests {
         try node.namespace.ip("link del flannel-wg")
         #expect(try cleartext() == [])
         try node.namespace.run("nft", "flush", "ruleset")
+        #expect(try cleartext() == [absent, "192.168.50.254"])
+        try node.namespace.ip("route del blackhole 10.244.0.0/16")
         #expect(try cleartext() == [pod.address, node.address, absent, "192.168.50.254"])
         let boot = try #require(SystemdUnit("felt-guard.service")["ExecStart"].first)
         try node.namespace.shell(boot.replacing("/var/lib/felt", with: node.stateFolder))

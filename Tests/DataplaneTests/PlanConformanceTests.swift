@@ -206,7 +206,8 @@ import Testing
         #expect(path.isProven == isTaken && path.address?.description == (isTaken ? "192.168.50.22" : "192.168.50.2"))
         #expect((path.port == 4_000) == (isTaken && kind != .direct))
         let narrow: [BackendKind: UInt32] = [.vxlan: 1_250, .hostGateway: 1_300, .wireGuard: 1_240]
-        #expect(node.kernel.routes.map(\.mtu) == [isTaken ? narrow[path.tunnel] : nil])
+        let routes = node.kernel.routes.filter { $0.type == Route.unicast }
+        #expect(routes.map(\.mtu) == [isTaken ? narrow[path.tunnel] : nil])
     }
 
     @Test(arguments: setups.filter(\.offersWireGuard))

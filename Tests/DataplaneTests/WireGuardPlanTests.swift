@@ -59,7 +59,8 @@ import Testing
         var strict = try offering(.vxlan)
         strict.requiresEncryption = true
         let state = try state(strict, peers)
-        #expect(state.plan.ingress.devices == ["flannel-wg"] && state.routes.map(\.interfaceIndex) == [6])
+        #expect(state.plan.ingress.devices == ["flannel-wg"] && state.routes.map(\.interfaceIndex) == [6, 0])
+        #expect(state.routes.last?.type == Route.blackhole)
         #expect(state.skipped.map(\.reason) == [.notEncrypted])
     }
 

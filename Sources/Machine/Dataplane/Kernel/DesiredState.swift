@@ -68,10 +68,11 @@ package struct DesiredState: Hashable, Sendable {
         replace(\.wireGuardPeers)
     }
 
-    /// They keep packets for a peer without a route from following the default route in cleartext: IPv4 with auto, and
-    /// IPv6 always. IPv6 is refused, so that programs turn to IPv4 at once.
+    /// They keep packets for a peer without a route from following the default route in cleartext: IPv4 with auto or
+    /// --require-encryption, and IPv6 always. IPv6 is refused, so that programs turn to IPv4 at once.
     static func fences(_ configuration: DataplaneConfiguration) -> [Route] {
-        configuration.networks.filter { $0.family == .v6 || configuration.isFenced }.map {
+        let fencesIPv4 = configuration.isFenced || configuration.requiresEncryption
+        return configuration.networks.filter { $0.family == .v6 || fencesIPv4 }.map {
             refusal(of: $0, $0.family == .v6 ? Route.unreachable : Route.blackhole)
         }
     }

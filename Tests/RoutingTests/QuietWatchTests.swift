@@ -12,10 +12,12 @@ import Testing
     /// - Parameters:
     ///   - bytes: what WireGuard sends and receives before the reading at each second.
     ///   - probes: the seconds at which a probe passes.
+    ///   - sent: the seconds at which this node sends a probe, which may have to wait.
     ///   - test: the seconds in which a probe awaits its answer.
     /// - Returns: the seconds at which the path becomes quiet, or stops being so.
     private func changes(
-        _ bytes: [Int: (sent: UInt64, received: UInt64)], probes: Set<Int> = [], test: Range<Int> = 0..<0,
+        _ bytes: [Int: (sent: UInt64, received: UInt64)], probes: Set<Int> = [], sent: Set<Int> = [],
+        test: Range<Int> = 0..<0,
         outcome: (_ second: Int) -> ProbeOutcome? = { _ in .passed(at: .zero) }
     ) -> [Int] {
         var watch = QuietWatch()
@@ -24,6 +26,7 @@ import Testing
         return stride(from: 0, through: 600, by: 2).filter { second in
             let now = Instant.zero + .seconds(second)
             if probes.contains(second) { watch.noteProbe(of: node, at: now) }
+            if sent.contains(second) { watch.noteProbe(to: .unspecified, at: now) }
             counters.sent += bytes[second]?.sent ?? 0
             counters.received += bytes[second]?.received ?? 0
             let effects = watch.follow(
@@ -46,6 +49,17 @@ import Testing
     @Test func `a probe that has waited for a slow handshake is no use`() {
         let bytes: [Int: (sent: UInt64, received: UInt64)] = [300: (148, 0), 304: (96, 92), 306: (0, 96), 400: (96, 0)]
         #expect(changes(bytes, probes: [300, 306], test: 300..<306) == [180, 400, 580])
+    }
+
+    @Test func `a witness's probe may wait for a handshake, but excuses only itself`() {
+        var bytes: [Int: (sent: UInt64, received: UInt64)] = [302: (148, 0), 306: (148, 0), 308: (96, 92)]
+        #expect(changes(bytes, sent: [300]) == [180])
+        bytes[312] = (96, 0)
+        #expect(changes(bytes, sent: [300]) == [180, 312, 492])
+    }
+
+    @Test func `the handshakes after a lost keepalive are no use, even if they cross`() {
+        #expect(changes([300: (96, 96), 316: (148, 0), 322: (240, 148), 324: (32, 92)], probes: [300]) == [180])
     }
 
     @Test func `a handshake that no probe has caused shows a container's call on a dead path`() {

@@ -6,7 +6,7 @@ internal import LeaseLedger
 /// about them has changed.
 ///
 /// Only WireGuard's counters show the containers' packets. They include feltd's own probes, so a reading around a probe
-/// says nothing.
+/// says nothing. Nor does the reading in which a probe leaves that has waited for a handshake.
 struct QuietWatch: Sendable {
     enum Effect: Equatable {
         case quiet(NodeID, Bool)
@@ -17,6 +17,8 @@ struct QuietWatch: Sendable {
     private struct Peer {
         var counters: TrafficCounters?
         var probedAt: Instant?
+        /// Whether the counters have yet to show the last probe that this node has sent.
+        var hasWaitingProbe = false
         /// When the path was last used or changed. Nil while it is quiet.
         var activeAt: Instant?
     }
@@ -27,8 +29,9 @@ struct QuietWatch: Sendable {
     private var readAt = Instant.zero
 
     private static let quietTime = Duration.seconds(180)
-    /// A keepalive follows a probe after ten seconds, and may renew the session.
-    private static let keepaliveTime = Duration.seconds(15)
+    /// How long a probe can cause handshakes. Its keepalive follows after ten seconds, and may renew the session. If that
+    /// or the answer is lost, WireGuard begins a handshake after 15 seconds, and repeats it every five.
+    private static let handshakeTime = Duration.seconds(40)
 
     var isEmpty: Bool { peers.isEmpty }
 
@@ -49,7 +52,9 @@ struct QuietWatch: Sendable {
     mutating func noteProbe(of node: NodeID, at now: Instant) { peers[node]?.probedAt = now }
 
     mutating func noteProbe(to address: AnyIPAddress, at now: Instant) {
-        if let node = owners[address] { peers[node]?.probedAt = now }
+        guard let node = owners[address] else { return }
+        peers[node]?.probedAt = now
+        peers[node]?.hasWaitingProbe = true
     }
 
     mutating func noteChange(of node: NodeID, at now: Instant) -> [Effect] {
@@ -69,6 +74,9 @@ struct QuietWatch: Sendable {
         for (node, peer) in peers.sorted(by: { $0.key < $1.key }) {
             let counters = countersOf(node)
             peers[node]?.counters = counters
+            if let counters, let previous = peer.counters, Self.hasData(counters.sent &- previous.sent) {
+                peers[node]?.hasWaitingProbe = false
+            }
             if let counters, !isTesting(node), wasUsed(peer, counters, now) {
                 effects += noteChange(of: node, at: now) + [.used(node)]
             } else if let outcome = outcome(node), !outcome.hasPassed {
@@ -88,15 +96,21 @@ struct QuietWatch: Sendable {
             counters.sent >= previous.sent, counters.received >= previous.received
         else { return false }
         let (sent, received) = (counters.sent - previous.sent, counters.received - previous.received)
+        let (initiation, response) = (TrafficCounters.initiation, TrafficCounters.response)
+        if let probedAt = peer.probedAt, now - probedAt < Self.handshakeTime {
+            return Self.hasData(received) || Self.hasData(sent) && !peer.hasWaitingProbe
+        }
         // On a dead path, the attempts at a handshake are all that shows of the containers' packets.
-        let mayHaveRenewed = peer.probedAt.map { now - $0 < Self.keepaliveTime } ?? false
-        let handshake = [TrafficCounters.response, TrafficCounters.initiation]
-        return Self.hasData(sent, besides: mayHaveRenewed ? handshake : [TrafficCounters.response])
-            || Self.hasData(received, besides: handshake)
+        return Self.hasData(sent, besides: [response]) || Self.hasData(received, besides: [initiation, response])
     }
 
+    /// What one side sends of a handshake. It sends both messages if two handshakes cross.
+    private static let handshakes = [
+        TrafficCounters.initiation, TrafficCounters.response, TrafficCounters.initiation + TrafficCounters.response,
+    ]
+
     /// Whether the bytes are more than one of these handshake messages and two keepalives.
-    private static func hasData(_ bytes: UInt64, besides handshakes: [UInt64]) -> Bool {
+    private static func hasData(_ bytes: UInt64, besides handshakes: [UInt64] = handshakes) -> Bool {
         let keepalive = TrafficCounters.keepalive
         return !([0] + handshakes).contains { [$0, $0 + keepalive, $0 + 2 * keepalive].contains(bytes) }
     }

@@ -11,7 +11,9 @@ from functools import partial
 from model import UDP_PORT
 from world import Space
 
-BLOCK = bytes(range(256)) * 16
+# Two packets of the full size, and part of a third. From four in flight on, TCP always backs off.
+BLOCK = bytes(range(256)) * 12
+END = b"<end>"
 # Nothing listens there. Felt answers its own names, whichever server is asked.
 RESOLVER = ("198.18.255.53", 53)
 # Of linux/tcp.h. A sender with few packets in flight then repeats them at even intervals.
@@ -43,8 +45,9 @@ async def answer(callee: Space, pause: float, reader: asyncio.StreamReader, writ
     with suppress(OSError, EOFError, asyncio.CancelledError):
         block = await reader.readexactly(len(BLOCK))
         await asyncio.sleep(pause)
-        writer.write(block + callee.space.encode())
-        await writer.drain()
+        writer.write(block + callee.space.encode() + END)
+        # A FIN would be the fourth packet.
+        await reader.read()
     writer.close()
 
 
@@ -98,11 +101,11 @@ async def place(call: Call, seconds: float, is_lossy: bool) -> str:
                 stage = "connects, but gets no large answer"
                 await loop.sock_sendall(caller, BLOCK)
                 received = b""
-                while part := await loop.sock_recv(caller, 1 << 16):
+                while not received.endswith(END) and (part := await loop.sock_recv(caller, 1 << 16)):
                     received += part
     except OSError:
         return stage
-    return "" if received == BLOCK + call.callee.space.encode() else "connects, but gets another answer"
+    return "" if received == BLOCK + call.callee.space.encode() + END else "connects, but gets another answer"
 
 
 async def place_all(calls: list[Call], seconds: float, is_lossy: bool, pause: float) -> list[str]:

@@ -174,6 +174,12 @@ class Model:
         is_troubled = any(one.site in pair for pair in self.providers)
         return one.is_former and (is_troubled or site.round_trip > 100 or one.is_metered and site.mtu < 1500)
 
+    def may_keep_wrong_mtu(self, pair: tuple[Member, Member]) -> bool:
+        """The former release does not adapt a metered path to a relay (CHANGELOG.md), whichever end is narrow."""
+        sites = {one.site for one in pair}
+        is_narrow = len(sites) > 1 and any(self.sites[site].mtu < 1500 for site in sites)
+        return is_narrow and any(one.is_former and one.is_metered for one in pair)
+
     @property
     def is_mixed_and_slow(self) -> bool:
         """A slow site is suspected again and again until all machines are upgraded (CHANGELOG.md)."""
@@ -190,7 +196,7 @@ class Model:
         pair = (caller, callee)
         if len(policies) > 1 or any(self.is_blocked(one) or self.is_rough_for_former(one) for one in pair):
             return Verdict.OPEN
-        if any(one.name in self.policy.removed for one in pair):
+        if any(one.name in self.policy.removed for one in pair) or self.may_keep_wrong_mtu(pair):
             return Verdict.OPEN
         return Verdict.PASSES if self.talk(caller, callee) or self.keep_routes(caller, callee) else Verdict.OPEN
 

@@ -115,7 +115,7 @@ import Testing
             return node.takeSent(to: peer.endpoint).count { if case .acknowledgement = $0 { true } else { false } }
         }
         #expect(answers(toBatchOf: 64) == 64)
-        node.run(for: Backlog.patience)
+        node.run(for: Backlog.discardTimeout)
         for _ in 0..<(isFlooded ? Backlog.maxDiscarded / 64 : 3) { #expect(answers(toBatchOf: 64) == 0) }
         if !isFlooded { #expect(answers(toBatchOf: 10) == 10) }
         #expect(answers(toBatchOf: 64) == 64)

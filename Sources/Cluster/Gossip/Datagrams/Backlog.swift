@@ -19,7 +19,8 @@ struct Backlog: Sendable {
     static let largeBatch = 48
     /// A burst is over sooner.
     static let timeout = Duration.seconds(1)
-    static let patience = Duration.seconds(2)
+    /// The backlog of an ordinary mass start ends sooner. Discarding that one would lose answers, and cause false failures.
+    static let discardTimeout = Duration.seconds(6)
     /// More than the socket holds. After so many, the node reads again, so that a flood cannot make it deaf.
     static let maxDiscarded = 4_096
 
@@ -29,7 +30,7 @@ struct Backlog: Sendable {
         guard count >= Self.largeBatch else { return true }
         let start = since ?? now
         since = start
-        guard now - start >= Self.patience else { return true }
+        guard now - start >= Self.discardTimeout else { return true }
         discarded += count
         return false
     }

@@ -34,6 +34,18 @@ import Testing
         #expect(restarts(at: lower, .current, [148, 296]) == [false, false])
     }
 
+    @Test func `the first crossing after a silence is enough, and each crossing counts once`() {
+        func restarts(at node: NodeID, with peer: NodeID) -> [Bool] {
+            var watch = HandshakeWatch(nodeID: node)
+            return [UInt64(9_000), 9_148].map { before in
+                watch.noteBytesBeforeCrossing(before, from: peer, at: .zero)
+                return watch.note(TunnelSession(.expired, receivedBytes: before + 148), with: peer, at: .zero)
+            }
+        }
+        #expect(restarts(at: lower, with: higher) == [true, true])
+        #expect(restarts(at: higher, with: lower) == [false, true])
+    }
+
     @Test func `the bytes of an expired session do not count as a handshake`() {
         #expect(restarts(at: lower, .expired, [9_000, 9_000, 9_148]) == [false, false, true])
         #expect(restarts(at: lower, .expired, [9_000, 20_000], pause: .seconds(600)) == [false, false])

@@ -32,7 +32,7 @@ import Testing
             let effects = watch.follow(
                 { _ in counters }, at: now, isTesting: { _ in test.contains(second) },
                 outcome: { _ in outcome(second) })
-            return effects.contains { $0 != .used(node) }
+            return effects.contains { if case .quiet = $0 { true } else { false } }
         }
     }
 

@@ -76,6 +76,13 @@ import Testing
         #expect(effects.filter { $0.1 == .invalidate(node) }.prefix(2).map(\.0) == [30 + delay, 50 + delay])
     }
 
+    @Test func `a crossing shows in the reading that ends a path's quiet`() {
+        var watch = TrafficWatch()
+        watch.noteUse(of: node, since: TrafficCounters(sent: 5_000, received: 9_000), at: .zero)
+        let effects = watch.follow({ _ in TrafficCounters(sent: 5_240, received: 9_148) }, at: .zero)
+        #expect(effects == [.crossed(node, received: 9_000)])
+    }
+
     @Test func `the peer's handshake alone casts no doubt`() {
         let effects = watch { TrafficCounters(sent: $0 < 30 ? 0 : 92, received: $0 < 30 ? 0 : $0 < 31 ? 148 : 180) }
         #expect(effects.map(\.1) == [.ended(node)])

@@ -40,7 +40,13 @@ struct HandshakeWatch: Sendable {
 
     init(nodeID: NodeID) { self.nodeID = nodeID }
 
-    /// Notes the session with a peer whose probes are overdue.
+    /// Without an earlier reading, only the next crossing would show, five seconds later.
+    mutating func noteBytesBeforeCrossing(_ receivedBytes: UInt64, from node: NodeID, at now: Instant) {
+        if let reading = readings[node], now - reading.at < Self.readingLifetime { return }
+        readings[node] = Reading(receivedBytes: receivedBytes, crossings: 0, at: now)
+    }
+
+    /// Notes the session with a peer whose probes are overdue, or whose counters look like a crossing.
     /// - Returns: whether this node is to start the handshake again.
     mutating func note(_ session: TunnelSession, with node: NodeID, at now: Instant) -> Bool {
         readings = readings.filter { now - $0.value.at < Self.readingLifetime }

@@ -11,7 +11,7 @@ struct QuietWatch: Sendable {
     enum Effect: Equatable {
         case quiet(NodeID, Bool)
         /// Containers' packets have passed since the last reading.
-        case used(NodeID)
+        case used(NodeID, since: TrafficCounters?)
     }
 
     private struct Peer {
@@ -78,7 +78,7 @@ struct QuietWatch: Sendable {
                 peers[node]?.hasWaitingProbe = false
             }
             if let counters, !isTesting(node), wasUsed(peer, counters, now) {
-                effects += noteChange(of: node, at: now) + [.used(node)]
+                effects += noteChange(of: node, at: now) + [.used(node, since: peer.counters)]
             } else if let outcome = outcome(node), !outcome.hasPassed {
                 effects += noteChange(of: node, at: now)
             } else if let activeAt = peer.activeAt, now - activeAt >= Self.quietTime, outcome(node) != nil {

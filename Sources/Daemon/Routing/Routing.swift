@@ -130,8 +130,8 @@ package struct Routing: Sendable {
             func countersOf(_ node: NodeID) -> TrafficCounters? {
                 gossip.ledger?.table[node]?.record.wireGuard.flatMap { counters[$0.publicKey] }
             }
-            carryOut(traffic.follow(countersOf, at: now, roundTrip: gossip.roundTrip, isHeld: gossip.holdsPath), moment)
             carryOut(quiet.follow(countersOf, at: now, isTesting: prober.isTesting, outcome: prober.outcome), moment)
+            carryOut(traffic.follow(countersOf, at: now, roundTrip: gossip.roundTrip, isHeld: gossip.holdsPath), moment)
         case .session(let session, let node):
             if handshakes.note(session, with: node, at: now), let key = wireGuardKey(of: node, moment) {
                 effects.append(.restartHandshake(key: key))
@@ -502,7 +502,7 @@ package struct Routing: Sendable {
             case .quiet(let node, let isQuiet):
                 effects.append(.gossip(.quiet(node, isQuiet)))
                 feedProber(.quiet(node, isQuiet), moment)
-            case .used(let node): traffic.noteUse(of: node, at: moment.now)
+            case .used(let node, let counters): traffic.noteUse(of: node, since: counters, at: moment.now)
             }
         }
     }
@@ -517,6 +517,9 @@ package struct Routing: Sendable {
                 effects.append(.gossip(.invalidatePath(node)))
                 feedProber(.unanswered(node), moment)
             case .stalled(let node): effects.append(.gossip(.invalidatePath(node)))
+            case .crossed(let node, let received):
+                handshakes.noteBytesBeforeCrossing(received, from: node, at: moment.now)
+                readSession(with: node, moment)
             case .test(let node):
                 if moment.gossip.path(to: node, at: moment.now)?.isOnDemand == true { feedProber(.busy(node), moment) }
             }
@@ -706,7 +709,7 @@ package struct Routing: Sendable {
         quiet.noteProbe(to: endpoint.address, at: moment.now)
     }
 
-    /// The probes may be waiting for a handshake. On a LAN, two of them hardly ever cross.
+    /// Packets may be waiting for a handshake. On a LAN, two of them hardly ever cross.
     private mutating func readSession(with node: NodeID, _ moment: Moment) {
         guard moment.gossip.roundTrip(to: node).isDistant, peerPath(to: node, moment)?.route?.isEncrypted == true,
             let key = wireGuardKey(of: node, moment)

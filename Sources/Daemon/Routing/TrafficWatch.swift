@@ -31,6 +31,8 @@ struct TrafficWatch: Sendable {
         case stalled(NodeID)
         /// Packets leave, and not even a keepalive returns. Or the handshakes of both ends have crossed.
         case invalidate(NodeID)
+        /// The peer's initiation has arrived in place of an answer, after so many bytes.
+        case crossed(NodeID, received: UInt64)
         /// So much has passed since the last test that another one costs little beside it.
         case test(NodeID)
     }
@@ -57,7 +59,7 @@ struct TrafficWatch: Sendable {
         }
 
         /// Whether the peer's initiation has arrived in place of an answer. That looks like traffic, but may go on for
-        /// minutes, and only a test brings in the `HandshakeWatch`.
+        /// minutes.
         func hasCrossed(_ new: TrafficCounters) -> Bool {
             guard let counters, new.received == counters.received &+ TrafficCounters.initiation else { return false }
             return unansweredSince != nil || new.sent > counters.sent &+ TrafficCounters.response
@@ -116,8 +118,9 @@ struct TrafficWatch: Sendable {
     }
 
     /// The counters have shown containers' packets on a path that is not on demand.
-    mutating func noteUse(of node: NodeID, at now: Instant) {
-        if uses[node] == nil { uses[node] = Use(receivedAt: now) }
+    /// - Parameter counters: the reading before those packets.
+    mutating func noteUse(of node: NodeID, since counters: TrafficCounters? = nil, at now: Instant) {
+        if uses[node] == nil { uses[node] = Use(counters: counters, receivedAt: now) }
     }
 
     /// The peer tests the path in both directions, and asks this node if that fails. So one end's tests are enough.
@@ -146,6 +149,7 @@ struct TrafficWatch: Sendable {
         for (node, var use) in uses.sorted(by: { $0.key < $1.key }) {
             let counters = countersOf(node) ?? TrafficCounters()
             let hasCrossed = use.hasCrossed(counters)
+            if hasCrossed, let previous = use.counters { effects.append(.crossed(node, received: previous.received)) }
             if let previous = use.counters, counters.received != previous.received {
                 let isData = counters.received > previous.received &+ TrafficCounters.keepalive
                 if !isData || now - use.receivedAt >= Self.maxStreamGap { use.streamSince = nil }

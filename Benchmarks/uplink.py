@@ -27,7 +27,7 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 from network import sweep
 from uplink_cases import CASES, leasectl
-from world import PREFIX, Machine, Router, Space, World, wait_for
+from world import PREFIX, Host, Machine, Router, Space, World, wait_for
 
 # By the type of a datagram's first message: see MessageCoding.swift.
 MESSAGES = {
@@ -76,6 +76,14 @@ def kind_of(packet: bytes, cipher: ChaCha20Poly1305) -> str:
     return next((name for name, types in MESSAGES.items() if first and first[0] in types), "gossip: other")
 
 
+def lose_packets(link: Host, percent: int) -> None:
+    """The Internet drops them, so the site's router still counts what the site sends."""
+    for side in ("iifname", "oifname"):
+        link.upstream.nft(f"""add table ip loss
+            add chain ip loss f {{ type filter hook forward priority 0; }}
+            add rule ip loss f {side} {link.port} numgen random mod 100 < {percent} drop""")
+
+
 class Site:
     """The last machine of a cluster, and what passes its router's uplink."""
 
@@ -88,8 +96,11 @@ class Site:
             router = Router(world, options.routers, lan=f"192.168.{number}")
             Machine(world, f"n{number}", router=router, former=f"n{number}" in options.former_on)
         self.router = Router(world, options.routers)
+        link: Host = world.machines[0] if options.link == "first" else self.router
         if options.round_trip:
-            self.router.slow_down(options.round_trip)
+            link.slow_down(options.round_trip)
+        if options.loss:
+            lose_packets(link, options.loss)
         flags = shlex.split(options.flags)
         self.machine = Machine(world, "site", *flags, router=self.router, former="site" in options.former_on)
         self.cipher = ChaCha20Poly1305(base64.b64decode(world.key.read_bytes()))
@@ -162,7 +173,9 @@ def main() -> None:
     parser.add_argument("--routers", default="filtering", choices=["filtering", "symmetric"])
     parser.add_argument("--backend", default="auto", choices=["auto", "wireguard"])
     parser.add_argument("--flags", default="", help="more flags for the site's feltd, as in --flags=--no-relay")
-    parser.add_argument("--round-trip", type=int, default=0, help="of the site's uplink, in milliseconds")
+    parser.add_argument("--link", default="site", choices=["site", "first"], help="whose uplink is slow or lossy")
+    parser.add_argument("--round-trip", type=int, default=0, help="of that uplink, in milliseconds")
+    parser.add_argument("--loss", type=int, default=0, choices=range(100), metavar="0-99", help="percent, each way")
     parser.add_argument("--case", default="idle", choices=CASES, help="what happens meanwhile; see uplink_cases.py")
     parser.add_argument("--lead", type=float, default=0, help="seconds of the case before the counting begins")
     parser.add_argument("--former", default="", help="a folder with an earlier release's programs")

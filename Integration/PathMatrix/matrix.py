@@ -28,13 +28,15 @@ from topologies import TOPOLOGIES, Topology
 from world import PAYLOAD, PREFIX, Machine, World, wait_for
 
 STOPPED = threading.Event()
+# For so long a pair avoids a direct path that has lost packets (internals/paths.md).
+HOLD_DOWN = 300
 
 
 def transfer(one: Machine, other: Machine, payload: bytes) -> str:
     return "" if one.sends_to(other, payload) else f"{len(payload)} bytes from {one.name} do not reach {other.name}"
 
 
-def judge(world: World, topology: Topology, payload: bytes) -> str:
+def judge(world: World, topology: Topology, payload: bytes, hold_down: float = 0) -> str:
     start = time.monotonic()
     peer, last = world.machines[-2:]
 
@@ -58,7 +60,7 @@ def judge(world: World, topology: Topology, payload: bytes) -> str:
         wait_for(partial(transfer, one, other, payload), topology.limit)
     if topology.path:
         # A metered path is searched only while it is in use, and the transfers may have ended before feltd was back.
-        wait_for(lambda: transfer(last, peer, b"x") or shows(topology.path), topology.limit)
+        wait_for(lambda: transfer(last, peer, b"x") or shows(topology.path), hold_down + topology.limit)
     return f"{seconds:.1f}"
 
 
@@ -75,10 +77,10 @@ def play(name: str, folder: Path, columns: dict[str, outages.Outage], options: a
             judge(world, Topology(topology.backend, topology.build), payload)
             topology.trial(world)
         cells.append(judge(world, topology, payload))
-        for outage in columns.values():
+        for column, outage in columns.items():
             assert not STOPPED.is_set(), "interrupted"
             outage(world, topology, options.seconds)
-            cells.append(judge(world, topology, payload))
+            cells.append(judge(world, topology, payload, HOLD_DOWN if column == "chaos" else 0))
     except (AssertionError, RuntimeError, OSError, ValueError) as error:
         logs = [f"--- {log.parent.name}\n{log.read_text()[-3000:]}" for log in sorted(world.folder.glob("*/log"))]
         print(f"{name}, after {['start', *columns][len(cells)]}: {error}", *logs, sep="\n", flush=True)

@@ -79,9 +79,7 @@ def kind_of(packet: bytes, cipher: ChaCha20Poly1305) -> str:
 def lose_packets(link: Host, percent: int) -> None:
     """The Internet drops them, so the site's router still counts what the site sends."""
     for side in ("iifname", "oifname"):
-        link.upstream.nft(f"""add table ip loss
-            add chain ip loss f {{ type filter hook forward priority 0; }}
-            add rule ip loss f {side} {link.port} numgen random mod 100 < {percent} drop""")
+        link.upstream.drop("forward", f"{side} {link.port} numgen random mod 100 < {percent}")
 
 
 class Site:

@@ -15,6 +15,8 @@ import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
+from functools import partial
+from pathlib import Path
 
 sys.path.append(f"{os.path.dirname(os.path.abspath(__file__))}/../Integration/PythonLab")
 
@@ -110,22 +112,26 @@ class Cluster:
         self.publish(self.nodes[number // 2 % len(self.nodes)], "changing", ["db"] if starts else [])
         return seconds_until(self.nodes, lambda node: self.resolves(node, "db") is starts)
 
-    def move(self) -> float:
-        def subnet(node: int) -> str:
-            return ask(self.felt.socket_path(node), "get", {"node": "n2"})["subnet"]
-
-        time.sleep(1)
-        former, start = subnet(2), time.monotonic()
-        ask(self.felt.socket_path(2), "drain", {"node": "self", "force": True})
-        seconds_until(self.nodes, lambda node: subnet(node) != former)
+    def seconds_until_logged(self, nodes: list[int], text: str, action: Callable[[], object]) -> float:
+        """Reads the logs, because requests to all daemons take seconds while the cores are overloaded."""
+        logs = {node: Path(f"{self.felt.folder}/n{node}.log") for node in nodes}
+        sizes = {node: log.stat().st_size for node, log in logs.items()}
+        start = time.monotonic()
+        action()
+        seconds_until(nodes, lambda node: text.encode() in logs[node].read_bytes()[sizes[node]:])
         return time.monotonic() - start
+
+    def move(self) -> float:
+        time.sleep(1)
+        others = [node for node in self.nodes if node != 2]
+        drain = partial(ask, self.felt.socket_path(2), "drain", {"node": "self", "force": True})
+        return self.seconds_until_logged(others, "n2 holds", drain)
 
     def failure(self) -> float:
         *others, last = self.nodes
-        processes.stop([self.felt.running[last]])
-        seconds = seconds_until(others, lambda node: self.felt.ask(node, "status")["peers"]["unreachable"] > 0)
-        self.felt.start([last])
-        seconds_until(others, lambda node: self.felt.ask(node, "status")["peers"]["alive"] == len(others))
+        kill = partial(processes.stop, [self.felt.running[last]])
+        seconds = self.seconds_until_logged(others, f"n{last} is unreachable", kill)
+        self.seconds_until_logged(others, f"n{last} is alive", partial(self.felt.start, [last]))
         time.sleep(1)
         return seconds
 

@@ -24,7 +24,7 @@ import Testing
         /// Of the peer's feltd.
         var instance: UInt64 = 0
         private let isMetered: Bool
-        private var sent = 0
+        private(set) var sent = 0
 
         init(relays: UInt128 = 5, isMetered: Bool = false) {
             self.isMetered = isMetered
@@ -97,6 +97,22 @@ import Testing
         bench.run(seconds: 3_600)
         #expect(bench.path == Bench.direct)
         #expect(bench.changes <= 8)
+    }
+
+    @Test(arguments: [UInt128(0), 5])
+    func `a lossy path is not measured while it is quiet, but at once when it wakes`(relays: UInt128) {
+        let bench = Bench(relays: relays)
+        bench.lost = (4, 4)
+        bench.feed(.missed(bench.node))
+        bench.wait(.seconds(180))
+        bench.feed(.quiet(bench.node, true))
+        bench.wait(.seconds(30))
+        let sent = bench.sent
+        bench.wait(.seconds(86_400))
+        #expect(bench.sent == sent)
+        bench.feed(.quiet(bench.node, false))
+        bench.wait(.seconds(1))
+        #expect(bench.sent > sent)
     }
 
     @Test func `if no relay carries anything either, the pair returns to the direct path and rests`() {

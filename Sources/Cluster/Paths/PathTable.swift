@@ -657,9 +657,10 @@ package struct PathTable: Sendable {
     }
 
     private mutating func setDetour(_ relay: NodeID?, to node: NodeID, _ now: Instant) {
+        // Without a relay the packets stay where they are. A change would keep a lossy path from becoming quiet.
+        if relay != nil || peers[node]?.detour != nil { effects.append(.changed(node)) }
         peers[node]?.detour = relay
         if relay == nil { detoured.remove(node) } else { detoured.insert(node) }
-        effects.append(.changed(node))
         if let peer = peers[node], peer.isLive, peer.lacksDetour { search(for: node, now) }
     }
 

@@ -34,6 +34,8 @@ struct PathJudge: Sendable {
         case answered(Probe)
         /// The peer avoids its direct path for so long. Zero: no longer.
         case asked(by: NodeID, Duration)
+        /// Nobody waits for a quiet path, so a doubt about it stands until it wakes.
+        case quiet(NodeID, Bool)
         /// This machine has another underlay, so its paths are other ones.
         case moved
         case tick
@@ -100,6 +102,7 @@ struct PathJudge: Sendable {
     private var doubtedAt: [NodeID: Instant] = [:]
     /// When each metered direct path last carried nothing, until it does again. It outlasts the idle times.
     private var deadAt: [NodeID: Instant] = [:]
+    private var quiet: Set<NodeID> = []
     /// One at a time.
     private var series: Series?
     private var nextSeries = Instant.zero
@@ -139,6 +142,8 @@ struct PathJudge: Sendable {
             if peer.target.path.relay == nil, peer.avoided.isEmpty, peer.asked == nil { measure(node, now) }
         case .answered(let probe): accept(probe, now)
         case .asked(let node, let span): obey(node, for: min(span, Self.flapDamping.limit), now)
+        case .quiet(let node, true): quiet.insert(node)
+        case .quiet(let node, false): quiet.remove(node)
         case .moved:
             for node in peers.keys.sorted() where peers[node]?.until != nil { release(node, restingFor: .zero, now) }
         case .tick:
@@ -231,7 +236,7 @@ struct PathJudge: Sendable {
         let waiting = peers.filter { node, peer in
             guard peer.target.path.relay == nil else { return peer.directLoss != nil }
             let isDoubted = doubtedAt[node] != nil && peer.avoided.isEmpty && now >= peer.restsUntil
-            return peer.asked == nil && (peer.isBackFromHoldDown || isDoubted)
+            return peer.asked == nil && (peer.isBackFromHoldDown || isDoubted && !quiet.contains(node))
         }
         if let node = waiting.keys.min() { measure(node, now) }
     }

@@ -502,6 +502,7 @@ package struct Routing: Sendable {
             case .quiet(let node, let isQuiet):
                 effects.append(.gossip(.quiet(node, isQuiet)))
                 feedProber(.quiet(node, isQuiet), moment)
+                feedJudge(.quiet(node, isQuiet), moment)
             case .used(let node, let counters): traffic.noteUse(of: node, since: counters, at: moment.now)
             }
         }

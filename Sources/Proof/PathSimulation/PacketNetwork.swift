@@ -294,7 +294,7 @@ final class PacketNetwork {
     }
 
     private func cross(_ site: Site, _ direction: SlowLink.Direction, _ packet: Packet, as transit: Transit) {
-        guard packet.length <= site.mtu else { return }
+        guard packet.length <= site.mtu, !loses(site.loss) else { return }
         guard site.link != nil, !isTesting else { return finish(transit) }
         if let time = site.link?.carry(packet.length, direction, at: now, using: &random) {
             transits.add(transit, at: time)

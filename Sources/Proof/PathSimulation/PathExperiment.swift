@@ -49,7 +49,7 @@ package final class PathExperiment {
         seed: UInt64
     ) throws {
         let fixed: [PathScenario] = [
-            .metered, .meteredBroken, .meteredFailover, .meteredSlow, .slowLink, .quiet, .resting,
+            .metered, .meteredBroken, .meteredFailover, .meteredSlow, .slowLink, .quiet, .resting, .quietLossy,
         ]
         self.isMetered = isMetered && !fixed.contains(scenario)
         self.link = link
@@ -82,6 +82,7 @@ package final class PathExperiment {
         case .slowLink: changeRoundTrip()
         case .quiet, .resting:
             violations = QuietStory(world, rests: scenario == .resting, link: link, seed: random.next()).play()
+        case .quietLossy: keepSilentOnLossyUplink()
         case .massStart, .changes: overload()
         }
         let found = network.violations + violations
@@ -294,6 +295,19 @@ package final class PathExperiment {
         world.run(for: .seconds(900))
         expect("the direct path returns", within: 60) { report(of: one, on: other)?.kind == .direct }
         recovery = time
+    }
+
+    /// Behind symmetric routers, no member can relay between the site and the hub.
+    private func keepSilentOnLossyUplink() {
+        let site = build([(.symmetric, 1), (.symmetric, 1)])[1][0].site
+        startAll()
+        site.loss = 0.15
+        world.run(for: .seconds(1_800))
+        site.uplinkBytes = [:]
+        world.run(for: .seconds(7_200))
+        if site.uplinkBytes.values.reduce(0, +) * 12 > 25_000_000 {
+            violations.append("two silent hours cost \(site.uplinkBytes)")
+        }
     }
 
     /// The neighbour may have any lane, and the machine may have forgotten anything.

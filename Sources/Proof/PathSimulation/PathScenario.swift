@@ -34,6 +34,8 @@ package enum PathScenario: String, CaseIterable, Sendable {
     case quiet
     /// The same with so many machines that their paths rest on two relays, of which one fails.
     case resting
+    /// A silent site's uplink loses 15 % of its packets, and no relay can take over.
+    case quietLossy = "quiet-lossy"
     /// 64 slow machines start at once, with VXLAN.
     case massStart = "mass-start"
     /// Ten of them change their addresses in 3.5 s.

@@ -13,6 +13,8 @@ final class Site {
     var checksSources = false
     /// Nil if the uplink takes no time.
     var link: SlowLink?
+    /// The share of packets that the uplink loses in each direction.
+    var loss = 0.0
     /// The uplink drops larger packets without a word.
     var mtu = 1_500
     /// What has left or reached the router's uplink, by the kind of packet.

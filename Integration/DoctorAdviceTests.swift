@@ -51,6 +51,24 @@ extension Integration {
             try await lab.administrator.cure("node-left", isAlone: true, on: node)
         }
 
+        @Test(arguments: [false, true])
+        func `nobody is told to start a machine that has left`(isKilled: Bool) async throws {
+            let lab = try await Lab.cluster(nodes: 2)
+            let (first, leaver) = (lab.nodes[0], lab.nodes[1])
+            try leaver.leasectl.must("leave", "--wait")
+            if isKilled {
+                try leaver.stop(SIGKILL)
+                try await waitUntil("it is missed", first.leasectl.status().peers.unreachable) { $0 == 1 }
+                #expect(try !first.leasectl.run("doctor").output.contains("n2"))
+            } else {
+                try leaver.stop()
+            }
+            try first.stop()
+            try await first.bringUp()
+            #expect(try first.leasectl.status().peers.left == 1)
+            #expect(try !first.leasectl.run("doctor").output.contains("n2"))
+        }
+
         @Test func `a machine that was banned by mistake joins as a new one`() async throws {
             let lab = try await Lab.cluster(nodes: 2)
             let (first, node) = (lab.nodes[0], lab.nodes[1])

@@ -429,7 +429,8 @@ struct FailureDetector: Sendable {
         let subject = record.nodeID
         guard subject != nodeID, members[subject] == nil else { return }
         members[subject] = Member(
-            endpoint: record.endpoint, liveness: .unreachable, incarnation: incarnation, since: now, isAssumed: true)
+            endpoint: record.endpoint, liveness: record.role == .departed ? .left : .unreachable,
+            incarnation: incarnation, since: now, isAssumed: true)
         follow(record, now)
         countDown(subject, now)
     }

@@ -460,6 +460,7 @@ package struct Collector {
         // A machine that was installed again is a new node. If several have one address, the one heard last runs there.
         let current = facts.members.filter {
             $0.nodeID != own && $0.liveness != .left && $0.liveness != .banned && $0.path?.cause != .nat
+                && ($0.role != "departed" || $0.liveness == .alive)
         }
         func machine(of node: MemberInfo) -> [String] { [facts.remote(node).host ?? node.nodeID, node.address] }
         var machines = Dictionary(grouping: current, by: machine)

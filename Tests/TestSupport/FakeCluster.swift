@@ -42,9 +42,10 @@ package struct FakeCluster: Sendable {
     private var names: [NameInfo] {
         containers.enumerated().map { number, container in
             let index = number % size
+            let ipv4 = "\(subnet(index).base.advanced(by: UInt32(2 + number / size)))"
             return NameInfo(
                 name: container, fullName: "\(container).shop\(index + 1).felt.internal",
-                address: "\(subnet(index).base.advanced(by: UInt32(2 + number / size)))", node: name(index),
+                address: hasIPv6 && number == 1 ? "fdca:b6b1:fb7d:10d0:a216:3eff:fe12:3456" : ipv4, node: name(index),
                 nodeID: id(index), liveness: liveness(index))
         }
     }

@@ -71,6 +71,17 @@ extension Integration {
                 #expect(greeting.output.ranges(of: "Note: \(place) \(words)").count == 1, "\(greeting)")
                 #expect(doctor.ranges(of: "\(place): \(words)").count == 1, "\(doctor)")
             }
+
+            // The service is not touched for an edit with which it would not start again.
+            for line in ["FELTD_BACKEND=host-gw", "FELTD_KEY_FILE=/etc/felt/none"] {
+                let refused = try up(on: machine, defaults: line)
+                #expect(refused.status == .exited(64), "\(refused)")
+                #expect(refused.errors.contains("feltd was not restarted"), "\(refused)")
+                #expect(try machine.run(["leasectl", "doctor"]).output.contains("stops feltd at its next start"))
+            }
+            let contradiction = try up(on: machine, defaults: "FELTD_OBSERVER=true\nFELTD_SUBNET=10.244.7.0/24")
+            #expect(contradiction.status == .exited(64), "\(contradiction)")
+            #expect(contradiction.errors.contains("contradicts FELTD_SUBNET"), "\(contradiction)")
         }
 
         @Test func `without systemd, a new machine refuses variables that nothing has read`() async throws {

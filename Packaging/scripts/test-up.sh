@@ -27,7 +27,14 @@ if [ -z "$former" ]; then
     refuses 1 'feltd up'
     refuses 1 'systemctl start feltd'
     on 1 'test ! -e /var/lib/felt/identity; sed -i 1d /etc/default/feltd'
-    step "shop1 founds no cluster while systemd ignores its FELTD_JOIN"
+    on 1 'sed -i "1i FELD_JOIN=192.168.60.2" /etc/default/feltd'
+    refuses 1 'feltd up'
+    on 1 'sed -i 1d /etc/default/feltd; mkdir -p /etc/systemd/system/feltd.service.d'
+    on 1 'printf "[Service]\nEnvironment=FELT_JOIN=192.168.60.2\n" >/etc/systemd/system/feltd.service.d/join.conf'
+    refuses 1 'feltd up'
+    grep -q "FELT_JOIN in the service's unit" "$work/refused" || { cat "$work/refused" >&2; exit 1; }
+    on 1 'test ! -e /var/lib/felt/identity && rm /etc/systemd/system/feltd.service.d/join.conf'
+    step "shop1 founds no cluster while its FELTD_JOIN is ignored or misspelt"
     refuses 1 'feltd up --iface eth9'
     grep -q eth9 "$work/refused" || { cat "$work/refused" >&2; exit 1; }
     on 1 '! systemctl is-enabled --quiet feltd'
@@ -58,6 +65,10 @@ if [ -z "$former" ]; then
     refusal=$(on 2 'feltd up --backend host-gw 2>&1 || true')
     [[ $refusal == *contradict*"the former settings are in use again" ]] || { echo "$refusal" >&2; exit 1; }
     until_true on 2 'leasectl status'
+    on 2 'echo FELTD_BACKEND=host-gw >>/etc/default/feltd'
+    refuses 2 'feltd up'
+    on 2 'systemctl is-active --quiet feltd && { leasectl doctor || true; } | grep -F "next start"'
+    on 2 'sed -i "/^FELTD_BACKEND/d" /etc/default/feltd'
     step "shop2 refuses another backend, and goes on"
     fits='. /run/flannel/subnet.env; podman network inspect felt | grep -F "\"subnet\": \"${FLANNEL_SUBNET%.*}.0/24\""'
     ip -n "$name-1" link delete cni0

@@ -39,7 +39,9 @@ import Testing
         ("FLANNELD_ETCD_ENDPOINTS=a", "remove it"), ("FELTD_NAME=till ; old", "has a comment"),
         ("FELTD_NAME=till; old", "has a comment"), ("FELTD_NAME=till // old", "has a comment"),
         ("FELTD_NAME=till\\\n# old", "has a comment"), ("FELTD_NAME=till\"", "has a quote"),
-        ("FELTD_NAME==till", "second ="),
+        ("FELTD_NAME==till", "second ="), ("FELTD_NAME=till --ip-masq", "has a flag"),
+        ("FELTD_NAME=%H", "does not expand"), ("FELTD_NAME=shop-%i-till", "does not expand"),
+        ("FELTD_HOOKS=~/hooks", "does not expand"),
     ])
     func `a misleading line is reported with its number, and without its value`(line: String, words: String) throws {
         let found = problems("# Settings\r\nTZ='a\nb'\n\n\(line)\n".utf8)
@@ -54,7 +56,7 @@ import Testing
         "", "\u{FEFF}# Settings\nFELTD_NAME=a", "\u{FEFF}#FELTD_NAME=a", "\u{FEFF}\r\n", " FELTD_NAME = a \r\n",
         "FELTD_NAME=\"till #2\"", "FELTD_NAME=till#2", #"FELTD_IFACE_REGEX='^eth\d$'"#, "FELTD_IFACE_REGEX=^eth0$",
         "FELTD_JOIN=a,\\\n  b", "http_proxy=http://a # b", "FELTD_NAME=", "FELTD_NAME=Bäckerei",
-        "FELTD_NAME=Bob's till",
+        "FELTD_NAME=Bob's till", "FELTD_JOIN=fe80::1%eth0", "FELTD_NAME=till--2", "FELTD_NAME=100%",
     ])
     func `a line that does what it seems to is not reported`(text: String) {
         #expect(problems(text.utf8) == [])

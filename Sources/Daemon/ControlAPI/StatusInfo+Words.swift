@@ -29,3 +29,14 @@ extension StatusInfo.Peers {
         return (["\(alive) alive"] + others.map { "\($0) \($1.words)" }).joined(separator: ", ")
     }
 }
+
+extension StatusInfo.Note {
+    private static let fatalWords = "stops feltd at its next start: "
+
+    /// About a setting that was edited while feltd runs.
+    package static func fatal(subject: String, problem: String) -> Self {
+        Self(subject: subject, message: fatalWords + problem)
+    }
+
+    package var isFatal: Bool { message.hasPrefix(Self.fatalWords) }
+}

@@ -38,8 +38,10 @@ internal import POSIX
                 try await Up.run(Setting.flags(in: words.dropFirst()))
             } else {
                 let flags = try Setting.flags(in: words)
-                let file = ProcessInfo.processInfo.environment[ServiceEnvironment.pathVariable]
-                let settings = try settings(flags, objections: file.map { ServiceVariables(path: $0).objections } ?? [])
+                let environment = ProcessInfo.processInfo.environment
+                let file = environment[ServiceEnvironment.pathVariable].map(ServiceVariables.init)
+                let objections = file.map { $0.objections + $0.objections(toUnit: environment) }
+                let settings = try settings(flags, objections: objections ?? [])
                 // A service has its token in a file, and must not return at each start.
                 if flags[.join]?.contains("-") == true {
                     Threads.start { Newcomer(settings, given: flags).rejoin() }

@@ -31,6 +31,9 @@ struct Up: AsyncParsableCommand {
         // Only values that an earlier release has stored are tolerated.
         if let typed = settings.warnings.first(where: { given.keys.map(\.flag).contains($0.input) }) { throw typed }
         let newcomer = Newcomer(settings, given: given)
+        if let fatal = newcomer.fatalSetting {
+            throw ConfigurationError(fatal.subject, "\(fatal.message); feltd was not restarted")
+        }
         // A join that was refused leaves state behind, but no machine whose settings have to be kept.
         if let objection = ServiceVariables(path: ServiceFiles.environment).objections.first,
             SystemdService.isInstalled, !newcomer.isRunning, !SystemdService.isInUse
@@ -128,6 +131,12 @@ extension Up {
             return try Feltd.settings(flags, objections: given[.instance] == nil ? unread : [])
         }
         try check(given, besides: files, variables)
+        // The file's settings may contradict the others. A token on standard input can be read only once.
+        if given[.join] == nil, variables[.join] != "-", !variables.environment.isEmpty {
+            let unshadowed = flags.filter { variables[$0.key] == nil }
+            _ = try FeltdConfiguration(
+                flags: unshadowed, environment: variables.environment, hostName: HostName.current)
+        }
         // They say whether the service has run here, and where it answers.
         for folder in [Setting.stateDir, "run-dir"] {
             if let path = variables[folder] { flags[folder] = [path] }
@@ -182,6 +191,8 @@ struct Newcomer {
     private var status: StatusInfo? { try? connect().call(ControlMethods.status) }
     var isRunning: Bool { (try? connect()) != nil }
     var access: AccessStatus? { status?.access }
+    /// An edit with which the running feltd would not start again.
+    var fatalSetting: StatusInfo.Note? { status?.settingWarnings?.first(where: \.isFatal) }
 
     var runsThisRelease: Bool { (try? connect().call(ControlMethods.version))?.version == ControlProtocol.release }
 

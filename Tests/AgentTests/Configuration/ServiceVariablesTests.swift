@@ -1,3 +1,4 @@
+import LeaseLedger
 import POSIX
 import Testing
 
@@ -21,6 +22,28 @@ import Testing
         let found = try variables("FELTD_BACKEND=auto\nFELTD_KEY_FILE=/not/yet\n\(line)").unusable
         #expect(found.count == 1)
         #expect(found.first?.input.hasPrefix(line.prefix { $0 != "=" } + " in /") == true)
+    }
+
+    @Test(arguments: ["FELD_JOIN", "FETLD_JOIN", "FELTDJOIN", "fletd_join", "OVERLAY_JOIN"])
+    func `a misspelt prefix is reported, in the file and in the unit`(name: String) throws {
+        let file = try variables("\(name)=192.168.50.9")
+        #expect(file.objections.map { $0.problem.hasSuffix("write FELTD_JOIN") } == [true])
+        #expect(file.objections(toUnit: [name: "a"]).isEmpty)
+        #expect(try variables("").objections(toUnit: [name: "a"]).map(\.input) == ["\(name) in the service's unit"])
+    }
+
+    @Test func `what systemd and other programs put into the environment is not reported`() throws {
+        let names = [
+            "LOGNAME", "HOSTNAME", "SWIFT_LOG_LEVEL", "FELT_WEB_INSTANCE", "FELT_ENVIRONMENT_FILE", "FELTD_MTU",
+        ]
+        #expect(try variables("").objections(toUnit: Dictionary(uniqueKeysWithValues: names.map { ($0, "a") })).isEmpty)
+    }
+
+    @Test(arguments: ["FELTD_BACKEND=host-gw", "FELTD_VNI=7", "FELTD_KEY_FILE=/not/here", "FELTD_JOIN=file:/not/here"])
+    func `a member would not start again against its cluster, or without a file`(line: String) throws {
+        let cluster = try NetworkSettingsRequest().resolved()
+        let found = try variables("FELTD_BACKEND=auto\nFELTD_NETWORK=10.244.0.0/16\n\(line)").unusable(in: cluster)
+        #expect(found.map { $0.input.hasPrefix(line.prefix { $0 != "=" } + " in /") } == [true])
     }
 
     @Test func `only a variable that exists is suggested`() throws {

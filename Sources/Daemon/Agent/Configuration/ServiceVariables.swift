@@ -1,5 +1,6 @@
 internal import ControlAPI
 internal import Glibc
+internal import LeaseLedger
 internal import POSIX
 
 /// The settings in a file such as /etc/default/feltd.
@@ -21,7 +22,20 @@ package struct ServiceVariables {
     package var environment: [String: String] { file.variables }
 
     /// The variables with which feltd would not start.
-    package var unusable: [ConfigurationError] { [unknown].compactMap(\.self) + wrongValues }
+    package var unusable: [ConfigurationError] { [unknown].compactMap(\.self) + wrongValues(in: nil) }
+
+    /// The variables with which a running feltd would not start again.
+    /// - Parameter cluster: the settings that it has agreed on.
+    func unusable(in cluster: NetworkSettings?) -> [ConfigurationError] {
+        [unknown].compactMap(\.self) + wrongValues(in: cluster) + missingFiles
+    }
+
+    private var missingFiles: [ConfigurationError] {
+        [Setting.keyFile, .netConf].compactMap { setting in
+            guard let file = self[setting], !Files.exists(file) else { return nil }
+            return ConfigurationError("\(setting.environmentName) in \(path)", "names a file that does not exist")
+        }
+    }
 
     private var unknown: ConfigurationError? {
         let known = Set(Setting.allCases.map(\.environmentName))
@@ -33,12 +47,12 @@ package struct ServiceVariables {
         return ConfigurationError("\(name.prefix(64)) in \(path)", "unknown environment variable of feltd; \(advice)")
     }
 
-    /// Leaves out paths and tokens, which name files that may come later, and values with which this process has started.
-    private var wrongValues: [ConfigurationError] {
+    /// Leaves out paths, values with which this process has started, and a new machine's token, whose file may come later.
+    private func wrongValues(in cluster: NetworkSettings?) -> [ConfigurationError] {
         Setting.table.compactMap { row in
             let name = row.setting.environmentName
             if case .path = row.kind { return nil }
-            guard row.setting != .join, let value = self[row.setting],
+            guard row.setting != .join || cluster != nil, let value = self[row.setting],
                 getenv(name).map({ String(cString: $0) }) != value,
                 var scratch = try? FeltdConfiguration(flags: [:], environment: [:], hostName: nil)
             else { return nil }
@@ -46,7 +60,7 @@ package struct ServiceVariables {
             do { try row.apply(&scratch, reader) } catch {
                 return error as? ConfigurationError ?? reader.fail("\(error)")
             }
-            return nil
+            return cluster.flatMap { scratch.request.differences(from: $0).first }.map(reader.fail)
         }
     }
 
@@ -55,8 +69,8 @@ package struct ServiceVariables {
         let variables = file.variables
         let rows = Dictionary(uniqueKeysWithValues: Setting.table.map { ($0.setting.environmentName, $0) })
         let problems = file.problems(isSetting: { rows[$0] != nil }) { entry in
-            if let meant = rows["FELTD_" + entry.name.uppercased()] {
-                return "sets \(entry.name), which is no setting of feltd; write \(meant.setting.environmentName)"
+            if let meant = rows["FELTD_" + entry.name.uppercased()]?.setting ?? Self.misspelt(entry.name) {
+                return "sets \(entry.name.prefix(64)), which is no setting of feltd; write \(meant.environmentName)"
             }
             guard case .list? = rows[entry.name]?.kind, entry.value != "", entry.value != variables[entry.name] else {
                 return nil
@@ -64,6 +78,29 @@ package struct ServiceVariables {
             return "has no effect, because a later line sets \(entry.name) again; give all entries in one line"
         }
         return problems.map { ConfigurationError($0.place, $0.message) }
+    }
+
+    /// The misspelt variables that the service gets from its unit or a drop-in, and not from the file.
+    package func objections(toUnit environment: [String: String]) -> [ConfigurationError] {
+        let variables = file.variables
+        return environment.keys.sorted().filter { variables[$0] == nil }.compactMap { name in
+            Self.misspelt(name).map {
+                ConfigurationError(
+                    "\(name.prefix(64)) in the service's unit", "is no setting of feltd; write \($0.environmentName)")
+            }
+        }
+    }
+
+    /// The setting of a variable whose prefix has a typo. A machine that overlooks a join founds a cluster, so for that
+    /// any prefix counts.
+    private static func misspelt(_ name: String) -> Setting? {
+        guard !name.hasPrefix("FELTD_") else { return nil }
+        let capitals = name.prefix(64).uppercased()
+        if capitals.hasSuffix("_JOIN") { return .join }
+        return Setting.allCases.first { setting in
+            let rest = setting.environmentName.dropFirst("FELTD_".count)
+            return capitals.hasSuffix(rest) && capitals.dropLast(rest.count).difference(from: "FELTD_").count <= 2
+        }
     }
 
     /// Without systemd, the file has an effect only if a shell has read it.

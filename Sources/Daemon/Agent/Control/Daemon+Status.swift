@@ -18,7 +18,7 @@ extension Daemon {
         if hasSilentSeeds { found.append(.seedsSilent) }
         var status = view.status
         let known = Set((status.settingWarnings ?? []).map(\.subject))
-        let edited = Self.environmentNotes.filter { !known.contains($0.subject) }
+        let edited = environmentNotes.filter { !known.contains($0.subject) }
         if !edited.isEmpty { status.settingWarnings = (status.settingWarnings ?? []) + edited }
         status.codes = ProblemList(status.problems(besides: found))
         offerReport(status)
@@ -27,10 +27,10 @@ extension Daemon {
 
     /// What is wrong in the service's file now. An edit would otherwise show only at the next start, perhaps after a power
     /// cut.
-    private static var environmentNotes: [StatusInfo.Note] {
+    private var environmentNotes: [StatusInfo.Note] {
         guard let path = getenv(ServiceEnvironment.pathVariable) else { return [] }
         let file = ServiceVariables(path: String(cString: path))
-        return file.unusable.map { .init(subject: $0.input, message: "stops feltd at its next start: \($0.problem)") }
+        return file.unusable(in: gossip.settings).map { .fatal(subject: $0.input, problem: $0.problem) }
             + file.objections.map { .init(subject: $0.input, message: $0.problem) }
     }
 

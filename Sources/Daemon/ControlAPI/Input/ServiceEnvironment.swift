@@ -108,6 +108,9 @@ package struct ServiceEnvironment {
         if hasComment || entry.runsIntoComment {
             return "has a comment, which systemd takes for a part of the value; move it to a line of its own"
         }
+        if words.dropFirst().contains(where: { $0.hasPrefix("--") }) {
+            return "has a flag, which systemd takes for a part of the value; give each setting a line"
+        }
         if entry.unquoted.hasSuffix(";") {
             return "ends with ;, which systemd takes for a part of the value; remove it"
         }
@@ -120,6 +123,9 @@ package struct ServiceEnvironment {
         if hasExpansion(entry.expandable) {
             return "has a variable or a command, which systemd does not expand; write the value itself"
         }
+        if let value = entry.value, value.hasPrefix("~/") || hasSpecifier(value) {
+            return "has a ~ or a % specifier, which systemd does not expand here; write the value itself"
+        }
         if let first = entry.unquoted.first, "“”„‘’".contains(first) {
             return "has typographic quotes, which systemd takes for a part of the value; write \" or none"
         }
@@ -129,6 +135,14 @@ package struct ServiceEnvironment {
     /// A `$` at the end of a regular expression is none.
     private static func hasExpansion(_ text: String) -> Bool {
         text.contains("`") || zip(text, text.dropFirst()).contains { $0 == "$" && ($1.isLetter || "_{(".contains($1)) }
+    }
+
+    /// Such as %H for the host's name. The zone of an IPv6 address is longer.
+    private static func hasSpecifier(_ value: String) -> Bool {
+        value.split(separator: "%", omittingEmptySubsequences: false).dropFirst().contains { rest in
+            let word = rest.prefix { $0.isLetter || $0.isNumber }
+            return word.count == 1 && word.allSatisfy(\.isLetter)
+        }
     }
 
     /// The variable that a name with a wrong prefix, case or separator stands for. Nil if it is another program's.

@@ -105,7 +105,9 @@ enum DaemonChecks {
             + notes.map { note in
                 Finding(
                     .settingTolerated, subject: note.subject, what: "\(note.subject): \(note.message)",
-                    why: "feltd runs as it did before, but a new machine cannot join with this setting.",
+                    why: note.isFatal
+                        ? "feltd runs with its former settings until the next restart or power cut."
+                        : "feltd runs as it did before, but a new machine cannot join with this setting.",
                     cure: .byHand("correct \(note.subject), then run: \(.restart)"))
             }
     }

@@ -330,7 +330,10 @@ private enum SystemdService {
     private static let unit = "feltd.service"
 
     static var isInstalled: Bool {
-        Files.exists("/run/systemd/system") && (try? run("systemctl", "cat", unit)) != nil
+        guard Files.exists("/run/systemd/system") else { return false }
+        // `cat` fails if a drop-in was deleted since the last reload.
+        return (try? run("systemctl", "cat", unit)) != nil
+            || (try? run("systemctl", "show", "--property", "LoadState", "--value", unit)) == "loaded"
     }
 
     /// Whether the service runs, or starts at boot.

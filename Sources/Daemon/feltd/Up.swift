@@ -31,7 +31,8 @@ struct Up: AsyncParsableCommand {
         // Only values that an earlier release has stored are tolerated.
         if let typed = settings.warnings.first(where: { given.keys.map(\.flag).contains($0.input) }) { throw typed }
         let newcomer = Newcomer(settings, given: given)
-        if let fatal = newcomer.fatalSetting {
+        // A machine that is alone, or has left, may follow --join into a cluster with other settings.
+        if given[.join] == nil || newcomer.isMember, let fatal = newcomer.fatalSetting {
             throw ConfigurationError(fatal.subject, "\(fatal.message); feltd was not restarted")
         }
         // A join that was refused leaves state behind, but no machine whose settings have to be kept.

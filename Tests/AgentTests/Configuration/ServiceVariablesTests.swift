@@ -46,6 +46,11 @@ import Testing
         #expect(found.map { $0.input.hasPrefix(line.prefix { $0 != "=" } + " in /") } == [true])
     }
 
+    @Test func `with a new join, a setting need not fit the former cluster`() throws {
+        let file = try variables("FELTD_JOIN=192.168.50.9\nFELTD_BACKEND=host-gw")
+        #expect(file.unusable(in: try NetworkSettingsRequest().resolved()).isEmpty)
+    }
+
     @Test func `only a variable that exists is suggested`() throws {
         #expect(try variables("FELT_MTU=1400").objections.first?.problem.hasSuffix("write FELTD_MTU") == true)
         #expect(try variables("FELT_WEB_LISTEN=:1").objections.first?.problem.contains("FELTD_WEB") == false)

@@ -30,6 +30,11 @@ package struct ServiceVariables {
         [unknown].compactMap(\.self) + wrongValues(in: cluster) + missingFiles
     }
 
+    /// Nil if this process has started with the file's value.
+    private func newValue(of setting: Setting) -> String? {
+        getenv(setting.environmentName).map { String(cString: $0) } == self[setting] ? nil : self[setting]
+    }
+
     private var missingFiles: [ConfigurationError] {
         [Setting.keyFile, .netConf].compactMap { setting in
             guard let file = self[setting], !Files.exists(file) else { return nil }
@@ -52,14 +57,15 @@ package struct ServiceVariables {
         Setting.table.compactMap { row in
             let name = row.setting.environmentName
             if case .path = row.kind { return nil }
-            guard row.setting != .join || cluster != nil, let value = self[row.setting],
-                getenv(name).map({ String(cString: $0) }) != value,
+            guard row.setting != .join || cluster != nil, let value = newValue(of: row.setting),
                 var scratch = try? FeltdConfiguration(flags: [:], environment: [:], hostName: nil)
             else { return nil }
             let reader = ConfigurationReader(named: NamedValue(input: "\(name) in \(path)", values: [value]))
             do { try row.apply(&scratch, reader) } catch {
                 return error as? ConfigurationError ?? reader.fail("\(error)")
             }
+            // A new token may lead into another cluster.
+            guard newValue(of: .join) == nil else { return nil }
             return cluster.flatMap { scratch.request.differences(from: $0).first }.map(reader.fail)
         }
     }

@@ -1,0 +1,59 @@
+# The measurements of Documentation/performance.md.
+
+.PHONY: bench-dataplane bench-join bench-release bench-names bench-uplink bench-gossip bench-gossip-scale idle-writes
+
+# Runs in its own network namespaces for about five minutes. Prints the results and writes them as JSON.
+BENCH_PACKAGES = iperf3 iptables conntrack wireguard-tools systemd dnsmasq-base
+bench-dataplane: build
+	@{ $(call INSTALLED,$(BENCH_PACKAGES)); } || apt-get install -y -qq --no-install-recommends $(BENCH_PACKAGES)
+	mkdir -p .build/bench
+	Benchmarks/packets.py --feltd $(RELEASE)/feltd --json .build/bench/packets.json
+	Benchmarks/packets.py --feltd $(RELEASE)/feltd --ipv6 --json .build/bench/packets-ipv6.json
+	Benchmarks/rules.py --feltd $(RELEASE)/feltd
+	Benchmarks/devices.py --feltd $(RELEASE)/feltd
+	Benchmarks/dataplane.py --programs $(RELEASE) --json .build/bench/dataplane.json
+
+# Measures how soon a new machine's containers are reachable. Measures flannel too if flanneld and etcd are in PATH.
+bench-join: build
+	Benchmarks/join.py --feltd $(RELEASE)/feltd --json .build/bench-join.json
+
+# Compares this build with the last release, and its gossip also with an earlier one, in turns. Fails if a figure is worse
+# than noise. Takes about 15 minutes.
+BENCH_FORMER = $(lastword $(FORMER))
+BENCH_GOSSIP_FORMER = d6ac7d0
+BENCH_ROUNDS = 5
+bench-release: build $(foreach commit,$(BENCH_FORMER) $(BENCH_GOSSIP_FORMER),.build/former/$(commit)/.build/release/feltd)
+	@{ $(call INSTALLED,$(BENCH_PACKAGES) gcc libc6-dev serf python3-msgpack); } || { apt-get update -qq && \
+	    apt-get install -y -qq --no-install-recommends $(BENCH_PACKAGES) gcc libc6-dev serf python3-msgpack; }
+	/usr/bin/python3 Benchmarks/release.py --programs $(RELEASE) --rounds $(BENCH_ROUNDS) \
+	    --former $(BENCH_FORMER)=.build/former/$(BENCH_FORMER)/.build/release \
+	    --gossip-former $(BENCH_GOSSIP_FORMER)=.build/former/$(BENCH_GOSSIP_FORMER)/.build/release
+
+# Measures what containers' names cost and how fast they spread, on 30 machines.
+bench-names: build
+	Benchmarks/names.py --programs $(RELEASE)
+
+# Counts an idle site's bytes at its router, in 15 minutes. UPLINK takes the options of Benchmarks/uplink.py.
+bench-uplink: test-deps build
+	@{ $(call INSTALLED,python3-cryptography); } || { apt-get update -qq && \
+	    apt-get install -y -qq --no-install-recommends python3-cryptography; }
+	Integration/with-wireguard /usr/bin/python3 Benchmarks/uplink.py $(RELEASE) $(UPLINK)
+
+# Compares felt with serf (about 20 minutes). ROUNDS, NODES and QUIET are the options of Benchmarks/gossip/bench.py.
+ROUNDS = 3
+NODES = 16 64
+QUIET = 60
+
+bench-gossip: build
+	@{ $(call INSTALLED,serf python3-msgpack); } || { apt-get update -qq && \
+	    apt-get install -y -qq --no-install-recommends serf python3-msgpack; }
+	/usr/bin/python3 Benchmarks/gossip/bench.py --feltd $(RELEASE)/feltd --nodes $(NODES) --rounds $(ROUNDS) --quiet $(QUIET) \
+	    --json .build/bench-gossip.json
+
+bench-gossip-scale: build
+	python3 Benchmarks/gossip/bench.py --feltd $(RELEASE)/feltd --alone --nodes 16 64 100 150 --rounds 1 --changes 10 \
+	    --kills 1 --cut 0 --quiet 0 --busy 0 --json .build/bench-gossip-scale.json
+
+# Measures what 64 daemons write to disk while they are idle for ten minutes, and then under churn.
+idle-writes: build
+	Benchmarks/idle-writes

@@ -1,0 +1,32 @@
+# Checks of the sources and of the programs' size.
+
+.PHONY: lint-deps lint lint-swift lint-scripts size
+
+SOURCES = Sources Tests Integration Benchmarks Fuzz Package.swift
+
+LINTERS = ruff==0.17.8 mypy==2.5.0
+lint-deps:
+	@{ $(call INSTALLED,shellcheck python3-venv); } || { apt-get update -qq && \
+	    apt-get install -y -qq --no-install-recommends shellcheck python3-venv; }
+	@[ -x .build/linters/bin/pip ] || python3 -m venv .build/linters
+	@.build/linters/bin/pip install --quiet --disable-pip-version-check $(LINTERS)
+
+lint: lint-swift lint-scripts
+
+lint-swift:
+	swift format lint --strict --recursive $(SOURCES)
+
+lint-scripts: lint-deps
+	.ci/lint-scripts
+
+# The full Foundation would add 44 MB of ICU to small machines. felt-web is larger because of its HTTP server.
+size: build
+	Packaging/scripts/check-libraries.sh $(PROGRAMS)
+	@for limit in feltd:30000000 leasectl:28000000 felt-web:34000000; do \
+	    program=$${limit%:*}; limit=$${limit#*:}; \
+	    strip -o $(RELEASE)/$$program.stripped $(RELEASE)/$$program; \
+	    bytes=$$(stat -c %s $(RELEASE)/$$program.stripped); \
+	    echo "$$program: $$bytes bytes stripped"; \
+	    [ $$bytes -le $$limit ] || { echo "$$program is larger than $$limit bytes" >&2; exit 1; }; \
+	    if grep -qa icudt $(RELEASE)/$$program.stripped; then echo "$$program has ICU linked in" >&2; exit 1; fi; \
+	done

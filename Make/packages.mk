@@ -1,0 +1,31 @@
+# The packages, and their tests.
+
+.PHONY: deb-deps rpm-deps deb test-deb sbom
+
+DEB_OUTPUT = .build/deb
+
+deb-deps:
+	@command -v dpkg-shlibdeps >/dev/null || apt-get install -y -qq --no-install-recommends dpkg-dev
+
+rpm-deps:
+	@command -v rpmbuild >/dev/null || { apt-get update -qq && apt-get install -y -qq --no-install-recommends rpm; }
+
+deb: programs deb-deps
+	Packaging/scripts/deb.sh $(RELEASE) $(DEB_OUTPUT)
+
+# Installs, runs, upgrades, removes and purges the package in a separate Debian root, and sets up two machines with it.
+# Then tests the units' sandbox, their order at boot, that they hold up no boot, and the rpm.
+test-deb: programs deb-deps rpm-deps
+	@{ $(call INSTALLED,debootstrap systemd-container procps); } || \
+	    apt-get install -y -qq --no-install-recommends debootstrap systemd-container procps
+	Packaging/scripts/test-deb.sh $(RELEASE)
+	Packaging/scripts/deb.sh $(RELEASE) $(DEB_OUTPUT)
+	for part in up service boot names rpm; do \
+	    Packaging/scripts/test-$$part.sh $(DEB_OUTPUT)/felt_"$$($(RELEASE)/leasectl --version)"_*.deb || exit; \
+	done
+
+# Lists the components of Felt with versions and licences (CycloneDX). Fails if one is missing.
+sbom: build
+	swift package resolve
+	Packaging/scripts/sbom.py "$$(Packaging/scripts/version.sh)" $(PROGRAMS) >.build/felt.cdx.json
+	@echo .build/felt.cdx.json

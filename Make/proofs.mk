@@ -1,0 +1,139 @@
+# Searches, simulations and labs that run outside the Swift tests.
+
+.PHONY: deep check-ledger check-mutants check-restore sim sim-quick fuzz path-matrix fleet-paths former-paths \
+    busy-machine-deps busy-machine busy-machine-quick chaos chaos-stories chaos-deps storm chaos-quick outsider soak \
+    cold-demo release-demo
+
+# The long proofs, in three lanes: those that wait for real time-outs, those that can bear a busy machine, and those that
+# only compute. All of them run, even if one fails, and a second run goes on where the first ended.
+DEEP_TIMED = test-deb newer-firewalls-test oldest-programs-test applications-test device-programs-test fresh-seeds \
+    crash-test busy-machine
+DEEP_PATIENT = chaos arm64-test former-release-test former-paths fleet-paths storm path-matrix
+DEEP_COMPUTED = sim fuzz check-restore check-mutants cold-demo
+deep: ci-deps build build-tests former-programs
+	@MAKEFLAGS="$$MAKEFLAGS MINUTES=10 FUZZ_SECONDS=20 SEEDS=200" .ci/deep '$(DEEP_TIMED)' '$(DEEP_PATIENT)' '$(DEEP_COMPUTED)'
+
+# Searches every order of events in small clusters with the real LeaseLedger. `deep` takes longer.
+check-ledger: build
+	$(RELEASE)/check-ledger quick
+
+# Injects faults that the search must find.
+check-mutants: build
+	$(RELEASE)/check-ledger mutants
+
+# A search of the roster that takes longer than all of `quick access` together.
+check-restore: build
+	$(RELEASE)/check-ledger deep "admin's disk is restored"
+
+# Simulates whole clusters on virtual time, with fixed seeds and a random one. A failing run prints the command that
+# repeats it.
+sim: build
+	Sources/Proof/felt-sim/scenarios.sh $(RELEASE)/felt-sim full
+
+sim-quick: build
+	Sources/Proof/felt-sim/scenarios.sh $(RELEASE)/felt-sim quick
+
+# Runs every fuzz target for FUZZ_SECONDS, starting from its corpus. A crash fails and leaves its input in .build/fuzz.
+# FUZZ_TARGETS="a b" selects targets. Inputs are at most as long as the longest one in the corpus, or 4,096 bytes.
+FUZZ_SECONDS ?= 60
+FUZZ_TARGETS ?= $(notdir $(wildcard Fuzz/Corpus/*))
+FUZZ = .build/fuzz/release/felt-fuzz
+# In MiB. If a row claims 4 GiB in a database of 512-byte pages, SQLite reserves a list of eight million pages without
+# using it.
+FUZZ_MALLOC = $$(case $$target in database) echo 80;; *) echo 16;; esac)
+fuzz: deps
+	FELT_FUZZ=1 swift build -c release --scratch-path .build/fuzz --product felt-fuzz
+	@for target in $(FUZZ_TARGETS); do \
+	    mkdir -p .build/fuzz/found/$$target; \
+	    SWIFT_BACKTRACE=enable=no ASAN_OPTIONS=detect_leaks=0:quarantine_size_mb=16 FELT_FUZZ_TARGET=$$target \
+	        $(FUZZ) -max_total_time=$(FUZZ_SECONDS) \
+	        -rss_limit_mb=1024 -malloc_limit_mb=$(FUZZ_MALLOC) -timeout=10 -seed=1 -print_final_stats=1 -verbosity=0 -artifact_prefix=.build/fuzz/$$target- \
+	        .build/fuzz/found/$$target Fuzz/Corpus/$$target >.build/fuzz/$$target.log 2>&1 \
+	        || { tail -40 .build/fuzz/$$target.log; echo "$$target has crashed" >&2; exit 1; }; \
+	    echo "$$target: $$(sed -n 's/^stat::number_of_executed_units: *//p' .build/fuzz/$$target.log) executions"; \
+	done
+
+# Real daemons in many topologies, through many outages. ROWS selects topologies.
+MATRIX = Integration/PathMatrix/matrix.py --programs $(RELEASE)
+ROWS = '^(?!former|fleet)'
+KIBIBYTES = 1024
+path-matrix: test-deps build
+	Integration/with-wireguard $(MATRIX) $(ROWS) --seed $(SEED) --kibibytes $(KIBIBYTES) --jobs 4
+
+# So many sites that their idle paths rest on relays.
+fleet-paths: test-deps build
+	Integration/with-wireguard $(MATRIX) ^fleet --outages restart,new-address
+
+former-paths: OUTAGES = restart,upgrade,uplink
+former-paths: test-deps build former-programs
+	$(call EACH_FORMER,Integration/with-wireguard $(MATRIX) ^former --former $$former --outages $(OUTAGES))
+
+# Compares a busy machine before feltd, with it, and after `leasectl cleanup`: once for each of SEEDS seeds from SEED on.
+# The test kernel is several times slower here, so it plays only a few, with WireGuard.
+BUSY_MACHINE = Integration/BusyMachine/compare.py --programs $(RELEASE)
+SEEDS = 300
+busy-machine-deps: test-deps
+	@{ $(call INSTALLED,python3-venv); } || apt-get install -y -qq --no-install-recommends python3-venv
+	@[ -x .build/pycares/bin/pip ] || python3 -m venv .build/pycares
+	@.build/pycares/bin/pip install --quiet --disable-pip-version-check pycares==5.2.1
+
+busy-machine: busy-machine-deps build
+	$(BUSY_MACHINE) --seed $(SEED) --seeds $(SEEDS) --jobs 4
+	Integration/with-wireguard $(BUSY_MACHINE) --backends wireguard --seed $(SEED) --seeds $$(($(SEEDS) / 25 + 1)) --jobs 4
+
+# The last seed has an owner's `-g` above Docker's rules, and `ufw route` below them.
+busy-machine-quick: busy-machine-deps build
+	$(BUSY_MACHINE) --seed 1 --seeds 8 --jobs 2
+	$(BUSY_MACHINE) --seed 6075609 --seeds 1
+
+# Plays the lives of FLEETS fleets, drawn from the seeds from SEED on, or the files in STORY. Some machines begin with the
+# last release. A failure leaves its story in .build/logs/chaos.
+FLEET = Integration/with-wireguard Integration/Chaos/Fleet/fleet.py --programs $(RELEASE)
+FLEETS = 5
+chaos: test-deps build $(lastword $(FORMER_FOLDERS))/feltd
+	$(FLEET) --former $(lastword $(FORMER_FOLDERS)) $(if $(STORY),--story $(STORY),--seed $(SEED) --seeds $(FLEETS))
+
+# The stories that have found a fault, and two short ones from fixed seeds.
+chaos-stories: test-deps build
+	$(FLEET) --story Integration/Chaos/Stories/* --replays 0
+	for seed in 6 8; do $(FLEET) --seed $$seed --steps 5 --replays 0 || exit; done
+
+# Injects many faults at once into real daemons on one LAN, in real time. A failing run prints the command that repeats it
+# and leaves .build/chaos/SEED.
+CHAOS_PACKAGES = gcc libc6-dev
+SEED = $(or $(FELT_SEED),$(shell od -An -N3 -tu4 /dev/urandom | tr -d ' '))
+CHAOS = python3 Integration/Chaos/chaos.py --feltd $(RELEASE)/feltd --leasectl $(RELEASE)/leasectl
+
+chaos-deps: deps
+	@{ $(call INSTALLED,$(CHAOS_PACKAGES)); } || { apt-get update -qq && \
+	    apt-get install -y -qq --no-install-recommends $(CHAOS_PACKAGES); }
+
+storm: MINUTES = 5
+storm: NODES = 8
+storm: chaos-deps build
+	$(CHAOS) --seed $(SEED) --minutes $(MINUTES) --nodes $(NODES)
+
+# Runs fixed seeds for three and a half minutes. One of them has a pool that is just large enough.
+chaos-quick: chaos-quick-4 chaos-quick-12
+chaos-quick-%: chaos-deps build
+	$(CHAOS) --seed $* --minutes 1.5 --nodes 8 --round 20
+
+# An attacker without a key sends floods, forgeries and a replay, as fast as this machine can.
+outsider: chaos-deps build
+	python3 Integration/Chaos/outsider.py --feltd $(RELEASE)/feltd --leasectl $(RELEASE)/leasectl
+
+# Runs daemons under churn. Half of them are left alone. Uses Debian's python3, because it finds Debian's matplotlib.
+soak: MINUTES = 60
+soak: NODES = 32
+soak: chaos-deps build
+	@{ $(call INSTALLED,python3-matplotlib); } || { apt-get update -qq && \
+	    apt-get install -y -qq --no-install-recommends python3-matplotlib; }
+	/usr/bin/python3 Integration/Chaos/soak.py --feltd $(RELEASE)/feltd --leasectl $(RELEASE)/leasectl \
+	    --minutes $(MINUTES) --nodes $(NODES)
+
+cold-demo:
+	rm -rf $(DEMO)
+	$(MAKE) demo
+
+release-demo: build
+	Integration/demo.py $(RELEASE)

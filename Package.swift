@@ -204,7 +204,7 @@ let package = Package(
             ],
             path: "Integration",
             exclude: [
-                "demo.py", "with-wireguard", "side-by-side", "FaultInjection", "Chaos", "PythonLab", "PathMatrix",
+                "demo.py", "with-wireguard", "side-by-side", "FaultInjection", "Chaos", "feltlab", "PathMatrix",
                 "arm64", "Containers/unpack-debian", "Containers/unpack-oldest", "Containers/start-kubernetes",
                 "Guests/camera.py", "BusyMachine",
             ]),

@@ -10,11 +10,9 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../Integration/PythonLab"))
-
-from commands import run
-from felt import Felt
-from network import Network
+from feltlab.commands import run
+from feltlab.felt import Felt
+from feltlab.network import Network
 from packets import Pair
 
 # For ping, iperf3 and exchange.c.

@@ -17,11 +17,9 @@ import tempfile
 import time
 from statistics import median
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../Integration/PythonLab"))
-
-import processes
-from commands import run, try_run
-from network import GATEWAY, Network
+from feltlab import processes
+from feltlab.commands import run, try_run
+from feltlab.network import GATEWAY, Network
 
 PARTS = ["entries", "start", "repair", "rest"]
 STEPS = ["add", "change", "remove"]

@@ -2,15 +2,11 @@
 """Measures a container's traffic to a device of another machine against that to a container there, by the method of
 packets.py. The device is on a second LAN, and all its services are named."""
 
-import os
-import sys
 from pathlib import Path
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../Integration/PythonLab"))
-
-from commands import run
 from comparison import MEASURED, compare
-from felt import Felt
+from feltlab.commands import run
+from feltlab.felt import Felt
 from packets import Pair
 
 

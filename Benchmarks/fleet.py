@@ -5,15 +5,12 @@ import argparse
 import json
 import os
 import subprocess
-import sys
 import tempfile
 import time
 from statistics import median
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../Integration/PythonLab"))
-
-from felt import Felt
-from network import Network
+from feltlab.felt import Felt
+from feltlab.network import Network
 
 # An answer of a machine serves all clients for a second.
 PAUSE = 2

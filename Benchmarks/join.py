@@ -13,17 +13,14 @@ import shutil
 import socket
 import struct
 import subprocess
-import sys
 import tempfile
 import time
 from statistics import median
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../Integration/PythonLab"))
-
-import processes
-from commands import run
-from felt import Felt
-from network import Network
+from feltlab import processes
+from feltlab.commands import run
+from feltlab.felt import Felt
+from feltlab.network import Network
 
 LIMIT = 30
 

@@ -18,11 +18,9 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from pathlib import Path
 
-sys.path.append(f"{os.path.dirname(os.path.abspath(__file__))}/../Integration/PythonLab")
-
-import processes
-from felt import Felt, ask
-from network import GATEWAY, Network
+from feltlab import processes
+from feltlab.felt import Felt, ask
+from feltlab.network import GATEWAY, Network
 
 DNSMASQ = ["dnsmasq", "-k", "-C", "/dev/null", "--pid-file=", "--no-resolv", "--no-hosts", "--address=/#/192.0.2.1"]
 

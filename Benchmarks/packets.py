@@ -18,12 +18,10 @@ from contextlib import ExitStack
 from pathlib import Path
 from statistics import median
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../Integration/PythonLab"))
-
-from commands import run, try_run
-from felt import Felt
-from network import Network
-from processes import start_together
+from feltlab.commands import run, try_run
+from feltlab.felt import Felt
+from feltlab.network import Network
+from feltlab.processes import start_together
 
 NETWORK = "10.244.0.0/16"
 IPV6_NETWORK = "fd00::/48"

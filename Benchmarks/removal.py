@@ -8,16 +8,13 @@ import os
 import selectors
 import socket
 import struct
-import sys
 import tempfile
 import time
 from statistics import median
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../Integration/PythonLab"))
-
-import processes
-from felt import Felt, ask, open_request
-from network import Network
+from feltlab import processes
+from feltlab.felt import Felt, ask, open_request
+from feltlab.network import Network
 
 LIMIT = 120
 RTMGRP_IPV4_ROUTE = 0x40

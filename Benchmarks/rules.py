@@ -3,16 +3,12 @@
 
 Each rule opens one port, and the measured ports are added last. A second open cluster shows the noise."""
 
-import os
-import sys
 from functools import partial
 from pathlib import Path
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../Integration/PythonLab"))
-
-from commands import run, try_run
 from comparison import MEASURED, compare
-from felt import Felt
+from feltlab.commands import run, try_run
+from feltlab.felt import Felt
 from packets import Pair
 
 

@@ -21,13 +21,11 @@ from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 
-sys.path += [str(Path(__file__).resolve().parents[1] / "Integration" / name) for name in ("PythonLab", "PathMatrix")]
-
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
-from network import sweep
+from feltlab.network import sweep
+from feltlab.world import PREFIX, Host, Machine, Router, Space, World, wait_for
 from uplink_cases import CASES, leasectl
-from world import PREFIX, Host, Machine, Router, Space, World, wait_for
 
 # By the type of a datagram's first message: see MessageCoding.swift.
 MESSAGES = {

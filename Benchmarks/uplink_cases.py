@@ -8,9 +8,9 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from commands import run
-from felt import ask
-from world import Machine, World, wait_for
+from feltlab.commands import run
+from feltlab.felt import ask
+from feltlab.world import Machine, World, wait_for
 
 
 def repeat(action: Callable[[], object], pause: float, seconds: float) -> None:

@@ -11,13 +11,10 @@ import sys
 import tempfile
 import time
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path += [f"{HERE}/PythonLab", f"{HERE}/Chaos"]
-
-import processes  # noqa: E402
-from commands import run, try_run  # noqa: E402
-from felt import Felt  # noqa: E402
-from field import Field, pod_address  # noqa: E402
+from feltlab import processes
+from feltlab.commands import run, try_run
+from feltlab.felt import Felt
+from feltlab.field import Field, pod_address
 
 
 START = time.monotonic()

@@ -13,14 +13,11 @@ import sys
 import tempfile
 import time
 
-# Code shared with the chaos tests.
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../../Integration/PythonLab"))
-
 import measures
-import processes
+from feltlab import processes
 from cluster import Cluster
 from streams import Felt
-from network import Network
+from feltlab.network import Network
 from observer import hear_at_once
 from results import Results, compare, table
 

@@ -2,7 +2,7 @@
 
 import time
 
-import processes
+from feltlab import processes
 from observer import Observer
 
 

@@ -3,7 +3,7 @@
 import sys
 import time
 
-import processes
+from feltlab import processes
 
 PATIENCE = 120
 

@@ -3,7 +3,7 @@
 import json
 import time
 
-import felt
+from feltlab import felt
 
 
 class Felt(felt.Felt):

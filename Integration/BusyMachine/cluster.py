@@ -7,8 +7,8 @@ from collections.abc import Callable
 from pathlib import Path
 
 import addresses as a
-import processes
-from felt import ask
+from feltlab import processes
+from feltlab.felt import ask
 from setups import BACKENDS, Setup
 from shell import Shell
 

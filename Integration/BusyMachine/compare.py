@@ -19,10 +19,8 @@ from concurrent.futures import ProcessPoolExecutor
 from functools import partial
 from pathlib import Path
 
-sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), "../PythonLab"))
-
+from feltlab.network import sweep
 from lookups import PYCARES, RESOLVED
-from network import sweep
 from setups import BACKENDS, Setup, draw
 from shell import PREFIX, Shell
 from trial import Failure, Trial

@@ -10,8 +10,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Self
 
-from commands import run
-from network import CLONE_NEWNET, libc
+from feltlab.commands import run
+from feltlab.network import CLONE_NEWNET, libc
 
 PREFIX = "feltbusy"
 

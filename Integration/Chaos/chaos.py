@@ -8,12 +8,9 @@ A failure prints the command that repeats the run, and keeps logs, databases and
 nftables, gcc and /dev/net/tun."""
 
 import json
-import os
 import sys
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../PythonLab"))
-
-from storm import Storm, parser  # noqa: E402
+from storm import Storm, parser
 
 
 def arguments():

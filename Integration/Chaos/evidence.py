@@ -3,7 +3,7 @@
 import os
 import shutil
 
-from commands import try_run
+from feltlab.commands import try_run
 
 KERNEL = {
     "addresses": ["ip", "addr"], "routes": ["ip", "route", "show", "table", "all"], "neighbours": ["ip", "neigh"],

@@ -6,7 +6,7 @@ import os
 import signal
 import subprocess
 
-from commands import run, try_run
+from feltlab.commands import run, try_run
 
 ALL = {}
 

@@ -1,7 +1,7 @@
 """The faults of the links, as nftables rules on the switch. Every change writes the rules of all present faults
 again."""
 
-from commands import run
+from feltlab.commands import run
 
 
 class Links:

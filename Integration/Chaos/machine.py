@@ -8,9 +8,9 @@ import subprocess
 import time
 import uuid
 
-import felt
-import processes
-from commands import run, try_run
+from feltlab import felt
+from feltlab import processes
+from feltlab.commands import run, try_run
 
 DISK = "4m"
 

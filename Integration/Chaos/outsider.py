@@ -11,11 +11,9 @@ import subprocess
 import sys
 import time
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../PythonLab"))
-
-import processes  # noqa: E402
-from machine import Failure  # noqa: E402
-from storm import Storm, parser  # noqa: E402
+from feltlab import processes
+from machine import Failure
+from storm import Storm, parser
 
 PORT = 8473
 HARDWARE = bytes.fromhex("02fe170000ee")

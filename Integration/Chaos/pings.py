@@ -5,7 +5,7 @@ import socket
 import threading
 import time
 
-from field import pod_address
+from feltlab.field import pod_address
 
 PORT = 7777
 INTERVAL = 0.5

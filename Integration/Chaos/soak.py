@@ -4,13 +4,10 @@ killed and return, leases move, and keys are rotated. Some machines are never to
 flat. Needs root and python3-matplotlib."""
 
 import json
-import os
 import sys
 import time
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../PythonLab"))
-
-from storm import Storm, parser  # noqa: E402
+from storm import Storm, parser
 
 CHURN = ["restart", "kill", "terminate", "drained", "address_changed", "link_cut", "gossip_cut", "key_rotated",
          "kernel_state_deleted", "upgrade"]

@@ -14,8 +14,8 @@ from collections import Counter
 
 import evidence
 import faults
-from commands import run
-from field import Field
+from feltlab.commands import run
+from feltlab.field import Field
 from links import Links
 from machine import Failure, Machine
 from pings import Pings

@@ -19,13 +19,11 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
-sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), "../PythonLab"))
-
 import outages
-from commands import run
-from network import sweep
+from feltlab.commands import run
+from feltlab.network import sweep
+from feltlab.world import PAYLOAD, PREFIX, Machine, World, wait_for
 from topologies import TOPOLOGIES, Topology
-from world import PAYLOAD, PREFIX, Machine, World, wait_for
 
 STOPPED = threading.Event()
 # For so long a pair avoids a direct path that has lost packets (internals/paths.md).

@@ -4,9 +4,9 @@ import random
 import time
 from collections.abc import Callable
 
-from commands import run
+from feltlab.commands import run
+from feltlab.world import World, wait_for
 from topologies import Topology
-from world import World, wait_for
 
 Outage = Callable[[World, Topology, float], None]
 

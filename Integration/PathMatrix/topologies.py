@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from functools import partial
 
 import trials
-from world import NAME, Machine, Router, Space, World
+from feltlab.world import NAME, Machine, Router, Space, World
 
 
 @dataclass

@@ -7,14 +7,12 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 
-from commands import run
-from felt import ask
-from world import Host, Machine, Router, World, wait_for
+from feltlab.commands import run
+from feltlab.felt import ask
+from feltlab.world import WIREGUARD, Host, Machine, Router, World, daily_bytes, wait_for
 
 Trial = Callable[[World], None]
 MARKER = b"for this container only"
-# Bytes 2 to 4 are zero in WireGuard's packets, and never in Felt's own.
-WIREGUARD = "meta l4proto udp @th,64,8 1-4 @th,72,24 0"
 
 
 def lane(one: Machine, other: Machine, device: str) -> str:
@@ -243,19 +241,6 @@ def idle(world: World) -> None:
     last.router.mend()
     last.start()
     wait_for(keepalives, 100)
-
-
-def daily_bytes(router: Host, seconds: int) -> int:
-    """Counts what passes the router's uplink in both directions, and extrapolates it to a day."""
-    router.nft("""table ip bill {
-        counter uplink {}
-        chain inward { type filter hook prerouting priority -450; iifname eth0 counter name uplink; }
-        chain outward { type filter hook postrouting priority 450; oifname eth0 counter name uplink; }
-    }""")
-    time.sleep(seconds)
-    words = run(*router.prefix, "nft", "list", "counter", "ip", "bill", "uplink").split()
-    router.nft("delete table ip bill")
-    return int(words[words.index("bytes") + 1]) * 86_400 // seconds
 
 
 def calm(world: World) -> None:

@@ -15,12 +15,9 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-INTEGRATION = Path(__file__).resolve().parent.parent
-sys.path += [f"{INTEGRATION}/PythonLab", f"{INTEGRATION}/Chaos"]
-
-from commands import run
-from felt import Felt, ask
-from field import Field, pod_address
+from feltlab.commands import run
+from feltlab.felt import Felt, ask
+from feltlab.field import Field, pod_address
 
 MEMBERS = (1, 2)
 STRANGER = 3

@@ -14,8 +14,6 @@ import sys
 import tempfile
 from pathlib import Path
 
-sys.path += [str(Path(__file__).resolve().parents[2] / "Integration" / name) for name in ("PythonLab", "Chaos")]
-
 import release_guests
 import release_interface
 import release_managed

@@ -6,7 +6,7 @@ import json
 import shutil
 import socket
 
-from commands import run
+from feltlab.commands import run
 from release_lab import wait_until
 
 MACHINES = {1: "admin", 2: "shop", 3: "metered"}

@@ -10,8 +10,8 @@ import subprocess
 import threading
 import time
 
-from commands import run
-from felt import ask
+from feltlab.commands import run
+from feltlab.felt import ask
 from release_lab import wait_until
 
 COMMANDS = [

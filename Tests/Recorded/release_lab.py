@@ -4,8 +4,8 @@ import json
 import subprocess
 import time
 
-from commands import run
-from field import Field
+from feltlab.commands import run
+from feltlab.field import Field
 
 # `ip netns exec` makes these mounts private.
 MACHINE = """

@@ -5,7 +5,7 @@ import json
 import shutil
 import subprocess
 
-from field import pod_address
+from feltlab.field import pod_address
 from release_lab import wait_until
 
 MACHINES = {1: "admin", 2: "member"}

@@ -3,8 +3,8 @@
 import json
 import shutil
 
-from commands import run
-from field import pod_address
+from feltlab.commands import run
+from feltlab.field import pod_address
 from release_lab import wait_until
 
 

@@ -8,8 +8,8 @@ from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass
 from functools import partial
 
+from feltlab.world import Space
 from model import UDP_PORT
-from world import Space
 
 # Two packets of the full size, and part of a third. From four in flight on, TCP always backs off.
 BLOCK = bytes(range(256)) * 12

@@ -6,8 +6,8 @@ import signal
 import subprocess
 from pathlib import Path
 
-from commands import run, try_run
-from world import Machine, Router, World, wait_for
+from feltlab.commands import run, try_run
+from feltlab.world import Machine, Router, World, wait_for
 
 STATE = "/var/lib/felt"
 MOUNTS = f"mkdir -p {STATE} && mount -t tmpfs -o size=24m,mode=700 disk {STATE} && mount -t tmpfs run /run"

@@ -14,15 +14,13 @@ import time
 from dataclasses import dataclass, field
 from pathlib import Path
 
-sys.path += [str(Path(__file__).resolve().parents[2] / name) for name in ("PythonLab", "PathMatrix")]
-
 from draw import draw
+from feltlab.network import sweep
+from feltlab.world import PREFIX, World
 from judge import Judge
 from lab import Failure, Lab
-from network import sweep
 from rules import Rules
 from story import STEPS, BadStory, Story, read, usage
-from world import PREFIX, World
 
 # Without these, no other step applies.
 SETUP = ("backend", "site", "machine")

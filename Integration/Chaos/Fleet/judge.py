@@ -9,8 +9,8 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from calls import Call, outcomes
-from commands import run
 from computer import STATE
+from feltlab.commands import run
 from lab import Failure, Lab
 from model import DEVICE_PORT, PORTS, UDP_PORT, Member, Verdict
 

@@ -1,4 +1,4 @@
-"""What each step of a story does to real daemons, in the path matrix's lab."""
+"""What each step of a story does to real daemons."""
 
 import json
 import re
@@ -7,12 +7,11 @@ import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from commands import run
 from computer import FIREWALLS, STATE, Computer
-from felt import ask
+from feltlab.commands import run
+from feltlab.felt import ask
+from feltlab.world import WIREGUARD, Host, Router, World, daily_bytes, wait_for
 from model import ADMIN, DEVICE_PORT, Model
-from trials import WIREGUARD, daily_bytes
-from world import Host, Router, World, wait_for
 
 # Each must be refused, or change nothing.
 MISTAKES = {

@@ -7,7 +7,7 @@ import signal
 import socket
 import subprocess
 
-from commands import run, try_run
+from feltlab.commands import run, try_run
 
 GATEWAY = "172.30.255.254"
 CLONE_NEWNET = 0x40000000

@@ -13,14 +13,16 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from commands import run, try_run
-from felt import ask
-from network import CLONE_NEWNET, libc
+from feltlab.commands import run, try_run
+from feltlab.felt import ask
+from feltlab.network import CLONE_NEWNET, libc
 
 PREFIX = "feltpaths"
 NAME = "first.felt.example"
 NUMBERS = itertools.count()
 PAYLOAD = os.urandom(1 << 20)
+# Bytes 2 to 4 are zero in WireGuard's packets, and never in Felt's own.
+WIREGUARD = "meta l4proto udp @th,64,8 1-4 @th,72,24 0"
 
 
 class Space:
@@ -253,6 +255,19 @@ class World:
             machine.kill()
         for space in self.spaces:
             try_run("ip", "netns", "delete", space)
+
+
+def daily_bytes(router: Host, seconds: int) -> int:
+    """Counts what passes the router's uplink in both directions, and extrapolates it to a day."""
+    router.nft("""table ip bill {
+        counter uplink {}
+        chain inward { type filter hook prerouting priority -450; iifname eth0 counter name uplink; }
+        chain outward { type filter hook postrouting priority 450; oifname eth0 counter name uplink; }
+    }""")
+    time.sleep(seconds)
+    words = run(*router.prefix, "nft", "list", "counter", "ip", "bill", "uplink").split()
+    router.nft("delete table ip bill")
+    return int(words[words.index("bytes") + 1]) * 86_400 // seconds
 
 
 def wait_for(problem: Callable[[], str], seconds: float) -> None:

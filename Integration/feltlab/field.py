@@ -5,8 +5,8 @@ import fcntl
 import socket
 import struct
 
-from commands import run, try_run
-from network import Network
+from feltlab.commands import run, try_run
+from feltlab.network import Network
 
 PREFIX = "feltchaos"
 SIOCETHTOOL = 0x8946

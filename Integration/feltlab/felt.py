@@ -6,8 +6,8 @@ import os
 import socket
 import time
 
-import processes
-from commands import run
+from feltlab import processes
+from feltlab.commands import run
 
 
 def open_request(path, method, params=None, timeout=None):

@@ -33,7 +33,7 @@ def compare(description: str, variants: dict[str, Callable[[Pair, Felt], None] |
     with tempfile.TemporaryDirectory(prefix="feltbench") as folder, ExitStack() as stack:
         run("gcc", "-O2", "-o", f"{folder}/exchange", str(Path(__file__).with_name("exchange.c")))
         for number, change in enumerate([None, *variants.values()]):
-            network = stack.enter_context(Network(2, f"feltcompare{number}x"))
+            network = stack.enter_context(Network(2))
             pair = Pair(network, options.backend, ipv6=False)
             felt = stack.enter_context(Felt(network, f"{folder}/{number}", options.feltd))
             pair.start(felt, f"--backend {options.backend}")

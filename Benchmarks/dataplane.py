@@ -17,7 +17,7 @@ import tempfile
 import time
 from statistics import median
 
-from feltlab import processes
+from feltlab import daemon, processes
 from feltlab.commands import run, try_run
 from feltlab.network import GATEWAY, Network
 
@@ -172,10 +172,10 @@ class Bench:
     # feltd
 
     def make_state(self, network, peers):
-        """Makes the state directory of node 1, with the leases of `peers` machines from an import."""
-        state = f"{self.folder}/state-{peers}"
-        if os.path.exists(state):
-            return state
+        """Makes the home of node 1, with the leases of `peers` machines from an import."""
+        home = f"{self.folder}/state-{peers}"
+        if os.path.exists(home):
+            return home
         prefix = "/coreos.com/network"
         block = "10.128.0.0/14" if peers < 1_024 else "10.128.0.0/9"
         document = {f"{prefix}/config": {"Network": block, "SubnetMin": subnet(0), "Backend": {"Type": "vxlan"}}}
@@ -184,20 +184,19 @@ class Bench:
             document[f"{prefix}/subnets/{subnet(peer)}-24"] = {
                 "PublicIP": endpoint(peer) if peer else own, "BackendType": "vxlan",
                 "BackendData": {"VNI": 1, "VtepMAC": hardware_address(peer)}}
-        run(self.options.leasectl, "--database", f"{state}/felt.db", "import", "--format", "flannel-etcd", "--public-ip",
-            own, "-", text=json.dumps(document))
-        return state
+        run(self.options.leasectl, "--database", f"{home}/state/felt.db", "import", "--format", "flannel-etcd",
+            "--public-ip", own, "-", text=json.dumps(document))
+        return home
 
-    def start(self, state, *flags):
+    def start(self, home, *flags):
         """Starts feltd. Returns its process, and the milliseconds until it was ready."""
         path = f"{self.folder}/notify"
-        words = [self.options.feltd, "--state-dir", state, "--run-dir", f"{state}/run", "--subnet-file", f"{state}/subnet.env",
-                 "--name", os.path.basename(state), *flags]
-        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notify, open(f"{self.folder}/log", "ab") as log:
+        words = daemon.command(self.options.feltd, "--name", os.path.basename(home), *flags, home=home)
+        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notify:
             notify.bind(path)
             notify.settimeout(60)
             started = time.monotonic()
-            process = subprocess.Popen(words, env={**os.environ, "NOTIFY_SOCKET": path}, stdout=log, stderr=log)
+            process = processes.start(words, f"{self.folder}/log", env={**os.environ, "NOTIFY_SOCKET": path})
             self.started.append(process)
             while b"READY=1" not in notify.recv(4096):
                 pass
@@ -206,14 +205,14 @@ class Bench:
         return process, elapsed * 1000
 
     def measure_start(self, network, peers):
-        state = self.make_state(network, peers)
+        home = self.make_state(network, peers)
         empty, full, memory = [], [], []
         # The first start creates the node's identity and lease.
-        processes.stop([self.start(state)[0]])
+        processes.stop([self.start(home)[0]])
         for _ in range(self.options.rounds):
             try_run("ip", "link", "del", "flannel.1")
             for samples in (empty, full):
-                process, elapsed = self.start(state)
+                process, elapsed = self.start(home)
                 samples.append(elapsed)
                 memory.append(processes.memory(process.pid)["rss"])
                 processes.stop([process])

@@ -5,18 +5,17 @@ packets.py. The device is on a second LAN, and all its services are named."""
 from pathlib import Path
 
 from comparison import MEASURED, compare
-from feltlab.commands import run
 from feltlab.felt import Felt
+from feltlab.namespaces import ip
 from packets import Pair
 
 
 def add_device(pair: Pair, felt: Felt) -> None:
     """Gives the second machine a printer."""
     printer = f"{pair.network.space(2)}d"
-    run("ip", "netns", "add", printer)
-    pair.network.made.append(printer)
+    pair.network.add(printer)
     pair.ip(2, f"link add lan0 up type veth peer name eth0 netns {printer}", "addr add 192.168.1.1/24 dev lan0")
-    run("ip", "-n", printer, "-batch", "-", text="link set eth0 up\naddr add 192.168.1.50/24 dev eth0")
+    ip(printer, "link set eth0 up", "addr add 192.168.1.50/24 dev eth0")
     leasectl = f"{Path(felt.binary).with_name('leasectl')} --socket {felt.socket_path(2)}"
     pair.run(2, f"{leasectl} device add printer 192.168.1.50 {MEASURED}")
 

@@ -21,6 +21,7 @@ from feltlab import processes
 from feltlab.commands import run
 from feltlab.felt import Felt
 from feltlab.network import Network
+from feltlab.namespaces import enter
 
 LIMIT = 30
 
@@ -37,7 +38,7 @@ class Flannel(Felt):
         self.running["etcd"] = processes.start_together({"etcd": (space, words)}, lambda _: f"{folder}/etcd.log")[0]["etcd"]
         time.sleep(2)
         self.endpoint = address
-        run("ip", "netns", "exec", space, "etcdctl", f"--endpoints={address}", "put", "/coreos.com/network/config",
+        run(*enter(space), "etcdctl", f"--endpoints={address}", "put", "/coreos.com/network/config",
             '{"Network": "10.244.0.0/16", "Backend": {"Type": "vxlan"}}')
 
     def words(self, node):
@@ -79,8 +80,7 @@ class Machine:
         self.subnet = self.ready = None
         self.routes, self.reached = {}, {}
         space = network.space(node)
-        run("ip", "netns", "add", self.pod)
-        network.made.append(self.pod)
+        network.add(self.pod)
         run("ip", "-n", space, "link", "add", "cni0", "type", "veth", "peer", "name", "eth0", "netns", self.pod)
         for name, link in ((space, "cni0"), (self.pod, "eth0"), (self.pod, "lo")):
             run("ip", "-n", name, "link", "set", link, "up")

@@ -20,6 +20,7 @@ from pathlib import Path
 
 from feltlab import processes
 from feltlab.felt import Felt, ask
+from feltlab.namespaces import enter
 from feltlab.network import GATEWAY, Network
 
 DNSMASQ = ["dnsmasq", "-k", "-C", "/dev/null", "--pid-file=", "--no-resolv", "--no-hosts", "--address=/#/192.0.2.1"]
@@ -60,7 +61,7 @@ class Cluster:
         return client
 
     def start(self, space: str, *words: str) -> None:
-        process = subprocess.Popen(["ip", "netns", "exec", space, *words], stderr=subprocess.DEVNULL)
+        process = subprocess.Popen([*enter(space), *words], stderr=subprocess.DEVNULL)
         self.cleanup.callback(processes.stop, [process])
 
     def serve(self, nodes: Iterable[int]) -> None:

@@ -20,6 +20,7 @@ from statistics import median
 
 from feltlab.commands import run, try_run
 from feltlab.felt import Felt
+from feltlab.namespaces import enter, has_wireguard
 from feltlab.network import Network
 from feltlab.processes import start_together
 
@@ -50,10 +51,10 @@ class Pair:
             network.enable_ipv6()
         # A real switch costs the machines nothing.
         for ip in ("ip", "ip6"):
-            try_run("ip", "netns", "exec", network.switch, "sysctl", "-w", f"net.bridge.bridge-nf-call-{ip}tables=0")
+            try_run(*enter(network.switch), "sysctl", "-w", f"net.bridge.bridge-nf-call-{ip}tables=0")
 
     def run(self, node: int, line: str, text: str | None = None) -> str:
-        return run("ip", "netns", "exec", self.network.space(node), *line.split(), text=text)
+        return run(*enter(self.network.space(node)), *line.split(), text=text)
 
     def ip(self, node: int, *lines: str) -> None:
         self.run(node, "ip -batch -", "\n".join(lines))
@@ -62,8 +63,7 @@ class Pair:
         return f"{self.network.space(node)}p"
 
     def add_container(self, node: int, mtu: int) -> None:
-        run("ip", "netns", "add", self.pod(node))
-        self.network.made.append(self.pod(node))
+        self.network.add(self.pod(node))
         self.ip(
             node,
             f"link add cni0 up mtu {mtu} type bridge",
@@ -152,12 +152,12 @@ class Pair:
     def measure(self, exchange: str) -> None:
         space, target = self.server
         spaces = [f"/run/netns/{name}" for name in (self.pod(1), space)]
-        run("ip", "netns", "exec", self.pod(1), "ping", "-c", "1", "-w", "10", target)
+        run(*enter(self.pod(1)), "ping", "-c", "1", "-w", "10", target)
         figures = [float(run(exchange, kind, *spaces, target, "0.25")) for kind in ("trips", "connections")]
         # All namespaces share the kernel's table of connections.
         for node in (1, 2):
             self.run(node, "conntrack -F")
-        client, server = (["nsenter", f"--net={space}", "timeout", "60", "iperf3"] for space in spaces)
+        client, server = ([*enter(name), "timeout", "60", "iperf3"] for name in (self.pod(1), space))
         with subprocess.Popen([*server, "-s", "-1", "--forceflush"], stdout=subprocess.PIPE) as listener:
             assert listener.stdout
             listener.stdout.readline()
@@ -175,8 +175,7 @@ class Pair:
 def wireguard_obstacle() -> str:
     if try_run("systemd-detect-virt", "--vm").strip() == "qemu":
         return "the processor is emulated"
-    made = try_run("unshare", "--net", "sh", "-c", "ip link add probe type wireguard && echo yes")
-    return "" if made else "this kernel lacks it"
+    return "" if has_wireguard() else "this kernel lacks it"
 
 
 def set_up(options: argparse.Namespace, folder: str, stack: ExitStack) -> dict[str, Pair]:
@@ -187,7 +186,7 @@ def set_up(options: argparse.Namespace, folder: str, stack: ExitStack) -> dict[s
     def add(name: str, tunnel: str) -> Pair | None:
         if (tunnel == "wireguard" and obstacle) or not re.search(options.only, name):
             return None
-        pairs[name] = Pair(stack.enter_context(Network(2, f"feltpackets{len(pairs)}x")), tunnel, options.ipv6)
+        pairs[name] = Pair(stack.enter_context(Network(2)), tunnel, options.ipv6)
         return pairs[name]
 
     daemons = [(f"Felt, {name}", tunnel, options.feltd, flags) for name, tunnel, flags in FELT]

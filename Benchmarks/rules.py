@@ -9,6 +9,7 @@ from pathlib import Path
 from comparison import MEASURED, compare
 from feltlab.commands import run, try_run
 from feltlab.felt import Felt
+from feltlab.namespaces import enter
 from packets import Pair
 
 
@@ -25,7 +26,7 @@ def restrict(pair: Pair, felt: Felt, count: int) -> None:
         leasectl(f"allow n1{groups[number // 10]} n2{groups[number % 10]} {services}")
     leasectl("allow all all --remove --wait")
     run("sleep", "3")
-    if "bytes from" in try_run("ip", "netns", "exec", pair.pod(2), "ping", "-c", "1", "-w", "1", "10.244.1.2"):
+    if "bytes from" in try_run(*enter(pair.pod(2)), "ping", "-c", "1", "-w", "1", "10.244.1.2"):
         raise RuntimeError("the rules are not in force")
 
 

@@ -7,7 +7,6 @@ The containers' own packets are left out. Needs root, WireGuard and python3-cryp
 
 import argparse
 import base64
-import os
 import select
 import shlex
 import signal
@@ -23,8 +22,7 @@ from pathlib import Path
 
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
-from feltlab.network import sweep
-from feltlab.world import PREFIX, Host, Machine, Router, Space, World, wait_for
+from feltlab.world import Host, Machine, Router, Space, World, wait_for
 from uplink_cases import CASES, leasectl
 
 # By the type of a datagram's first message: see MessageCoding.swift.
@@ -180,15 +178,10 @@ def main() -> None:
     parser.add_argument("--seconds", type=float, default=600, help="best a multiple of WireGuard's two minutes")
     options = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
-    sweep(PREFIX)
-    with tempfile.TemporaryDirectory(prefix=PREFIX) as folder, ExitStack() as stack:
-        key = Path(folder, "key")
-        key.touch(0o600)
-        key.write_bytes(base64.b64encode(os.urandom(32)))
+    with tempfile.TemporaryDirectory(prefix="feltlab") as folder, ExitStack() as stack:
         sites = []
         for number, programs in enumerate(options.programs):
-            world = World(Path(folder, str(number)), options.backend, programs, options.former)
-            stack.callback(world.remove)
+            world = stack.enter_context(World(Path(folder, str(number)), options.backend, programs, options.former))
             sites.append(Site(world, options))
             sites[-1].start()
         time.sleep(options.settle)

@@ -5,6 +5,7 @@ are shown. At the end, one pod fetches a page from another by name.
 demo.py FOLDER-WITH-FELTD-AND-LEASECTL"""
 
 import os
+import shlex
 import signal
 import subprocess
 import sys
@@ -15,6 +16,7 @@ from feltlab import processes
 from feltlab.commands import run, try_run
 from feltlab.felt import Felt
 from feltlab.field import Field, pod_address
+from feltlab.namespaces import enter
 
 
 START = time.monotonic()
@@ -41,7 +43,7 @@ def demonstrate(felt, field, leasectl, backend, *list_options):
     for source in field.nodes:
         for target in field.nodes:
             if source != target:
-                answer = run("ip", "netns", "exec", field.pod_space(source), "ping", "-n", "-c", "1", "-W", "5",
+                answer = run(*enter(field.pod_space(source)), "ping", "-n", "-c", "1", "-W", "5",
                              pod_address(subnets[f"n{target}"]))
                 print(f"pod on n{source} → pod on n{target}: {answer.splitlines()[1]}", flush=True)
 
@@ -58,12 +60,12 @@ def fetch_by_name(felt: Felt, field: Field, leasectl: str) -> None:
             print(text, file=file)
 
     def python_in_pod(node: int, file: str, *words: str) -> list[str]:
-        script = f'mount --bind "$0/{file}" /etc/{file} && no_proxy=* exec "$@"'
-        return ["ip", "netns", "exec", field.pod_space(node), "sh", "-c", script, site, sys.executable, *words]
+        mounts = f"mount --bind {shlex.quote(site)}/{file} /etc/{file}"
+        return [*enter(field.pod_space(node), mounts), "env", "no_proxy=*", sys.executable, *words]
 
     fetch = f"import urllib.request; print(urllib.request.urlopen('{url}', timeout=2).read().decode(), end='')"
     servers = [subprocess.Popen(words, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) for words in (
-        ["ip", "netns", "exec", field.space(1), leasectl, "--socket", felt.socket_path(1), "names", "serve"],
+        [*enter(field.space(1)), leasectl, "--socket", felt.socket_path(1), "names", "serve"],
         python_in_pod(2, "hosts", "-m", "http.server", "--bind", address, "--directory", site, "80"))]
     try:
         deadline = time.monotonic() + 30

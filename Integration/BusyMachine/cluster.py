@@ -7,7 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import addresses as a
-from feltlab import processes
+from feltlab import daemon, processes
 from feltlab.felt import ask
 from setups import BACKENDS, Setup
 from shell import Shell
@@ -29,15 +29,14 @@ class Member:
         self.shell, self.programs, self.space = shell, programs, space
         self.home = shell.folder / space
         self.home.mkdir()
-        self.socket = f"{self.home}/run/feltd.sock"
+        self.socket = daemon.socket_path(self.home)
         self.log = self.home / "feltd.log"
         self.flags = ["--name", space, "--key-file", f"{shell.folder}/key", *BACKENDS[setup.backend], *flags]
-        self.flags += ["--state-dir", f"{self.home}/state", "--run-dir", f"{self.home}/run"]
-        self.flags += ["--subnet-file", f"{self.home}/subnet.env"]
         self.running: list[subprocess.Popen[bytes]] = []
 
     def start(self) -> None:
-        self.running.append(self.shell.start(self.space, self.log, f"{self.programs}/feltd", *self.flags))
+        words = daemon.command(f"{self.programs}/feltd", *self.flags, home=self.home)
+        self.running.append(self.shell.start(self.space, self.log, *words))
 
     def serve_names(self) -> None:
         self.running.append(self.shell.start(self.space, self.log, *self.leasectl, "names", "serve"))

@@ -19,10 +19,10 @@ from concurrent.futures import ProcessPoolExecutor
 from functools import partial
 from pathlib import Path
 
-from feltlab.network import sweep
+from feltlab.namespaces import has_wireguard
 from lookups import PYCARES, RESOLVED
 from setups import BACKENDS, Setup, draw
-from shell import PREFIX, Shell
+from shell import Shell
 from trial import Failure, Trial
 
 INTERRUPTED = multiprocessing.Event()
@@ -40,7 +40,7 @@ def play(setup: Setup, folder: Path, programs: str, former: str | None) -> tuple
     if INTERRUPTED.is_set():
         return False, f"seed {setup.seed} was not run"
     start = time.monotonic()
-    with Shell(setup.seed, folder / str(setup.seed), setup.iptables) as shell:
+    with Shell(folder / str(setup.seed), setup.iptables) as shell:
         try:
             trial = Trial(shell, setup, programs, former)
             failures = trial.run()
@@ -53,11 +53,6 @@ def play(setup: Setup, folder: Path, programs: str, former: str | None) -> tuple
             details.append(f"--- could not go on: {error}")
         verdict = f"seed {setup.seed} FAILED: {setup}"
         return False, "\n".join([verdict, "--- set-up", shell.transcript, *details, f"--- end of seed {setup.seed}"])
-
-
-def has_wireguard() -> bool:
-    probe = ["unshare", "--net", "ip", "link", "add", "probe", "type", "wireguard"]
-    return subprocess.run(probe, capture_output=True, check=False).returncode == 0
 
 
 def main() -> int:
@@ -86,14 +81,13 @@ def main() -> int:
     # Each flow takes up to three sockets.
     limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
-    sweep(PREFIX)
     print(f"--backends {','.join(backends)}", flush=True)
     setups = [draw(seed, backends) for seed in range(options.seed, options.seed + options.seeds)]
     programs, failed = os.path.abspath(options.programs), 0
     former = os.path.abspath(options.former) if options.former else None
     # With threads, a program that one seed starts would hold another seed's sockets open for a moment.
     pool = ProcessPoolExecutor(options.jobs, multiprocessing.get_context("fork"))
-    with tempfile.TemporaryDirectory(prefix=PREFIX) as folder, pool:
+    with tempfile.TemporaryDirectory(prefix="feltlab") as folder, pool:
         # dnsmasq reads its files as another user.
         os.chmod(folder, 0o755)
         for has_passed, report in pool.map(

@@ -1,26 +1,20 @@
 """Runs commands in a seed's own network namespaces, and writes each one down as a line of shell."""
 
 import contextlib
-import ctypes
 import os
 import shlex
 import signal
 import subprocess
-from collections.abc import Iterator
 from pathlib import Path
-from typing import Self
 
-from feltlab.commands import run
-from feltlab.network import CLONE_NEWNET, libc
-
-PREFIX = "feltbusy"
+from feltlab import processes
+from feltlab.namespaces import Namespaces, inside
 
 
-class Shell:
-    def __init__(self, seed: int, folder: Path, iptables: str) -> None:
+class Shell(Namespaces):
+    def __init__(self, folder: Path, iptables: str) -> None:
+        super().__init__()
         self.folder = folder
-        self.prefix = f"{PREFIX}{os.getpid()}-{seed}-"
-        self.spaces: list[str] = []
         self.processes: list[subprocess.Popen[bytes]] = []
         # feltd and the runtimes find this variant of iptables, as after `update-alternatives`.
         links, program = folder / "bin", f"/usr/sbin/xtables-{iptables}-multi"
@@ -34,14 +28,10 @@ class Shell:
             f"for name in ip{{,6}}tables{{,-save,-restore}}; do ln -s {program} {links}/$name; done",
         ]
 
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
+    def remove(self) -> None:
         for process in list(self.processes):
             self.stop(process)
-        batch = "\n".join(f"netns delete {self.prefix}{space}" for space in self.spaces)
-        subprocess.run(["ip", "-force", "-batch", "-"], input=batch, text=True, capture_output=True, check=False)
+        super().remove()
 
     @property
     def transcript(self) -> str:
@@ -51,11 +41,10 @@ class Shell:
         self.lines.append(f"# {text}")
 
     def path(self, space: str) -> str:
-        return f"/run/netns/{self.prefix}{space}"
+        return f"/run/netns/{self.space(space)}"
 
     def add_spaces(self, spaces: list[str], settings: dict[str, int]) -> None:
-        self.spaces += spaces
-        run("ip", "-batch", "-", text="\n".join(f"netns add {self.prefix}{space}" for space in spaces))
+        self.add(*map(self.space, spaces))
         for space in spaces:
             self.write_settings(space, settings)
         sysctl = f"ip netns exec $space sysctl -q {assignments(settings)}"
@@ -112,10 +101,8 @@ class Shell:
 
     def start(self, space: str, log: Path, *words: str) -> subprocess.Popen[bytes]:
         self.lines.append(f"ip netns exec {space} {shlex.join(words)} &")
-        with log.open("ab") as file, self.inside(space):
-            process = subprocess.Popen(
-                words, env=self.environment, stdin=subprocess.DEVNULL, stdout=file, stderr=file, start_new_session=True
-            )
+        with self.inside(space):
+            process = processes.start(words, log, env=self.environment, start_new_session=True)
         self.processes.append(process)
         return process
 
@@ -129,20 +116,8 @@ class Shell:
             os.killpg(process.pid, signal.SIGKILL)
         process.wait()
 
-    @contextlib.contextmanager
-    def inside(self, space: str) -> Iterator[None]:
-        """Moves this thread into a namespace. Sockets and processes stay in the one where they were created."""
-        with open("/proc/thread-self/ns/net") as home, open(self.path(space)) as there:
-            enter(there.fileno())
-            try:
-                yield
-            finally:
-                enter(home.fileno())
-
-
-def enter(descriptor: int) -> None:
-    if libc.setns(descriptor, CLONE_NEWNET) != 0:
-        raise OSError(ctypes.get_errno(), "setns")
+    def inside(self, space: str) -> contextlib.AbstractContextManager[None]:
+        return inside(self.space(space))
 
 
 def assignments(settings: dict[str, int]) -> str:

@@ -4,6 +4,7 @@ import os
 import shutil
 
 from feltlab.commands import try_run
+from feltlab.namespaces import enter
 
 KERNEL = {
     "addresses": ["ip", "addr"], "routes": ["ip", "route", "show", "table", "all"], "neighbours": ["ip", "neigh"],
@@ -21,7 +22,7 @@ def keep(storm, place, failure):
             (machine.space, f"{place}/{machine}") for machine in storm.machines.values()]:
         os.makedirs(folder, exist_ok=True)
         for name, words in KERNEL.items():
-            write(f"{folder}/{name}", try_run("nsenter", f"--net=/run/netns/{space}", *words))
+            write(f"{folder}/{name}", try_run(*enter(space), *words))
     for machine in storm.machines.values():
         folder = f"{place}/{machine}"
         machine.resume()

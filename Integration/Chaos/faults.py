@@ -7,6 +7,7 @@ import signal
 import subprocess
 
 from feltlab.commands import run, try_run
+from feltlab.namespaces import enter
 
 ALL = {}
 
@@ -219,7 +220,7 @@ def address_changed(chaos, chance, machine):
 @fault
 def kernel_state_deleted(chaos, chance, machine):
     chaos.doubt(machine)
-    inside = ["nsenter", f"--net=/run/netns/{machine.space}"]
+    inside = enter(machine.space)
     for words in chance.sample([
             ["ip", "route", "flush", "proto", "70"], ["ip", "link", "del", "flannel.1"],
             ["nft", "flush", "ruleset"], ["ip", "neigh", "flush", "dev", "flannel.1", "nud", "permanent"],

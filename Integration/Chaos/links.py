@@ -2,6 +2,7 @@
 again."""
 
 from feltlab.commands import run
+from feltlab.namespaces import enter
 
 
 class Links:
@@ -42,7 +43,7 @@ class Links:
         for sources, targets, drop, only_gossip, both_ways in self.faults.values():
             for one, other in ((sources, targets), (targets, sources))[:2 if both_ways else 1]:
                 rules.append(f"iifname {ports(one)} oifname {ports(other)} {what(only_gossip)} {which(drop)} drop")
-        run("nsenter", f"--net=/run/netns/{self.field.switch}", "nft", "-f", "-", text="\n".join([
+        run(*enter(self.field.switch), "nft", "-f", "-", text="\n".join([
             "table bridge faults", "delete table bridge faults", "table bridge faults {",
             "chain forward { type filter hook forward priority 0;", *rules, "}", "}"]))
 

@@ -8,9 +8,9 @@ import subprocess
 import time
 import uuid
 
-from feltlab import felt
-from feltlab import processes
+from feltlab import daemon, felt, processes
 from feltlab.commands import run, try_run
+from feltlab.namespaces import enter
 
 DISK = "4m"
 
@@ -40,7 +40,7 @@ class Machine:
 
     @property
     def socket(self):
-        return f"{self.folder}/run/feltd.sock"
+        return daemon.socket_path(self.folder)
 
     @property
     def space(self):
@@ -60,17 +60,13 @@ class Machine:
             return
         # The first machine has no peer to join, and makes the key.
         join = [self.field.present_address(node) for node in self.field.nodes] + self.options.tokens
-        words = ["nsenter", f"--net=/run/netns/{self.space}", "unshare", "--mount", "sh", "-c",
-                 f'mount --bind {self.machine_id} /etc/machine-id && exec "$@"', "sh", self.program,
-                 "--name", str(self), "--state-dir", self.state, "--run-dir", f"{self.folder}/run",
-                 "--subnet-file", f"{self.folder}/subnet.env", "--ip-masq", *self.options.flags]
+        words = enter(self.space, f"mount --bind {self.machine_id} /etc/machine-id")
+        words += daemon.command(self.program, "--name", str(self), "--ip-masq", *self.options.flags, home=self.folder)
         environment = dict(os.environ, LD_PRELOAD=self.options.library, FELT_FAULT_DIR=self.state,
                            FELT_FAULT_ERROR=self.errors, FELT_FAULT_CLOCK=self.clock)
         if self.options.tokens:
             environment["FELTD_JOIN"] = ",".join(join)
-        with open(f"{self.folder}/log", "ab") as log:
-            self.process = subprocess.Popen(
-                words, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)
+        self.process = processes.start(words, f"{self.folder}/log", env=environment, start_new_session=True)
         self.stopped, self.since = False, time.monotonic()
 
     def kill(self, number=signal.SIGKILL):
@@ -98,7 +94,7 @@ class Machine:
 
     def leasectl(self, *words, timeout=20):
         return subprocess.run(
-            ["nsenter", f"--net=/run/netns/{self.space}", self.options.leasectl, "--socket", self.socket,
+            [*enter(self.space), self.options.leasectl, "--socket", self.socket,
              "--database", f"{self.state}/felt.db", *words], capture_output=True, text=True, timeout=timeout)
 
     # The disk.
@@ -153,7 +149,7 @@ class Machine:
         """Removes what a reboot removes from the kernel. The pods stay, as if a runtime had restarted them."""
         try_run("ip", "-n", self.space, "link", "del", "flannel.1")
         try_run("ip", "-n", self.space, "route", "flush", "proto", "70")
-        try_run("nsenter", f"--net=/run/netns/{self.space}", "nft", "flush", "ruleset")
+        try_run(*enter(self.space), "nft", "flush", "ruleset")
 
     def rewire(self):
         """Applies subnet.env as a container runtime would. Returns whether there was a change to apply."""

@@ -16,6 +16,7 @@ import evidence
 import faults
 from feltlab.commands import run
 from feltlab.field import Field
+from feltlab.namespaces import enter
 from links import Links
 from machine import Failure, Machine
 from pings import Pings
@@ -306,7 +307,7 @@ class Storm:
         node = machine.node
         if node in self.relays:
             return None
-        inside = ["nsenter", f"--net=/run/netns/{self.field.switch}"]
+        inside = enter(self.field.switch)
         run("ip", "-n", self.field.switch, "link", "set", f"p{node}", "nomaster", "promisc", "on")
         words = [*inside, "python3", f"{HERE}/relay.py", f"p{node}", f"t{node}",
                  *(str(each) for each in (seed, delay, jitter, duplicated))]

@@ -6,7 +6,6 @@ be on its best path. Where Felt cannot help, the transfer must fail, and doctor 
 """
 
 import argparse
-import base64
 import itertools
 import os
 import re
@@ -21,8 +20,7 @@ from pathlib import Path
 
 import outages
 from feltlab.commands import run
-from feltlab.network import sweep
-from feltlab.world import PAYLOAD, PREFIX, Machine, World, wait_for
+from feltlab.world import PAYLOAD, Machine, World, wait_for
 from topologies import TOPOLOGIES, Topology
 
 STOPPED = threading.Event()
@@ -125,12 +123,8 @@ def main() -> int:
     columns = {name: known[name] for name in options.outages.split(",")}
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, lambda *_: STOPPED.set())
-    sweep(PREFIX)
     failed = 0
-    with tempfile.TemporaryDirectory(prefix=PREFIX) as folder, ThreadPoolExecutor(options.jobs) as pool:
-        key = Path(folder, "key")
-        key.touch(0o600)
-        key.write_bytes(base64.b64encode(os.urandom(32)))
+    with tempfile.TemporaryDirectory(prefix="feltlab") as folder, ThreadPoolExecutor(options.jobs) as pool:
         print(f"{f'seed {options.seed}':20}", *(f"{name:>12}" for name in ["start", *columns]), flush=True)
         rows = pool.map(lambda name: play(name, Path(folder), columns, options), names)
         for name, cells in zip(names, rows, strict=True):

@@ -18,6 +18,7 @@ from pathlib import Path
 from feltlab.commands import run
 from feltlab.felt import Felt, ask
 from feltlab.field import Field, pod_address
+from feltlab.namespaces import ip
 
 MEMBERS = (1, 2)
 STRANGER = 3
@@ -93,10 +94,10 @@ def stranger_gets_in(field: Field, pods: dict[int, str]) -> bool:
     """Sends datagrams into the first member's tunnel for ten seconds, in the name of the second member's container."""
     space = field.space(STRANGER)
     hardware_address = run("ip", "-n", field.space(1), "-brief", "link", "show", "flannel.1").split()[2]
-    run("ip", "-n", space, "-batch", "-", text="\n".join([
-        f"link add vx type vxlan id 1 dstport 8472 remote {field.address(1)}", "link set vx up",
-        f"addr add {pods[2]}/32 dev vx", f"neigh add {pods[1]} lladdr {hardware_address} dev vx",
-        f"route add {pods[1]} dev vx"]))
+    ip(space,
+       f"link add vx type vxlan id 1 dstport 8472 remote {field.address(1)}", "link set vx up",
+       f"addr add {pods[2]}/32 dev vx", f"neigh add {pods[1]} lladdr {hardware_address} dev vx",
+       f"route add {pods[1]} dev vx")
     with (open_socket(field, field.pod_space(1), socket.SOCK_DGRAM) as mailbox,
           open_socket(field, space, socket.SOCK_DGRAM) as sender):
         mailbox.bind((pods[1], 0))

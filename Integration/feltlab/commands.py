@@ -11,6 +11,6 @@ def run(*words, text=None):
     return ended.stdout
 
 
-def try_run(*words):
+def try_run(*words, text=None):
     """For cleaning up: ignores errors, since the object may be gone already."""
-    return subprocess.run(words, capture_output=True, text=True).stdout
+    return subprocess.run(words, input=text, capture_output=True, text=True).stdout

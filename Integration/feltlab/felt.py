@@ -1,12 +1,11 @@
 """Runs feltd on the nodes of a network, and queries it."""
 
-import base64
 import json
-import os
 import socket
 import time
+from pathlib import Path
 
-from feltlab import processes
+from feltlab import daemon, processes
 from feltlab.commands import run
 
 
@@ -43,9 +42,7 @@ class Felt:
         self.network, self.folder, self.binary, self.running = network, folder, binary, {}
         self.seeds = ",".join(network.address(node) for node in network.nodes[:seeds])
         self.key_file = f"{folder}/key"
-        os.makedirs(folder, exist_ok=True)
-        with open(os.open(self.key_file, os.O_WRONLY | os.O_CREAT, 0o600), "w") as file:
-            file.write(base64.b64encode(os.urandom(32)).decode() + "\n")
+        daemon.write_key(Path(self.key_file))
 
     def __enter__(self):
         return self
@@ -54,12 +51,11 @@ class Felt:
         processes.stop(self.running.values())
 
     def words(self, node):
-        home = f"{self.folder}/n{node}"
-        return [self.binary, "--name", f"n{node}", "--key-file", self.key_file, "--join", self.seeds,
-                "--state-dir", f"{home}/state", "--run-dir", f"{home}/run", "--subnet-file", f"{home}/subnet.env"]
+        flags = ["--name", f"n{node}", "--key-file", self.key_file, "--join", self.seeds]
+        return daemon.command(self.binary, *flags, home=f"{self.folder}/n{node}")
 
     def socket_path(self, node):
-        return f"{self.folder}/n{node}/run/feltd.sock"
+        return daemon.socket_path(f"{self.folder}/n{node}")
 
     def ask(self, node, method):
         return ask(self.socket_path(node), method)

@@ -6,9 +6,9 @@ import socket
 import struct
 
 from feltlab.commands import run, try_run
+from feltlab.namespaces import ip
 from feltlab.network import Network
 
-PREFIX = "feltchaos"
 SIOCETHTOOL = 0x8946
 ETHTOOL_STXCSUM = 0x17
 
@@ -17,7 +17,7 @@ class Field(Network):
     """Adds to each machine a namespace for its pod. Addresses: see `moved`."""
 
     def __init__(self, count):
-        super().__init__(count, PREFIX)
+        super().__init__(count)
         self.moved = {node: False for node in self.nodes}
 
     def pod_space(self, node):
@@ -31,13 +31,12 @@ class Field(Network):
         for node in self.nodes:
             # A machine has one address at a time here, so the old address is removed.
             run("ip", "-n", self.space(node), "addr", "del", f"{self.second_address(node)}/16", "dev", "eth0")
-            run("ip", "netns", "add", self.pod_space(node))
-            self.made.append(self.pod_space(node))
-            run("ip", "-n", self.space(node), "-batch", "-", text="\n".join([
-                "link add cni0 type bridge", "link set cni0 up",
-                f"link add v1 mtu 1450 type veth peer name eth0 mtu 1450 netns {self.pod_space(node)}",
-                "link set v1 master cni0 up"]))
-            run("ip", "-n", self.pod_space(node), "-batch", "-", text="link set lo up\nlink set eth0 up")
+            self.add(self.pod_space(node))
+            ip(self.space(node),
+               "link add cni0 type bridge", "link set cni0 up",
+               f"link add v1 mtu 1450 type veth peer name eth0 mtu 1450 netns {self.pod_space(node)}",
+               "link set v1 master cni0 up")
+            ip(self.pod_space(node), "link set lo up", "link set eth0 up")
             # A relay in user space sees the packets as sent, so their checksums must be complete.
             self.inside(self.space(node), lambda: without_checksum_offload("eth0"))
 
@@ -45,16 +44,15 @@ class Field(Network):
         old = self.present_address(node)
         self.moved[node] = not self.moved[node]
         # When an interface loses its last address, the kernel removes its neighbours, even permanent ones.
-        run("ip", "-n", self.space(node), "-batch", "-", text="\n".join([
-            f"addr del {old}/16 dev eth0", f"addr add {self.present_address(node)}/16 dev eth0",
-            *self.replacing_neighbours(node)]))
+        ip(self.space(node),
+           f"addr del {old}/16 dev eth0", f"addr add {self.present_address(node)}/16 dev eth0",
+           *self.replacing_neighbours(node))
         # Without a carrier there is no route yet.
         try_run("ip", "-n", self.space(node), "route", "replace", "default", "via", "172.30.255.254")
 
     def restore_routes(self, node):
         """Restores the routes and neighbours that a link loses when it goes down."""
-        run("ip", "-n", self.space(node), "-batch", "-", text="\n".join([
-            "route replace default via 172.30.255.254", *self.replacing_neighbours(node)]))
+        ip(self.space(node), "route replace default via 172.30.255.254", *self.replacing_neighbours(node))
 
     def replacing_neighbours(self, node):
         return [line.replace("neigh add", "neigh replace") for line in self.known_neighbours(node)]
@@ -66,9 +64,9 @@ class Field(Network):
         if subnet is None:
             return
         run("ip", "-n", self.space(node), "addr", "add", f"{gateway_address(subnet)}/{subnet.split('/')[1]}", "dev", "cni0")
-        run("ip", "-n", self.pod_space(node), "-batch", "-", text="\n".join([
-            f"addr add {pod_address(subnet)}/{subnet.split('/')[1]} dev eth0",
-            f"route replace default via {gateway_address(subnet)}"]))
+        ip(self.pod_space(node),
+           f"addr add {pod_address(subnet)}/{subnet.split('/')[1]} dev eth0",
+           f"route replace default via {gateway_address(subnet)}")
 
 
 def gateway_address(subnet):

@@ -1,50 +1,28 @@
 """N machines on one switch: network namespaces that are always removed at the end."""
 
-import ctypes
 import json
-import os
-import signal
 import socket
 import subprocess
 
-from feltlab.commands import run, try_run
+from feltlab.commands import run
+from feltlab.namespaces import Namespaces, enter, inside, ip
 
 GATEWAY = "172.30.255.254"
-CLONE_NEWNET = 0x40000000
-
-libc = ctypes.CDLL(None, use_errno=True)
 
 
-def sweep(prefix):
-    """Removes what a killed run has left. The names contain its process id."""
-    for line in try_run("ip", "netns", "list").splitlines():
-        name = line.split()[0]
-        if not name.startswith(prefix):
-            continue
-        maker = name.removeprefix(prefix).split("-")[0]
-        if not maker.isdigit() or os.path.exists(f"/proc/{maker}"):
-            continue
-        for pid in try_run("ip", "netns", "pids", name).split():
-            os.kill(int(pid), signal.SIGKILL)
-        try_run("ip", "netns", "delete", name)
-
-
-class Network:
+class Network(Namespaces):
     """Nodes are numbered from 1. Each has `address(i)`, and `second_address(i)` for a change of address."""
 
-    def __init__(self, count, prefix="feltbench"):
+    def __init__(self, count):
+        super().__init__()
         self.count = count
-        self.prefix = prefix
         self.nodes = range(1, count + 1)
-        self.switch = f"{self.prefix}{os.getpid()}-sw"
+        self.switch = self.space("sw")
         self.consoles = {}
         # The nodes whose preferred address is the second one.
         self.moved = set()
-        self.made = []
-        self.home = os.open("/proc/self/ns/net", os.O_RDONLY)
 
     def __enter__(self):
-        sweep(self.prefix)
         try:
             self.make()
         except BaseException:
@@ -52,15 +30,9 @@ class Network:
             raise
         return self
 
-    def __exit__(self, *_):
-        self.remove()
-
     def enable_ipv6(self) -> None:
         for node in self.nodes:
-            run("ip", "netns", "exec", self.space(node), "sysctl", "-w", "net.ipv6.conf.all.disable_ipv6=0")
-
-    def space(self, node):
-        return f"{self.prefix}{os.getpid()}-{node}"
+            run(*enter(self.space(node)), "sysctl", "-w", "net.ipv6.conf.all.disable_ipv6=0")
 
     def address(self, node):
         return f"172.30.0.{node}"
@@ -80,9 +52,7 @@ class Network:
                 for address in (self.address(other), self.second_address(other))]
 
     def make(self):
-        for name in [self.switch] + [self.space(node) for node in self.nodes]:
-            run("ip", "netns", "add", name)
-            self.made.append(name)
+        self.add(self.switch, *map(self.space, self.nodes))
         switch = ["link add br0 type bridge", f"addr add {GATEWAY}/16 dev br0", "link set br0 up"]
         for node in self.nodes:
             switch.append(f"link add p{node} type veth peer name eth0 "
@@ -90,24 +60,20 @@ class Network:
             switch.append(f"link set p{node} master br0 up")
         # IPv6 would add traffic to the measurement.
         for name in self.made:
-            run("nsenter", f"--net=/run/netns/{name}", "sysctl", "-qw", "net.ipv6.conf.all.disable_ipv6=1",
+            run(*enter(name), "sysctl", "-qw", "net.ipv6.conf.all.disable_ipv6=1",
                 "net.ipv6.conf.default.disable_ipv6=1", "net.ipv4.ip_forward=1",
                 "net.ipv4.conf.all.promote_secondaries=1")
-        run("ip", "-n", self.switch, "-batch", "-", text="\n".join(switch))
+        ip(self.switch, *switch)
         for node in self.nodes:
-            run("ip", "-n", self.space(node), "-batch", "-", text="\n".join([
-                "link set lo up", "link set eth0 up",
-                f"addr add {self.address(node)}/16 dev eth0", f"addr add {self.second_address(node)}/16 dev eth0",
-                f"route add default via {GATEWAY}", *self.known_neighbours(node),
-            ]))
+            ip(self.space(node), "link set lo up", "link set eth0 up",
+               f"addr add {self.address(node)}/16 dev eth0", f"addr add {self.second_address(node)}/16 dev eth0",
+               f"route add default via {GATEWAY}", *self.known_neighbours(node))
 
     def remove(self):
         for console in self.consoles.values():
             console.stdin.close()
             console.wait()
-        for name in self.made:
-            try_run("ip", "netns", "delete", name)
-        os.close(self.home)
+        super().remove()
 
     def connect(self, node, port):
         """A TCP connection to a port on the node's loopback interface."""
@@ -115,16 +81,8 @@ class Network:
 
     def inside(self, space, make):
         """Calls `make` in a namespace on this thread. A socket stays in the namespace where it was created."""
-        with open(f"/run/netns/{space}") as there:
-            self.enter(there.fileno())
-            try:
-                return make()
-            finally:
-                self.enter(self.home)
-
-    def enter(self, descriptor):
-        if libc.setns(descriptor, CLONE_NEWNET) != 0:
-            raise OSError(ctypes.get_errno(), "setns")
+        with inside(space):
+            return make()
 
     def move(self, node, to_second):
         """Replaces the node's first address by the second, or the other way round. A local route keeps the former
@@ -143,7 +101,7 @@ class Network:
         """Cuts the network in half. Carriers stay up, and packets between the halves are dropped silently."""
         half = self.count // 2
         sides = [", ".join(f'"p{node}"' for node in part) for part in (self.nodes[:half], self.nodes[half:])]
-        run("nsenter", f"--net=/run/netns/{self.switch}", "nft", "-f", "-", text=f"""
+        run(*enter(self.switch), "nft", "-f", "-", text=f"""
             table bridge cut {{
                 chain forward {{
                     type filter hook forward priority 0
@@ -154,7 +112,7 @@ class Network:
             """)
 
     def heal(self):
-        run("nsenter", f"--net=/run/netns/{self.switch}", "nft", "delete", "table", "bridge", "cut")
+        run(*enter(self.switch), "nft", "delete", "table", "bridge", "cut")
 
     def sent(self):
         """Bytes with Ethernet headers, and packets, that all nodes have sent with any protocol."""

@@ -5,6 +5,8 @@ import signal
 import subprocess
 import time
 
+from feltlab.namespaces import enter
+
 TICKS = os.sysconf("SC_CLK_TCK")
 # Waits for the gate to open, then becomes the agent.
 GATED = 'read -r _; exec "$@" </dev/null'
@@ -21,6 +23,12 @@ def evict(path):
         os.close(descriptor)
 
 
+def start(words, log, stdin=subprocess.DEVNULL, **options):
+    """Starts a program that appends its output to a log. The options are those of `subprocess.Popen`."""
+    with open(log, "ab") as file:
+        return subprocess.Popen(words, stdin=stdin, stdout=file, stderr=file, **options)
+
+
 def start_together(commands, log_of):
     """Starts programs in their namespaces, all at once.
 
@@ -30,10 +38,7 @@ def start_together(commands, log_of):
     started = {}
     try:
         for node, (space, words) in commands.items():
-            with open(log_of(node), "ab") as log:
-                started[node] = subprocess.Popen(
-                    ["nsenter", f"--net=/run/netns/{space}", "sh", "-c", GATED, "sh", *words],
-                    stdin=waits, stdout=log, stderr=log)
+            started[node] = start([*enter(space), "sh", "-c", GATED, "sh", *words], log_of(node), stdin=waits)
         # Gives every shell time to reach the gate.
         time.sleep(0.2 + 0.01 * len(commands))
     except BaseException:

@@ -1,10 +1,10 @@
 """A small Internet in network namespaces: routers, LANs, and machines that run feltd and one container each."""
 
-import ctypes
 import hashlib
 import itertools
 import json
 import os
+import shlex
 import socket
 import subprocess
 import threading
@@ -13,11 +13,11 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+from feltlab import daemon, processes
 from feltlab.commands import run, try_run
 from feltlab.felt import ask
-from feltlab.network import CLONE_NEWNET, libc
+from feltlab.namespaces import Namespaces, enter, inside, ip
 
-PREFIX = "feltpaths"
 NAME = "first.felt.example"
 NUMBERS = itertools.count()
 PAYLOAD = os.urandom(1 << 20)
@@ -30,15 +30,14 @@ class Space:
 
     def __init__(self, world: "World") -> None:
         self.world = world
-        self.space = f"{PREFIX}{os.getpid()}-{next(NUMBERS)}"
-        self.prefix = ["nsenter", f"--net=/run/netns/{self.space}"]
-        run("ip", "netns", "add", self.space)
-        world.spaces.append(self.space)
+        self.space = world.space(next(NUMBERS))
+        self.prefix = enter(self.space)
+        world.add(self.space)
         self.set("ipv4/ip_forward", 1)
         self.set("ipv6/conf/default/disable_ipv6", 1)
 
     def ip(self, *commands: str) -> None:
-        run("ip", "-n", self.space, "-batch", "-", text="\n".join(commands))
+        ip(self.space, *commands)
 
     def nft(self, script: str) -> None:
         run(*self.prefix, "nft", "-f", "-", text=script)
@@ -47,13 +46,8 @@ class Space:
         self.inside(lambda: Path("/proc/sys/net", setting).write_text(str(value)))
 
     def inside(self, make: Callable[[], Any]) -> Any:
-        with open("/proc/thread-self/ns/net") as home, open(f"/run/netns/{self.space}") as there:
-            if libc.setns(there.fileno(), CLONE_NEWNET) != 0:
-                raise OSError(ctypes.get_errno(), "setns")
-            try:
-                return make()
-            finally:
-                libc.setns(home.fileno(), CLONE_NEWNET)
+        with inside(self.space):
+            return make()
 
     def drop(self, hook: str, match: str) -> None:
         """Drops packets before the kernel reassembles or tracks them, until `mend`."""
@@ -71,7 +65,7 @@ class Host(Space):
         self.router = router
         self.upstream: Space = router or world.internet
         self.port = f"p{next(NUMBERS)}"
-        self.network: str = router.lan if router else f"198.18.{len(world.spaces)}"
+        self.network: str = router.lan if router else f"198.18.{len(world.made)}"
         self.host = host
         self.upstream.ip(
             f"link add {self.port} up type veth peer name eth0 netns {self.space}",
@@ -132,7 +126,7 @@ class Machine(Host):
         self.programs = world.former if former else world.programs
         self.home = world.folder / name
         self.home.mkdir(parents=True)
-        self.socket = str(self.home / "run/feltd.sock")
+        self.socket = daemon.socket_path(self.home)
         self.process: subprocess.Popen[bytes] | None = None
         self.container = Space(world)
         self.container_address = ""
@@ -143,14 +137,11 @@ class Machine(Host):
         joining = [] if self is world.machines[0] else ["--join", world.seed or world.machines[0].address]
         # Not every earlier release knows auto. Those that do inherit it.
         backend = [] if self.is_former and world.backend == "auto" else ["--backend", world.backend]
-        words = [f"{self.programs}/feltd", "--name", self.name, *backend, *joining, *self.flags]
-        words += ["--key-file", str(world.key), "--state-dir", f"{self.home}/state", "--run-dir", f"{self.home}/run"]
-        words += ["--subnet-file", f"{self.home}/subnet.env", "--join-timeout", "60" if joining else "3"]
-        if world.hosts.exists():
-            script = 'mount --bind "$0" /etc/hosts && exec "$@"'
-            words = ["unshare", "--mount", "sh", "-c", script, str(world.hosts), *words]
-        with open(self.home / "log", "ab") as log:
-            self.process = subprocess.Popen(self.prefix + words, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        flags = ["--name", self.name, *backend, *joining, *self.flags]
+        flags += ["--key-file", str(world.key), "--join-timeout", "60" if joining else "3"]
+        mounts = f"mount --bind {shlex.quote(str(world.hosts))} /etc/hosts" if world.hosts.exists() else ""
+        words = daemon.command(f"{self.programs}/feltd", *flags, home=self.home)
+        self.process = processes.start([*enter(self.space, mounts), *words], self.home / "log")
 
     def kill(self) -> None:
         if self.process:
@@ -232,11 +223,12 @@ class Machine(Host):
         return [finding["id"] for finding in json.loads(ended.stdout)["findings"]] if ended.returncode else []
 
 
-class World:
+class World(Namespaces):
     def __init__(self, folder: Path, backend: str, programs: str, former: str) -> None:
+        super().__init__()
         self.folder, self.backend, self.programs, self.former = folder, backend, programs, former
-        self.key = folder.parent / "key"
-        self.spaces: list[str] = []
+        self.key = folder / "key"
+        daemon.write_key(self.key)
         self.machines: list[Machine] = []
         # The address to join, if the first machine does not have it itself.
         self.seed = ""
@@ -247,14 +239,12 @@ class World:
 
     def name(self, address: str) -> None:
         """Makes NAME lead to the address on all machines, as dynamic DNS would."""
-        self.folder.mkdir(parents=True, exist_ok=True)
         self.hosts.write_text(f"{address} {NAME}\n")
 
     def remove(self) -> None:
         for machine in self.machines:
             machine.kill()
-        for space in self.spaces:
-            try_run("ip", "netns", "delete", space)
+        super().remove()
 
 
 def daily_bytes(router: Host, seconds: int) -> int:

@@ -7,6 +7,7 @@ import shutil
 import socket
 
 from feltlab.commands import run
+from feltlab.namespaces import enter, ip
 from release_lab import wait_until
 
 MACHINES = {1: "admin", 2: "shop", 3: "metered"}
@@ -22,10 +23,10 @@ KEYS = {
 def put_beyond_lan(lab, node):
     """A metered machine takes no contact on its own LAN."""
     run("ip", "-n", lab.switch, "addr", "add", "198.51.100.254/24", "dev", "br0")
-    run("ip", "netns", "exec", lab.switch, "sysctl", "-qw", "net.ipv4.conf.all.send_redirects=0",
+    run(*enter(lab.switch), "sysctl", "-qw", "net.ipv4.conf.all.send_redirects=0",
         "net.ipv4.conf.br0.send_redirects=0")
-    run("ip", "-n", lab.space(node), "-batch", "-", text="\n".join([
-        "addr flush dev eth0", f"addr add 198.51.100.{node}/24 dev eth0", "route replace default via 198.51.100.254"]))
+    ip(lab.space(node),
+       "addr flush dev eth0", f"addr add 198.51.100.{node}/24 dev eth0", "route replace default via 198.51.100.254")
 
 
 def knowledge(lab, node):
@@ -122,8 +123,7 @@ def check(lab, folder):
     shutil.rmtree(lab.state(1))
     echo, token, *command = contents["recoveryLine"].split()
     assert [echo, *command] == ["echo", "|", "sudo", "feltd", "up", "--join", "-"], contents["recoveryLine"]
-    lab.spawn(1, "feltd", "--name", "hq", "--state-dir", lab.state(1), "--run-dir", lab.socket(1).parent,
-              "--subnet-file", lab.folder / "subnet1.env", "--join", token)
+    lab.spawn(1, "feltd", "--name", "hq", "--join", token)
     code = contents["recoveryCode"]
     wait_until("the members hand over their roster",
                lambda: lab.leasectl(1, "access", "recover", "-", "--dry-run", text=code))

@@ -108,7 +108,7 @@ def answers(lab):
     yield from (f"method {name}" for name in ask(path, "hello", timeout=30)["methods"])
     for method in METHODS:
         yield from keys(f"json socket {method} $", ask(path, method, timeout=30))
-    yield from (f"subnet.env {name}" for name in re.findall(r"(?m)^(\w+)=", (lab.folder / "subnet1.env").read_text()))
+    yield from (f"subnet.env {name}" for name in re.findall(r"(?m)^(\w+)=", (lab.home(1) / "subnet.env").read_text()))
 
 
 def start_managed_cluster(lab):
@@ -202,7 +202,7 @@ def observe(lab, has_web, has_access, has_guests):
     wait_until("n1 has stored n2", lambda: lab.json(1, "db", "check")["records"] == 2)
     if has_guests:
         lab.leasectl(1, "device", "add", "printer", "172.30.0.50", "tcp/9100")
-        wait_until("subnet.env names the guests", lambda: "FELT_GUESTS" in (lab.folder / "subnet1.env").read_text())
+        wait_until("subnet.env names the guests", lambda: "FELT_GUESTS" in (lab.home(1) / "subnet.env").read_text())
     if has_web:
         lab.spawn(1, "felt-web", "--socket", with_wireguard(lab.socket(1)))
         wait_until("felt-web is ready", lambda: get(lab, "/readyz").status == 200)

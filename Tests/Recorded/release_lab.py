@@ -3,15 +3,16 @@
 import json
 import subprocess
 import time
+from pathlib import Path
 
+from feltlab import daemon, processes
 from feltlab.commands import run
 from feltlab.field import Field
+from feltlab.namespaces import enter
 
-# `ip netns exec` makes these mounts private.
 MACHINE = """
     [ ! -e /etc/machine-id ] || mount --bind /dev/null /etc/machine-id
     for firmware in /sys/class/dmi /sys/firmware; do [ ! -d $firmware ] || mount -t tmpfs none $firmware; done
-    exec "$@"
 """
 
 
@@ -31,33 +32,36 @@ class Lab(Field):
     def __init__(self, folder, programs):
         super().__init__(4)
         self.folder, self.programs, self.running = folder, programs, {}
+        for node in self.nodes:
+            self.home(node).mkdir()
 
     def __exit__(self, failure, *_):
-        for process in self.running.values():
-            process.kill()
-            process.wait()
+        processes.stop(self.running.values())
         if failure:
             for log in sorted(self.folder.glob("*.log")):
                 print(f"===== {log.name}\n{run('tail', '-n', '30', str(log))}")
         super().__exit__()
 
+    def home(self, node):
+        return self.folder / f"n{node}"
+
     def state(self, node):
-        return self.folder / f"state{node}"
+        return self.home(node) / "state"
 
     def socket(self, node):
-        return self.folder / f"run{node}/feltd.sock"
+        return Path(daemon.socket_path(self.home(node)))
 
     def on(self, node, *words):
-        return ["ip", "netns", "exec", self.space(node), "sh", "-ec", MACHINE, "-", *map(str, words)]
+        return [*enter(self.space(node), MACHINE), *map(str, words)]
 
     def spawn(self, node, program, *words, variables=()):
-        with open(self.folder / f"{program}{node}.log", "ab") as log:
-            command = self.on(node, "env", *variables, self.programs / program, *words)
-            self.running[node, program] = subprocess.Popen(command, stdout=log, stderr=log)
+        path = self.programs / program
+        words = daemon.command(path, *words, home=self.home(node)) if program == "feltd" else [path, *words]
+        command = self.on(node, "env", *variables, *words)
+        self.running[node, program] = processes.start(command, self.folder / f"{program}{node}.log")
 
     def start(self, node, *words):
-        self.spawn(node, "feltd", "--name", f"n{node}", "--state-dir", self.state(node),
-                   "--run-dir", self.socket(node).parent, "--subnet-file", self.folder / f"subnet{node}.env", *words)
+        self.spawn(node, "feltd", "--name", f"n{node}", *words)
         wait_until(f"n{node} is ready", lambda: self.is_ready(node))
 
     def is_ready(self, node):

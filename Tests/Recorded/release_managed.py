@@ -6,6 +6,7 @@ import shutil
 import subprocess
 
 from feltlab.field import pod_address
+from feltlab.namespaces import enter
 from release_lab import wait_until
 
 MACHINES = {1: "admin", 2: "member"}
@@ -61,7 +62,7 @@ def check(lab, folder):
 
     def pings(source, target):
         address = pod_address(lab.json(target, "status")["lease"])
-        ping = ["ip", "netns", "exec", lab.pod_space(source), "ping", "-n", "-c", "1", "-W", "1", address]
+        ping = [*enter(lab.pod_space(source)), "ping", "-n", "-c", "1", "-W", "1", address]
         return subprocess.run(ping, capture_output=True, check=False).returncode == 0
 
     restore(1, backup=True)

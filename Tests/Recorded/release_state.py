@@ -5,6 +5,7 @@ import shutil
 
 from feltlab.commands import run
 from feltlab.field import pod_address
+from feltlab.namespaces import enter
 from release_lab import wait_until
 
 
@@ -85,5 +86,5 @@ def check(lab, folder):
     expect("token", lab.json(4, "status")["cluster"], known["cluster"])
     for node in (1, 4):
         lab.wire(node, lab.json(node, "status")["lease"])
-    ping = ["ip", "netns", "exec", lab.pod_space(4), "ping", "-n", "-c", "1", "-W", "1", pod_address(known["lease"])]
+    ping = [*enter(lab.pod_space(4)), "ping", "-n", "-c", "1", "-W", "1", pod_address(known["lease"])]
     wait_until("the new machine's pod reaches the pod on n1", lambda: run(*ping))

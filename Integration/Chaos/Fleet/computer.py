@@ -2,10 +2,12 @@
 
 import json
 import os
+import shlex
 import signal
 import subprocess
 from pathlib import Path
 
+from feltlab import daemon, processes
 from feltlab.commands import run, try_run
 from feltlab.world import Machine, Router, World, wait_for
 
@@ -60,8 +62,7 @@ class Computer(Machine):
         )
 
     def spawn(self, script: str, log: str) -> "subprocess.Popen[bytes]":
-        with open(self.home / log, "ab") as file:
-            return subprocess.Popen(self.command(f"exec {script}"), stdin=subprocess.DEVNULL, stdout=file, stderr=file)
+        return processes.start(self.command(f"exec {script}"), self.home / log)
 
     @property
     def daemon(self) -> str:
@@ -70,7 +71,7 @@ class Computer(Machine):
         return f"feltd --name {self.name} {flags}{joining}"
 
     def start(self) -> None:
-        self.process = self.spawn(self.daemon, "log")
+        self.process = self.spawn(shlex.join(daemon.command(*self.daemon.split())), "log")
 
     def has_ended(self) -> bool:
         return self.process is not None and self.process.poll() is not None
@@ -136,6 +137,4 @@ class Computer(Machine):
     def discard(self) -> None:
         self.kill()
         self.stop_dns()
-        for process in (self.holder, self.application):
-            process.kill()
-            process.wait()
+        processes.stop([self.holder, self.application])

@@ -15,8 +15,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from draw import draw
-from feltlab.network import sweep
-from feltlab.world import PREFIX, World
+from feltlab.world import World
 from judge import Judge
 from lab import Failure, Lab
 from rules import Rules
@@ -38,7 +37,7 @@ class Result:
 
 def play(story: Story, keep: Path, options: argparse.Namespace) -> Result:
     result, rules = Result(), Rules()
-    with tempfile.TemporaryDirectory(prefix=PREFIX) as folder:
+    with tempfile.TemporaryDirectory(prefix="feltlab") as folder:
         lab = Lab(World(Path(folder), rules.backend, options.programs, options.former), rules)
         judge = Judge(lab)
         try:
@@ -154,7 +153,6 @@ def main() -> int:
     except BadStory as error:
         print(error, file=sys.stderr)
         return 2
-    sweep(PREFIX)
     failed = 0
     for name, story in named:
         start, keep = time.monotonic(), options.keep / name

@@ -8,6 +8,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 from computer import FIREWALLS, STATE, Computer
+from feltlab import processes
 from feltlab.commands import run
 from feltlab.felt import ask
 from feltlab.world import WIREGUARD, Host, Router, World, daily_bytes, wait_for
@@ -94,9 +95,7 @@ class Lab:
         wait_for(problem, 60)
 
     def remove(self) -> None:
-        for cron in self.crons:
-            cron.kill()
-            cron.wait()
+        processes.stop(self.crons)
         for computer in self.computers.values():
             computer.discard()
         self.world.remove()

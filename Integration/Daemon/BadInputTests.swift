@@ -102,11 +102,8 @@ extension Integration {
             BadStart("--key-file @key", "--key-file", "line 1", "32", files: ["key": "AAAA\n"]),
             BadStart("--key-file @key", "--key-file", "line 1", "base64", files: ["key": "not base64!\n"]),
             BadStart("--key-file @key", "--key-file", "no key", files: ["key": "\n"]),
-            // Root can read every file because of two capabilities. Without them it cannot open other users' private
-            // files.
-            BadStart(
-                "--key-file @key", "--key-file", "key", "Permission denied", files: ["key": key], mode: 0,
-                wrapper: without("-dac_override,-dac_read_search")),
+            // The unit withholds the two capabilities with which root reads every file.
+            BadStart("--key-file @key", "--key-file", "key", "Permission denied", files: ["key": key], mode: 0),
             BadStart("--key-file @key --insecure", "--insecure", "--key-file", files: ["key": key]),
             BadStart("--join 192.168.50.9", "--join", "--key-file"),
             BadStart("--join felt1-AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA", "--join", "token"),

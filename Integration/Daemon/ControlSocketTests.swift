@@ -13,6 +13,8 @@ extension Integration {
             let lab = try Lab(nodes: 1)
             let node = lab.nodes[0]
             node.options.extra += ["--control-group", "nogroup"]
+            // As with SupplementaryGroups in the unit: feltd may give its socket only to a group of its own.
+            node.wrapper = ["setpriv", "--groups=nogroup"]
             try await node.bringUp()
             for folder in [lab.folder, node.folder] { try #require(chmod(folder, 0o755) == 0) }
             return node

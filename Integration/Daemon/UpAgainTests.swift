@@ -8,7 +8,8 @@ extension Integration {
         /// Runs a command on a machine with a script for systemctl, which notes each start of feltd.
         private func paste(_ command: String, on machine: Machine, startsFeltd: Bool = true) throws -> Command {
             let tools = "\(machine.node.folder)/tools"
-            let feltd = startsFeltd ? "feltd --config /etc/felt/feltd.json" : "true"
+            let confinement = try SystemdUnit("feltd.service").confinement.joined(separator: " ")
+            let feltd = startsFeltd ? "\(confinement) feltd --config /etc/felt/feltd.json" : "true"
             let systemctl = """
                 #!/bin/sh
                 case "$*" in

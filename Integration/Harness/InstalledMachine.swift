@@ -64,7 +64,10 @@ final class InstalledMachine {
 
     /// A unit runs while its lock is held.
     private func systemctl() throws -> String {
-        let variables = try SystemdUnit("feltd.service")["Environment"].joined(separator: " ")
+        let service = try SystemdUnit("feltd.service")
+        let variables = service["Environment"].joined(separator: " ")
+        // The unit has the group of the control socket.
+        let feltd = (service.confinement + ["--groups=felt", "feltd"]).joined(separator: " ")
         return """
             #!/bin/sh
             verb=$1 unit=
@@ -76,7 +79,7 @@ final class InstalledMachine {
                 echo $! >"$file.pid"
             }
             case $verb:$unit in
-            start:feltd) launch env \(variables) $(cat /etc/default/feltd) feltd; systemctl start felt-dns ;;
+            start:feltd) launch env \(variables) $(cat /etc/default/feltd) \(feltd); systemctl start felt-dns ;;
             start:felt-dns) launch sh -c 'until leasectl names serve; do sleep 2; done' ;;
             start:felt-names@*) launch leasectl names watch "${unit#*@}" ;;
             start:felt-network@*) FELT_UNATTENDED=1 leasectl network "${unit#*@}" ;;

@@ -47,7 +47,7 @@ final class Node {
     var calledName: String?
     /// The path of feltd. Nil: the release build.
     var program: String?
-    /// A command that starts feltd, for example to drop privileges or to trace it.
+    /// A command that starts feltd, for example to trace it. It runs with all of root's capabilities.
     var wrapper: [String] = []
     private(set) var daemon: BackgroundProcess?
     private(set) var pods: [Pod] = []
@@ -91,12 +91,13 @@ final class Node {
         return ["unshare", "--mount", "sh", "-c", mount, "sh"]
     }
 
-    /// Starts feltd with its options. The log is appended.
+    /// Starts feltd with its options, and with the capabilities of its unit. The log is appended.
     func start() throws {
         guard daemon == nil else { throw LabError("\(name) is running already") }
+        let feltd = try SystemdUnit("feltd.service").confinement + [program ?? Binaries.path("feltd")]
         daemon = try BackgroundProcess(
-            namespace.inside(machine + wrapper + [try program ?? Binaries.path("feltd")] + feltdArguments),
-            environment: options.environment, log: logFile)
+            namespace.inside(machine + wrapper + feltd + feltdArguments), environment: options.environment, log: logFile
+        )
     }
 
     /// Waits until feltd reports that it holds its lease and the data plane is up.
@@ -136,9 +137,9 @@ final class Node {
     func runFeltd(
         _ arguments: [String]? = nil, environment: [String: String] = [:], wrapper: [String] = []
     ) throws -> Command {
-        try namespace.attempt(
-            wrapper + [Binaries.path("feltd")] + (arguments ?? feltdArguments), environment: environment,
-            limit: .seconds(30))
+        let feltd = try SystemdUnit("feltd.service").confinement + [Binaries.path("feltd")]
+        return try namespace.attempt(
+            wrapper + feltd + (arguments ?? feltdArguments), environment: environment, limit: .seconds(30))
     }
 
     /// A field of feltd's /proc/<pid>/status, in KiB.

@@ -23,6 +23,14 @@ struct SystemdUnit {
     /// The values of a setting, in the order of their lines.
     subscript(name: String) -> [String] { settings.filter { $0.name == name }.map(\.value) }
 
+    /// The arguments that run a program with the unit's capabilities. They need no PATH.
+    var confinement: [String] {
+        let kept = self["CapabilityBoundingSet"].flatMap { $0.split(separator: " ") }
+        let changes = ["-all"] + kept.map { "+" + $0.trimmingPrefix("CAP_").lowercased() }
+        let options = self["NoNewPrivileges"] == ["yes"] ? ["--no-new-privs"] : []
+        return ["/usr/bin/setpriv", "--bounding-set=\(changes.joined(separator: ","))", "--inh-caps=-all"] + options
+    }
+
     /// The system calls that SystemCallFilter allows (systemd.exec(5)): the first line allows some, later ones add
     /// more, or remove them with a leading `~`.
     func allowedSystemCalls() throws -> Set<String> {

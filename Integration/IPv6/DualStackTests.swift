@@ -153,9 +153,7 @@ extension Integration {
                 (["/proc/sys"] + writable).map { "mount --bind \($0) \($0); " }.joined()
                 + "mount -o remount,bind,ro /proc/sys; exec \"$@\""
             for node in lab.nodes {
-                node.wrapper = [
-                    "sh", "-ec", mounts, "sh", "setpriv", "--bounding-set", "-all,+net_admin", "--no-new-privs",
-                ]
+                node.wrapper = ["sh", "-ec", mounts, "sh"]
                 try await waitUntil(
                     "it is configured", node.namespace.ip("-6 -o addr show scope global -tentative").lines
                 ) { $0.count == 2 }

@@ -55,12 +55,18 @@ extension Integration {
             #expect(try hasStrayed())
         }
 
-        @Test func `the packets do not follow a wide route into a second LAN either`() async throws {
+        @Test(arguments: [false, true])
+        func `the packets do not follow a wide route into a second LAN or a modem either`(isModem: Bool) async throws {
             let (lab, target) = try await makeLab(.vxlan, flags: [])
             let (caller, booted) = (lab.nodes[0], lab.nodes[1])
             let behind = try lab.addNamespace("behind")
             try lab.connectSecondLAN(behind, to: booted)
-            try booted.namespace.ip("route add 10.0.0.0/8 via \(Lab.secondLANHost)")
+            if isModem {
+                // Without ARP, an interface sends to its own MAC address, and its routes need no gateway.
+                try behind.ip("link set eth0 address 02:00:00:00:00:07")
+                try booted.namespace.ip("link set eth1 address 02:00:00:00:00:07 arp off")
+            }
+            try booted.namespace.ip("route add 10.0.0.0/8 " + (isModem ? "dev eth1" : "via \(Lab.secondLANHost)"))
             try await booted.restart()
             try behind.run(
                 "nft",

@@ -31,6 +31,27 @@ extension Integration {
             try await waitUntil("so is a second one with that port", second.log) { !$0.isEmpty }
         }
 
+        @Test(arguments: [
+            "link set lan0 arp off", "neigh add \(ShopLAN.till) lladdr 02:00:00:00:00:07 dev lan0 nud noarp",
+        ])
+        func `watching a device harms no modem that has a MAC address but answers no ARP`(setUp: String) async throws {
+            let shop = try await Lab.shops(1).nodes[0]
+            let lan = try await ShopLAN(behind: shop)
+            // Without ARP, an interface sends to its own MAC address.
+            try lan.hosts.ip("link set eth0 address 02:00:00:00:00:07 arp off", "addr add 192.168.9.7/32 dev lo")
+            try shop.namespace.ip(
+                "link set lan0 address 02:00:00:00:00:07", setUp, "route add 192.168.9.0/24 via \(ShopLAN.till)")
+            try await shop.namespace.expectAnswer(lan.answer, from: ShopLAN.till)
+            let address = try shop.addDevice("plc", "192.168.9.7")
+            #expect(try shop.faults() == [])
+            // The kernel gives a neighbour up after three requests, one a second.
+            try await Task.sleep(for: .seconds(4))
+            #expect(try shop.pods[0].namespace.call(address, 9_100) == lan.answer)
+            #expect(try shop.devices().map(\.state) != [.silent])
+            try shop.leasectl.must("device", "remove", "plc")
+            #expect(try shop.namespace.call(ShopLAN.till, 9_100) == lan.answer)
+        }
+
         @Test func `Felt's names resolve where a device is the DNS server`() async throws {
             let lab = try await Lab.shops(1)
             let shop = lab.nodes[0]

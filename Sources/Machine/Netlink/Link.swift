@@ -11,6 +11,8 @@ package struct Link: Hashable, Sendable {
     /// IFF_LOWER_UP.
     package var hasCarrier = true
     package var isLoopback = false
+    /// The kernel sends to every neighbour without asking for its address (IFF_NOARP, IFF_POINTOPOINT).
+    var skipsARP = false
     /// Bytes.
     package var mtu: UInt32 = 1500
     package var mac: MACAddress?
@@ -33,6 +35,8 @@ package struct Link: Hashable, Sendable {
         case eui64, none, stablePrivacy, random
     }
 
+    /// False for a tunnel or a modem, even if it has a MAC address.
+    package var hasARP: Bool { mac?.isUnicast == true && !skipsARP }
 }
 
 extension Link {
@@ -43,6 +47,7 @@ extension Link {
         self.init(
             index: header.ifi_index, name: "", isUp: flags & UInt32(IFF_UP) != 0,
             hasCarrier: flags & 1 << 16 != 0, isLoopback: flags & UInt32(IFF_LOOPBACK) != 0, mtu: 0)
+        skipsARP = flags & UInt32(IFF_NOARP | IFF_POINTOPOINT) != 0
         for (type, value) in message.attributes(after: MemoryLayout<ifinfomsg>.size) {
             switch Int(type) {
             case IFLA_IFNAME: name = value.text

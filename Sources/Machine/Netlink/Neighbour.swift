@@ -54,6 +54,8 @@ package struct Neighbour: Hashable, Sendable {
     package var isUnresponsive = false
     /// It has answered lately (NUD_REACHABLE).
     package var isConfirmed = false
+    /// The kernel never asks for the address (NUD_NOARP).
+    package var isAssumed = false
 
     package init(interfaceIndex: Int32, address: AnyIPAddress, mac: MACAddress?) {
         (self.interfaceIndex, self.address, self.mac) = (interfaceIndex, address, mac)
@@ -72,5 +74,6 @@ package struct Neighbour: Hashable, Sendable {
         isPermanent = header.ndm_state & UInt16(NUD_PERMANENT) != 0
         isUnresponsive = header.ndm_state & UInt16(NUD_INCOMPLETE | NUD_FAILED) != 0
         isConfirmed = header.ndm_state & UInt16(NUD_REACHABLE) != 0
+        isAssumed = header.ndm_state & UInt16(NUD_NOARP) != 0
     }
 }

@@ -17,7 +17,7 @@ struct Interfaces: Hashable, Sendable {
     var uplinks: [String] = []
     /// The uplinks that are bridges.
     var uplinkBridges: [String] = []
-    /// The exits that are no Ethernet, such as a modem or a VPN. Their routes need no gateway.
+    /// The exits without ARP, such as a modem or a VPN. Their routes need no gateway.
     var pointToPointExits: [String] = []
     /// See `BridgedPackets`.
     var recognisesBridged = false
@@ -78,7 +78,7 @@ extension Interfaces {
             }
             if isUplink { uplinks.append(link.name) }
             if isUplink, isBridge { uplinkBridges.append(link.name) }
-            if isUplink || !isInside, link.mac == nil { pointToPointExits.append(link.name) }
+            if isUplink || !isInside, !link.hasARP { pointToPointExits.append(link.name) }
             if isBridge, !isUplink {
                 let foreign = inFamily.map(\.block).filter { block in !networks.contains { $0.overlaps(block) } }
                 if plan.filter?.ingress.isFenced == true { otherBridgeNetworks += foreign }

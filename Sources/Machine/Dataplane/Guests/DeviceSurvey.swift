@@ -9,7 +9,7 @@ package struct DeviceSighting: Hashable, Sendable {
         case received(from: MACAddress)
         case pending
         case missing
-        /// The interface has no ARP, or the address has a permanent entry.
+        /// The interface has no ARP, or the address has a fixed entry.
         case notAsked
     }
 
@@ -71,7 +71,7 @@ package enum DeviceSurvey {
 
     private static func answer(in entry: Neighbour?) -> DeviceSighting.Answer {
         guard let entry else { return .missing }
-        if entry.isPermanent { return .notAsked }
+        if entry.isFixed { return .notAsked }
         guard let mac = entry.mac else { return .missing }
         return entry.isConfirmed ? .received(from: mac) : .pending
     }
@@ -97,7 +97,7 @@ package enum DeviceSurvey {
 
     private static func ask(for hosts: Set<Host>, _ socket: inout NetlinkSocket) throws {
         let entries = try entries(on: Set(hosts.map(\.interfaceIndex)), &socket)
-        let changes = hosts.filter { entries[$0]?.isPermanent != true }.map { host -> KernelChange in
+        let changes = hosts.filter { entries[$0]?.isFixed != true }.map { host -> KernelChange in
             // Without a hardware address, the request cannot overwrite a newer one.
             var request = Neighbour(interfaceIndex: host.interfaceIndex, address: .v4(host.address), mac: nil)
             request.isPermanent = false
@@ -120,6 +120,7 @@ package enum DeviceSurvey {
     }
 }
 
-extension Link {
-    fileprivate var hasARP: Bool { mac?.isUnicast == true }
+extension Neighbour {
+    /// The entry does not come from ARP. A request would replace it, and might never get an answer.
+    fileprivate var isFixed: Bool { isPermanent || isAssumed }
 }

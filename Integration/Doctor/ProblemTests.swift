@@ -100,6 +100,27 @@ extension Integration {
             try await lab.administrator.cure("ip-forward", of: "cni0", on: shop)
         }
 
+        @Test func `what containers are called fails nothing, but a file that cannot be read does`() async throws {
+            let lab = try await Lab.cluster(nodes: 2)
+            let (hq, shop) = (lab.nodes[0], lab.nodes[1])
+            let (near, far) = (try hq.addPod(), try shop.addPod())
+            let resolvers = try Resolvers(in: lab)
+            let services = try [lab.startDNS(), hq.serveNames(), shop.serveNames()]
+            defer { withExtendedLifetime(services) {} }
+            try shop.publish("my-app")
+            let crowd = (0..<2_000).map { "name\($0)" }.joined(separator: " ")
+            for names in [String(repeating: "a", count: 64), "my.app", "café", "10.0.0.1", crowd] {
+                try shop.publish(names, host: 30)
+                try await hq.expectProblems([.names], on: shop)
+                try await resolvers.expect("my-app.felt.internal", [far.address], in: near.namespace)
+                #expect(try near.ping(far).succeeded)
+                try shop.publish("other", host: 30)
+                try await hq.expectProblems([], on: shop)
+            }
+            try shop.namespace.run("mkfifo", "\(shop.runFolder)/names.d/pipe")
+            try await hq.expectProblems([.namesSkipped], on: shop)
+        }
+
         @Test func `names that nothing answers or publishes fail the fleet`() async throws {
             let lab = try await Lab.cluster(nodes: 2)
             let (hq, shop) = (lab.nodes[0], lab.nodes[1])

@@ -128,7 +128,7 @@ import Testing
         #expect(!Problem.overBudget.failsStatus)
     }
 
-    @Test func `status fails on a machine that trusts a removed one, and for names only if they are its own`() {
+    @Test func `status fails on a machine that trusts a removed one, and for names only if their files fail`() {
         var status = cluster.status
         status.names?.problems = ["a line is wrong"]
         #expect(status.ownProblems == [.names])

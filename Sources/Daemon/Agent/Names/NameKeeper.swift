@@ -28,7 +28,10 @@ struct NameKeeper {
     private var last: Situation?
     /// The hosts files with the machines' own names.
     private var machineHosts: [String: String] = [:]
-    private var sourceProblems: [String] = []
+    /// Why files in names.d cannot be read.
+    private var fileProblems: [String] = []
+    /// Why names in the other files are left out. Users choose them, so they are no fault of the machine.
+    private var lineProblems: [String] = []
     private var hasFailed = false
 
     private(set) var directory: NameDirectory
@@ -71,10 +74,10 @@ struct NameKeeper {
             problems = ["names cannot be written in \(Files.parent(of: files.hosts)): \(error); trying again"]
         }
         (last, hasFailed) = (situation, !problems.isEmpty)
-        problems = (problems + directory.problems + sourceProblems).prefix(Self.maxProblems).map(\.shown)
+        problems = (problems + fileProblems + directory.problems + lineProblems).prefix(Self.maxProblems).map(\.shown)
         for problem in problems where !status.problems.contains(problem) { log.warning(problem, id: "names-skipped") }
         status.problems = problems
-        status.isAtFault = hasFailed || !sourceProblems.isEmpty ? true : nil
+        status.isAtFault = hasFailed || !fileProblems.isEmpty ? true : nil
         status.total = directory.count
         status.own = directory.listings[own]?.entries.count ?? 0
     }
@@ -90,6 +93,8 @@ struct NameKeeper {
         }
         let (list, problems) = store.readSources(
             of: situation.ownName, guests: situation.guests, in: situation.ownSubnets)
-        (ownList, sourceProblems) = (list.encoded, problems)
+        ownList = list.encoded
+        fileProblems = problems
+        lineProblems = list.problems
     }
 }

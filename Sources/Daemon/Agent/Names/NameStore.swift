@@ -27,7 +27,7 @@ struct NameStore {
         Files.entries(of: files.lists).compactMap { try? SignedDocument(encoded: Files.read("\(files.lists)/\($0)")) }
     }
 
-    /// The names of this machine's containers, and what is wrong with their files.
+    /// The names of this machine's containers, and why some of their files cannot be read.
     func readSources(of machine: String, guests: [NameList.Entry], in subnets: [AnyIPBlock]) -> (
         list: NameList, problems: [String]
     ) {
@@ -56,7 +56,7 @@ struct NameStore {
         }
         let list = NameList(
             sources: texts, guests: guests, in: subnets, spelling: NameSpelling(suffix: suffix, machine: machine))
-        return (list, problems + list.problems)
+        return (list, problems)
     }
 
     /// Makes the saved lists and the hosts files equal to the directory. After a failure, the next call does the rest.

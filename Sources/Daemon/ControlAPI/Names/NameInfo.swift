@@ -88,7 +88,7 @@ package struct NamesStatus: Codable, Hashable, Sendable {
     package var revision: UInt32 = 0
     /// What was left out and why, one sentence each.
     package var problems: [String] = []
-    /// True if this machine's own files are among the reasons.
+    /// True if one reason is a file that this machine cannot read or write.
     package var isAtFault: Bool?
 
     package init(suffix: String, port: UInt16) { (self.suffix, self.port) = (suffix, port) }

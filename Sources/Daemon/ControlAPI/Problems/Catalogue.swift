@@ -353,7 +353,7 @@ extension Problem {
         "names-watcher-down", .report(35, .failure), "does not publish its containers' names",
         cure: .byHand("start `felt-names@RUNTIME`"), group: .names)
     package static let namesSkipped = Problem(
-        "names-skipped", .report(36, .failure), "leaves out some of its own names",
+        "names-skipped", .report(36, .failure), "cannot read or write a file with names",
         cure: .byHand("correct what `leasectl names` reports"), group: .names)
     package static let namesLabelShared = Problem(
         "names-label-shared", .doctor(.harmless), "knows two machines whose names are equal up to the first dot",

@@ -57,7 +57,7 @@ extension GuestsInfo {
 }
 
 extension NamesStatus {
-    /// The problem for which `problems` gives the details. Another machine's fault fails nothing here.
+    /// The problem for which `problems` gives the details. A name that cannot be served fails nothing.
     package var skippedProblem: Problem { isAtFault == true ? .namesSkipped : .names }
 }
 

@@ -98,6 +98,53 @@ extension Integration {
                 from: caller.namespace.inside([]), at: pod.ipv6, seenAs: caller.ipv6, in: lab)
         }
 
+        /// Two machines with auto. The first has a bridged uplink and br_netfilter.
+        private func bridgedShops(flags: [String] = []) async throws -> Lab {
+            try await Lab.shops(2, backend: .auto) { lab in
+                try lab.nodes[0].bridgeUplink()
+                try lab.nodes[0].namespace.set("net/bridge/bridge-nf-call-iptables", to: "1")
+                lab.nodes[0].options.extra += flags
+            }
+        }
+
+        @Test(arguments: ["192.168.50.200", "192.168.9.7"])
+        func `a neighbour's containers reach a printer on a bridged uplink`(target: String) async throws {
+            let lab = try await bridgedShops()
+            let (shop, neighbour) = (lab.nodes[0], lab.nodes[1])
+            let printer = Pod(namespace: try lab.addHost("printer"), address: target)
+            try printer.namespace.ip("addr add 192.168.9.7/32 dev lo")
+            try shop.namespace.ip("route add 192.168.9.7 via 192.168.50.200")
+            let server = try printer.answerCallers(log: "\(lab.folder)/calls")
+            defer { withExtendedLifetime(server) {} }
+            func expectPlainRoute() async throws {
+                try await waitUntil("the route is plain", neighbour.namespace.ip("route show 10.244.1.0/24")) {
+                    $0.output.contains(" dev eth0 ")
+                }
+            }
+            try await expectPlainRoute()
+            let address = try shop.addDevice("printer", target)
+            for caller in [shop.pods[0].namespace, neighbour.pods[0].namespace, neighbour.namespace] {
+                try await caller.expectAnswer([shop.address], from: address, 7_000)
+            }
+            try await shop.restart()
+            try await neighbour.pods[0].namespace.expectAnswer([shop.address], from: address, 7_000)
+            try await waitUntil("doctor is content", shop.faults()) { $0.isEmpty }
+            try shop.leasectl.must("device", "remove", "printer")
+            try await expectPlainRoute()
+        }
+
+        @Test func `a host on a bridged uplink calls a neighbour's container under the machine's address`() async throws
+        {
+            let lab = try await bridgedShops(flags: ["--allow-from", "192.168.50.200"])
+            let (host, pod) = (try lab.addHost(), lab.nodes[1].pods[0])
+            try host.ip("route add 10.244.0.0/16 via \(lab.nodes[0].address)")
+            let server = try pod.answerCallers(log: "\(lab.folder)/calls")
+            defer { withExtendedLifetime(server) {} }
+            // By then a plain route would have passed its test.
+            try await Task.sleep(for: .seconds(5))
+            try await host.expectAnswer(["10.244.1.0"], from: pod.address, 7_000)
+        }
+
         @Test func `under allow rules, a container cannot send to a peer from another subnet`() async throws {
             let (lab, _) = try await Lab.chain(nodes: 2)
             try lab.restrictShops()

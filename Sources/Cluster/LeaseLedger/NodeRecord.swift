@@ -211,7 +211,7 @@ package struct NodeLink: Hashable, Sendable {
     package var hardwareAddress: MACAddress?
     /// Whether the record's first IPv6 address is on that interface.
     package var hasIPv6Network: Bool
-    /// --no-plain-routes.
+    /// With --no-plain-routes, and while some connections cannot take a plain route.
     package var declinesPlainRoutes: Bool
     /// That of the underlay's interface, in bytes. Nil if the node's release is older.
     package var mtu: UInt16?

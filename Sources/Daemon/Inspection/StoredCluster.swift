@@ -127,6 +127,7 @@ package struct StoredCluster {
                 routes: kernel.routes(into: [AnyIPBlock(settings.pool.network)]),
                 underlay: underlay)
         configuration.apply(options)
+        if record?.link?.declinesPlainRoutes == true { configuration.declinesPlainRoutes = true }
         if let record, let clusterID = state.clusterID {
             configuration.followIPv6(of: record, among: table, clusterID: clusterID)
         }

@@ -64,6 +64,7 @@ package struct Goal: Equatable, Sendable {
         var configuration = options.dataplane(settings, gossip.ledger?.own.backend.vtepMAC ?? options.vtepMAC, subnet)
         configuration.forwardsContainers = options.forwardsContainers
         configuration.followIPv6(of: own, among: table, clusterID: options.clusterID)
+        if own.link?.declinesPlainRoutes == true { configuration.declinesPlainRoutes = true }
         configuration.flannelGateways = sources.flannelGateways
         if sources.isStopping, own.isBehindNAT { configuration.wireGuard?.isAttended = false }
         // A router forgets an address that it translates after a while without packets.

@@ -63,12 +63,12 @@ struct GuestKeeper: Sendable {
         warnedOf = guests.suspended
         current = guests
         // Devices whose file is damaged come back when it is restored.
-        if problem == nil { devices.retain(Set(guests.devices.map(\.link))) }
+        if problem == nil { devices.retain(guests.links) }
         return effects
     }
 
     mutating func note(_ sightings: [DeviceLink: DeviceSighting]) -> [Effect] {
-        let (previous, links) = (devices, Set(current.devices.map(\.link)))
+        let (previous, links) = (devices, current.links)
         for (link, sighting) in sightings where links.contains(link) { devices.observe(sighting, of: link) }
         var effects: [Effect] = devices.memories == previous.memories ? [] : [.store(devices.memories)]
         if links.contains(where: { devices.reach(of: $0).isLost != previous.reach(of: $0).isLost }) {

@@ -36,6 +36,9 @@ package struct NetworkAttachment: Hashable, Sendable {
     /// That of the underlay's interface. Nil if it has none.
     package var hardwareAddress: MACAddress?
 
+    /// Whether the underlay's interface is a bridge.
+    package var isBridged = false
+
     /// Whether IPv4 has a default route, or a route to a seed.
     package var routesIPv4 = true
 
@@ -128,7 +131,7 @@ extension UnderlaySelector {
                 $0.interfaceIndex == chosen.interfaceIndex && $0.address.v6?.isLinkLocal == true
             }.map(\.address).min(),
             hardwareAddress: byIndex[chosen.interfaceIndex]?.mac.flatMap { $0.isUnicast ? $0 : nil },
-            routesIPv4: defaultInterface != nil)
+            isBridged: byIndex[chosen.interfaceIndex]?.kind == "bridge", routesIPv4: defaultInterface != nil)
     }
 
     /// Whether other machines may be behind the link, and not only containers, guests or an overlay.

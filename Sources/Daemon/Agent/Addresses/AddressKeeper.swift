@@ -13,6 +13,8 @@ struct AddressKeeper: Sendable {
         case attached(NetworkAttachment)
         /// The name of --public-ip leads to another address.
         case resolved(AnyIPAddress)
+        /// The machine's devices may have changed.
+        case devices(Set<DeviceLink>)
         /// The deadline has come, or a peer's liveness or path has changed.
         case tick
     }
@@ -40,6 +42,7 @@ struct AddressKeeper: Sendable {
     private let knownAs: Endpoint?
     /// The address given with --public-ip. If that is a DNS name, the address it last resolved to.
     private var publicAddress: AnyIPAddress?
+    private var devices: Set<DeviceLink>
     private var own: OwnAddresses?
     /// Addresses of this machine that `own` lacks, and when a datagram last arrived there.
     private var unlisted: [AnyIPAddress: Instant] = [:]
@@ -51,12 +54,13 @@ struct AddressKeeper: Sendable {
 
     init(
         _ attachment: NetworkAttachment, _ configuration: FeltdConfiguration, clusterID: UInt64,
-        publicAddress: AnyIPAddress?, knownAs: Endpoint?, seed: UInt64
+        publicAddress: AnyIPAddress?, knownAs: Endpoint?, devices: Set<DeviceLink>, seed: UInt64
     ) {
         self.attachment = attachment
         self.configuration = configuration
         self.publicAddress = publicAddress
         self.knownAs = knownAs
+        self.devices = devices
         searchGroup = Discovery.searchGroup(of: clusterID)
         discovery = Discovery(searches: configuration.searchesLANs, announces: configuration.discovers, seed: seed)
     }
@@ -72,6 +76,9 @@ struct AddressKeeper: Sendable {
             sideInterfaces.formIntersection(interfacesInSameLAN.map(\.name))
             if sideInterfaces != previous { return [.sideInterfaces(sideInterfaces.sorted())] + publish(gossip, now) }
         case .resolved(let address): publicAddress = address
+        case .devices(let new):
+            guard new != devices else { return [] }
+            devices = new
         case .tick: return feedDiscovery(.tick, gossip, now)
         }
         return publish(gossip, now)
@@ -120,7 +127,8 @@ struct AddressKeeper: Sendable {
 
     private mutating func publish(_ gossip: Gossip, _ now: Instant) -> [Effect] {
         let new = OwnAddresses(
-            attachment, configuration, publicAddress: publicAddress, overlay: gossip.settings?.pool.network)
+            attachment, configuration, publicAddress: publicAddress, overlay: gossip.settings?.pool.network,
+            devices: devices)
         let (previous, previousLocal) = (own, local)
         own = new
         unlisted = unlisted.filter { !new.contains($0.key) && now - $0.value < .seconds(5) }

@@ -18,10 +18,12 @@ struct OwnAddresses: Equatable, Sendable {
     /// A socket can join 20 groups (net.ipv4.igmp_max_memberships).
     private static let maxLANs = 16
 
-    /// - Parameter overlay: the cluster's network, if it is known.
+    /// - Parameters:
+    ///   - overlay: the cluster's network, if it is known.
+    ///   - devices: the guests that this machine serves on its LANs.
     init(
         _ attachment: NetworkAttachment, _ configuration: FeltdConfiguration, publicAddress: AnyIPAddress?,
-        overlay: IPv4Block?
+        overlay: IPv4Block?, devices: Set<DeviceLink> = []
     ) {
         let (underlay, bound) = (attachment.underlay, configuration.boundAddress)
         let outer = attachment.addresses.filter {
@@ -43,11 +45,19 @@ struct OwnAddresses: Equatable, Sendable {
             Endpoint(address: $0, port: configuration.bindPort)
         }
         let firstIPv6 = endpoints.first { $0.address.family == .v6 }?.address
+        // With br_netfilter, which a runtime may load at any time, a bridge passes on a translated packet itself, and
+        // never by the port that it came from. So connections between peers and the underlay's LAN need a tunnel.
+        let hasDeviceInLAN = devices.contains {
+            $0.interface == underlay.name || underlay.lan.contains(.v4($0.nextHop))
+        }
+        let masqueradesLAN =
+            configuration.masquerades && configuration.allowedSources.contains(where: underlay.lan.overlaps)
+        let needsTunnel = attachment.isBridged && (hasDeviceInLAN || masqueradesLAN)
         link = NodeLink(
             hardwareAddress: attachment.hardwareAddress,
             hasIPv6Network: outer.contains {
                 $0.underlay.address == firstIPv6 && $0.underlay.interfaceIndex == underlay.interfaceIndex
-            }, declinesPlainRoutes: !configuration.usesPlainRoutes, mtu: UInt16(clamping: underlay.mtu))
+            }, declinesPlainRoutes: !configuration.usesPlainRoutes || needsTunnel, mtu: UInt16(clamping: underlay.mtu))
         // A network that the operator has excluded ranks last, like another VPN.
         local = outer.map {
             LocalAddress(

@@ -52,7 +52,9 @@ extension Daemon {
         case .forgetSource(let endpoint): context.transport.forgetSource(for: endpoint)
         case .resolve(let name, let node): resolve(name, of: node)
         case .publishAddress(let address): feedAddresses(.resolved(address))
-        case .guestsChanged: feedNames(.changed)
+        case .guestsChanged:
+            feedNames(.changed)
+            feedAddresses(.devices(routing.guests.links))
         case .storeDevices(let memories): Task { [store = context.store] in await store.save(memories) }
         case .rosterInForce:
             feedGossip(.access(.inForce))

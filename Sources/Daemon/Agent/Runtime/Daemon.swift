@@ -82,7 +82,7 @@ actor Daemon {
             seed: .random(in: .min ... .max), at: clock.now)
         addresses = AddressKeeper(
             attachment, context.configuration, clusterID: context.clusterID, publicAddress: context.publicAddress,
-            knownAs: own.record?.record.endpoint, seed: .random(in: .min ... .max))
+            knownAs: own.record?.record.endpoint, devices: routing.guests.links, seed: .random(in: .min ... .max))
         multicast = Multicast(context.transport.socket)
         namePlanner = NamePlanner(storedAbsences: context.storedAbsences, at: clock.now)
         frames = FrameRelay(

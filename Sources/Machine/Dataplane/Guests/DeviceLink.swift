@@ -14,7 +14,7 @@ package struct DeviceLink: Hashable, Sendable {
     /// Nil if the device is on the interface's link.
     package let gateway: IPv4Address?
 
-    var nextHop: IPv4Address { gateway ?? target }
+    package var nextHop: IPv4Address { gateway ?? target }
 
     package init(target: IPv4Address, interface: String, gateway: IPv4Address?) {
         self.target = target

@@ -75,6 +75,7 @@ package struct Guests: Hashable, Sendable {
 
     package var isEmpty: Bool { devices.isEmpty && clients.isEmpty }
     package var hosts: [UInt32] { devices.map(\.host) + clients.map(\.host) }
+    package var links: Set<DeviceLink> { Set(devices.map(\.link)) }
     package var names: [String] { devices.map(\.name) + clients.map(\.name) }
 
     /// Suspends all guests if they are a copy from before a removal, which may have been that of any of them.

@@ -27,7 +27,7 @@ package struct DataplaneConfiguration: Hashable, Sendable {
     package var requiresEncryption = false
     /// --backend auto. See `Pairing`.
     package var isAutomatic = false
-    /// --no-plain-routes.
+    /// See `NodeLink.declinesPlainRoutes`.
     package var declinesPlainRoutes = false
     /// Nil for an observer, and as long as the node holds no subnet.
     package var ownSubnet: IPv4Block?

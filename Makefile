@@ -1,7 +1,8 @@
-# Needs the Swift toolchain, and root for deps, test and demo.
+# `make help` lists the main targets. They need the Swift toolchain, and root to install packages and to make namespaces.
 $(if $(word 2,$(CURDIR)),$(error The path "$(CURDIR)" contains a space; move the clone to a folder without one))
 
-.PHONY: build programs test demo release install clean
+.DEFAULT_GOAL = help
+.PHONY: help build programs test test-all demo release install clean
 
 # Nothing links against the programs. Without exported symbols they are 1.6 MB smaller, and the linker removes another
 # 1.4 MB of functions that nothing calls or that equal others.
@@ -19,23 +20,29 @@ PROGRAMS = $(addprefix $(RELEASE)/,feltd leasectl felt-web)
 
 include $(addprefix Make/,dependencies.mk tests.mk proofs.mk checks.mk benchmarks.mk packages.mk)
 
-build: deps
+help:
+	@awk -F ':.* ## ' '/^[a-z-]+:.* ## / { printf "make %-17s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@echo "Documentation/internals/testing.md lists all targets."
+
+build: deps ## the release programs, in .build/release
 	$(SWIFT_RELEASE)
-	@touch $(PROGRAMS)
 
 # Only what is installed: no simulator, and no support for tests.
 programs: deps
 	for program in $(notdir $(PROGRAMS)); do $(SWIFT_RELEASE) --product $$program || exit; done
-	@touch $(PROGRAMS)
 
-test: test-deps build build-tests
-	$(call TESTS,)
+# One debug build. FELT_BIN_DIR names programs that are built already, as CI does with the release programs.
+test: lab-deps $(if $(FELT_BIN_DIR),build-tests,build-debug) ## unit tests, simulations and real daemons in namespaces
+	FELT_BIN_DIR=$(or $(FELT_BIN_DIR),.build/debug) $(call TESTS,unit-test test)
+
+test-all: test-deps build build-tests ## also with runtimes, firewalls and a browser, which it installs
+	$(call TESTS,unit-test test $(REST))
 
 # Builds only what it shows, without optimising it and without what debuggers and editors need. Most of the time goes into
 # 330 C++ files of swift-crypto, which include the same headers. Compiling those once halves the time.
 DEMO = $(CURDIR)/.build/demo
 HEADERS = algorithm array functional memory string string_view type_traits utility vector
-demo: deps
+demo: deps ## three machines in network namespaces
 	@echo "Building feltd and leasectl. On two cores this takes about two minutes."
 	@mkdir -p $(DEMO) && printf '#include <%s>\n' $(HEADERS) >$(DEMO)/headers.h
 	@$(dir $(realpath $(shell command -v swift)))clang -x c++-header -std=c++17 -O0 -fPIC -fblocks -DSWIFT_PACKAGE=1 -DDEBUG=1 \
@@ -44,14 +51,13 @@ demo: deps
 	    -Xcxx -include-pch -Xcxx $(DEMO)/headers.pch
 	Integration/demo.py $(DEMO)/debug
 
-# Leaves a Debian package, an rpm, an archive for other distributions and their checksums in .build/files.
-release: programs deb-deps rpm-deps
+release: programs deb-deps rpm-deps ## a Debian package, an rpm, an archive and their checksums, in .build/files
 	Packaging/scripts/check-libraries.sh $(PROGRAMS)
 	Packaging/scripts/release.sh $(RELEASE) .build/files
 
 DESTDIR =
-install: programs
+install: programs ## installs the programs, units and manual pages below DESTDIR
 	Packaging/scripts/install.sh $(RELEASE) "$(DESTDIR)"
 
-clean:
+clean: ## removes .build
 	rm -rf .build

@@ -1,12 +1,13 @@
 // swift-tools-version: 6.2
 import PackageDescription
 
-let settings: [SwiftSetting] = [
+var settings: [SwiftSetting] = [
     .enableUpcomingFeature("ExistentialAny"),
     .enableUpcomingFeature("MemberImportVisibility"),
     .enableUpcomingFeature("InternalImportsByDefault"),
-    .treatAllWarnings(as: .error),
 ]
+// Set by CI and `make lint`. For everybody else, a newer compiler's warning must not end the build.
+if Context.environment["FELT_WARNINGS_ARE_ERRORS"] != nil { settings.append(.treatAllWarnings(as: .error)) }
 
 let argumentParser = Target.Dependency.product(name: "ArgumentParser", package: "swift-argument-parser")
 let crypto = Target.Dependency.product(name: "Crypto", package: "swift-crypto")
@@ -153,6 +154,9 @@ let package = Package(
 
         .target(name: "TestSeed", path: "Tests/TestSeed"),
         .target(name: "TestSupport", dependencies: ["ControlAPI", "Addressing"], path: "Tests/TestSupport"),
+        // These two hold no tests. They import Testing, which a static release build lacks.
+        .testTarget(name: "TestNeeds"),
+        .testTarget(name: "NetworkTestSupport", dependencies: ["CLinux", "TestNeeds"]),
 
         .testTarget(name: "AddressingTests", dependencies: ["Addressing", "NetworkTestSupport"]),
         .testTarget(name: "LeaseLedgerTests", dependencies: ["LeaseLedger", "Addressing"]),
@@ -165,7 +169,6 @@ let package = Package(
             dependencies: [
                 "LeaseStore", "LeaseLedger", "Addressing", "POSIX", "CSQLite", "NetworkTestSupport", crypto,
             ]),
-        .target(name: "NetworkTestSupport", dependencies: ["CLinux"], path: "Tests/NetworkTestSupport"),
         .testTarget(name: "NetlinkTests", dependencies: ["Netlink", "Addressing", "NetworkTestSupport"]),
         .testTarget(
             name: "DataplaneTests",
@@ -236,14 +239,12 @@ if Context.environment["FELT_FUZZ"] != nil {
             name: "FuzzTests", dependencies: fuzzed, path: "Fuzz", exclude: ["CFuzzer", "Corpus", "Driver/main.swift"]))
 }
 
-for target in package.targets where target.type == .test { target.dependencies.append("TestSeed") }
+for target in package.targets where target.name.hasSuffix("Tests") { target.dependencies += ["TestNeeds", "TestSeed"] }
 
 if isDemo || isCrossBuild {
     var others = ["felt-web", "check-ledger", "Exploration", "bench-entries", "IntegrationTests"]
     if isDemo {
-        others += [
-            "WebView", "felt-sim", "Simulation", "PathSimulation", "TestSupport", "NetworkTestSupport", "TestSeed",
-        ]
+        others += ["WebView", "felt-sim", "Simulation", "PathSimulation", "TestSupport", "TestSeed"]
         others += package.targets.filter { $0.type == .test }.map(\.name)
     }
     package.products.removeAll { others.contains($0.name) }

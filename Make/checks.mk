@@ -1,6 +1,6 @@
 # Checks of the sources and of the programs' size.
 
-.PHONY: lint-deps lint lint-swift lint-scripts size
+.PHONY: lint-deps lint lint-swift lint-scripts lint-warnings size
 
 SOURCES = Sources Tests Integration Benchmarks Fuzz Package.swift
 
@@ -11,7 +11,11 @@ lint-deps:
 	@[ -x .build/linters/bin/pip ] || python3 -m venv .build/linters
 	@.build/linters/bin/pip install --quiet --disable-pip-version-check $(LINTERS)
 
-lint: lint-swift lint-scripts
+lint: lint-swift lint-scripts lint-warnings ## checks the formatting and the scripts, and fails on a compiler's warning
+
+# In its own folder, because other flags would make the next `make test` compile everything again.
+lint-warnings: deps
+	FELT_WARNINGS_ARE_ERRORS=1 swift build --build-tests --scratch-path .build/lint -debug-info-format none
 
 lint-swift:
 	swift format lint --strict --recursive $(SOURCES)

@@ -1,16 +1,17 @@
 # Installs what the build and the tests need.
 
-.PHONY: deps test-deps ci-deps
+.PHONY: deps lab-deps test-deps ci-deps
 
 PACKAGES = libmnl-dev libsqlite3-dev pkg-config iproute2 iputils-ping nftables sqlite3 util-linux coreutils gcc python3 \
     dnsmasq-base socat
+# Tools that the labs of `make test` run. None of them has a service.
+LAB_PACKAGES = curl ethtool procps strace iptables conntrack musl-tools man-db mandoc
 # The container runtimes whose setup is documented, and the firewalls that affect them.
-CONTAINER_PACKAGES = containernetworking-plugins iptables podman netavark runc docker.io systemd-container busybox-static \
-    aardvark-dns lxd lxd-client dnsmasq-base ufw firewalld dbus
-# A browser for felt-web's page, and promtool for its metrics. man and mandoc for the manual pages.
-TEST_PACKAGES = $(PACKAGES) curl ethtool procps chromium fonts-dejavu-core prometheus man-db mandoc strace systemd \
-    wireguard-tools kmod conntrack musl-tools \
-    $(CONTAINER_PACKAGES)
+CONTAINER_PACKAGES = containernetworking-plugins podman netavark runc docker.io systemd-container busybox-static \
+    aardvark-dns lxd lxd-client ufw firewalld dbus
+# A browser for felt-web's page, and promtool for its metrics.
+TEST_PACKAGES = $(PACKAGES) $(LAB_PACKAGES) $(CONTAINER_PACKAGES) chromium fonts-dejavu-core prometheus systemd \
+    wireguard-tools kmod
 
 # Whether these packages are installed. `dpkg -s` also lists removed packages.
 INSTALLED = ! dpkg-query -W -f='$${db:Status-Status}\n' $(1) 2>&1 | grep -qvx installed
@@ -23,6 +24,12 @@ deps:
 	@for name in sqlite3 libmnl; do \
 	    sed "s|^Libs:|& -L$(STATIC)|" "$$(pkg-config --variable=pcfiledir $$name)/$$name.pc" >$(STATIC)/$$name.pc; \
 	done
+
+# The labs mount their machines' own ids over /etc/machine-id, which a container without systemd lacks.
+lab-deps: deps
+	@{ $(call INSTALLED,$(LAB_PACKAGES)); } || { apt-get update -qq && \
+	    apt-get install -y -qq --no-install-recommends $(LAB_PACKAGES); }
+	@[ -e /etc/machine-id ] || tr -d - </proc/sys/kernel/random/uuid >/etc/machine-id
 
 # RUNLEVEL=1 prevents the packages from starting their services.
 test-deps:

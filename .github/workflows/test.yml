@@ -27,7 +27,9 @@ jobs:
       - run: apt-get update && apt-get install -y make
       - uses: actions/checkout@v4
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: make test
+      - run: make test-all
+        env:
+          FELT_WARNINGS_ARE_ERRORS: 1
       - if: failure()
         uses: actions/upload-artifact@v4
         with:

@@ -1,10 +1,11 @@
 internal import Glibc
 internal import LeaseLedger
+internal import TestNeeds
 import TestSeed
 import Testing
 
 extension Integration {
-    @Suite(.serialized) struct DatagramTests {
+    @Suite(.serialized, .repeated(by: .freshSeeds)) struct DatagramTests {
         @Test func `invalid, truncated, altered and replayed datagrams are counted and dropped, and add no member`()
             async throws
         {

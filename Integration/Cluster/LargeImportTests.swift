@@ -1,8 +1,9 @@
+import TestNeeds
 import Testing
 
 extension Integration {
     /// Files near the limit of 64 MiB, with 256 MiB of address space.
-    @Suite(.serialized) struct LargeImportTests {
+    @Suite(.serialized, .needs(.releaseBuild)) struct LargeImportTests {
         private static let writer = #"""
             import base64, json, sys
             own = {"/n/config": '{"Network": "10.244.0.0/16", "Backend": {"Type": "vxlan"}}'}

@@ -1,11 +1,12 @@
 internal import Addressing
 internal import Glibc
+internal import TestNeeds
 import Testing
 
 extension Integration {
     /// Debian's MariaDB on one machine, and the guide's Compose project with nginx and Redis on another. The containers
     /// mount these programs from the machine.
-    @Suite(.serialized) struct ApplicationTests {
+    @Suite(.serialized, .needs(.runtimes, .applications)) struct ApplicationTests {
         private static let mounts =
             ["/usr:/usr:ro", "/usr/lib:/lib:ro"] + (fileExists("/lib64") ? ["/usr/lib64:/lib64:ro"] : [])
 

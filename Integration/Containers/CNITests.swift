@@ -1,10 +1,11 @@
 internal import Addressing
 internal import Glibc
+internal import TestNeeds
 import Testing
 
 extension Integration {
     /// Debian's containernetworking-plugins with the file that `feltd --cni-conf` maintains.
-    @Suite(.serialized) struct CNITests {
+    @Suite(.serialized, .needs(.runtimes)) struct CNITests {
         private func start(_ lab: Lab, backend: Backend, _ more: [String] = []) async throws -> [CNIPlugins] {
             lab.configure { $0.backend = backend }
             let plugins = lab.nodes.map { CNIPlugins(node: $0, path: "\($0.folder)/net.d/10-felt.conflist") }

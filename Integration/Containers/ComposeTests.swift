@@ -1,10 +1,11 @@
 internal import Addressing
 internal import ControlAPI
+internal import TestNeeds
 import Testing
 
 extension Integration {
     /// The real Compose on one machine, and a pod called db on another.
-    @Suite(.serialized) struct ComposeTests {
+    @Suite(.serialized, .needs(.runtimes, .programs("docker-compose", from: .newestRuntimes))) struct ComposeTests {
         private struct Site {
             let lab: Lab
             let resolvers: Resolvers

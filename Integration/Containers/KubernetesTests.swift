@@ -1,10 +1,11 @@
 internal import Addressing
 internal import ControlAPI
+internal import TestNeeds
 import Testing
 
 extension Integration {
     /// Two nodes of a real Kubernetes without pod CIDRs, set up as in the guide, and a third machine outside it.
-    @Suite(.serialized) struct KubernetesTests {
+    @Suite(.serialized, .needs(.runtimes, .programs("kubelet", "etcd", from: .applications))) struct KubernetesTests {
         @Test func `pods reach each other, services and other machines' containers, and have distinct names`()
             async throws
         {

@@ -1,10 +1,11 @@
 internal import Addressing
+internal import TestNeeds
 import Testing
 
 extension Integration {
     /// Debian's podman, Docker and systemd-nspawn on two nodes, set up as in Documentation/guide/containers.md.
     /// The images are one static program, made here.
-    @Suite(.serialized) struct RuntimeTests {
+    @Suite(.serialized, .needs(.runtimes)) struct RuntimeTests {
         private func machines(_ lab: Lab, _ more: [String] = []) async throws -> [Machine] {
             lab.configure { $0.extra = more }
             var machines: [Machine] = []
@@ -26,7 +27,7 @@ extension Integration {
             return String(try #require(address, "no address of \(subnet): \(command.report)"))
         }
 
-        @Test(arguments: ContainerRuntime.Kind.chosen)
+        @Test(.repeated(by: .newestRuntimes), arguments: ContainerRuntime.Kind.chosen)
         func
             `containers on a network of leasectl's are reached under their own addresses, whatever happens to their machine`(
                 kind: ContainerRuntime.Kind
@@ -89,7 +90,7 @@ extension Integration {
             }
         }
 
-        @Test(arguments: ContainerRuntime.Kind.chosen)
+        @Test(.repeated(by: .newestRuntimes), arguments: ContainerRuntime.Kind.chosen)
         func `containers keep their addresses with another MTU, and their host parts in another subnet`(
             kind: ContainerRuntime.Kind
         ) async throws {

@@ -1,5 +1,6 @@
 internal import Addressing
 internal import Glibc
+internal import TestNeeds
 import Testing
 
 extension Integration {
@@ -186,7 +187,7 @@ extension Integration {
             }
         }
 
-        @Test func `an idle feltd needs at most 8 MiB beside its code`() async throws {
+        @Test(.needs(.releaseBuild)) func `an idle feltd needs at most 8 MiB beside its code`() async throws {
             let lab = try await Lab.cluster(nodes: 2)
             for node in lab.nodes {
                 // The kernel can drop pages of code at any time, so they do not count.

@@ -1,5 +1,6 @@
 internal import ControlAPI
 internal import Glibc
+internal import TestNeeds
 import Testing
 
 extension Integration {
@@ -95,7 +96,8 @@ extension Integration {
 
     /// doctor's advice about feltd itself, and the programs that it needs.
     @Suite(.serialized) struct DoctorDaemonTests {
-        @Test func `a daemon that hangs, a tolerated setting, an old nft and a clock in 1970`() async throws {
+        @Test(.needs(.noSanitizer))
+        func `a daemon that hangs, a tolerated setting, an old nft and a clock in 1970`() async throws {
             let lab = try await Lab.cluster(nodes: 2)
             let (node, administrator) = (lab.nodes[0], lab.administrator)
             let key = try readText(lab.keyFile)

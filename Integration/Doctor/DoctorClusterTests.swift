@@ -1,6 +1,7 @@
 internal import Addressing
 internal import Agent
 internal import Glibc
+internal import TestNeeds
 import TestSupport
 import Testing
 
@@ -177,7 +178,7 @@ extension Integration {
             try await administrator.cure("store-unreadable", saying: ["felt.db"])
         }
 
-        @Test func `a disk that refuses writes`() async throws {
+        @Test(.needs(.noSanitizer)) func `a disk that refuses writes`() async throws {
             let lab = try Lab(nodes: 2)
             lab.configure()
             let (node, administrator) = (lab.nodes[0], lab.administrator)

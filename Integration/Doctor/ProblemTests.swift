@@ -1,6 +1,7 @@
 internal import Addressing
 internal import ControlAPI
 internal import Glibc
+internal import TestNeeds
 import Testing
 
 extension Node {
@@ -162,7 +163,7 @@ extension Integration {
         }
     }
 
-    @Suite(.serialized) struct ReinstallationTests {
+    @Suite(.serialized, .needs(.runtimes)) struct ReinstallationTests {
         @Test func `feltd up starts the watcher of names again after the package was removed and installed`()
             async throws
         {

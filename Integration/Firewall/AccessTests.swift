@@ -1,9 +1,10 @@
 internal import Glibc
+internal import TestNeeds
 import Testing
 
 extension Integration {
     /// Who reaches what on a machine with Docker and a firewall.
-    @Suite(.serialized) struct AccessTests {
+    @Suite(.serialized, .needs(.runtimes, .firewalls)) struct AccessTests {
         /// A sample, and every combination with the newer programs of FELT_RUNTIMES.
         static var setups: [(Firewall?, Backend)] {
             guard getenv("FELT_RUNTIMES") != nil else { return [(.ufw, .vxlan), (nil, .hostGateway)] }

@@ -1,6 +1,7 @@
 internal import Addressing
 internal import ControlAPI
 internal import Glibc
+internal import TestNeeds
 import Testing
 
 /// A managed cluster of a head office, which is its admin, and two shops. Each has a container with a mailbox.
@@ -100,7 +101,9 @@ extension Integration {
             }
         }
 
-        @Test(arguments: [(Backend.vxlan, nil), (.hostGateway, nil), (.vxlan, NFTFault.lacksPairs)])
+        @Test(
+            .repeated(by: .oldNFT),
+            arguments: [(Backend.vxlan, nil), (.hostGateway, nil), (.vxlan, NFTFault.lacksPairs)])
         func `a shop cannot borrow an address of hq, whatever the flags`(backend: Backend, nft: NFTFault?) async throws
         {
             let company = try await Company(

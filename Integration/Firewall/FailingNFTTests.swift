@@ -1,5 +1,6 @@
 internal import Addressing
 internal import Glibc
+internal import TestNeeds
 import Testing
 
 /// What a machine's nft does instead of its work.
@@ -245,7 +246,7 @@ extension Integration {
             }
         }
 
-        @Test func `a saved ruleset with Felt's table can be loaded again`() async throws {
+        @Test(.repeated(by: .oldNFT)) func `a saved ruleset with Felt's table can be loaded again`() async throws {
             let site = try await Site(flags: ["--ipv6"]) { _ in }
             try await site.expectOnlyMembers()
             try site.node.stop()

@@ -1,5 +1,6 @@
 internal import Addressing
 internal import Glibc
+internal import TestNeeds
 import Testing
 
 extension Integration {
@@ -10,8 +11,8 @@ extension Integration {
             #expect(arrived == open)
         }
 
-        @Test func `a tunnel takes only members' packets, with their own sources, for this node's subnet`() async throws
-        {
+        @Test(.repeated(by: .oldNFT))
+        func `a tunnel takes only members' packets, with their own sources, for this node's subnet`() async throws {
             let lab = try await Lab.cluster(nodes: 3)
             let (node, member) = (lab.nodes[0], lab.nodes[1])
             let pods = try lab.nodes.map { try $0.addPod() }

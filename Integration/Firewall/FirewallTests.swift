@@ -1,10 +1,11 @@
 internal import Addressing
+internal import TestNeeds
 import Testing
 
 extension Integration {
     /// Firewalls with the default configuration of their packages, enabled.
     @Suite(.serialized) struct FirewallTests {
-        @Test(arguments: Firewall.allCases, Backend.allCases)
+        @Test(.needs(.firewalls), arguments: Firewall.allCases, Backend.allCases)
         func `peers reach containers behind a firewall's defaults, unless feltd is told to leave other rules alone`(
             firewall: Firewall, backend: Backend
         ) async throws {
@@ -91,7 +92,7 @@ extension Integration {
             }
         }
 
-        @Test(arguments: Firewall.allCases)
+        @Test(.needs(.firewalls), arguments: Firewall.allCases)
         func `gossip's port opens on a second interface, unless the administrator closes that`(firewall: Firewall)
             async throws
         {
@@ -170,7 +171,7 @@ extension Integration {
             try await expect(reaches: false, "--iface keeps it closed")
         }
 
-        @Test(arguments: Firewall.allCases)
+        @Test(.needs(.firewalls), arguments: Firewall.allCases)
         func `doctor's rules let containers through a firewall that feltd leaves alone, and not into the machine`(
             firewall: Firewall
         ) async throws {

@@ -1,8 +1,9 @@
+import TestNeeds
 import Testing
 
 extension Integration {
     /// podman and LXD behind a firewall's defaults. `AccessTests` covers Docker.
-    @Suite(.serialized) struct FirewalledRuntimeTests {
+    @Suite(.serialized, .needs(.runtimes, .firewalls)) struct FirewalledRuntimeTests {
         @Test(arguments: [ContainerRuntime.Kind.podman, .lxd], Firewall.allCases)
         func `members reach a container and it reaches them, but a neighbour does not`(
             kind: ContainerRuntime.Kind, firewall: Firewall

@@ -1,3 +1,4 @@
+import TestNeeds
 import Testing
 
 extension Integration {
@@ -11,7 +12,7 @@ extension Integration {
     }
 }
 
-@Suite(.serialized, .timeLimit(.minutes(15)), LabScope()) struct WireGuardOutsideHostTests {
+@Suite(.serialized, .timeLimit(.minutes(15)), LabScope(), .needs(.wireGuard)) struct WireGuardOutsideHostTests {
     @Test func `a host reaches all containers through a member that admits and masquerades it`() async throws {
         try await expectEntryByMasquerading(.wireGuard)
     }

@@ -1,4 +1,5 @@
 internal import ControlAPI
+internal import TestNeeds
 import Testing
 
 extension Integration {
@@ -52,7 +53,8 @@ extension Integration {
             #expect(try shop.namespace.call(ShopLAN.till, 9_100) == lan.answer)
         }
 
-        @Test func `Felt's names resolve where a device is the DNS server`() async throws {
+        @Test(.needs(.programs("busybox", from: .testAll)))
+        func `Felt's names resolve where a device is the DNS server`() async throws {
             let lab = try await Lab.shops(1)
             let shop = lab.nodes[0]
             let lan = try await ShopLAN(behind: shop)

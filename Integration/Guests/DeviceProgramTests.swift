@@ -1,9 +1,10 @@
 internal import Glibc
+internal import TestNeeds
 import Testing
 
 extension Integration {
     /// Real programs as devices, and their clients in a container of another machine.
-    @Suite(.serialized) struct DeviceProgramTests {
+    @Suite(.serialized, .needs(.devicePrograms)) struct DeviceProgramTests {
         /// The folder with the Python package bacpypes3.
         private let bacnet = ["PYTHONPATH": getenv("FELT_BACNET").map { String(cString: $0) } ?? ""]
 

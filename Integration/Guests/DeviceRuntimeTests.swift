@@ -1,9 +1,10 @@
 internal import Glibc
+internal import TestNeeds
 import Testing
 
 extension Integration {
     /// Devices on a machine with a container runtime and a firewall.
-    @Suite(.serialized) struct DeviceRuntimeTests {
+    @Suite(.serialized, .needs(.runtimes, .firewalls)) struct DeviceRuntimeTests {
         /// A sample, and more with the programs of FELT_RUNTIMES.
         static var setups: [(ContainerRuntime.Kind, Firewall?, Backend)] {
             let sample: [(ContainerRuntime.Kind, Firewall?, Backend)] = [(.docker, .ufw, .auto)]

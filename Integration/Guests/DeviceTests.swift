@@ -1,4 +1,5 @@
 internal import ControlAPI
+internal import TestNeeds
 import Testing
 
 extension Integration {
@@ -48,7 +49,8 @@ extension Integration {
             for node in lab.nodes { try node.leasectl.must("routes", "--diff") }
         }
 
-        @Test func `a removal ends open connections, and the last one leaves no rule behind`() async throws {
+        @Test(.repeated(by: .oldNFT))
+        func `a removal ends open connections, and the last one leaves no rule behind`() async throws {
             let lab = try await Lab.shops(2)
             let (pod, shop) = (lab.nodes[0].pods[0].namespace, lab.nodes[1])
             let lan = try await ShopLAN(behind: shop)

@@ -1,4 +1,5 @@
 internal import ControlAPI
+internal import TestNeeds
 import Testing
 
 extension Node {
@@ -45,7 +46,8 @@ private struct Laptop {
 }
 
 /// Laptops and phones, on a kernel that has WireGuard.
-@Suite(.serialized, .timeLimit(.minutes(20)), LabScope()) struct WireGuardClientTests {
+@Suite(.serialized, .timeLimit(.minutes(20)), LabScope(), .needs(.wireGuard, .firewalls, .programs("busybox")))
+struct WireGuardClientTests {
     @Test func `a client reaches containers and devices, and nothing else`() async throws {
         let lab = try await Lab.shops(2)
         let hq = lab.nodes[0]

@@ -24,7 +24,6 @@ final class Lab {
 
     /// Makes the machines without starting anything on them. `LabScope` removes the lab at the end of the test.
     init(nodes count: Int) throws {
-        guard getuid() == 0 else { throw LabError("the integration tests make network namespaces: run them as root") }
         _ = Self.swept
         Self.count += 1
         prefix = "\(Leftovers.prefix)\(getpid())-\(Self.count)"

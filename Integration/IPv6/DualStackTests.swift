@@ -1,4 +1,5 @@
 internal import Addressing
+internal import TestNeeds
 import Testing
 
 extension Integration {
@@ -113,7 +114,7 @@ extension Integration {
             try await node.pods[0].exchanges(with: disabled.pods[0])
         }
 
-        @Test(arguments: [false, true])
+        @Test(.needs(.runtimes), arguments: [false, true])
         func `CNI's containers leave with the machine's address, unless their prefix is public`(isPublic: Bool)
             async throws
         {

@@ -1,5 +1,6 @@
 internal import Addressing
 internal import Glibc
+internal import TestNeeds
 import Testing
 
 extension Integration {
@@ -61,7 +62,7 @@ extension Integration {
         }
     }
 
-    @Suite(.serialized) struct IPv6RuntimeTests {
+    @Suite(.serialized, .needs(.runtimes, .firewalls)) struct IPv6RuntimeTests {
         @Test(arguments: [(ContainerRuntime.Kind.docker, Firewall.ufw), (.podman, .firewalld), (.lxd, .ufw)])
         func `a running container gains IPv6 and a name for it behind a firewall`(
             kind: ContainerRuntime.Kind, firewall: Firewall

@@ -1,4 +1,5 @@
 internal import Glibc
+internal import TestNeeds
 import Testing
 
 extension Lab {
@@ -138,7 +139,7 @@ extension Integration {
     }
 }
 
-@Suite(.serialized, .timeLimit(.minutes(15)), LabScope()) struct IPv6WireGuardTests {
+@Suite(.serialized, .timeLimit(.minutes(15)), LabScope(), .needs(.wireGuard)) struct IPv6WireGuardTests {
     @Test func `machines without a common family talk through a member, and never in cleartext`() async throws {
         let lab = try Lab.mixed()
         try await lab.joinByToken(.wireGuard, flags: ["--ipv6", "--require-encryption"])

@@ -1,10 +1,11 @@
 internal import Agent
 internal import Glibc
+internal import TestNeeds
 import Testing
 
 extension Integration {
     /// The manual pages, which are generated from the programs' own help.
-    @Suite(.serialized) struct ManualPageTests {
+    @Suite(.serialized, .needs(.programs("man", "mandoc"))) struct ManualPageTests {
         /// The pages that Packaging/scripts/install.sh generates.
         private static let pages: [(program: String, section: String, more: String?, name: String)] = [
             ("leasectl", "1", "leasectl.roff", "leasectl"), ("feltd", "8", "feltd.roff", "feltd"),

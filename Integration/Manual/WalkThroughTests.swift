@@ -1,7 +1,8 @@
+import TestNeeds
 import Testing
 
 extension Integration {
-    @Suite(.serialized) struct WalkThroughTests {
+    @Suite(.serialized, .needs(.runtimes)) struct WalkThroughTests {
         @Test func `the walk-through connects three machines of one LAN, also after their disks have died`()
             async throws
         {
@@ -10,7 +11,8 @@ extension Integration {
     }
 }
 
-@Suite(.serialized, .timeLimit(.minutes(30)), LabScope()) struct WireGuardWalkThroughTests {
+@Suite(.serialized, .timeLimit(.minutes(30)), LabScope(), .needs(.wireGuard, .runtimes))
+struct WireGuardWalkThroughTests {
     @Test func `the walk-through connects two shops behind NAT, also after their disks have died`() async throws {
         let lab = try Lab(nodes: 3)
         try lab.putBehindNAT(lab.nodes[1], .filtering)

@@ -1,5 +1,6 @@
 internal import ControlAPI
 internal import Glibc
+internal import TestNeeds
 import Testing
 
 /// The rows of the guide's table "Replace the admin". Each has a test below.
@@ -209,7 +210,7 @@ extension Integration {
     }
 }
 
-@Suite(.serialized, .timeLimit(.minutes(15)), LabScope()) struct WireGuardLostAdminTests {
+@Suite(.serialized, .timeLimit(.minutes(15)), LabScope(), .needs(.wireGuard)) struct WireGuardLostAdminTests {
     @Test func `pods behind NAT reach a rebuilt admin and each other through it`() async throws {
         let lab = try Lab(nodes: 3)
         let (admin, shops) = (lab.nodes[0], Array(lab.nodes.dropFirst()))

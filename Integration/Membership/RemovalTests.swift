@@ -1,5 +1,6 @@
 internal import ControlAPI
 internal import Glibc
+internal import TestNeeds
 import Testing
 
 extension Integration {
@@ -227,7 +228,7 @@ extension Lab {
     }
 }
 
-@Suite(.serialized, .timeLimit(.minutes(15)), LabScope()) struct WireGuardRemovalTests {
+@Suite(.serialized, .timeLimit(.minutes(15)), LabScope(), .needs(.wireGuard)) struct WireGuardRemovalTests {
     @Test func `enabling access loses no relayed packet, and a removed machine loses its tunnel`() async throws {
         let lab = try Lab(nodes: 3)
         for node in lab.nodes.dropFirst() { try lab.putBehindNAT(node, .symmetric) }

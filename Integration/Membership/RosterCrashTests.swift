@@ -1,10 +1,11 @@
 internal import ControlAPI
 internal import Glibc
+internal import TestNeeds
 import Testing
 
 extension Integration {
     /// Power cuts and full disks while a roster is written.
-    @Suite(.serialized) struct RosterCrashTests {
+    @Suite(.serialized, .needs(.noSanitizer)) struct RosterCrashTests {
         enum Write: CaseIterable {
             case enableOnAdmin, enableOnMember, removalOnAdmin, removalOnMember, recovery, join
         }

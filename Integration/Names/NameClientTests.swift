@@ -1,3 +1,4 @@
+import TestNeeds
 import Testing
 
 extension Integration {
@@ -44,7 +45,8 @@ extension Integration {
             #expect(server.status == nil)
         }
 
-        @Test func `systemd-resolved keeps asking for DNSSEC after a look-up of Felt's names`() async throws {
+        @Test(.needs(.resolved))
+        func `systemd-resolved keeps asking for DNSSEC after a look-up of Felt's names`() async throws {
             let lab = try Lab(nodes: 1)
             let node = lab.nodes[0]
             let machine = try await Machine(node)

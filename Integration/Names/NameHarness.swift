@@ -85,7 +85,7 @@ extension Node {
 
 extension Machine {
     /// `make test-deps` unpacks it there. Installed, it would take over the computer's own DNS.
-    private var resolvedRoot: String { "\(DocumentationPage.packageFolder)/.build/resolved" }
+    static let resolvedRoot = "\(DocumentationPage.packageFolder)/.build/resolved"
 
     /// Starts systemd-resolved as the machine's resolver, with the lab's DNS server behind it.
     /// - Parameter settings: a further line for resolved.conf.
@@ -96,14 +96,15 @@ extension Machine {
                 >/etc/systemd/resolved.conf
             echo nameserver 127.0.0.53 >/etc/resolv.conf
             mkdir -p /run/systemd
-            LD_LIBRARY_PATH=$(echo \#(resolvedRoot)/usr/lib/*/systemd) exec \#(resolvedRoot)/lib/systemd/systemd-resolved
+            root=\#(Self.resolvedRoot)
+            LD_LIBRARY_PATH=$(echo $root/usr/lib/*/systemd) exec $root/lib/systemd/systemd-resolved
             """#
         return try start(["sh", "-ec", script], log: node.logFile)
     }
 
     /// Prints a name's addresses as resolved's NSS module gives them.
     func askResolved(_ name: String) throws -> Command {
-        let getent = "LD_LIBRARY_PATH=$(echo \(resolvedRoot)/usr/lib/*-gnu) getent -s resolve ahostsv4 \(name)"
+        let getent = "LD_LIBRARY_PATH=$(echo \(Self.resolvedRoot)/usr/lib/*-gnu) getent -s resolve ahostsv4 \(name)"
         return try run(["sh", "-c", "\(getent) | cut -d' ' -f1 | uniq"])
     }
 }

@@ -1,9 +1,10 @@
+import TestNeeds
 import Testing
 
 extension Integration {
     /// Names beside other software that handles the machine's packets or queries.
     @Suite(.serialized) struct NameNeighbourTests {
-        @Test(arguments: Firewall.allCases)
+        @Test(.needs(.firewalls), arguments: Firewall.allCases)
         func `names resolve behind a firewall, also after it is reloaded`(firewall: Firewall) async throws {
             let lab = try Lab(nodes: 1)
             let (node, resolvers) = (lab.nodes[0], try Resolvers(in: lab))
@@ -24,7 +25,8 @@ extension Integration {
             #expect(services.allSatisfy { $0.status == nil })
         }
 
-        @Test func `names resolve through systemd-resolved, which keeps answering all others`() async throws {
+        @Test(.needs(.resolved))
+        func `names resolve through systemd-resolved, which keeps answering all others`() async throws {
             let lab = try Lab(nodes: 1)
             let (node, resolvers) = (lab.nodes[0], try Resolvers(in: lab))
             let machine = try await Machine(node)

@@ -1,5 +1,6 @@
 internal import ControlAPI
 internal import Glibc
+internal import TestNeeds
 import Testing
 
 extension Integration {
@@ -183,7 +184,8 @@ extension Integration {
             }
         }
 
-        @Test func `doctor resolves a real name, and says what keeps it from resolving`() async throws {
+        @Test(.repeated(by: .oldNFT))
+        func `doctor resolves a real name, and says what keeps it from resolving`() async throws {
             let lab = try Lab(nodes: 2)
             for node in lab.nodes { node.calledName = "shop.site\(node.index)" }
             try await lab.startCluster()

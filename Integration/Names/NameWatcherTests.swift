@@ -1,11 +1,12 @@
 internal import Addressing
 internal import ControlAPI
 internal import Glibc
+internal import TestNeeds
 import Testing
 
 extension Integration {
     /// Real runtimes on one machine. Their containers' names are checked on a second one.
-    @Suite(.serialized) struct NameWatcherTests {
+    @Suite(.serialized, .needs(.runtimes), .repeated(by: .newestRuntimes)) struct NameWatcherTests {
         @Test(arguments: ContainerRuntime.Kind.chosen)
         func `a container has its names while it runs, and resolves those of other machines`(
             kind: ContainerRuntime.Kind

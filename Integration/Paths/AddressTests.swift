@@ -1,6 +1,7 @@
 import Addressing
 import Agent
 import Glibc
+import TestNeeds
 import Testing
 
 extension Integration {
@@ -238,7 +239,7 @@ extension Integration {
     }
 }
 
-@Suite(.serialized, LabScope()) struct FormerJoinTests {
+@Suite(.serialized, LabScope(), .needs(.formerRelease)) struct FormerJoinTests {
     @Test func `the former release joins by a later address of a token`() async throws {
         let lab = try Lab(nodes: 3)
         let (first, second, former) = (lab.nodes[0], lab.nodes[1], lab.nodes[2])

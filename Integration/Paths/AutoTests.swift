@@ -1,4 +1,5 @@
 internal import Glibc
+internal import TestNeeds
 import Testing
 
 extension Lab {
@@ -276,7 +277,7 @@ extension Integration {
     }
 }
 
-@Suite(.serialized, .timeLimit(.minutes(15)), LabScope()) struct WireGuardAutoTests {
+@Suite(.serialized, .timeLimit(.minutes(15)), LabScope(), .needs(.wireGuard)) struct WireGuardAutoTests {
     @Test func `a machine that leaves the link encrypts from then on, and keeps its connections`() async throws {
         let lab = try Lab(nodes: 2)
         let (one, other) = (lab.nodes[0], lab.nodes[1])

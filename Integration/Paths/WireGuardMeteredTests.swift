@@ -1,7 +1,8 @@
+import TestNeeds
 import Testing
 
 /// Commands on machines with --metered. The path matrix has the bytes, the idle paths and the outages.
-@Suite(.serialized, .timeLimit(.minutes(15)), LabScope()) struct WireGuardMeteredTests {
+@Suite(.serialized, .timeLimit(.minutes(15)), LabScope(), .needs(.wireGuard)) struct WireGuardMeteredTests {
     /// The first node is public. The last is metered, and behind NAT.
     private func chain(nodes count: Int) throws -> Lab {
         let lab = try Lab(nodes: count)

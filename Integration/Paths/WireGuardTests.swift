@@ -1,8 +1,9 @@
 internal import Glibc
+internal import TestNeeds
 import Testing
 
 /// Encrypted tunnels, on a kernel that has WireGuard. `make wireguard-test` runs them on the test kernel.
-@Suite(.serialized, .timeLimit(.minutes(15)), LabScope()) struct WireGuardTests {
+@Suite(.serialized, .timeLimit(.minutes(15)), LabScope(), .needs(.wireGuard)) struct WireGuardTests {
     private static let device = "flannel-wg"
 
     /// Waits until every node routes to all others over WireGuard only.

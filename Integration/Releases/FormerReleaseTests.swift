@@ -1,26 +1,12 @@
 internal import Addressing
 internal import ControlAPI
 internal import Glibc
+internal import TestNeeds
 import Testing
 
-extension Binaries {
-    /// A program of the former release. `make former-release-test` builds it, and runs the suites with Former in their
-    /// names.
-    static func former(_ name: String) throws -> String {
-        guard let folder = getenv("FELT_FORMER_BIN_DIR") else {
-            throw LabError("run `make former-release-test`, or set FELT_FORMER_BIN_DIR to a former release's programs")
-        }
-        return "\(String(cString: folder))/\(name)"
-    }
-
-    /// Whether the former release is fe849b05 or later, which has reports and prepares an admin's recovery.
-    static func formerHasGuests() throws -> Bool {
-        try Command.run([former("leasectl"), "--help"]).output.contains("\n  device ")
-    }
-}
-
 /// Real programs of a former release in one cluster with the new ones.
-@Suite(.serialized, .timeLimit(.minutes(15)), LabScope()) struct FormerReleaseTests {
+@Suite(.serialized, .timeLimit(.minutes(15)), LabScope(), .needs(.formerRelease, .wireGuard))
+struct FormerReleaseTests {
     @Test(arguments: [Backend.vxlan, .hostGateway])
     func `a mixed cluster is upgraded in place without losing a packet`(backend: Backend) async throws {
         try await upgradeUnderTraffic(mixedCluster(backend.rawValue))
@@ -30,7 +16,8 @@ extension Binaries {
         try await upgradeUnderTraffic(mixedCluster(Backend.wireGuard.rawValue))
     }
 
-    @Test func `the former release joins a cluster with auto, passes it on, and takes it up when it is upgraded`()
+    @Test(.needs(.formerRelease(without: .access)))
+    func `the former release joins a cluster with auto, passes it on, and takes it up when it is upgraded`()
         async throws
     {
         let lab = try Lab(nodes: 3)
@@ -46,7 +33,8 @@ extension Binaries {
         try await waitRouted(lab.nodes[0], lab.nodes[1], over: "eth0")
     }
 
-    @Test func `doctor names the former release beside a metered machine`() async throws {
+    @Test(.needs(.formerRelease(without: .guests)))
+    func `doctor names the former release beside a metered machine`() async throws {
         let lab = try Lab(nodes: 3)
         lab.configure { ($0.backend, $0.join) = (.wireGuard, [lab.nodes[0].address]) }
         let (old, shop) = (lab.nodes[1], lab.nodes[2])
@@ -66,7 +54,8 @@ extension Binaries {
         try await upgrade(mixedCluster("alloc")) {}
     }
 
-    @Test func `the former release ignores names, and learns them with its upgrade`() async throws {
+    @Test(.needs(.formerRelease(without: .access)))
+    func `the former release ignores names, and learns them with its upgrade`() async throws {
         let lab = try await mixedCluster(Backend.vxlan.rawValue)
         try lab.nodes[1].publish("db")
         try await waitUntil("n1 skips messages", lab.nodes[0].leasectl.count("messagesSkipped")) { $0 > 3 }
@@ -79,7 +68,7 @@ extension Binaries {
         try await lab.waitConverged()
         let (old, new) = (lab.nodes[0], lab.nodes[1])
         let all = try new.leasectl.must("status", "--all")
-        let canReport = try Binaries.formerHasGuests()
+        let canReport = FormerFeature.guests.isPresent == true
         #expect(all.lines.count { $0.contains("unknown") } == (canReport ? 0 : 2), "\(all)")
         #expect(all.output.contains("its release cannot report") != canReport, "\(all)")
         #expect(try old.leasectl.run("status", "--all").errors.contains("too old") != canReport)
@@ -107,8 +96,8 @@ extension Binaries {
         try await pod.expectAnswer([], from: till)
     }
 
-    @Test func `access waits for the upgrade, and the former release does not start on a managed machine`() async throws
-    {
+    @Test(.needs(.formerRelease(without: .access)))
+    func `access waits for the upgrade, and the former release does not start on a managed machine`() async throws {
         let lab = try await mixedCluster(Backend.vxlan.rawValue)
         try await lab.waitConverged()
         let refused = try lab.nodes[1].leasectl.run("access", "enable")
@@ -122,8 +111,8 @@ extension Binaries {
         try await lab.waitRoster()
     }
 
-    @Test func `managed shops of the former release follow an approval, a restored admin and a new code`() async throws
-    {
+    @Test(.needs(.formerRelease(with: .access)))
+    func `managed shops of the former release follow an approval, a restored admin and a new code`() async throws {
         let (lab, code) = try await Lab.chain(nodes: 3)
         let (admin, shops) = (lab.nodes[0], Array(lab.nodes.dropFirst()))
         for shop in shops {
@@ -136,14 +125,15 @@ extension Binaries {
         try admin.leasectl.must("node", "approve", id, "--undo-removal")
         try await lab.expectMail(to: shops[1], from: [admin, shops[0]], arrives: [admin, shops[0]])
         let isPrepared = try admin.doctor().finding("recovery-unprepared") == nil
-        #expect(try isPrepared == Binaries.formerHasGuests())
+        #expect(isPrepared == FormerFeature.guests.isPresent)
         let result: AccessResult = try admin.leasectl.decode(
             admin.leasectl.run("-o", "json", "access", "recover", "--new-code", "--wait", "-", input: code))
         try await lab.waitRoster()
         try await lab.restoreAdminFromOldBackup(code: #require(result.recoveryCode))
     }
 
-    @Test func `doctor's upgrade of managed shops prepares the admin's recovery, and ends the mix`() async throws {
+    @Test(.needs(.formerRelease(with: .access), .formerRelease(without: .guests)))
+    func `doctor's upgrade of managed shops prepares the admin's recovery, and ends the mix`() async throws {
         let (lab, _) = try await Lab.chain(nodes: 3)
         let (shops, administrator) = (Array(lab.nodes.dropFirst()), lab.administrator)
         for shop in shops {

@@ -1,9 +1,10 @@
 internal import Glibc
+internal import TestNeeds
 import Testing
 
 extension Integration {
     /// A killed node still knows which owners are absent, and for how long.
-    @Suite(.serialized) struct AbsenceTests {
+    @Suite(.serialized, .needs(.noSanitizer)) struct AbsenceTests {
         /// A lab in which this many owners hold all subnets, and one more node has found none.
         private func exhausted(owners: Int, reclaimAfter seconds: Int) async throws -> (Lab, owners: [Node], Node) {
             let lab = try Lab(nodes: owners + 1)

@@ -1,10 +1,11 @@
 internal import Glibc
+internal import TestNeeds
 import Testing
 
 extension Integration {
     /// Machines without a battery-backed clock boot in 1970. Other clocks are set, rightly or wrongly, while feltd
     /// runs.
-    @Suite(.serialized) struct ClockTests {
+    @Suite(.serialized, .needs(.noSanitizer)) struct ClockTests {
         @Test func `the wall clock decides nothing: 1970, 2100, and jumps at any time`() async throws {
             let lab = try Lab(nodes: 3)
             lab.configure()

@@ -1,5 +1,6 @@
 internal import Glibc
 internal import LeaseLedger
+internal import TestNeeds
 import TestSeed
 import Testing
 
@@ -35,7 +36,7 @@ struct Database {
 extension Integration {
     /// kill -9 and power loss at every write, with real processes and files. FELT_CRASHES sets the total number of
     /// crashes. The default takes about a minute.
-    @Suite(.serialized) struct StoreCrashTests {
+    @Suite(.serialized, .needs(.noSanitizer), .repeated(by: .freshSeeds)) struct StoreCrashTests {
         private static let batch = 25
         private static let batches = max(1, (getenv("FELT_CRASHES").flatMap { Int(String(cString: $0)) } ?? 150) / 50)
 

@@ -1,9 +1,10 @@
 internal import Glibc
+internal import TestNeeds
 import Testing
 
 extension Integration {
     /// The disk is full or read-only, or the database is replaced while the daemon runs.
-    @Suite(.serialized) struct StoreDiskTests {
+    @Suite(.serialized, .needs(.noSanitizer)) struct StoreDiskTests {
         private func problem(of node: Node) throws -> String? { try node.leasectl.status().store?.problem }
 
         /// The ways to make writes fail, and the words that feltd reports for each.

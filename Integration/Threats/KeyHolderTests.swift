@@ -1,11 +1,13 @@
 internal import Gossip
 internal import LeaseLedger
+internal import TestNeeds
 import Testing
 
 extension Integration {
     /// What Documentation/internals/threat-model.md says about an attacker who has the cluster's key.
     @Suite(.serialized) struct KeyHolderTests {
-        @Test func `an endless stream of made-up members is bounded and reported, and a real node still joins`()
+        @Test(.needs(.releaseBuild))
+        func `an endless stream of made-up members is bounded and reported, and a real node still joins`()
             async throws
         {
             let lab = try Lab(nodes: 3)

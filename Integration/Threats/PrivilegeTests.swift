@@ -1,4 +1,5 @@
 internal import Glibc
+internal import TestNeeds
 import Testing
 
 extension Integration {
@@ -26,7 +27,8 @@ extension Integration {
             #expect(try lab.nodes[0].namespace.run("nft", "list", "tables").output.contains("felt"))
         }
 
-        @Test func `feltd makes no system call that its unit's filter refuses`() async throws {
+        @Test(.needs(.systemd, .releaseBuild))
+        func `feltd makes no system call that its unit's filter refuses`() async throws {
             let allowed = try SystemdUnit("feltd.service").allowedSystemCalls()
             #expect(allowed.contains("sendmsg") && allowed.contains("fchown") && !allowed.contains("mount"))
             let lab = try Lab(nodes: 2)
@@ -57,7 +59,7 @@ extension Integration {
             return !name.isEmpty && name.allSatisfy { $0.isLetter || $0.isNumber || $0 == "_" } ? String(name) : nil
         }
 
-        @Test(arguments: [("feltd.service", 25), ("felt-web.service", 15)])
+        @Test(.needs(.systemd), arguments: [("feltd.service", 25), ("felt-web.service", 15)])
         func `systemd-analyze rates the exposure of each unit as low`(name: String, tenths: Int) throws {
             let options = ["--offline=yes", "--no-pager", "--threshold=\(tenths)"]
             try Command.mustRun(["systemd-analyze", "security"] + options + [SystemdUnit.path(name)])

@@ -1,10 +1,11 @@
 internal import ControlAPI
+internal import TestNeeds
 internal import TestSupport
 import Testing
 
 extension Integration {
     /// The page in a real browser. The screenshots stay in .build/screenshots for people to check.
-    @Suite(.serialized) struct WebPageTests {
+    @Suite(.serialized, .needs(.browser)) struct WebPageTests {
         @Test(arguments: [3, 200]) func `the page is drawn, light and dark, wide and on a phone`(size: Int) async throws
         {
             var cluster = FakeCluster(size: size)

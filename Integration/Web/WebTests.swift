@@ -1,11 +1,13 @@
 internal import ControlAPI
+internal import TestNeeds
 internal import TestSupport
 import Testing
 
 extension Integration {
     /// felt-web with a real feltd, and with hostile requests.
     @Suite(.serialized) struct WebTests {
-        @Test func `with a real feltd the metrics parse, and /ready follows feltd down and up again`() async throws {
+        @Test(.needs(.promtool))
+        func `with a real feltd the metrics parse, and /ready follows feltd down and up again`() async throws {
             let lab = try Lab(nodes: 2)
             let node = lab.nodes[0]
             let web = try await WebServer(beside: node)
@@ -54,7 +56,8 @@ extension Integration {
             try await waitUntil("felt-web is ready again", web.get("/readyz").status) { $0 == 200 }
         }
 
-        @Test func `the alert rules are valid, fire for lasting faults, and ignore passing ones`() throws {
+        @Test(.needs(.promtool))
+        func `the alert rules are valid, fire for lasting faults, and ignore passing ones`() throws {
             let folder = "\(DocumentationPage.packageFolder)/Packaging/prometheus"
             try Command.mustRun(["promtool", "check", "rules", "--lint-fatal", "\(folder)/alerts.yml"])
             try Command.mustRun(["promtool", "test", "rules", "\(folder)/alerts.test.yml"])

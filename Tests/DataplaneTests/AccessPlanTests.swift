@@ -1,6 +1,7 @@
 import Addressing
 import LeaseLedger
 import NetworkTestSupport
+import TestNeeds
 import Testing
 
 @testable import Dataplane
@@ -49,7 +50,7 @@ import Testing
         #expect(grants(try plan([rule(.group("shops"))], peers)) == wanted)
     }
 
-    @Test(arguments: ["10.128.0.0/24", nil])
+    @Test(.needs(.namespaces), arguments: ["10.128.0.0/24", nil])
     func `the kernel takes a rule for each of 250 peers, and a second check changes nothing`(subnet: String?) throws {
         let node = try configuration(network: "10.128.0.0/14", ownSubnet: subnet)
         let rules = try (1...250).map { try rule(.machine(NodeID(bits: UInt128($0))), "tcp/\($0)", "udp", "icmp") }
@@ -63,7 +64,8 @@ import Testing
         }
     }
 
-    @Test func `the barrier is written once, and only its own network's cleanup removes it`() throws {
+    @Test(.needs(.namespaces))
+    func `the barrier is written once, and only its own network's cleanup removes it`() throws {
         let table = AccessRules(try plan([], []), try configuration(), probePort: 8_473)
         try inPrivateNamespace {
             for _ in 0..<2 { try AccessTableKeeper(instance: .unnamed).close(table, on: Interfaces(exits: ["eth0"])) }

@@ -1,6 +1,7 @@
 import Addressing
 import LeaseLedger
 import NetworkTestSupport
+import TestNeeds
 import Testing
 
 @testable import Dataplane
@@ -158,7 +159,7 @@ import Testing
     }
 }
 
-@Suite struct TrafficRulesTests {
+@Suite(.needs(.namespaces)) struct TrafficRulesTests {
     @Test func `nft accepts the firewall rules, loads them again, and deletes them completely`() throws {
         try inPrivateNamespace {
             var rules = TrafficRules(

@@ -2,11 +2,12 @@ import Addressing
 import LeaseLedger
 import Netlink
 import NetworkTestSupport
+import TestNeeds
 import Testing
 
 @testable import Dataplane
 
-@Suite struct DriverTests {
+@Suite(.needs(.namespaces)) struct DriverTests {
     @Test func `containers are found on a bridge, and behind a route of their own before they send anything`() throws {
         try withDriver { _ in
             let subnet = try IPv4Block(parsing: "10.244.89.0/24")

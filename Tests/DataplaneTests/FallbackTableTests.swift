@@ -2,6 +2,7 @@ import Addressing
 import LeaseLedger
 import Netlink
 import NetworkTestSupport
+import TestNeeds
 import Testing
 
 @testable import Dataplane
@@ -50,7 +51,9 @@ import Testing
         return all
     }
 
-    @Test(arguments: IPFamily.allCases) func `netlink and nft write the same table`(family: IPFamily) throws {
+    @Test(.needs(.namespaces), arguments: IPFamily.allCases) func `netlink and nft write the same table`(
+        family: IPFamily
+    ) throws {
         try inPrivateNamespace {
             for contents in try allRules(family).map(\.contents) {
                 try contents.load(as: "felt")
@@ -67,7 +70,8 @@ import Testing
         }
     }
 
-    @Test func `a table for thousands of members and hundreds of bridges is written at once`() throws {
+    @Test(.needs(.namespaces))
+    func `a table for thousands of members and hundreds of bridges is written at once`() throws {
         try inPrivateNamespace {
             var rules = try allRules(.v4)[0]
             rules.interfaces.guarded = (0..<400).map { "br\($0)" }
@@ -79,7 +83,7 @@ import Testing
         }
     }
 
-    @Test func `a refusal names its rule and leaves the table as it was`() throws {
+    @Test(.needs(.namespaces)) func `a refusal names its rule and leaves the table as it was`() throws {
         try inPrivateNamespace {
             let good = try allRules(.v4)[0].contents
             try good.write(as: "felt") { _ in [] }
@@ -92,7 +96,7 @@ import Testing
         }
     }
 
-    @Test func `without counters and NAT a table drops what it dropped before`() throws {
+    @Test(.needs(.namespaces)) func `without counters and NAT a table drops what it dropped before`() throws {
         try inPrivateNamespace {
             let whole = try allRules(.v4)[0].contents
             try whole.leavingOut([.counters, .chain("postrtg"), .chain("sources")]).write(as: "felt") { _ in [] }
@@ -112,7 +116,7 @@ import Testing
         #expect(((try? failure.get()) != nil) == rule.isEmpty)
     }
 
-    @Test(arguments: [false, true])
+    @Test(.needs(.namespaces, .programs("python3")), arguments: [false, true])
     func `WireGuard's packets reach the device with and without a checksum`(overNetlink: Bool) throws {
         try withUnderlay {
             var rules = TrafficRules(network: try block("10.244.0.0/16"), ownSubnet: nil)
@@ -146,7 +150,8 @@ import Testing
         }
     }
 
-    @Test func `WireGuard's packets reach the device over IPv6 after conntrack has summed them`() throws {
+    @Test(.needs(.namespaces, .programs("python3")))
+    func `WireGuard's packets reach the device over IPv6 after conntrack has summed them`() throws {
         try withUnderlay {
             var rules = TrafficRules(network: try block("10.244.0.0/16"), ownSubnet: nil)
             rules.network = try AnyIPBlock(parsing: "fd44::/48")

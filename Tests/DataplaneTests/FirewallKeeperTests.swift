@@ -3,11 +3,12 @@ import LeaseLedger
 import Netlink
 import NetworkTestSupport
 import POSIX
+import TestNeeds
 import Testing
 
 @testable import Dataplane
 
-@Suite struct FirewallKeeperTests {
+@Suite(.needs(.namespaces)) struct FirewallKeeperTests {
     private func rules(_ subnet: String = "10.244.89.0/24") throws -> TrafficRules {
         TrafficRules(network: try block("10.244.0.0/16"), ownSubnet: try block(subnet), keepsSources: true)
     }

@@ -2,12 +2,13 @@ import Addressing
 import LeaseLedger
 import Netlink
 import NetworkTestSupport
+import TestNeeds
 import Testing
 
 @testable import Dataplane
 
 /// Taking over the routes that flanneld leaves in the kernel (without protocol and metric), and handing them back.
-@Suite struct FlannelRouteTests {
+@Suite(.needs(.namespaces)) struct FlannelRouteTests {
     /// Flannel's route to a subnet, in the syntax of `ip route`.
     private static func route(_ number: Int, _ backend: BackendKind) -> String {
         let machine = number == 78 ? "192.168.50.2" : "192.168.50.3"

@@ -2,11 +2,12 @@ import Addressing
 import LeaseLedger
 import Netlink
 import NetworkTestSupport
+import TestNeeds
 import Testing
 
 @testable import Dataplane
 
-@Suite struct OptionTests {
+@Suite(.needs(.namespaces)) struct OptionTests {
     @Test func `a foreign route that ranks after ours stays, and one that ranks before it is removed`() throws {
         try withDriver { driver in
             let peers = try onePeer()

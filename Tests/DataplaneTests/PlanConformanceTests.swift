@@ -1,6 +1,7 @@
 import Addressing
 import LeaseLedger
 import NetworkTestSupport
+import TestNeeds
 import Testing
 
 @testable import Dataplane
@@ -220,7 +221,7 @@ import Testing
         #expect(try node.path().mtu == 1_280)
     }
 
-    @Test(arguments: [BackendKind.vxlan, .hostGateway])
+    @Test(.needs(.namespaces), arguments: [BackendKind.vxlan, .hostGateway])
     func `the route of a narrow path has an MTU and an MSS until the path is wide again`(backend: BackendKind) throws {
         try withDriver { driver in
             let (wanted, wide) = (try configuration(backend), try onePeer(backend))
@@ -235,7 +236,8 @@ import Testing
         }
     }
 
-    @Test func `the kernel takes an IPv6 route and neighbour, and returns them as they were sent`() throws {
+    @Test(.needs(.namespaces))
+    func `the kernel takes an IPv6 route and neighbour, and returns them as they were sent`() throws {
         try withDriver { driver in
             let report = try driver.reconcile(try configuration(), try onePeer())
             let (plan, device) = (try #require(report.plan), try #require(report.devices[.vxlan]))

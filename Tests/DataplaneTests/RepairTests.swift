@@ -1,12 +1,13 @@
 import Addressing
 import LeaseLedger
 import NetworkTestSupport
+import TestNeeds
 import Testing
 
 @testable import Dataplane
 @testable import Netlink
 
-@Suite struct RepairTests {
+@Suite(.needs(.namespaces)) struct RepairTests {
     /// Everything that the data plane puts into the kernel, without values that change when the device is made again.
     private static let state = """
         ip -d link show flannel.1 | sed 's/^[0-9]*: //; s/qlen.*//'; ip -4 addr show flannel.1 | sed 's/^[0-9]*: //; s/qlen.*//'

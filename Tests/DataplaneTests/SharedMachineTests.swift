@@ -3,12 +3,13 @@ import Glibc
 import LeaseLedger
 import Netlink
 import NetworkTestSupport
+import TestNeeds
 import Testing
 
 @testable import Dataplane
 
 /// Several networks in one kernel.
-@Suite struct SharedMachineTests {
+@Suite(.needs(.namespaces)) struct SharedMachineTests {
     private static let state = """
         ip -d link show type vxlan; ip -4 addr; ip route; ip neigh show nud permanent; bridge fdb show
         """

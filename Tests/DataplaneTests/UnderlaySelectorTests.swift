@@ -1,5 +1,6 @@
 import Addressing
 import NetworkTestSupport
+import TestNeeds
 import Testing
 
 @testable import Dataplane
@@ -141,7 +142,7 @@ import Testing
         #expect(try selector.select(request).address.family == expected)
     }
 
-    @Test func `a seed that is this machine leads to no other`() throws {
+    @Test(.needs(.namespaces)) func `a seed that is this machine leads to no other`() throws {
         try withUnderlay {
             let own: AnyIPAddress = try address("192.168.50.1")
             #expect(try UnderlaySelector.select(UnderlayRequest(seeds: [own])) == eth0())
@@ -150,7 +151,7 @@ import Testing
         }
     }
 
-    @Test func `the interfaces of a real namespace are read`() throws {
+    @Test(.needs(.namespaces)) func `the interfaces of a real namespace are read`() throws {
         try withUnderlay {
             #expect(try UnderlaySelector.select(UnderlayRequest()) == eth0())
             try shell(

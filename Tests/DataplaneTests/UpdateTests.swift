@@ -3,6 +3,7 @@ import DataPath
 import LeaseLedger
 import Netlink
 import NetworkTestSupport
+import TestNeeds
 import TestSeed
 import Testing
 
@@ -10,7 +11,7 @@ import Testing
 
 /// The work for one peer's change visits that peer alone, and has the same result as the work for all.
 @Suite struct UpdateTests {
-    @Test(arguments: [BackendKind.vxlan, .hostGateway])
+    @Test(.needs(.namespaces), arguments: [BackendKind.vxlan, .hostGateway])
     func `an update leaves nothing for a whole reconciliation`(backend: BackendKind) throws {
         try withDriver { driver in
             let (wanted, two) = (try configuration(backend), try twoPeers(backend))
@@ -26,7 +27,7 @@ import Testing
         }
     }
 
-    @Test func `one peer's change derives and plans that peer alone`() throws {
+    @Test(.needs(.namespaces)) func `one peer's change derives and plans that peer alone`() throws {
         var table = RecordTable()
         for node in UInt64(2)...150 { _ = table.merge(try record(node, subnet: node + 100, .confirmed)) }
         var wanted = try input(table)
@@ -75,7 +76,7 @@ import Testing
         #expect(followed == whole)
     }
 
-    @Test(arguments: [BackendKind.vxlan, .hostGateway])
+    @Test(.needs(.namespaces), arguments: [BackendKind.vxlan, .hostGateway])
     func `updates of peers that clash leave nothing for a whole reconciliation`(backend: BackendKind) throws {
         try withDriver { driver in
             var random = SplitMix64(seed: testSeed)
@@ -101,7 +102,7 @@ import Testing
         }
     }
 
-    @Test func `an address stays in the sets for as long as any member has it`() throws {
+    @Test(.needs(.namespaces)) func `an address stays in the sets for as long as any member has it`() throws {
         try inPrivateNamespace {
             let (own, sets) = (try configuration(), MemberSets())
             var rules = TrafficRules(network: try block("10.244.0.0/16"), ownSubnet: own.ownSubnet)

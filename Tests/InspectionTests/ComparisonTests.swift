@@ -1,10 +1,11 @@
 import LeaseLedger
 import NetworkTestSupport
+import TestNeeds
 import Testing
 
 @testable import Inspection
 
-@Suite struct ComparisonTests {
+@Suite(.needs(.namespaces)) struct ComparisonTests {
     @Test func `a kernel in sync has a row for each entry, and no difference`() throws {
         try inPrivateNamespace {
             let fixture = try Fixture(.vxlan)

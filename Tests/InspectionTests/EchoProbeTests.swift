@@ -1,5 +1,6 @@
 import Addressing
 import NetworkTestSupport
+import TestNeeds
 import Testing
 
 @testable import Inspection
@@ -7,7 +8,7 @@ import Testing
 @Suite struct EchoProbeTests {
     private let target = AnyIPAddress.v4(IPv4Address(bits: 0x7F00_0001))
 
-    @Test func `an address of this machine answers, and the round trip is measured`() throws {
+    @Test(.needs(.namespaces)) func `an address of this machine answers, and the round trip is measured`() throws {
         try inPrivateNamespace {
             try shell("ip link set lo up")
             let result = EchoProbe.run(to: target, limit: 5)
@@ -15,7 +16,7 @@ import Testing
         }
     }
 
-    @Test func `no answer and a refusal are distinguished, within the limit`() throws {
+    @Test(.needs(.namespaces)) func `no answer and a refusal are distinguished, within the limit`() throws {
         try inPrivateNamespace {
             try shell("ip link set lo up; ip route add unreachable 192.0.2.1")
             let refused = EchoProbe.run(to: try AnyIPAddress(parsing: "192.0.2.1"), limit: 5)

@@ -2,11 +2,12 @@ import Addressing
 import ControlAPI
 import LeaseLedger
 import NetworkTestSupport
+import TestNeeds
 import Testing
 
 @testable import Inspection
 
-@Suite struct TracerTests {
+@Suite(.needs(.namespaces)) struct TracerTests {
     @Test func `a tunnel has four steps, shown as iproute2 shows them`() throws {
         try inPrivateNamespace {
             let trace = try Fixture(.vxlan).trace("10.244.94.7")

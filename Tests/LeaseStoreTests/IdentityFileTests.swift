@@ -1,6 +1,7 @@
 import Glibc
 import NetworkTestSupport
 import POSIX
+import TestNeeds
 import Testing
 
 @testable import LeaseStore
@@ -52,7 +53,7 @@ import Testing
         #expect(#expect(throws: IdentityError.self) { try file.read() }?.kind == .exposed(mode: mode))
     }
 
-    @Test func `an identity of another user is refused unless the reader is root`() throws {
+    @Test(.needs(.root)) func `an identity of another user is refused unless the reader is root`() throws {
         try file.create(identity)
         chown(file.path, 12_345, 12_345)
         #expect(#expect(throws: IdentityError.self) { try file.read() }?.kind == .foreignOwner(uid: 12_345))

@@ -2,6 +2,7 @@ import Glibc
 import LeaseLedger
 import NetworkTestSupport
 import POSIX
+import TestNeeds
 import Testing
 
 @testable import LeaseStore
@@ -59,7 +60,8 @@ import Testing
         }
     }
 
-    @Test func `a full disk is a temporary error, and no committed data is lost`() throws {
+    @Test(.needs(.root, .programs("mount")))
+    func `a full disk is a temporary error, and no committed data is lost`() throws {
         try withFileSystem("size=400k") { path in
             let store = try LeaseStore(stateDirectory: path)
             try store.commitOwn(try Sample.own(sequence: 7))
@@ -86,7 +88,8 @@ import Testing
         }
     }
 
-    @Test func `a disk without room for a database refuses it and keeps no partial file`() throws {
+    @Test(.needs(.root, .programs("mount")))
+    func `a disk without room for a database refuses it and keeps no partial file`() throws {
         try withFileSystem("size=12k") { path in
             let error = #expect(throws: StoreError.self) { try LeaseStore(stateDirectory: path) }
             #expect(error?.kind == .diskFull)
@@ -98,7 +101,9 @@ import Testing
         }
     }
 
-    @Test(arguments: [["felt.db"], ["felt.db", "felt.db-wal"], ["felt.db", "felt.db-wal", "felt.db-shm"]])
+    @Test(
+        .needs(.root, .programs("mount")),
+        arguments: [["felt.db"], ["felt.db", "felt.db-wal"], ["felt.db", "felt.db-wal", "felt.db-shm"]])
     func `a read-only disk is refused for the daemon, but the reader can use it`(files: [String]) throws {
         let source = try TemporaryDirectory()
         let store = try LeaseStore(stateDirectory: source.path)

@@ -21,7 +21,7 @@ struct LeasectlRun {
             environment: environment.merging(["PATH": "/usr/bin:/bin", "SHELL": "/bin/sh"]) { mine, _ in mine })
     }
 
-    /// `make test` names the release build, which starts much faster.
+    /// CI names the release build, which starts much faster.
     static let program = getenv("FELT_BIN_DIR").map { String(cString: $0) + "/leasectl" } ?? debugProgram
 
     /// The program in the same folder as the tests. It checks the declarations of all commands when it starts.

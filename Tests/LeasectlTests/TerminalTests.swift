@@ -1,3 +1,4 @@
+import TestNeeds
 import TestSupport
 import Testing
 
@@ -56,10 +57,12 @@ import Testing
         return result
     }
 
-    @Test(arguments: [
-        "list", "list -w", "get alpha", "members", "status", "events", "explain alpha", "key list",
-        "trace 10.244.200.9", "top --once", "watch",
-    ])
+    @Test(
+        .needs(.programs("/usr/bin/script")),
+        arguments: [
+            "list", "list -w", "get alpha", "members", "status", "events", "explain alpha", "key list",
+            "trace 10.244.200.9", "top --once", "watch",
+        ])
     func `a table with states is coloured on a terminal, and has the same words without colour`(command: String) throws
     {
         let feltd = try Self.feltd()
@@ -81,7 +84,7 @@ import Testing
         #expect(!intoPipe.output.contains(Self.escape), "\(intoPipe)")
     }
 
-    @Test(arguments: ["json", "jsonl", "yaml", "name"])
+    @Test(.needs(.programs("/usr/bin/script")), arguments: ["json", "jsonl", "yaml", "name"])
     func `output for programs is never coloured`(format: String) throws {
         let feltd = try Self.feltd()
         for command in ["list", "members", "status", "events", "key list"] {
@@ -91,14 +94,16 @@ import Testing
         }
     }
 
-    @Test func `an empty NO_COLOR has no effect`() throws {
+    @Test(.needs(.programs("/usr/bin/script"))) func `an empty NO_COLOR has no effect`() throws {
         let feltd = try Self.feltd()
         let line = "\(LeasectlRun.program) list --socket \(feltd.path)"
         let run = try LeasectlRun(onTerminal: line, environment: ["TERM": "xterm", "NO_COLOR": ""])
         #expect(run.output.contains(Self.escape), "\(run)")
     }
 
-    @Test(arguments: ["move alpha --wait", "key use b53ae5d6 --wait", "key add --generate --wait"])
+    @Test(
+        .needs(.programs("/usr/bin/script")),
+        arguments: ["move alpha --wait", "key use b53ae5d6 --wait", "key add --generate --wait"])
     func `progress is shown on a terminal in one line that is erased at the end, and nowhere else`(command: String)
         throws
     {

@@ -1,10 +1,13 @@
 import NetworkTestSupport
+import TestNeeds
 import Testing
 
 @testable import Netlink
 
 @Suite struct FirewallMonitorTests {
-    @Test(arguments: ["delete table ip felt", "flush ruleset", "add chain ip felt more", "flush table ip felt"])
+    @Test(
+        .needs(.namespaces),
+        arguments: ["delete table ip felt", "flush ruleset", "add chain ip felt more", "flush table ip felt"])
     func `a change of Felt's table is reported`(change: String) throws {
         try inPrivateNamespace {
             try shell("nft add table ip felt; nft add chain ip felt c; nft add rule ip felt c accept")

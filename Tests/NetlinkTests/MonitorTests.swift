@@ -1,6 +1,7 @@
 import Addressing
 import Glibc
 import NetworkTestSupport
+import TestNeeds
 import Testing
 
 @testable import Netlink
@@ -16,7 +17,7 @@ import Testing
         }
     }
 
-    @Test func `changes by other programs are reported`() throws {
+    @Test(.needs(.namespaces)) func `changes by other programs are reported`() throws {
         try withUnderlay {
             let monitor = try NetlinkMonitor()
             try shell("ip link add vx0 type vxlan id 3 dstport 8472 dev eth0 nolearning; ip link set vx0 up")
@@ -42,7 +43,7 @@ import Testing
         }
     }
 
-    @Test func `lost notifications are reported as an overrun`() throws {
+    @Test(.needs(.namespaces)) func `lost notifications are reported as an overrun`() throws {
         try withUnderlay {
             let monitor = try NetlinkMonitor()
             var socket = try NetlinkSocket()

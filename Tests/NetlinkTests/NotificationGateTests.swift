@@ -1,10 +1,11 @@
 import Addressing
 import NetworkTestSupport
+import TestNeeds
 import Testing
 
 @testable import Netlink
 
-@Suite struct NotificationGateTests {
+@Suite(.needs(.namespaces)) struct NotificationGateTests {
     /// The notifications that pass until the MTU of peer0 changes, as text.
     private func heard(on monitor: borrowing NetlinkMonitor) throws -> [String] {
         try shell("ip link set peer0 mtu 1400")

@@ -1,6 +1,7 @@
 import Addressing
 import Glibc
 import NetworkTestSupport
+import TestNeeds
 import Testing
 
 @testable import Netlink
@@ -24,7 +25,7 @@ import Testing
         return try #require(try socket.link(index: made.index))
     }
 
-    @Test func `a tunnel is created, read back, changed and deleted`() throws {
+    @Test(.needs(.namespaces)) func `a tunnel is created, read back, changed and deleted`() throws {
         try withUnderlay {
             var socket = try NetlinkSocket()
             let tunnel = try makeTunnel(&socket)
@@ -36,7 +37,7 @@ import Testing
         }
     }
 
-    @Test func `entries are written, read back, filtered and removed`() throws {
+    @Test(.needs(.namespaces)) func `entries are written, read back, filtered and removed`() throws {
         try withUnderlay {
             var socket = try NetlinkSocket()
             let tunnel = try makeTunnel(&socket)
@@ -72,7 +73,8 @@ import Testing
         }
     }
 
-    @Test func `thousands of errors are matched to their objects and do not stop the other changes`() throws {
+    @Test(.needs(.namespaces))
+    func `thousands of errors are matched to their objects and do not stop the other changes`() throws {
         try withUnderlay {
             var socket = try NetlinkSocket()
             let index = try #require(try socket.link(named: "eth0")).index
@@ -96,7 +98,7 @@ import Testing
         }
     }
 
-    @Test func `an empty namespace has no routes and causes no error`() throws {
+    @Test(.needs(.namespaces)) func `an empty namespace has no routes and causes no error`() throws {
         try inPrivateNamespace {
             var socket = try NetlinkSocket()
             #expect(try socket.routes(routeProtocol: 70) == [])
@@ -105,7 +107,7 @@ import Testing
         }
     }
 
-    @Test func `the kernel returns the route to an address`() throws {
+    @Test(.needs(.namespaces)) func `the kernel returns the route to an address`() throws {
         try withUnderlay {
             try shell("ip route add default via 192.168.50.254; ip route add unreachable 203.0.113.0/24")
             var socket = try NetlinkSocket()

@@ -1,8 +1,14 @@
 internal import CLinux
 internal import Glibc
+internal import TestNeeds
+internal import Testing
 
 /// Runs `body` on this thread in a new network namespace, which is removed afterwards.
 package func inPrivateNamespace<Result>(_ body: () throws -> Result) throws -> Result {
+    // Root would not notice that the trait is missing.
+    if let test = Test.current, !test.traits.contains(where: { $0 is NeedsTrait }) {
+        throw ShellFailure("the test makes a network namespace, so it must declare `.needs(.namespaces)`")
+    }
     let home = open("/proc/thread-self/ns/net", O_RDONLY | O_CLOEXEC)
     guard home >= 0 else { throw ShellFailure("the thread's network namespace cannot be opened") }
     defer { close(home) }

@@ -147,12 +147,17 @@ enum LaterRelease {
             """)
     }
 
-    @Suite(.enabled(if: ProcessInfo.processInfo.environment["FELT_RECORD"] != nil)) struct Recording {
-        @Test func `records a datagram and a database`() throws {
-            try Data(datagram()).write(to: URL(filePath: file(datagramName)))
-            let scratch = try Scratch()
+    @Suite struct Recording {
+        @Test func `a datagram and a database can be recorded`() throws {
+            let (bytes, scratch) = (try datagram(), try Scratch())
             try fillDatabase(in: scratch.path)
-            try Data(contentsOf: URL(filePath: scratch.path + "/felt.db")).write(to: URL(filePath: file(databaseName)))
+            let database = scratch.path + "/felt.db"
+            #expect(try Datagram(decoding: bytes).header.clusterID == clusterID)
+            #expect(try Connection(path: database, access: .readOnly).integer("PRAGMA user_version") == 9)
+            if ProcessInfo.processInfo.environment["FELT_RECORD"] != nil {
+                try Data(bytes).write(to: URL(filePath: file(datagramName)))
+                try Data(contentsOf: URL(filePath: database)).write(to: URL(filePath: file(databaseName)))
+            }
         }
     }
 }

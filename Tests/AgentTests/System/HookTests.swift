@@ -2,6 +2,7 @@ import ControlAPI
 import Glibc
 import Logging
 import POSIX
+import TestNeeds
 import Testing
 
 @testable import Agent
@@ -47,7 +48,7 @@ import Testing
         #expect(none.paths.isEmpty && none.refused.map(\.path) == [hooks])
     }
 
-    @Test func `no hook runs through a link that other users can replace`() throws {
+    @Test(.needs(.root)) func `no hook runs through a link that other users can replace`() throws {
         let (hooks, open) = ("\(scratch.path)/hooks", "\(scratch.path)/open")
         for folder in [hooks, open] { try #require(mkdir(folder, 0o755) == 0) }
         try scratch.file("good", "#!/bin/sh\n", mode: 0o755)

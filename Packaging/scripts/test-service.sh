@@ -95,7 +95,6 @@ expect_connected "the service configures firewalld"
 on 1 'systemctl disable --quiet firewalld; sed -i s/ENABLED=no/ENABLED=yes/ /etc/ufw/ufw.conf'
 for variant in nft legacy; do
     for program in iptables ip6tables; do on 1 "update-alternatives --quiet --set $program /usr/sbin/$program-$variant"; done
-    [ $variant = nft ] || printf '[Service]\nCapabilityBoundingSet=CAP_NET_RAW\n' | drop_in 1 feltd.service
     reboot
     on 1 'ufw status | grep -qx "Status: active"'
     until_true on 1 'iptables --list-rules INPUT | grep 8472'

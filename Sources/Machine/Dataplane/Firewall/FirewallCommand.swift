@@ -59,7 +59,9 @@ package enum FirewallCommand {
         switch end {
         case .exited(status: 0): return child.text
         case .exited(let status):
-            let reason = (child.text + child.errorText).split(separator: "\n").first.map(String.init)
+            // iptables begins its warnings with #.
+            let lines = "\(child.errorText)\n\(child.text)".split(separator: "\n")
+            let reason = lines.first { !$0.hasPrefix("#") }.map(String.init)
             throw .refused(tool, reason ?? "it ended with status \(status) and no message")
         case .tooMuchOutput: throw .failed("\(tool) \(end.interruption(after: limit) ?? "")")
         case .killed(let signal): throw .crashed(tool, signal: signal)
@@ -139,8 +141,7 @@ package enum FirewallError: Error, Hashable, Sendable, CustomStringConvertible {
                 + "reach its containers: \(cause)"
         case .refused(let tool, let words):
             "\(tool) refused the rules: \(words)"
-                + (words.contains("must be root")
-                    ? "; iptables-legacy needs a line CapabilityBoundingSet=CAP_NET_RAW in `systemctl edit feltd`" : "")
+                + (words.contains("must be root") || words.contains("ipset") ? "; give feltd CAP_NET_RAW" : "")
         }
     }
 

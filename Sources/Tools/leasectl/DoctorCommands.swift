@@ -208,6 +208,12 @@ struct Cleanup: ParsableCommand {
                 rows: rows.map { [$0.kind, $0.object, $0.staysForFlannel == true ? "flannel's" : "removed"] })
         }
         if rows.isEmpty { Console.note("there is nothing of Felt's in the kernel") }
+        for saved in SavedRules.find(of: network) {
+            let cure = Cure.run("\(saved.listing) >\(saved.path.asShellWord)")
+            Console.note(
+                "\(saved.path) holds Felt's rules, which let strangers in after a reboot; save it again"
+                    + "\(dryRun ? " after the cleanup" : ""): \(cure.text(for: .ofCaller(instance: options.instance)))")
+        }
         for failure in refused { Console.note("the kernel refused to \(failure)") }
         if !refused.isEmpty { throw ExitCode(Status.failure) }
     }

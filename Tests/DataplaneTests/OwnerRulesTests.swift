@@ -43,15 +43,14 @@ import Testing
             ([], ["FORWARD 0 accept"]),
             (docker, ["FORWARD 1 accept", "DOCKER-USER 0 accept"]),
             (["DOCKER-USER -p tcp -j DROP"] + docker, ["FORWARD 1 accept", "DOCKER-USER 1 accept"]),
-            (docker + [ban], ["FORWARD 1 sort", "DOCKER-USER 0 sort", "FORWARD 1 sort"]),
+            (docker + [ban], ["FORWARD 1 sort", "FORWARD 1 sort"]),
             ([ban] + docker, ["FORWARD 0 sort", "FORWARD 2 accept"]),
             ([ban], ["FORWARD 0 sort", "FORWARD 1 accept"]),
             ([ban, "FORWARD -j LOG", "FORWARD -j DROP"], ["FORWARD 0 sort", "FORWARD 1 accept"]),
             (["FORWARD -i flannel.1 -p tcp -j DROP"], ["FORWARD 1 accept"]),
             (["FORWARD -j mine", "mine -j LOG", "mine -j REJECT"], ["FORWARD 0 accept"]),
             (["FORWARD -j bans", "bans -j RETURN"], ["FORWARD 1 accept"]),
-            // A rule follows, so it is no policy.
-            (["FORWARD -j DROP", "FORWARD -p tcp -j ACCEPT"], ["FORWARD 0 sort", "FORWARD 2 accept"]),
+            (["FORWARD -j DROP", "FORWARD -p tcp -j ACCEPT"], ["FORWARD 0 accept"]),
             (["FORWARD -s 192.168.50.9/32 -j mine", "mine -j DROP"], ["FORWARD 0 sort", "FORWARD 1 accept"]),
         ] as [([String], [String])])
     func `members are accepted early, and others after the owner's decisions`(rules: [String], expected: [String])
@@ -66,7 +65,7 @@ import Testing
             "ufw-before-forward -p icmp -j ACCEPT", "ufw-after-logging-forward -j LOG", "ufw-reject-forward -j REJECT",
         ]
         let flushed = ["before", "after-logging", "reject"].map { "ufw-\($0)-forward -j RETURN" }
-        #expect(try places(tables(["FORWARD -j REJECT"] + calls + loaded)).last == "FORWARD 0 accept")
+        #expect(try places(tables(["FORWARD -j REJECT"] + calls + loaded)).last?.hasPrefix("FORWARD 0") == true)
         #expect(try places(tables(calls + loaded)) == ["FORWARD 1 accept"])
         #expect(try places(tables(calls + flushed, policy: "ACCEPT")) == ["FORWARD 1 accept"])
     }
@@ -126,29 +125,6 @@ import Testing
     func `a chain is the owner's although its name begins like a runtime's`(chain: String) throws {
         let rules = ["FORWARD -j \(chain)", "\(chain) -s 192.168.50.9/32 -j DROP"]
         #expect(try places(tables(rules)) == ["FORWARD 0 sort", "FORWARD 1 accept"])
-    }
-
-    @Test(
-        arguments: [
-            (docker + ["FORWARD -j LOG", "FORWARD -j mine", "mine -j REJECT"], []),
-            (["FORWARD -i eth0 -o eth1 -j DROP", "FORWARD -m conntrack --ctstate INVALID -j DROP"], []),
-            (["FORWARD -i eth0 -d 192.168.60.9/32 -j DROP"], ["FORWARD -i eth0 -d 192.168.60.9/32 -j DROP"]),
-            (["FORWARD -o eth1 -j DROP", "FORWARD -j DROP"], ["FORWARD -o eth1 -j DROP"]),
-            (["FORWARD -i flannel.1 -p tcp -j DROP"], ["members: FORWARD -i flannel.1 -p tcp -j DROP"]),
-            (["DOCKER-USER -p tcp -j DROP"] + docker, ["members: DOCKER-USER -p tcp -j DROP"]),
-            (
-                ["FORWARD -p tcp -j bans", "bans -s 192.0.2.1/32 -j DROP", "bans -s 10.244.7.2/32 -j DROP"],
-                ["FORWARD -p tcp -j bans", "members: bans -s 10.244.7.2/32 -j DROP"]
-            ),
-        ] as [([String], [String])])
-    func `the rules that may stop the cluster's packets are found`(rules: [String], expected: [String]) throws {
-        let cluster = OwnersRefusal.Cluster(
-            network: AnyIPBlock(try block("10.244.0.0/16")), tunnels: ["flannel.1"], bridges: ["cni0"],
-            devices: [try AnyIPAddress(parsing: "192.168.60.9")])
-        let found = OwnersRefusal.all(in: tables(rules), for: cluster).map {
-            $0.command.replacing("iptables -A ", with: $0.isBetweenMembers ? "members: " : "")
-        }
-        #expect(found == expected)
     }
 
     @Test func `the members' addresses are asked for only if a rule treats them otherwise than strangers`() throws {

@@ -107,7 +107,6 @@ package struct Collector {
             }
         }
         readRuntime(&facts)
-        facts.readOwnersRefusals()
         facts.hasFirewall = OtherFirewalls.exist
         enterContainers(&facts, progress)
         askDevices(&facts, progress)

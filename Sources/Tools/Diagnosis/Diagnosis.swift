@@ -186,13 +186,12 @@ package struct Facts: Sendable {
     var hasAllowRules = false
     /// Whether another program has any firewall rules.
     var hasFirewall = false
-    var ownersRefusals: [OwnersRefusal] = []
     /// What is weaker than planned on this machine, or stops some of its traffic, and is no fault.
     package var weaknesses: [String] {
         let notes = status?.dataplane.notes ?? []
         return notes.filter { $0.subject == "filter" }.map { "the filter \($0.message)" }
             + notes.filter { $0.subject == "--public-ip" }.map { "--public-ip: \($0.message)" }
-            + notesOnOwnersRefusals
+            + notes.filter { $0.subject == "iptables" }.map(\.message)
     }
 
     /// Why the allow rules are not in force.

@@ -371,6 +371,9 @@ struct ClusterView: Sendable {
         if let note = reconciler.firewall?.note {
             info.notes?.append(StatusInfo.Note(subject: "filter", message: note))
         }
+        if let rule = reconciler.firewall?.skippedRule {
+            info.notes?.append(StatusInfo.Note(subject: "iptables", message: rule))
+        }
         if routing.isNameUnresolved, let name = setup.configuration.publicName {
             info.notes = (info.notes ?? []) + [StatusInfo.Note(subject: "--public-ip", message: Self.unresolved(name))]
         }

@@ -54,6 +54,7 @@ actor FirewallWorker {
         var report = FirewallReport(plan, outcome)
         report.guardedGuests = keeper.guardedGuests
         report.note = keeper.note
+        report.skippedRule = keeper.skippedRule
         do { try keepNames(of: plan) } catch {
             report.namesProblem = "\(error)"
             report.missingModule = (error as? FirewallError)?.missingModule

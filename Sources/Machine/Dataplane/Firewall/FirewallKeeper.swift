@@ -22,6 +22,8 @@ package struct FirewallKeeper {
     private var swept: Set<IPFamily> = []
     /// What is weaker than planned although the last check succeeded.
     package private(set) var note: String?
+    /// Names a rule of the owner's that Felt's rules cannot stand behind, and the cure.
+    package private(set) var skippedRule: String?
     /// The guests for which the last check has found or written rules.
     package private(set) var guardedGuests: GuestPlan?
     /// The rules that a check leaves to the caller. Nil if it puts them into the network's own tables.
@@ -62,6 +64,7 @@ package struct FirewallKeeper {
 
     private mutating func check(_ plan: FirewallPlan) throws(FirewallError) -> Bool {
         note = nil
+        skippedRule = nil
         guardedGuests = nil
         // Other firewalls can take a second, so the allow rules come first if their filter is in place already.
         var early = isVouched(plan) ? keepAccess(of: plan) : nil
@@ -182,7 +185,10 @@ package struct FirewallKeeper {
         if plan.keepsRuntimes {
             if others.usesTables {
                 attempt { [members = members[family]] in
-                    try plan.runtimes.keepTables(behind: isGuarded ? rules : nil, on: interfaces, members: members)
+                    let kept = try plan.runtimes.keepTables(
+                        behind: isGuarded ? rules : nil, on: interfaces, members: members)
+                    skippedRule = skippedRule ?? kept.skipped?.skipping(in: family)
+                    return kept.isChanged
                 }
             }
             if others.hasFirewalld {
@@ -279,5 +285,18 @@ package struct FirewallKeeper {
         return counters.reduce(into: [:]) { drops, counter in
             if let reason = PacketFilter.Drop(rawValue: counter.name) { drops[reason, default: 0] &+= counter.packets }
         }
+    }
+}
+
+extension IPTables.Rule {
+    /// Tells the owner that Felt's rules do not stand behind this incomplete rule. Runs nft for its text.
+    fileprivate func skipping(in family: IPFamily) -> String {
+        let (place, end) = ([family.keyword, table, String(chain)], " # handle \(incompleteHandle ?? 0)")
+        let listing = try? FirewallCommand.run(["nft", "--handle", "--stateless", "list", "chain"] + place)
+        let line = listing?.split(separator: "\n").first { $0.hasSuffix(end) }
+        let name = line.map { "`\($0.dropLast(end.count).drop(while: \.isWhitespace))`" } ?? "with\(end.dropFirst(2))"
+        return "feltd cannot copy your rule \(name) in \(place.joined(separator: " ")), and an earlier rule may drop "
+            + "Felt's packets; so members pass without it, and other hosts may not reach containers; move it to an "
+            + "nftables table of your own"
     }
 }

@@ -128,6 +128,8 @@ package struct FirewallReport: Sendable {
     package var guardedGuests: GuestPlan?
     /// What is weaker than planned although the check succeeded.
     package var note: String?
+    /// Names a rule of the owner's that Felt's rules cannot stand behind, and the cure.
+    package var skippedRule: String?
     /// Why queries for names cannot be diverted. The other rules do not depend on that.
     package var namesProblem: String?
     /// The kernel module whose absence is that problem.

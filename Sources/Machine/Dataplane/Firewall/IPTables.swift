@@ -1,4 +1,5 @@
 internal import Addressing
+internal import Netlink
 
 /// The output of iptables-save.
 struct IPTables {
@@ -6,8 +7,7 @@ struct IPTables {
     private(set) var chains: [String: [String: String]] = [:]
     private(set) var rules: [Rule] = []
 
-    /// Whether iptables has left out its table `filter`, because that has rules which only nft understands.
-    private(set) var lacksFilter = false
+    private var warnsOfFilter = false
 
     let family: IPFamily
 
@@ -22,7 +22,7 @@ struct IPTables {
                 let words = line.dropFirst().split(separator: " ")
                 if words.count >= 2 { chains[table, default: [:]][String(words[0])] = String(words[1]) }
             } else if line.hasPrefix("# Table `filter' ") {
-                lacksFilter = true
+                warnsOfFilter = true
             } else if line.hasPrefix("-A ") {
                 var text = String(line.dropFirst(3))
                 // A comment has at most 256 bytes.
@@ -36,8 +36,35 @@ struct IPTables {
     }
 
     static func read(_ family: IPFamily = .v4) throws(FirewallError) -> IPTables {
-        IPTables(saved: try FirewallCommand.run(["\(family.keyword)tables-save"]), family)
+        let text = try FirewallCommand.run(["\(family.keyword)tables-save"])
+        var tables = IPTables(saved: text, family)
+        let legacy = text.contains("(nf_tables)") ? [] : OtherFirewalls.legacyTables(family)
+        for name in ["filter", "raw"] where tables.chains[name] != nil && !legacy.contains(name) {
+            let table = FirewallTable(family: UInt8(family.number), name: name)
+            do { tables.markIncompleteRules(of: name, by: try table.outlines()) } catch { throw .failed("\(error)") }
+        }
+        return tables
     }
+
+    /// Compares a table's rules with the kernel's, chain by chain.
+    private mutating func markIncompleteRules(of table: String, by outlines: [RuleOutline]) {
+        let printed = Dictionary(grouping: rules.indices.filter { rules[$0].table == table }) { rules[$0].chain }
+        for (chain, outlines) in Dictionary(grouping: outlines, by: \.chain) {
+            let indices = printed[chain[...]] ?? []
+            // If the chain has changed in between, an unknown rule may be any of them. The change causes another check.
+            let unknown = outlines.first { $0.options == nil }
+            let aligned = indices.count == outlines.count ? outlines : indices.compactMap { _ in unknown }
+            for (index, outline) in zip(indices, aligned) {
+                let isComplete = outline.options?.allSatisfy(rules[index].words.contains) == true
+                if !isComplete { markIncomplete(index, handle: outline.handle) }
+            }
+        }
+    }
+
+    mutating func markIncomplete(_ index: Int, handle: UInt64) { rules[index].incompleteHandle = handle }
+
+    /// Whether iptables has left out its table `filter`, because that has rules which only nft understands.
+    var lacksFilter: Bool { warnsOfFilter && chains["filter"] == nil }
 
     /// The rules of other programs in a chain.
     func others(in chain: String, of table: String = "filter") -> [Rule] {
@@ -69,13 +96,6 @@ struct IPTables {
             }
     }
 
-    /// The words of all rules that are not Felt's and do not concern packets to the machine itself.
-    var otherForwardingWords: Set<Substring> {
-        let input = chains(from: "INPUT")
-        let others = rules.filter { $0.table == "filter" && !$0.isFelts && !input.contains($0.chain) }
-        return Set(others.flatMap(\.words))
-    }
-
     /// A chain of the filter table, and the chains to which it leads.
     private func chains(from start: Substring) -> Set<Substring> {
         var (found, open): (Set<Substring>, [Substring]) = ([start], [start])
@@ -98,19 +118,5 @@ struct IPTables {
                     try? IPv4Block(parsing: String(rule.text[$0.upperBound...].prefix { $0 != "\"" }))
                 }
             })
-    }
-
-    /// How many of the rules in INPUT must precede Felt's: up to the last one that refuses one of these ports, or leads
-    /// to such a rule.
-    func lastRefusal(of ports: [UInt16]) -> Int {
-        let refusals = rules.filter { rule in
-            rule.table == "filter" && !rule.isFelts && rule.target != "ACCEPT"
-                && rule.ports.contains { range in ports.contains(where: range.contains) }
-        }
-        guard !refusals.isEmpty else { return 0 }
-        let last = others(in: "INPUT").lastIndex { rule in
-            refusals.contains(rule) || !chains(from: rule.target ?? "").isDisjoint(with: refusals.map(\.chain))
-        }
-        return last.map { $0 + 1 } ?? 0
     }
 }

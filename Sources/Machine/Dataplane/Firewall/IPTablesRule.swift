@@ -1,6 +1,12 @@
 internal import Addressing
 
 extension IPTables {
+    /// The interfaces by which a packet comes and leaves. An empty name stands for one that no rule names.
+    struct Way: Hashable {
+        var input: String
+        var output: String
+    }
+
     /// One rule, as iptables-save prints it.
     struct Rule: Hashable {
         let table: String
@@ -8,6 +14,8 @@ extension IPTables {
         let text: String
         /// The words of `text`. Quoted text is one word.
         let words: [Substring]
+        /// Nil unless nft has added the rule, and `text` lacks a part of it. Then nft knows it by this number.
+        var incompleteHandle: UInt64?
 
         init(table: String, text: String) {
             self.table = table
@@ -20,6 +28,8 @@ extension IPTables {
         var target: Substring? { value(of: "-j") ?? value(of: "-g") }
         /// Whether the packet does not come back from the target.
         var isGoto: Bool { value(of: "-g") != nil }
+        var isIncomplete: Bool { incompleteHandle != nil }
+        var isUnconditional: Bool { conditions.isEmpty && !isIncomplete }
         var isFelts: Bool { text.contains(IPTables.mark) || IPTables.isFelts(chain: chain) }
         var comment: Substring? { value(of: "--comment")?.drop { $0 == "\"" } }
 
@@ -73,6 +83,18 @@ extension IPTables {
                 case "--src-range", "--dst-range": return value.split(separator: "-").allSatisfy(isInside)
                 default: return false
                 }
+            }
+        }
+
+        /// Whether it applies to one of these UDP ports by its number.
+        func names(_ numbers: [UInt16]) -> Bool { ports.contains { numbers.contains(where: $0.contains) } }
+
+        /// Whether the interfaces in its conditions allow a packet that takes this way. It reads no other condition.
+        func mayMatch(_ way: Way) -> Bool {
+            [("-i", way.input), ("-o", way.output)].allSatisfy { (option: Substring, name: String) in
+                guard let value = value(of: option) else { return true }
+                let isNamed = value.hasSuffix("+") ? name.hasPrefix(value.dropLast()) : name == value
+                return isNamed == (required(option) != nil)
             }
         }
 

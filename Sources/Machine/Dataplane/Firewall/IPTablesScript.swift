@@ -15,6 +15,8 @@ extension IPTables {
         private(set) var rules: [Placed] = []
         /// Felt's own chains, by table and name. A name stands for its contents, so a chain never changes.
         private(set) var chains: [String: [String: [String]]] = [:]
+        /// The incomplete rules that Felt's do not stand behind, at least for members.
+        var skipped: [Rule] = []
 
         init(identity: IPv4Block) { self.identity = identity }
 
@@ -82,6 +84,13 @@ extension IPTables {
             return changes.isEmpty ? "" : (["*\(table)"] + changes + ["COMMIT", ""]).joined(separator: "\n")
         }.joined()
         return script.isEmpty ? nil : script
+    }
+
+    /// How many rules of other programs precede a network's first rule in a chain. 0 if it has none there.
+    func position(of wanted: Wanted, in chain: String) -> Int {
+        let rules = rules.filter { $0.table == "filter" && $0.chain == chain }
+        guard let first = rules.firstIndex(where: { $0.text.contains(wanted.mark) }) else { return 0 }
+        return rules[..<first].count { !$0.isFelts }
     }
 
     /// The chains that a network has now.

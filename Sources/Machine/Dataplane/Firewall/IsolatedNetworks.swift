@@ -8,13 +8,14 @@ package struct IsolatedNetworks: Sendable {
     private(set) var conditions: [String] = []
 
     init(in network: AnyIPBlock, _ tables: IPTables) {
-        for rule in tables.rules {
-            // CHAIN ! -s SUBNET -o BRIDGE -j DROP, and the same for the other direction.
-            let words = rule.text.split(separator: " ")
-            guard rule.table == "filter", rule.chain.hasPrefix("DOCKER"), words.count == 8, words[1] == "!",
-                rule.target == "DROP", let subnet = try? AnyIPBlock(parsing: words[3]), network.contains(subnet)
-            else { continue }
-            conditions.append(words[1...5].joined(separator: " "))
+        for rule in tables.rules where rule.table == "filter" && rule.target == "DROP" && !rule.isIncomplete {
+            guard rule.chain.hasPrefix("DOCKER-ISOLATION") || rule.chain == "DOCKER-INTERNAL" else { continue }
+            // Such a rule drops all that is not from the subnet, or not for it.
+            let negated = ["-s", "-d"].filter { rule.required($0) == nil }.compactMap(rule.value)
+            guard let subnet = negated.first.flatMap({ try? AnyIPBlock(parsing: $0) }), network.contains(subnet) else {
+                continue
+            }
+            conditions.append(rule.conditions.joined(separator: " "))
             if !subnets.contains(subnet) { subnets.append(subnet) }
         }
     }

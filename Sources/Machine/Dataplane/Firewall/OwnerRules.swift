@@ -2,13 +2,13 @@ internal import Addressing
 
 /// Places Felt's accept rules in a built-in chain of iptables, so that they skip none of the owner's rules that win.
 ///
-/// A packet with an end outside the cluster is the owner's decision: Felt overrides only the policy, or a last rule that
-/// acts as one. Between members, only those rules win that name a tunnel or a part of the cluster's network, and those
-/// in `DOCKER-USER` and of `ufw route`. The drops that runtimes generate never win.
+/// A packet with an end outside the cluster is the owner's decision: Felt overrides only the policy, or an unconditional
+/// refusal that acts as one. Between members, only those rules win that name something of Felt's, and those in
+/// `DOCKER-USER` and of `ufw route`. The drops that runtimes generate never win.
 ///
 /// iptables cannot skip a single rule. So Felt's rules stand as late as they can, and if winning rules still follow, the
 /// packets pass a copy of those first. The copy has the runtimes' accept rules too, so that a rule behind them refuses
-/// no more than it does without Felt.
+/// no more than it does without Felt. An incomplete rule cannot be copied, so Felt's rules stand behind it.
 struct OwnerRules {
     /// The packets that Felt lets through, as conditions in the format of iptables-save.
     struct Packets {
@@ -22,7 +22,12 @@ struct OwnerRules {
         var wayOut: [String] = []
         /// Docker drops these, and Felt must not accept them earlier.
         var isolated: [String] = []
+        /// The interfaces between which containers' packets are forwarded.
+        var ways: [IPTables.Way] = []
     }
+
+    /// Packets for this machine, and the target that accepts them.
+    typealias Opening = (condition: String, target: String)
 
     /// Which of the owner's refusals a copy has.
     private enum Selection {
@@ -41,7 +46,8 @@ struct OwnerRules {
     private let table: String
     private let dropsByDefault: Bool
     private let network: AnyIPBlock
-    private let tunnels: [String]
+    /// Whether a rule names something of Felt's, and so wins between members.
+    private let namesFelt: (IPTables.Rule) -> Bool
     private var authors: RuleAuthors
     /// The winning chains that are called after a runtime's first rule, and also judge the packets that it accepts.
     private var winnersBehindRuntimes: [Substring] = []
@@ -52,11 +58,14 @@ struct OwnerRules {
     /// The comment of a copy's first rule. The name of the original follows.
     fileprivate static let origin = "copy of "
 
-    init(of base: String, in table: String, _ tables: IPTables, network: AnyIPBlock, tunnels: [String]) {
+    init(
+        of base: String, in table: String, _ tables: IPTables, network: AnyIPBlock,
+        namesFelt: @escaping (IPTables.Rule) -> Bool
+    ) {
         self.base = base
         self.table = table
         self.network = network
-        self.tunnels = tunnels
+        self.namesFelt = namesFelt
         dropsByDefault = tables.chains[table]?[base] == "DROP"
         authors = RuleAuthors(of: table, tables)
         var isBehindRuntimes = false
@@ -67,7 +76,7 @@ struct OwnerRules {
             if rule.target == "DOCKER-USER", summary.hasOwnersRefusal {
                 // Another runtime has put its rules above Docker's, so the packets that it accepts never get there.
                 hasRefusalBehindRuntimes = true
-            } else if let target = rule.target, RuleAuthors.winningChains.contains(target) {
+            } else if let target = rule.target, rule.callsWinningChain {
                 winnersBehindRuntimes.append(target)
             } else if summary.hasOwnersRefusal, summary.hasWrittenRule {
                 hasRefusalBehindRuntimes = true
@@ -77,24 +86,27 @@ struct OwnerRules {
 
     private var rules: [IPTables.Rule] { authors[Substring(base)] }
 
+    /// Places the rules for forwarded packets.
     /// - Parameter members: the members' own addresses. It is called only if they matter.
     mutating func admit(_ packets: Packets, members: () -> [AnyIPAddress], into wanted: inout IPTables.Wanted) {
-        let last = positionBeforePolicy()
-        guard let obstacle = [firstObstacleForMembers(&wanted), last].compactMap(\.self).min() else { return }
-        let dockerUser = rules.prefix(obstacle).firstIndex { $0.target == "DOCKER-USER" && $0.conditions.isEmpty }
-        let first = dockerUser.map { $0 + 1 } ?? obstacle
+        let policy = positionBeforePolicy()
+        guard let obstacle = [firstObstacleForMembers(&wanted), policy].compactMap(\.self).min() else { return }
+        let dockerUser = rules.prefix(obstacle).firstIndex { $0.target == "DOCKER-USER" && $0.isUnconditional }
+        let early = dockerUser.map { $0 + 1 } ?? obstacle
+        let floor = positionBehindIncompleteRules()
+        let first = early < floor && !mayStopMembers(packets, among: early..<floor) ? floor : early
+        wanted.skipped += incompleteRules(among: rules.dropFirst(first))
 
         let forMembers = acceptance(from: first, .betweenMembers, &wanted)
-        let treatsAllAlike = forMembers == acceptance(from: first, .allButPolicy, &wanted)
+        let treatsAllAlike = first >= floor && forMembers == acceptance(from: first, .allButPolicy, &wanted)
         let conditions = packets.ofAnyone + packets.answers + (treatsAllAlike ? packets.ofOutsiders : [])
         let target = treatsAllAlike ? forMembers : filter(members(), to: forMembers, &wanted)
         var places = [(base, tolerated(from: first))]
-        // Docker moves its own rules to the top, and only this chain stays before them.
-        let callsDockerUser = wanted.chains(of: table, from: [target]).values.joined().contains {
-            $0.hasSuffix(" DOCKER-USER")
-        }
-        if dockerUser != nil, !callsDockerUser {
-            let end = authors["DOCKER-USER"].lastIndex { $0.text != "DOCKER-USER -j RETURN" }.map { $0 + 1 } ?? 0
+        // Docker moves its own rules to the top, and only this chain stays before them. Other firewalls save and load it
+        // alone, so it must lead to no chain of Felt's.
+        if dockerUser != nil, first == early, target == "ACCEPT" {
+            let last = authors["DOCKER-USER"].lastIndex { !$0.isUnconditional || $0.target != "RETURN" }
+            let end = last.map { $0 + 1 } ?? 0
             places.append(("DOCKER-USER", end...end))
         }
         for (chain, positions) in places {
@@ -103,16 +115,40 @@ struct OwnerRules {
         }
 
         let generatedRefusal = rules.firstIndex { authors.summary(of: $0).hasGeneratedRefusal }
-        if !treatsAllAlike, let position = [generatedRefusal, last].compactMap(\.self).min() {
+        if !treatsAllAlike, let refusal = [generatedRefusal, policy].compactMap(\.self).min() {
+            let position = max(refusal, floor)
             let target = acceptance(from: position, .allButPolicy, &wanted)
             let positions = tolerated(from: position)
             wanted.add(packets.ofAnyone + packets.ofOutsiders, to: target, in: base, of: table, at: positions)
         }
-        if let last {
+        if let policy {
+            let last = max(policy, floor)
             var outward = forWayOut
             let target = outward.acceptance(from: last, .allButPolicy, &wanted)
             let conditions = (treatsAllAlike ? [] : packets.answers) + packets.wayOut
             wanted.add(conditions, to: target, in: base, of: table, at: last...last)
+        }
+    }
+
+    /// Places rules for packets to Felt's ports, behind the owner's rules that refuse those by number. If another of the
+    /// owner's refusals comes first, the packets pass a copy instead.
+    /// - Parameter current: the position of Felt's rules now. The owner has put the rules above it there on purpose.
+    mutating func admit(_ openings: [Opening], from current: Int, into wanted: inout IPTables.Wanted) {
+        let last = rules.lastIndex { rule in
+            authors.reached(from: [rule]) { _ in true }.contains { $0.target != "ACCEPT" && namesFelt($0) }
+        }
+        let behind = last.map { $0 + 1 } ?? 0
+        let obstacle = (min(current, behind)..<behind).first { index in
+            let unnamed = authors.reached(from: [rules[index]]) { !namesFelt($0) }
+            return unnamed.contains { $0.refuses && !$0.comesWithUFW }
+        }
+        for (condition, target) in openings {
+            guard let obstacle, incompleteRules(among: rules[obstacle..<behind]).isEmpty else {
+                wanted.add([condition], to: target, in: base, at: behind...rules.count)
+                continue
+            }
+            let copy = acceptance(from: obstacle, .betweenMembers, by: target, &wanted)
+            wanted.add([condition], to: copy, in: base, at: obstacle...obstacle)
         }
     }
 
@@ -135,13 +171,12 @@ struct OwnerRules {
         ]
         guard let policy = policies.compactMap(\.self).min() else { return nil }
         // These lead straight to the policy.
-        let exit = rules.firstIndex { $0.target == "RETURN" || $0.isGoto } ?? policy
+        let exit = rules.firstIndex(where: \.leavesChain) ?? policy
         var position = min(policy, exit)
         // The log rules before a policy are meant for what it drops.
         for (index, rule) in rules.prefix(position).enumerated().reversed() {
             let summary = authors.summary(of: rule)
-            let isWinning = RuleAuthors.winningChains.contains(rule.target ?? "")
-            if summary.hasOwnersDecision || summary.isGenerated || isWinning { break }
+            if summary.hasOwnersDecision || summary.isGenerated || rule.callsWinningChain { break }
             if summary.hasOwnersRule { position = index }
         }
         return position
@@ -151,6 +186,35 @@ struct OwnerRules {
     private mutating func firstObstacleForMembers(_ wanted: inout IPTables.Wanted) -> Int? {
         rules.firstIndex { rule in
             authors.summary(of: rule).isGenerated || copy(rule, .betweenMembers, &wanted) != copy(rule, .all, &wanted)
+        }
+    }
+
+    /// The first position behind all incomplete rules that come before the policy.
+    private mutating func positionBehindIncompleteRules() -> Int {
+        let end = authors.policyRule(in: base[...]).map { $0 + 1 } ?? rules.count
+        let last = rules.prefix(end).lastIndex { !incompleteRules(among: [$0]).isEmpty }
+        return last.map { $0 + 1 } ?? 0
+    }
+
+    /// Leaves out the winning chains, which a copy calls itself.
+    private func incompleteRules(among rules: some Sequence<IPTables.Rule>) -> [IPTables.Rule] {
+        authors.reached(from: rules) { $0.isIncomplete || !$0.callsWinningChain }.filter(\.isIncomplete)
+    }
+
+    /// Whether a rule at one of these positions may decide about members' packets although it must not.
+    private func mayStopMembers(_ packets: Packets, among positions: Range<Int>) -> Bool {
+        func decides(_ rule: IPTables.Rule) -> Bool {
+            // A runtime that accepts a packet would keep it from the winning chains behind.
+            let skipsWinners = !winnersBehindRuntimes.isEmpty && rule.target == "ACCEPT" && authors.isGenerated(rule)
+            return rule.refuses || skipsWinners || rule.chain == base && rule.leavesChain
+        }
+        func mayBeOverridden(_ rule: IPTables.Rule) -> Bool {
+            let isolates = packets.isolated.contains(rule.conditions.joined(separator: " "))
+            let isOwners = !authors.isGenerated(rule)
+            return !(isolates || rule.isIncomplete || rule.callsWinningChain || isOwners && namesFelt(rule))
+        }
+        return packets.ways.contains { way in
+            authors.reached(from: rules[positions]) { $0.mayMatch(way) && mayBeOverridden($0) }.contains(where: decides)
         }
     }
 
@@ -176,30 +240,27 @@ struct OwnerRules {
     }
 
     /// A target that accepts a packet, unless a selected rule at this position or later refuses it.
-    private mutating func acceptance(from position: Int, _ selection: Selection, _ wanted: inout IPTables.Wanted)
-        -> String
-    {
-        let copies = copies(of: Substring(base), from: position, selection, &wanted)
-        guard let last = copies.lastIndex(where: \.mayRefuse) else { return "ACCEPT" }
+    /// - Parameter verdict: the target for the packets that pass.
+    private mutating func acceptance(
+        from position: Int, _ selection: Selection, by verdict: String = "ACCEPT", _ wanted: inout IPTables.Wanted
+    ) -> String {
+        let copies = rules.dropFirst(position).compactMap { copy($0, selection, &wanted) }
+        guard let last = copies.lastIndex(where: \.mayRefuse) else { return verdict }
         let chain = wanted.chain([Self.heading(base)] + copies[...last].map(\.text), of: table)
-        return wanted.chain(["\(wanted.mark) -j \(chain)", "\(wanted.mark) -j ACCEPT"], of: table)
-    }
-
-    private mutating func copies(
-        of chain: Substring, from position: Int = 0, _ selection: Selection, _ wanted: inout IPTables.Wanted
-    ) -> [Copy] {
-        let policy = selection == .allButPolicy ? authors.policyRule(in: chain) : nil
-        let rules = authors[chain].prefix(policy.map { $0 + 1 } ?? .max)
-        return rules.enumerated().dropFirst(position).compactMap { index, rule in
-            copy(rule, selection == .allButPolicy && index != policy ? .all : selection, &wanted)
-        }
+        return wanted.chain(["\(wanted.mark) -j \(chain)", "\(wanted.mark) -j \(verdict)"], of: table)
     }
 
     /// Nil if the rule is left out.
     private mutating func copy(_ rule: IPTables.Rule, _ selection: Selection, _ wanted: inout IPTables.Wanted) -> Copy?
     {
-        let isNamed = selection == .betweenMembers && rule.names(tunnels, orPartOf: network)
-        let selection = isNamed ? .all : selection
+        guard !rule.isIncomplete else { return nil }
+        let wins =
+            switch selection {
+            case .all: true
+            case .betweenMembers: namesFelt(rule)
+            case .allButPolicy: !rule.isUnconditional || rule.refuses && !rule.actsAsPolicy
+            }
+        let selection = wins ? .all : selection
         let words = rule.words.dropFirst()
         guard let callee = authors.callee(of: rule) else {
             if authors.isGenerated(rule) { return copy(generated: rule, &wanted) }
@@ -207,7 +268,7 @@ struct OwnerRules {
             return Copy(text: words.joined(separator: " "), mayRefuse: rule.refuses)
         }
         // The copy calls such a chain itself.
-        if RuleAuthors.winningChains.contains(callee) {
+        if rule.callsWinningChain {
             return Copy(text: words.joined(separator: " "), mayRefuse: true)
         }
         guard let chain = copy(chain: callee, selection, &wanted) else {
@@ -235,13 +296,13 @@ struct OwnerRules {
         if let known = copiedChains[selection]?[chain] { return known }
         // This would also end a loop.
         copiedChains[selection, default: [:]].updateValue(nil, forKey: chain)
-        var copies = copies(of: chain, selection, &wanted)
+        var copies = authors[chain].compactMap { copy($0, selection, &wanted) }
         while copies.last?.text.hasSuffix("-j RETURN") == true { copies.removeLast() }
         guard !copies.isEmpty else { return nil }
         let name = wanted.chain([Self.heading(String(chain))] + copies.map(\.text), of: table)
-        let copy = Copy(text: name, mayRefuse: copies.contains(where: \.mayRefuse))
-        copiedChains[selection]?[chain] = copy
-        return copy
+        let copied = Copy(text: name, mayRefuse: copies.contains(where: \.mayRefuse))
+        copiedChains[selection]?[chain] = copied
+        return copied
     }
 
     private static func heading(_ chain: String) -> String {

@@ -50,6 +50,9 @@ struct RuleAuthors {
     func callee(of rule: IPTables.Rule) -> Substring? { rule.target.flatMap { chains[String($0)] == nil ? nil : $0 } }
 
     mutating func summary(of rule: IPTables.Rule) -> Summary {
+        if rule.isIncomplete {
+            return Summary(hasOwnersRule: true, hasOwnersDecision: true, hasOwnersRefusal: true, hasWrittenRule: true)
+        }
         if let callee = callee(of: rule) { return summary(ofChain: callee) }
         if isGenerated(rule) { return Summary(isGenerated: true, hasGeneratedRefusal: rule.refuses) }
         guard rule.target != "RETURN" || !rule.conditions.isEmpty else { return Summary() }
@@ -77,34 +80,46 @@ struct RuleAuthors {
         return all
     }
 
-    /// The index of the rule that acts as a chain's policy: it refuses every packet or leads to such a rule, and the
-    /// owner has written no later one.
+    /// The index of the rule that acts as a chain's policy: it refuses every packet, or leads to such a rule.
     mutating func policyRule(in chain: Substring) -> Int? {
         if let known = policyRules[chain] { return known }
         // This would also end a loop.
         policyRules.updateValue(nil, forKey: chain)
         guard !Self.winningChains.contains(chain) else { return nil }
-        let rules = self[chain]
-        let lastWritten = rules.lastIndex { summary(of: $0).hasWrittenRule } ?? 0
-        let index = rules.dropFirst(lastWritten).firstIndex { rule in
-            guard rule.conditions.isEmpty else { return false }
+        let index = self[chain].firstIndex { rule in
+            guard rule.isUnconditional else { return false }
             if let callee = callee(of: rule) { return policyRule(in: callee) != nil }
-            return (rule.target == "DROP" || rule.target == "REJECT") && !isGenerated(rule)
+            return rule.actsAsPolicy && !isGenerated(rule)
         }
         policyRules.updateValue(index, forKey: chain)
         return index
     }
 
     /// Where ufw begins to carry out its policy. It sets the chain's policy to ACCEPT for a moment when it reloads.
-    mutating func ufwPolicy(in chain: Substring) -> Int? {
-        let rules = self[chain]
-        let lastWritten = rules.lastIndex { summary(of: $0).hasWrittenRule } ?? 0
-        return rules.dropFirst(lastWritten).firstIndex {
-            $0.target == "ufw-after-logging-forward" || $0.target == "ufw6-after-logging-forward"
-        }
+    func ufwPolicy(in chain: Substring) -> Int? {
+        self[chain].firstIndex { $0.target == "ufw-after-logging-forward" || $0.target == "ufw6-after-logging-forward" }
     }
 
+    /// These rules, and those of the chains to which they lead.
+    /// - Parameter follows: whether to take a rule, and enter its chain.
+    func reached(from start: some Sequence<IPTables.Rule>, where follows: (IPTables.Rule) -> Bool) -> [IPTables.Rule] {
+        var found = start.filter(follows)
+        var entered: Set<Substring> = []
+        var next = 0
+        while next < found.count {
+            if let chain = callee(of: found[next]), entered.insert(chain).inserted {
+                found += self[chain].filter(follows)
+            }
+            next += 1
+        }
+        return found
+    }
+
+    /// The words of the rules that runtimes have generated.
+    var generatedWords: Set<Substring> { Set(rules.values.joined().filter(isGenerated).flatMap(\.words)) }
+
     func isGenerated(_ rule: IPTables.Rule) -> Bool {
+        guard !rule.isIncomplete else { return false }
         if Self.isGenerated(chain: rule.chain) || isDockers(rule) { return true }
         return rule.comment.map { comment in Self.generatedComments.contains { comment.hasPrefix($0) } } ?? false
     }
@@ -157,4 +172,11 @@ extension IPTables.Rule {
 
     /// Whether its target may end a packet's way. A queue's program decides that.
     var refuses: Bool { ["DROP", "REJECT", "TARPIT", "QUEUE", "NFQUEUE"].contains(target) }
+
+    var actsAsPolicy: Bool { isUnconditional && (target == "DROP" || target == "REJECT") }
+
+    /// Whether a packet that it matches leaves its chain for good without a verdict.
+    var leavesChain: Bool { target == "RETURN" || isGoto }
+
+    var callsWinningChain: Bool { RuleAuthors.winningChains.contains(target ?? "") }
 }

@@ -54,21 +54,23 @@ package struct RuntimeRules: Hashable, Sendable {
 
     /// Adds the rules that are missing in iptables.
     /// - Parameter own: what our own table has. Nil if it is not in place.
-    /// - Returns: whether anything was changed.
+    /// - Returns: whether anything was changed, and a rule of the owner's that Felt's do not stand behind.
     func keepTables(behind own: TrafficRules?, on interfaces: Interfaces, members: MemberSets) throws(FirewallError)
-        -> Bool
+        -> (isChanged: Bool, skipped: IPTables.Rule?)
     {
         let tables = try IPTables.read(network.family)
-        var open = ports.filter { !tables.admitsChosenHosts(to: $0, of: ports) }
+        var restricted = ports.filter { tables.admitsChosenHosts(to: $0, of: ports) }
         // A port that the administrator has restricted for IPv4 must not be open to everyone over IPv6.
         if network.family == .v6, OtherFirewalls(.v4).usesTables {
             let ipv4 = try IPTables.read(.v4)
-            open.removeAll { ipv4.restricts($0, of: ports) }
+            restricted += ports.filter { ipv4.restricts($0, of: ports) }
         }
         var wanted = forwarding(tables, own, interfaces, members: members.listAddresses)
-        addLocalRules(to: &wanted, tables, interfaces, open: open)
+        addLocalRules(to: &wanted, tables, interfaces, restricted: restricted, members: members.listAddresses)
         let isChanged = try tables.replace(by: wanted)
-        guard tables.lacksFilter, OtherFirewalls.guardsForwarding(network.family) else { return isChanged }
+        guard tables.lacksFilter, OtherFirewalls.guardsForwarding(network.family) else {
+            return (isChanged, wanted.skipped.first)
+        }
         throw .failed(
             "iptables cannot read the table \(network.family.keyword) filter, which may drop peers' packets; move the rules "
                 + "that nft added there to another table, or accept peers by hand and use --no-runtime-rules")
@@ -176,18 +178,28 @@ package struct RuntimeRules: Hashable, Sendable {
             forwarded.wayOut = exits.map { "-s \(ownSubnet) -o \($0)" } + ["-d \(ownSubnet) \(answers)"]
         }
         forwarded.isolated = IsolatedNetworks(in: network, tables).conditions
+        for outer in tunnels + exits {
+            early.ways.append(.init(input: outer, output: ""))
+            for inner in interfaces.ownBridges + [bridge ?? ""] {
+                forwarded.ways += [.init(input: outer, output: inner), .init(input: inner, output: outer)]
+            }
+        }
 
         var wanted = IPTables.Wanted(identity: identity)
         for (table, chain, packets) in [("raw", "PREROUTING", early), ("filter", "FORWARD", forwarded)] {
-            var owner = OwnerRules(of: chain, in: table, tables, network: network, tunnels: tunnels)
+            var owner = OwnerRules(of: chain, in: table, tables, network: network) { [network, tunnels] in
+                $0.names(tunnels, orPartOf: network)
+            }
             owner.admit(packets, members: members, into: &wanted)
         }
         return wanted
     }
 
     /// For feltd's own packets and the tunnels'.
-    private func addLocalRules(
-        to wanted: inout IPTables.Wanted, _ tables: IPTables, _ interfaces: Interfaces, open: [UInt16]
+    /// - Parameter restricted: the ports that are opened only to the members' addresses.
+    func addLocalRules(
+        to wanted: inout IPTables.Wanted, _ tables: IPTables, _ interfaces: Interfaces, restricted: [UInt16],
+        members: () -> [AnyIPAddress]
     ) {
         let udp = "-p udp -m udp"
         let queries = namePort.map { ["\(udp) --dport \($0) -m conntrack --ctstate DNAT"] } ?? []
@@ -206,8 +218,8 @@ package struct RuntimeRules: Hashable, Sendable {
             // A peer behind NAT has another port.
             let own = ports.map { "--dport \($0)" } + ports.prefix(1).map { "--sport \($0)" }
             let outer = plain(opensUnderlay ? [underlay] : []).flatMap { name in own.map { "-o \(name) \(udp) \($0)" } }
-            // doctor's test packets, which it would take for containers' packets that are dropped.
-            var tests = ["-d \(network) \(udp) --dport 33434"]
+            // The test packets, which doctor would take for containers' packets that are dropped.
+            var tests = ["udp", "tcp"].map { "-d \(network) -p \($0) -m \($0) --dport \(TestTraffic.port)" }
             if usesPlainRoutes { tests.append("-d \(network) -p tcp -m tcp --dport \(KernelProbe.port)") }
             let others = plain(interfaces.alternatives).flatMap { name in
                 pathPorts.map { "-o \(name) \(udp) --sport \($0)" }
@@ -216,26 +228,30 @@ package struct RuntimeRules: Hashable, Sendable {
             wanted.add(outer + paths("-o") + tests + queries, in: "OUTPUT", at: 0...end)
             wanted.add(others, in: "OUTPUT", at: end...end)
         }
-        if tables.filters("filter", "INPUT", besides: wanted.mark) {
-            let outer = plain(opensUnderlay ? [underlay] : []).flatMap { name in
-                open.map { "-i \(name) \(udp) --dport \($0)" }
+        guard tables.filters("filter", "INPUT", besides: wanted.mark) else { return }
+        let admitted = restricted.isEmpty ? [] : members()
+        let forMembers = wanted.chain(admitted.map { "-s \($0) -j ACCEPT" }, of: "filter")
+        func openings(_ ports: [UInt16], on interface: String) -> [OwnerRules.Opening] {
+            let open = plain([interface]).isEmpty ? [] : ports.filter { !restricted.contains($0) || !admitted.isEmpty }
+            return open.map {
+                ("-i \(interface) \(udp) --dport \($0)", restricted.contains($0) ? forMembers : "ACCEPT")
             }
-            let others = portsOfOtherInterfaces(interfaces.alternatives).flatMap { name, ports in
-                plain([name]).isEmpty ? [] : ports.filter(open.contains).map { "-i \(name) \(udp) --dport \($0)" }
-            }
-            let first = outer + paths("-i") + queries
-            let ports = (first + others).flatMap { IPTables.Rule(table: "filter", text: $0).ports.map(\.lowerBound) }
-            let end = tables.others(in: "INPUT").count
-            wanted.add(first, in: "INPUT", at: tables.lastRefusal(of: ports)...end)
-            wanted.add(others, in: "INPUT", at: end...end)
         }
+        let inner: [OwnerRules.Opening] = (paths("-i") + queries).map { ($0, "ACCEPT") }
+        let first = openings(opensUnderlay ? ports : [], on: underlay) + inner
+        let others = portsOfOtherInterfaces(interfaces.alternatives).flatMap { openings($0.ports, on: $0.name) }
+        let numbers = ports + [namePort].compactMap(\.self)
+        var owner = OwnerRules(of: "INPUT", in: "filter", tables, network: network) { $0.names(numbers) }
+        owner.admit(first, from: tables.position(of: wanted, in: "INPUT"), into: &wanted)
+        let end = tables.others(in: "INPUT").count
+        for (condition, target) in others { wanted.add([condition], to: target, in: "INPUT", at: end...end) }
     }
 
-    /// The bridges of this node's subnet that no other program's iptables rule names: those made by hand, and those of
-    /// Incus and LXD. These two accept packets in nftables, in vain if iptables' policy of FORWARD is to drop them.
+    /// The bridges of this node's subnet that no runtime's iptables rule names: those made by hand, and those of Incus
+    /// and LXD. These two accept packets in nftables, in vain if iptables' policy of FORWARD is to drop them.
     private func unknownBridges(to tables: IPTables, _ interfaces: Interfaces) -> [String] {
         guard let ownSubnet else { return [] }
-        let known = tables.otherForwardingWords
+        let known = RuleAuthors(of: "filter", tables).generatedWords
         return interfaces.ownBridges.filter {
             $0 != bridge && known.isDisjoint(with: [Substring($0), Substring("\(ownSubnet)")])
         }

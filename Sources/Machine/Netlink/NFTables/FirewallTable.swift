@@ -121,7 +121,7 @@ package struct FirewallTable: Hashable, Sendable {
     }
 
     /// - Parameter only: nil for all tables. The kernel does not filter every kind of object by its table.
-    private static func dump<Element>(
+    static func dump<Element>(
         _ what: String, _ request: nf_tables_msg_types, _ answer: nf_tables_msg_types, in only: FirewallTable? = nil,
         askingByName: Bool = true, _ read: (FirewallTable, UnsafeRawBufferPointer) -> Element?
     ) throws(NetlinkError) -> [Element] {
@@ -173,7 +173,7 @@ extension UnsafeRawBufferPointer {
     func nested(_ path: UInt32...) -> Self? { nested(path) }
 
     /// Like `nested`, for a number in network byte order.
-    fileprivate func number(_ path: UInt32...) -> UInt32? {
+    func number(_ path: UInt32...) -> UInt32? {
         nested(path)?.integer(at: 0, as: UInt32.self).map(UInt32.init(bigEndian:))
     }
 

@@ -75,12 +75,10 @@ enum IPv6Checks {
     }
 
     private static func forwardDrop(to peer: String, _ ipv6: IPv6Facts, _ facts: Facts) -> Finding {
-        let rules = facts.ownersRefusals.filter { $0.family == .v6 && $0.isBetweenMembers }
-        let suspects = rules.isEmpty ? "" : " Look at \(rules.map { "`\($0.command)`" }.listed(3))."
         let culprit = ipv6.drops.first.map { "; \($0.chain) drops their packets: \($0.words)" }
         let why =
             culprit == nil
-            ? "A forward chain here drops the containers' IPv6 packets, or they lack a route.\(suspects)"
+            ? "A forward chain here drops the containers' IPv6 packets, or they lack a route."
             : "This machine's containers reach the others only over IPv4."
         let isCurable = !ipv6.drops.isEmpty && facts.mayOpenIPv6
         let search = Cure.run(

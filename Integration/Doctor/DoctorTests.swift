@@ -237,7 +237,7 @@ extension Integration {
             try lab.nodes[0].addPod()
             try lab.nodes[0].namespace.run("iptables-legacy", "-P", "FORWARD", "DROP")
             let finding = try lab.administrator.find("forward-drop", isAlone: true)
-            #expect(finding.fix.hasPrefix("iptables-legacy -I FORWARD -s 10.244.0.0/16"), "\(finding)")
+            #expect(finding.fix.hasPrefix("iptables-legacy -A FORWARD -s 10.244.0.0/16"), "\(finding)")
             try await lab.administrator.cure("forward-drop")
             #expect(try lab.nodes[0].doctor().ids.isEmpty)
         }

@@ -17,7 +17,11 @@ extension Integration {
             ("-A FORWARD -o eth1 -j REJECT; -A FORWARD -j REJECT", ["LAN"]),
             ("-N bans; -A bans -s 192.168.50.0/24 -j DROP; -I FORWARD -j bans", ["published", "allowed"]),
             ("-N wall; -A wall -o eth1 -j DROP; -A wall -j LOG; -A wall -j DROP; -A FORWARD -j wall", ["LAN"]),
-            ("-A FORWARD -j DROP; -A FORWARD -p tcp -j ACCEPT", ["published", "allowed", "LAN"]),
+            ("-A FORWARD -j DROP; -A FORWARD -p tcp -j ACCEPT", []),
+            (
+                "-A FORWARD -j REJECT; -A FORWARD -s 192.168.50.200 -j DROP; -A FORWARD -o cni0 -p tcp -j DROP",
+                ["published"]
+            ),
             (
                 "-A FORWARD -p udp -j DROP; -A FORWARD -o cni0 -s 10.244.0.0/16 -j DROP",
                 ["published", "allowed", "LAN", "in"]
@@ -145,9 +149,8 @@ extension Integration {
             try await lab.administrator.cure("forward-drop")
 
             try node.namespace.run("sh", "-euc", "iptables -F MINE; iptables -A MINE -o flannel.1 -p tcp -j DROP")
-            let doctor = try node.leasectl.run("doctor")
-            #expect(doctor.succeeded, "\(doctor)")
-            #expect(doctor.output.contains("your rule `iptables -A MINE -o flannel.1 -p tcp -j DROP`"), "\(doctor)")
+            try await node.waitForRest()
+            try await lab.administrator.cure("forward-drop", of: "ip filter MINE", saying: ["tcp"], isAlone: true)
         }
     }
 }

@@ -25,6 +25,7 @@ import Testing
             "names-not-diverted", "names-unanswered", "names-no-nameserver", "names-watcher-down", "names-skipped",
             "guests-unserved", "guest-suspended", "client-outdated",
             "device-silent", "device-moved", "device-unforwarded", "guest-address-taken", "metered-over-budget",
+            "forward-drop", "rule-skipped",
         ]
         let numbers = Problem.all.compactMap { problem in problem.number.map { (problem.name, Int($0)) } }
         #expect(numbers.sorted { $0.1 < $1.1 }.map(\.0) == names)
@@ -42,7 +43,7 @@ import Testing
         let unseen: [Problem.Obstacle: Set<String>] = [
             .effectOnly: ["rp-filter", "mtu-device", "ipv6-accept-ra"],
             .needsPackets: [
-                "forward-drop", "forward-lost", "ipv6-forward-drop", "ipv6-lost", "test-packet-lost", "packet-loss",
+                "forward-lost", "ipv6-forward-drop", "ipv6-lost", "test-packet-lost", "packet-loss",
                 "mtu-path", "device-blocked",
             ],
             .insideContainer: [

@@ -46,6 +46,9 @@ import Testing
                 rules.guests = GuestPlan(try Guests.sample(in: subnet), in: subnet, gateway: ClientGateway())
                 rules.filter?.callers = rules.guests?.callers ?? []
             }
+            rules.counters = own.v4.map {
+                ConnectionCounters(network: rules.identity, subnet: $0, guests: rules.guests)
+            }
             all.append(rules)
         }
         return all
@@ -108,7 +111,7 @@ import Testing
     }
 
     @Test(arguments: [
-        "", "ip saddr", "ip saddr nowhere drop", "iifname \"*\" drop", "@th,1,8 0", "udp dport x", "jump a",
+        "", "ip saddr", "ip saddr nowhere drop", "iifname \"*\" drop", "@th,1,8 0", "udp dport x", "queue to 1",
     ])
     func `a rule that cannot be translated is an error, unless it is empty`(rule: String) throws {
         var draft = TableDraft(FirewallTable(family: 2, name: "felt"), replaces: false)

@@ -60,12 +60,16 @@ import Testing
                 \t}
                 }
                 """)
-        #expect(RulePosition(ahead: "drop", among: rules) == .before(2))
-        #expect(RulePosition(ahead: nil, among: rules) == .before(1))
-        #expect(RulePosition(ahead: "a rule that is gone", among: rules) == .top)
-        let legacy = ChainListing.legacyRules(in: "-P FORWARD DROP\n-A FORWARD -p tcp -j DROP\n-A FORWARD -j REJECT\n")
-        #expect(RulePosition(ahead: "-j REJECT", among: legacy) == .before(1))
-        #expect(RulePosition(ahead: nil, among: legacy) == .end)
+        func position(ahead rule: String?, among rules: [String]) -> RulePosition {
+            RulePosition(ahead: rule, among: rules, listed: rules.indices.map { "rule \($0)" })
+        }
+        #expect(position(ahead: "drop", among: rules) == .above("rule 2"))
+        #expect(position(ahead: nil, among: rules) == .above("rule 1"))
+        #expect(position(ahead: "a rule that is gone", among: rules) == .top)
+        let legacy = ChainListing.iptablesRules(
+            in: "-P FORWARD DROP\n-A FORWARD -p tcp -j DROP\n-A FORWARD -j REJECT\n")
+        #expect(position(ahead: "-j REJECT", among: legacy) == .above("rule 1"))
+        #expect(position(ahead: nil, among: legacy) == .end)
     }
 
     @Test func `policies and rules of iptables-legacy that drop packets are counted`() {

@@ -110,6 +110,7 @@ package struct Collector {
         facts.hasFirewall = OtherFirewalls.exist
         enterContainers(&facts, progress)
         askDevices(&facts, progress)
+        traceQueries(&facts)
         if isConnected {
             traceFirewall(&facts, progress)
             traceDevices(&facts, progress)
@@ -590,11 +591,17 @@ package struct Collector {
         let probe = containerProbe(&facts)
         traceIPv6(&facts)
         traceLostPackets(&facts, probe, progress)
-        if probe == nil, !facts.drops.contains(where: \.traffic.isForwarded) { traceWayOut(&facts) }
+        if probe == nil, !facts.drops.contains(where: \.traffic.isForwarded) { traceWayToPeers(&facts) }
+        if let own = facts.ownSubnet, let network = facts.network,
+            let container = Container.all(in: own, besides: facts.closedNetworks + facts.containersAtGuestAddresses)
+                .first
+        {
+            facts.wayOut = WayOut.note(for: container, in: network)
+        }
     }
 
     private func traceLostPackets(_ facts: inout Facts, _ probe: ContainerProbe?, _ progress: (String) -> Void) {
-        let subjects = FirewallTrace.subjects(of: facts)
+        let subjects = FirewallTrace.subjects(of: facts, isTCP: probe?.isTCP == true)
         guard !subjects.isEmpty else { return }
         progress("asking the kernel who drops packets")
         let blocked = facts.paths.filter(\.isBlocked)
@@ -637,7 +644,7 @@ package struct Collector {
     }
 
     /// Without a permit, no packet may cross a metered uplink. This machine's own firewall can be tested all the same.
-    private func traceWayOut(_ facts: inout Facts) {
+    private func traceWayToPeers(_ facts: inout Facts) {
         let spared = Set(facts.members.filter { $0.path?.spared == true }.map(\.nodeID))
         let closed = facts.closedNetworks + facts.containersAtGuestAddresses
         guard facts.hasFirewall, let own = facts.ownSubnet,
@@ -652,6 +659,30 @@ package struct Collector {
             facts.drops += drops.filter { $0.ownTable == nil }
         } catch {
             facts.unknown.append(.init(what: Facts.Unknown.droppingRules, reason: "\(error)"))
+        }
+    }
+
+    /// Asks from within a container. An answer also shows feltd that queries pass again.
+    private func traceQueries(_ facts: inout Facts) {
+        let unresolved = facts.containers.first { $0.unresolved != nil }
+        guard unresolved != nil || facts.status?.ownProblems.contains(.namesNotDiverted) == true,
+            let names = facts.names?.status, let port = names.divertedPort, let own = facts.ownSubnet
+        else { return }
+        let containers = Container.all(in: own, besides: facts.closedNetworks)
+        guard let container = containers.first(where: { $0.address == unresolved?.address }) ?? containers.first else {
+            return
+        }
+        func ask() -> NameQuery? {
+            container.enter { _ in NameQuery(.text, of: names.suffix, to: "\(own.base.advanced(by: 1))") }
+        }
+        guard ask()?.answer() == nil else { return }
+        let queries = FirewallTrace.Subject(
+            traffic: .queries, source: AnyIPBlock(only: .v4(container.address)), port: port)
+        let trace = FirewallTrace(subjects: [queries], underlay: facts.underlay?.name ?? "eth0")
+        do {
+            facts.queryDrops = try trace.run(limit: .seconds(2)) { _ = ask() }.filter { $0.ownTable == nil }
+        } catch {
+            facts.unknown.append(.init(what: "who drops queries", reason: "\(error)"))
         }
     }
 
@@ -717,8 +748,9 @@ package struct Collector {
             try ContainerProbe(
                 subnet: own, besides: closed, spare: spare, peer: peer.lease.nodeID, peerSubnet: peer.subnet
             ) {
-                node, addresses in
-                let request = TestPacketRequest(node: node, addresses: addresses.map(\.description))
+                node, addresses, isTCP in
+                var request = TestPacketRequest(node: node, addresses: addresses.map(\.description))
+                if isTCP { request.ports = addresses.map { _ in "tcp/\(TestPacket.port)" } }
                 return (try? connect().call(ControlMethods.testPackets, request))?.sent ?? 0
             }
         }

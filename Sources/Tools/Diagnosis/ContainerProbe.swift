@@ -12,7 +12,7 @@ internal import POSIX
 /// so both take the way of real packets.
 final class ContainerProbe {
     /// Asks a peer, by its nodeID, to send a packet to each address. Returns how many it says it has sent.
-    typealias Request = (_ peer: String, _ targets: [IPv4Address]) -> Int
+    typealias Request = (_ peer: String, _ targets: [IPv4Address], _ isTCP: Bool) -> Int
 
     /// What became of the packets that a peer was asked for.
     enum Arrival {
@@ -25,17 +25,21 @@ final class ContainerProbe {
 
     /// Enough for a path that loses half of its packets.
     private static let tries = 8
+    /// UDP has tested each container, so TCP needs only a few.
+    private static let maxCalls = 4
 
     private let subnet: IPv4Block
     private let peer: String
     private let request: Request
     private let watch: Descriptor
     /// The addresses to which the peer sends.
-    private let targets: [IPv4Address]
+    private var targets: [IPv4Address]
     /// Whether no container runs here, so that the target is an unused address.
     private let isSpare: Bool
-    /// A socket in each container, and the address in the peer's subnet to which it sends.
-    private let senders: [(socket: Int32, target: IPv4Address)]
+    /// Each container, and the address in the peer's subnet to which it sends.
+    private var senders: [(container: Container, target: IPv4Address)]
+    /// Whether `send` sends TCP: while that is tested, and afterwards if it was lost.
+    private(set) var isTCP = false
     /// The targets of packets that arrived, and of those that were forwarded.
     private var arrived: Set<IPv4Address> = []
     private var forwarded: Set<IPv4Address> = []
@@ -66,16 +70,10 @@ final class ContainerProbe {
             targets = containers.map(\.address)
         }
         // Each has a target of its own, since a masquerade hides the source.
-        senders = containers.enumerated().compactMap { index, container in
-            let sender = container.enter { _ in Socket.open(AF_INET, SOCK_DGRAM) }
-            guard let sender, sender >= 0 else { return nil }
-            return (sender, peerSubnet.base.advanced(by: UInt32(1 + index)))
-        }
+        senders = containers.enumerated().map { ($1, peerSubnet.base.advanced(by: UInt32(1 + $0))) }
         watch = Descriptor(owning: clinux_watch_packets(TestPacket.port))
         guard watch.number >= 0 else { throw DoctorFailure("packets cannot be watched: \(errorText(errno))") }
     }
-
-    deinit { for sender in senders { close(sender.socket) } }
 
     /// The containers to which the kernel has no route within the subnet.
     func unrouted() -> [IPv4Address] {
@@ -94,7 +92,7 @@ final class ContainerProbe {
         sources = []
         var hasArrived: Bool { sources.contains { source in !others.contains { $0.contains(source) } } }
         for _ in 0..<Self.tries {
-            let isSent = request(peer, [targets[0]]) > 0
+            let isSent = request(peer, [targets[0]], false) > 0
             let end = ContinuousClock.now + .milliseconds(300) + delay / Self.tries
             while !hasArrived, .now < end { readPackets(until: end) }
             if hasArrived { return .arrived }
@@ -103,9 +101,24 @@ final class ContainerProbe {
         return .missing
     }
 
+    /// Tests UDP, and then TCP.
     /// - Parameter delay: the peer's `answerDelay`.
     /// - Returns: the packets that arrived at this machine and were not forwarded.
     func lost(delay: Duration) -> Set<Traffic> {
+        let datagrams = exchange(delay: delay)
+        // A second packet for the spare address would cause no new ARP request.
+        guard datagrams.isEmpty, !isSpare else { return datagrams }
+        isTCP = true
+        targets = Array(targets.prefix(Self.maxCalls))
+        senders = Array(senders.prefix(Self.maxCalls))
+        arrived = []
+        forwarded = []
+        let calls = exchange(delay: delay)
+        isTCP = !calls.isEmpty
+        return calls
+    }
+
+    private func exchange(delay: Duration) -> Set<Traffic> {
         for _ in 0..<3 where !isComplete {
             send()
             // By then a packet has certainly passed.
@@ -124,8 +137,10 @@ final class ContainerProbe {
     }
 
     func send() {
-        for sender in senders { TestPacket.send(on: sender.socket, to: sender.target) }
-        _ = request(peer, targets)
+        for (container, target) in senders {
+            _ = container.enter { _ in TestPacket.call(TestPacket.port, isTCP: isTCP, of: target) }
+        }
+        _ = request(peer, targets, isTCP)
     }
 
     private var isComplete: Bool { forwarded.isSuperset(of: targets + senders.map(\.target)) }
@@ -142,7 +157,7 @@ final class ContainerProbe {
             // in an ARP packet (RFC 826).
             let isARP = protocolNumber == 0x0806
             guard let target = IPv4Address(networkBytes: isARP ? buffer[24..<28] : buffer[16..<20]) else { continue }
-            if isARP, !isSpare { continue }
+            guard isARP ? isSpare : buffer[9] == (isTCP ? IPPROTO_TCP : IPPROTO_UDP) else { continue }
             if isOutgoing {
                 forwarded.insert(target)
             } else if isOurs, !isARP {

@@ -38,7 +38,8 @@ package enum Diagnosis {
         one(PeerChecks.ownAddress), PeerChecks.loss, PeerChecks.unreachable, PeerChecks.gossip, PeerChecks.stopped,
         PeerChecks.vxlan, PeerChecks.wireGuard, PeerChecks.oneWay, PeerChecks.failed, PeerChecks.testPackets,
         PeerChecks.pathMTU,
-        one(NameChecks.answers), NameChecks.publishing, ContainerChecks.resolvers, ContainerChecks.shadowedServices,
+        one(NameChecks.answers), NameChecks.droppedQueries, NameChecks.publishing, ContainerChecks.resolvers,
+        ContainerChecks.shadowedServices,
         one(MachineChecks.checksums), one(ClusterChecks.fullPool), one(ClusterChecks.versions),
         one(DaemonChecks.recovery), one(MeteredChecks.contact), MeteredChecks.peers,
         one(GuestChecks.problem), GuestChecks.devices, GuestChecks.addresses, GuestChecks.clients,
@@ -186,12 +187,14 @@ package struct Facts: Sendable {
     var hasAllowRules = false
     /// Whether another program has any firewall rules.
     var hasFirewall = false
+    /// Says what happens to a container's packet to the Internet, unless it leaves as usual.
+    var wayOut: String?
     /// What is weaker than planned on this machine, or stops some of its traffic, and is no fault.
     package var weaknesses: [String] {
         let notes = status?.dataplane.notes ?? []
         return notes.filter { $0.subject == "filter" }.map { "the filter \($0.message)" }
             + notes.filter { $0.subject == "--public-ip" }.map { "--public-ip: \($0.message)" }
-            + notes.filter { $0.subject == "iptables" }.map(\.message)
+            + notes.filter { $0.subject == "iptables" }.map(\.message) + [wayOut].compactMap(\.self)
     }
 
     /// Why the allow rules are not in force.
@@ -272,6 +275,8 @@ package struct Facts: Sendable {
     var routingRules: [String] = []
     /// The rules that drop test packets, gossip or VXLAN packets.
     var drops: [FirewallDrop] = []
+    /// The rules that drop the containers' queries for Felt's names.
+    var queryDrops: [FirewallDrop] = []
     /// Another VXLAN device with the VNI and the port of Felt's.
     var rivalTunnel: String?
     var managers = Managers()
@@ -340,7 +345,7 @@ struct AddressPool {
 
 /// The overlay's packets, as a firewall can tell them apart.
 enum Traffic {
-    case toContainers, fromContainers, toDevice, gossip, vxlan
+    case toContainers, fromContainers, toDevice, gossip, vxlan, queries
 }
 
 /// The results of probing one peer.

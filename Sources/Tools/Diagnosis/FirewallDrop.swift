@@ -40,13 +40,23 @@ struct FirewallDrop: Equatable {
                     "\(.leasectl) list -o wide", note: "a sender with another address needs feltd --allow-from ADDRESS")
             }
         }
-        var seen: Set<String> = []
         var all = drops + drops.flatMap { $0.untestedTunnels(facts) + $0.untestedWayOut(facts) }
         all += all.compactMap { $0.untestedIPv6(facts) }
-        // A new rule changes the numbers of those below it.
-        all.sort { $0.position > $1.position }
-        let commands = all.flatMap { $0.commands(facts) }.filter { seen.insert($0).inserted }
-        return .run("\(commands.joined(separator: "; "))", note: reminder)
+        // The commands that share a search follow it.
+        var groups: [(search: String?, commands: [String])] = []
+        for drop in all {
+            let index = groups.firstIndex { $0.search == drop.search } ?? groups.endIndex
+            if index == groups.endIndex { groups.append((drop.search, [])) }
+            for command in drop.commands(facts) where !groups[index].commands.contains(command) {
+                groups[index].commands.append(command)
+            }
+        }
+        return .run("\(groups.map(script).joined(separator: "; "))", note: reminder)
+    }
+
+    /// Changes nothing if the search finds no rule.
+    private static func script(after search: String?, _ commands: [String]) -> String {
+        search.map { ([$0] + commands).joined(separator: " && ") } ?? commands.joined(separator: "; ")
     }
 
     private static let reminder: Wording = "make it permanent in your firewall's settings"
@@ -103,6 +113,8 @@ struct FirewallDrop: Equatable {
     private static let maxListed = 8
 
     private func matches(_ facts: Facts) -> [Match] {
+        // Felt's own table keeps all but diverted queries from that port.
+        if traffic == .queries { return [Match(sources: facts.network.map { ["\($0)"] } ?? [], port: port)] }
         guard traffic.isForwarded else { return [portMatch(facts)] }
         let network = (isIPv6 ? facts.status?.pool.ipv6Network : facts.network?.description) ?? "NETWORK"
         let underlay = facts.underlay?.name
@@ -121,7 +133,7 @@ struct FirewallDrop: Equatable {
         }
     }
 
-    /// Names all members: once a rule of iptables admits chosen hosts to a port, feltd no longer opens it to the others.
+    /// Names all members: once a rule of iptables admits chosen hosts to a port, feltd opens it only to known members.
     private func portMatch(_ facts: Facts) -> Match {
         let peers = facts.paths.filter { $0.isExpected && $0.address.family == machine?.family }
         let addresses = Set(peers.map(\.address) + [machine].compactMap(\.self)).sorted().map(\.description)
@@ -160,9 +172,30 @@ struct FirewallDrop: Equatable {
     }
 
     func readPosition() -> RulePosition {
-        guard !guardsOneContainer else { return .top }
-        let rules = ChainListing.read(family: family, table: table, chain: cureChain, isLegacy: isLegacy)
-        return RulePosition(ahead: cureChain == name ? rule : nil, among: rules)
+        guard !guardsOneContainer, !isFirewalld, !isUFW else { return .top }
+        func nftRules(_ options: String) -> [String] {
+            ChainListing.nftRules(
+                in: ChainListing.output(of: ["nft", options, "list", "chain", family, table, cureChain]))
+        }
+        // A trace has the words of nft, also for the rules of iptables.
+        let listed =
+            isIPTables
+            ? ChainListing.iptablesRules(in: ChainListing.output(of: iptablesProgram + ["-w", "-S", cureChain]))
+            : nftRules("-as")
+        return RulePosition(
+            ahead: cureChain == name ? rule : nil, among: isLegacy ? listed : nftRules("-a"), listed: listed)
+    }
+
+    /// The shell command that sets `n` to the number or handle of the rule above which the cure goes. It fails if that
+    /// rule is gone. Nil if the cure needs none.
+    private var search: String? {
+        guard case .above(let rule) = position else { return nil }
+        guard isIPTables else {
+            let listing = "nft -as list chain \(chain) | tr '\\t' @"
+            return "n=$(\(listing) | grep -Fm1 \("@\(rule) # handle ".asShellWord) | grep -o '[0-9]*$')"
+        }
+        let listing = "\(iptablesProgram.joined(separator: " ")) -S \(cureChain.asShellWord) | grep '^-A'"
+        return "n=$(\(listing) | grep -nFxm1 -e \("-A \(cureChain) \(rule)".asShellWord) | grep -o '^[0-9]*')"
     }
 
     private func commands(_ facts: Facts) -> [String] {
@@ -186,7 +219,7 @@ struct FirewallDrop: Equatable {
             isIPTables
             ? "\(iptablesInsert) \(Self.iptablesMatch(forDevicesIn: block)) -j ACCEPT"
             : "\(nftInsert) 'ct status dnat ct original ip daddr \(block) accept'"
-        return .run("\(command)", note: Self.reminder)
+        return .run("\(Self.script(after: search, [command]))", note: Self.reminder)
     }
 
     /// Matches the connections that Felt leads to devices, in both directions.
@@ -208,15 +241,25 @@ struct FirewallDrop: Equatable {
     }
 
     private var nftInsert: String {
-        guard case .before(let index) = position else { return "nft add rule \(chain)" }
-        return "nft insert rule \(chain)" + (index == 0 ? "" : " index \(index)")
+        switch position {
+        case .top: "nft insert rule \(chain)"
+        case .above: "nft insert rule \(chain) position $n"
+        case .end: "nft add rule \(chain)"
+        }
+    }
+
+    private var iptablesProgram: [String] {
+        let program = (isIPv6 ? "ip6tables" : "iptables") + (isLegacy ? "-legacy" : "")
+        return table == "filter" ? [program] : [program, "-t", table]
     }
 
     private var iptablesInsert: String {
-        let program = (isIPv6 ? "ip6tables" : "iptables") + (isLegacy ? "-legacy" : "")
-        let start = table == "filter" ? program : "\(program) -t \(table)"
-        guard case .before(let index) = position else { return "\(start) -A \(cureChain)" }
-        return "\(start) -I \(cureChain)" + (index == 0 ? "" : " \(index + 1)")
+        let (program, chain) = (iptablesProgram.joined(separator: " "), cureChain.asShellWord)
+        return switch position {
+        case .top: "\(program) -I \(chain)"
+        case .above: "\(program) -I \(chain) $n"
+        case .end: "\(program) -A \(chain)"
+        }
     }
 
     private func iptables(_ match: Match) -> String {

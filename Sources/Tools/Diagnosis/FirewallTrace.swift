@@ -8,15 +8,21 @@ internal import POSIX
 /// Finds the firewall rules that drop packets. The kernel traces the packets through all chains (`nft monitor trace`).
 /// It does not trace rules of iptables-legacy: their counters reveal them.
 struct FirewallTrace {
-    /// UDP packets to follow.
+    /// Packets to follow.
     struct Subject {
         var traffic: Traffic
         var source: AnyIPBlock?
         var destination: AnyIPBlock?
         var port: UInt16
+        var isTCP = false
 
         /// The other machine, for packets to Felt's ports.
-        fileprivate var machine: AnyIPAddress? { traffic.isForwarded ? nil : (source ?? destination)?.base }
+        fileprivate var machine: AnyIPAddress? {
+            traffic.isForwarded || traffic == .queries ? nil : (source ?? destination)?.base
+        }
+
+        /// The destination port before it is translated.
+        private var originalPort: UInt16 { traffic == .queries ? 53 : port }
 
         /// The condition in nft's syntax.
         fileprivate var condition: String {
@@ -25,16 +31,17 @@ struct FirewallTrace {
             }
             let ip = (source ?? destination)?.family == .v6 ? "ip6" : "ip"
             let parts = [source.map { "\(ip) saddr \(text($0))" }, destination.map { "\(ip) daddr \(text($0))" }]
-            return (parts.compactMap(\.self) + ["udp dport \(port)"]).joined(separator: " ")
+            return (parts.compactMap(\.self) + ["\(isTCP ? "tcp" : "udp") dport \(originalPort)"]).joined(
+                separator: " ")
         }
 
         fileprivate func matches(_ drop: TracedDrop) -> Bool {
-            port == drop.port && source.map { $0.contains(drop.source) } ?? true
+            [port, originalPort].contains(drop.port) && source.map { $0.contains(drop.source) } ?? true
                 && destination.map { $0.contains(drop.destination) } ?? true
         }
     }
 
-    private static let tableName = "inet felt_doctor"
+    static let tableName = "inet felt_doctor"
 
     let subjects: [Subject]
     /// The interface of the packets whose drop only a counter shows.
@@ -162,15 +169,16 @@ struct FirewallTrace {
 
 extension FirewallTrace {
     /// The packets that are lost, and those of the machine of --from.
-    static func subjects(of facts: Facts) -> [Subject] {
+    /// - Parameter isTCP: whether the lost test packets are TCP's.
+    static func subjects(of facts: Facts, isTCP: Bool = false) -> [Subject] {
         var subjects: [Subject] = []
         let own = facts.ownSubnet.map { AnyIPBlock($0) }
         let hasBlockedPath = facts.paths.contains { $0.isBlocked && $0.isLive }
         if facts.lost.contains(.toContainers) || hasBlockedPath {
-            subjects.append(Subject(traffic: .toContainers, destination: own, port: TestPacket.port))
+            subjects.append(Subject(traffic: .toContainers, destination: own, port: TestPacket.port, isTCP: isTCP))
         }
         if facts.lost.contains(.fromContainers) || hasBlockedPath {
-            subjects.append(Subject(traffic: .fromContainers, source: own, port: TestPacket.port))
+            subjects.append(Subject(traffic: .fromContainers, source: own, port: TestPacket.port, isTCP: isTCP))
         }
         /// The packets from a machine and those to it.
         func add(_ traffic: Traffic, _ address: AnyIPAddress, here: UInt16, there: UInt16) {
@@ -205,7 +213,7 @@ extension FirewallTrace {
     }
 }
 
-/// A dropped UDP packet in the output of `nft monitor trace`.
+/// A dropped UDP or TCP packet in the output of `nft monitor trace`.
 struct TracedDrop: Equatable {
     var source: AnyIPAddress
     var destination: AnyIPAddress
@@ -217,7 +225,7 @@ struct TracedDrop: Equatable {
 
     static func all(in text: String) -> [TracedDrop] {
         TracedPacket.all(in: text).compactMap { packet in
-            guard let chain = packet.droppingChain, packet.transport == .udp else { return nil }
+            guard let chain = packet.droppingChain, packet.transport != .icmp else { return nil }
             return TracedDrop(
                 source: packet.source, destination: packet.destination, port: packet.destinationPort, chain: chain,
                 rule: packet.droppingRule, input: packet.input, output: packet.output)
@@ -276,6 +284,7 @@ enum LegacyCounters {
                 switch subject.traffic {
                 case .toContainers: !name.hasSuffix("input") && !name.hasSuffix("output")
                 case .fromContainers: !name.hasSuffix("input")
+                case .queries: !name.hasSuffix("forward") && !isOutgoing
                 // Nothing else shows that a packet to a device was lost, so the counter may be that of any other.
                 case .toDevice: false
                 case .gossip, .vxlan: !name.hasSuffix("forward") && subject.machine?.family != .v6

@@ -1,23 +1,24 @@
 internal import POSIX
 
 /// Where in a chain a cure's rule goes. It goes as late as it can, so that the owner's rules above it stay in force.
-enum RulePosition: Comparable {
-    /// Above the rule with this index. The first rule has index 0.
-    case before(Int)
+///
+/// It is never a number: those change with feltd's rules and the owner's, and a cure may be pasted much later.
+enum RulePosition: Equatable {
+    case top
+    /// Right above the rule that the chain's own program lists with this text.
+    case above(String)
     case end
-
-    static let top = before(0)
 
     /// - Parameters:
     ///   - rule: the firewall rule that drops the packets. Nil if the chain's policy or a later chain drops them.
-    ///   - rules: the chain's rules, in order.
-    init(ahead rule: String?, among rules: [String]) {
-        if let rule {
-            self = .before(rules.firstIndex(of: rule) ?? 0)
-        } else if let exit = rules.firstIndex(where: Self.mayLeaveChain) {
-            self = .before(exit)
+    ///   - rules: the chain's rules in the same words, in order.
+    ///   - listed: the same rules as the chain's own program lists them.
+    init(ahead rule: String?, among rules: [String], listed: [String]) {
+        let index = rule.map { rules.firstIndex(of: $0) } ?? rules.firstIndex(where: Self.mayLeaveChain)
+        if let index {
+            self = listed.count == rules.count ? .above(listed[index]) : .top
         } else {
-            self = rules.isEmpty ? .top : .end
+            self = rule == nil ? .end : .top
         }
     }
 
@@ -26,24 +27,20 @@ enum RulePosition: Comparable {
     }
 }
 
-/// Lists the rules of a chain, in the words of a trace or of `LegacyCounters`.
+/// Lists the rules of a chain.
 enum ChainListing {
-    /// Empty if the chain cannot be read.
-    static func read(family: String, table: String, chain: String, isLegacy: Bool) -> [String] {
-        let command =
-            isLegacy
-            ? ["iptables-legacy", "-w", "-t", table, "-S", chain]
-            : ["nft", "-a", "list", "chain", family, table, chain]
+    /// Empty if the command fails.
+    static func output(of command: [String]) -> String {
         guard let run = try? ChildProcess.run(command, limit: .seconds(5)), run.end == .exited(status: 0) else {
-            return []
+            return ""
         }
-        return isLegacy ? legacyRules(in: run.output) : nftRules(in: run.output)
+        return run.output
     }
 
     /// Parses `-A CHAIN RULE`.
-    static func legacyRules(in text: String) -> [String] {
+    static func iptablesRules(in text: String) -> [String] {
         text.split(separator: "\n").filter { $0.hasPrefix("-A ") }.map {
-            $0.split(separator: " ").dropFirst(2).joined(separator: " ")
+            $0.split(separator: " ", maxSplits: 2).dropFirst(2).joined()
         }
     }
 

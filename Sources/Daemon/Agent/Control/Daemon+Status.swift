@@ -16,6 +16,9 @@ extension Daemon {
         if surveys.isDue, let survey = machineSurvey { surveys.start(survey) }
         var found = await surveys.problems()
         if hasSilentSeeds { found.append(.seedsSilent) }
+        watchConnections(isAwaited: true)
+        found += connections.problems(at: clock.now)
+        if routing.reconciler.firewall?.skippedRule != nil { found.append(.ruleSkipped) }
         var status = view.status
         let known = Set((status.settingWarnings ?? []).map(\.subject))
         let edited = environmentNotes.filter { !known.contains($0.subject) }

@@ -22,13 +22,18 @@ extension Daemon {
             if routing.reconciler.report == nil, let input = routing.goal?.input {
                 worker.members.begin(with: input.ingress)
             }
-            Task { [weak self] in await self?.feedReconciler(.rulesKept(await worker.keep(plan))) }
+            Task { [weak self] in await self?.rulesKept(await worker.keep(plan)) }
         case .searchContainers: searchContainers()
         case .publishLease(let subnet, let mtu): publishLease(subnet, mtu: mtu)
         case .withdrawLease: withdrawLease()
         case .ready: ready()
         case .notify(let notice): notify(notice)
         }
+    }
+
+    private func rulesKept(_ report: FirewallReport) {
+        feedReconciler(.rulesKept(report))
+        readConnections(afterRepair: report.outcome == .success(true))
     }
 
     func checkInterfaces() {

@@ -2,6 +2,7 @@ internal import Addressing
 internal import ControlAPI
 internal import Dataplane
 internal import Glibc
+internal import Inspection
 internal import Logging
 internal import Netlink
 internal import Synchronization
@@ -62,7 +63,21 @@ actor FirewallWorker {
         namesHaveFailed = report.namesProblem != nil
         // After a failure, the next change of the firewall tries again.
         if !diverts, let network = plan.network.v4 { try? NameDiversion.withdrawUntracking(network, of: instance) }
+        if diverts, let names = plan.names { report.countingTables = [names.kernelTable] }
+        report.countingTables += keeper.countingTables
         return report
+    }
+
+    /// The containers that only a firewall could cut off from the cluster. May run iptables-save.
+    func containers(in subnet: IPv4Block, besides underlay: String) -> [IPv4Address] {
+        guard var socket = try? NetlinkSocket(), let links = try? socket.links() else { return [] }
+        let closed = (try? IsolatedNetworks.read(in: AnyIPBlock(subnet)).subnets) ?? []
+        let attached = AttachedAddress.all(in: subnet, links: links, besides: underlay, &socket).outside(closed)
+        return attached.filter { container in
+            let route = try? socket.lookup(.v4(container.address))
+            let device = links.first { $0.index == route?.interfaceIndex }
+            return device?.name == container.device && Forwarding(of: container.device) != .off
+        }.map(\.address)
     }
 
     /// The file tells `leasectl names serve` and the next instance that queries are diverted.
@@ -75,6 +90,7 @@ actor FirewallWorker {
             return
         }
         names.untracking = keeper.untracking ?? Untracking()
+        if keeper.untracking != nil { names.counters = plan.counters }
         try names.keep()
         // With --backend alloc, nothing watches the machine's routes.
         LastQueryRoute.keep(onlyIfNeeded: !plan.hasOnlyNames)

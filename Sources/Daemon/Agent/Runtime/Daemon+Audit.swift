@@ -9,6 +9,7 @@ extension Daemon {
     func audit() {
         // nftables notifies about every change, iptables-legacy about none.
         feedRouting(.audit(hasSilentFirewall: OtherFirewalls.hasLegacyTables))
+        watchConnections()
         if !routing.guests.isEmpty || routing.guestProblem != nil {
             Task { [weak self, store = context.store] in await self?.feedRouting(.guests(await store.readGuests())) }
         }

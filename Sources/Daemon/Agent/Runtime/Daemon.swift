@@ -52,6 +52,7 @@ actor Daemon {
     // Reports
     let startedAt = BootClock().now
     let surveys = SurveyWorker()
+    var connections = ConnectionWatch()
     var fleetSurvey = FleetSurvey()
     var lastReport: (bytes: [UInt8], at: Instant)?
     /// Limits the events of paths in the journal, so that a path that comes and goes does not wear out the disk.

@@ -160,8 +160,10 @@ extension Problem {
         "mtu-device", .doctor(.effectOnly), "has a tunnel whose MTU does not fit the interface below it",
         cure: .byHand("restart feltd"))
     package static let forwardDrop = Problem(
-        "forward-drop", .doctor(.needsPackets), "has a firewall rule that drops containers' packets",
-        cure: .byHand("accept them in that chain"))
+        "forward-drop", .report(45, .failure), "has a firewall rule that drops containers' packets", cure: .doctor)
+    package static let ruleSkipped = Problem(
+        "rule-skipped", .report(46, .warning), "has a rule in iptables' chains that feltd can neither copy nor follow",
+        cure: .run("\(.leasectl) status", note: "it names the rule"), hasCheck: false)
     package static let forwardLost = Problem(
         "forward-lost", .doctor(.needsPackets), "loses containers' packets, but not by a rule of iptables or for IP",
         cure: .byHand(
@@ -414,7 +416,7 @@ extension Problem {
         .addressLost, .routeMissing, .conntrackFull, .hiddenSubnet, .hiddenByRule, .overlapRoute, .overlapUnused,
         .overlapAddress,
         .rpFilter,
-        .mtuDevice, .forwardDrop, .forwardLost, .checksumErrors, .ipv6Unusable, .ipv6Forward, .ipv6Bridge,
+        .mtuDevice, .forwardDrop, .ruleSkipped, .forwardLost, .checksumErrors, .ipv6Unusable, .ipv6Forward, .ipv6Bridge,
         .ipv6AcceptRA, .ipv6ForwardDrop, .ipv6Lost, .noPath, .pathNAT, .pathDiverted, .peerSkipped, .vxlanBlocked,
         .vxlanClosed, .wireGuardBlocked, .wireGuardClosed, .wireGuardSilent, .oneWay, .testPacketLost, .packetLoss,
         .mtuPath, .down, .unanswered, .daemonDown, .peerDaemonDown, .gossipBlocked, .udpBlocked, .containersStale,

@@ -2,8 +2,8 @@ package import Addressing
 internal import DataPath
 internal import LeaseLedger
 
-/// The packets by which `leasectl ping` and doctor test the way to a container. They pass without an allow rule, since
-/// their contents are fixed.
+/// The packets by which `leasectl ping`, doctor and feltd test the way to a container. They pass without an allow rule,
+/// since their contents are fixed.
 package enum TestTraffic {
     package static let echoText = Array("felt trace".utf8)
     /// traceroute(8) begins at this port. Nothing listens there.
@@ -25,6 +25,8 @@ package struct AccessRules: Hashable, Sendable {
     /// Whether the table checks that a VXLAN packet's source is its sender's, because the `PacketFilter` does not.
     var checksSenders = false
     var guests: GuestPlan?
+    /// Tells the packets that these rules drop from those that another firewall does.
+    var counters: ConnectionCounters?
 
     private typealias Chain = TableContents.Chain
 
@@ -66,8 +68,9 @@ package struct AccessRules: Hashable, Sendable {
         let (inbound, outbound) = atBoot ? (Grants(), Grants()) : (plan.inbound, plan.outbound)
         let judging = [Direction.from, .to].flatMap { chains($0, inbound) + [exceptions($0)] } + answers(outbound)
         return TableContents(
-            network: identity, counters: ["denied"],
+            network: identity, counters: ["denied"] + (counters?.names(.denied) ?? []),
             chains: [arriving, untunnelled(interfaces), answering] + routed(interfaces) + judging
+                + (counters?.chains(.denied) ?? [])
                 + (atBoot ? [] : senders(interfaces)), family: "inet")
     }
 
@@ -234,6 +237,7 @@ package struct AccessRules: Hashable, Sendable {
             rules.append("\(machine) udp \(way.ownPort) \(probePort) accept")
             guard way == .from else {
                 rules.append("\(icmp) type echo-reply accept")
+                rules.append("\(here) \(own) tcp sport \(TestTraffic.port) tcp flags & rst != 0 accept")
                 continue
             }
             if let address = own.v4.map({ .v4($0.trialAddress) }) ?? IPv6Trial(in: own)?.target,
@@ -252,7 +256,12 @@ package struct AccessRules: Hashable, Sendable {
                 "\(here) \(own) \(icmp) type echo-request meta length \(length) \(contains(echo)) accept",
                 "\(here) \(own) udp dport \(TestTraffic.port) udp length \(8 + datagram.count) \(contains(datagram)) accept",
             ]
+            // A bare SYN has at most 60 bytes. Only a refusal may answer it, so it opens no connection.
+            guard own.family == .v4 else { continue }
+            let isBareSYN = "tcp flags & (syn | ack) == syn meta length <= 60"
+            rules.append("\(here) \(own) tcp dport \(TestTraffic.port) \(isBareSYN) accept")
         }
+        if way == .from { rules += counters?.entries(.denied) ?? [] }
         return Chain(name: "\(way)_denied", rules: rules + [Self.denial])
     }
 }

@@ -6,6 +6,8 @@ struct AccessTableKeeper {
     private let instance: Instance
     /// What was last put or found in place.
     private var kept: TableContents?
+    /// The table, if it counts the connections that it denies.
+    private(set) var countingTable: FirewallTable?
     /// For felt-guard.service.
     private(set) var bootScript = ""
 
@@ -26,6 +28,7 @@ struct AccessTableKeeper {
             throw error
         }
         kept = contents
+        countingTable = rules.plan.restricts ? FirewallTable(family: FirewallTable.bothFamilies, name: table) : nil
         if rules.plan.restricts { try open(rules.identity) }
         return isChanged
     }
@@ -33,6 +36,7 @@ struct AccessTableKeeper {
     /// For an open cluster. The machine may have belonged to a managed one before.
     mutating func withdraw(_ network: IPv4Block) throws(FirewallError) -> Bool {
         (kept, bootScript) = (nil, "")
+        countingTable = nil
         return try !Self.clean(network, of: instance).isEmpty
     }
 

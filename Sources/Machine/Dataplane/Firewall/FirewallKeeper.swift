@@ -1,6 +1,6 @@
 package import Addressing
 internal import LeaseLedger
-internal import Netlink
+package import Netlink
 
 /// Keeps the rules of a plan in place, and does not touch them if they are.
 ///
@@ -24,6 +24,8 @@ package struct FirewallKeeper {
     package private(set) var note: String?
     /// Names a rule of the owner's that Felt's rules cannot stand behind, and the cure.
     package private(set) var skippedRule: String?
+    /// The tables in which the last check has left `ConnectionCounters`.
+    package var countingTables: [FirewallTable] { [tables.ipv4Table, access.countingTable].compactMap(\.self) }
     /// The guests for which the last check has found or written rules.
     package private(set) var guardedGuests: GuestPlan?
     /// The rules that a check leaves to the caller. Nil if it puts them into the network's own tables.
@@ -44,7 +46,8 @@ package struct FirewallKeeper {
     }
 
     /// Checks the rules and repairs those that differ from the plan.
-    /// - Parameter leavesUntracking: whether the caller has chains for `untracking`, which saves each packet two.
+    /// - Parameter leavesUntracking: whether the caller has chains for `untracking` and for counting the connections
+    ///   that are tried, which saves each packet two.
     /// - Returns: whether anything was changed.
     package mutating func keep(_ plan: FirewallPlan, leavesUntracking: Bool = false) throws(FirewallError) -> Bool {
         untracking = leavesUntracking ? Untracking() : nil
@@ -106,6 +109,7 @@ package struct FirewallKeeper {
         Result { () throws(FirewallError) in
             guard var rules = plan.access else { return try access.withdraw(plan.runtimes.identity) }
             rules.checksSenders = !unpaired.isEmpty
+            rules.counters = plan.counters
             return try access.keep(rules, on: plan.interfacesOfBothFamilies())
         }.mapError { close(plan, because: $0) }
     }
@@ -149,6 +153,8 @@ package struct FirewallKeeper {
             sharedPort: plan.sharedPort, filter: plan.filter, interfaces: interfaces)
         if family == .v6 { rules.published = plan.runtimes.pathAddresses }
         rules.guests = plan.guests
+        rules.counters = plan.counters
+        rules.countsTries = untracking == nil
         attempt {
             rules.keepsSources = try plan.keepsRuntimes && others.masquerade()
             return false

@@ -1,5 +1,6 @@
 package import Addressing
 package import LeaseLedger
+package import Netlink
 
 /// The rules that this network needs in the machine's firewalls.
 package struct FirewallPlan: Hashable, Sendable {
@@ -45,6 +46,12 @@ package struct FirewallPlan: Hashable, Sendable {
     package var names: NameDiversion?
     /// With --backend alloc, Felt wants no other rules.
     package private(set) var hasOnlyNames = false
+
+    /// Nil without a subnet or tunnels, and for IPv6.
+    package var counters: ConnectionCounters? {
+        guard filter != nil, let subnet = runtimes.ownSubnet?.v4 else { return nil }
+        return ConnectionCounters(network: runtimes.identity, subnet: subnet, guests: guests)
+    }
 
     /// Whether the rules have to be tried before the devices and routes. WireGuard's first packet opens this site's
     /// router only for the port that it leaves from, and a route that is removed must not let cleartext out. No
@@ -130,6 +137,8 @@ package struct FirewallReport: Sendable {
     package var note: String?
     /// Names a rule of the owner's that Felt's rules cannot stand behind, and the cure.
     package var skippedRule: String?
+    /// The tables with `ConnectionCounters`. Those that count a packet first come first.
+    package var countingTables: [FirewallTable] = []
     /// Why queries for names cannot be diverted. The other rules do not depend on that.
     package var namesProblem: String?
     /// The kernel module whose absence is that problem.

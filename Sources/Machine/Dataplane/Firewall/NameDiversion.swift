@@ -1,6 +1,6 @@
 package import Addressing
 internal import LeaseLedger
-internal import Netlink
+package import Netlink
 
 /// The nftables table that sends DNS queries for Felt's suffix and for the cluster's reverse zones to this machine's
 /// dnsmasq, whichever server they were meant for. Other queries pass unchanged, so they work whether or not Felt does.
@@ -14,6 +14,7 @@ package struct NameDiversion: Hashable, Sendable {
     private let underlay: String
     /// These rules need the same hooks as the queries, and sharing the chains saves every packet some time.
     package var untracking = Untracking()
+    package var counters: ConnectionCounters?
 
     private static let untrackingNote = "VXLAN needs no tracking"
     /// A runtime may forward a container's query through the bridge of another of its networks.
@@ -28,6 +29,8 @@ package struct NameDiversion: Hashable, Sendable {
         ownSubnets = IPFamily.allCases.compactMap { configuration.ownPrefixes[$0] }
         self.underlay = underlay.name
     }
+
+    package var kernelTable: FirewallTable { FirewallTable(family: FirewallTable.bothFamilies, name: table) }
 
     /// Loads the table unless it is in place. Blocks until nft has ended.
     package func keep() throws(FirewallError) {
@@ -96,11 +99,14 @@ package struct NameDiversion: Hashable, Sendable {
         let localRedirect = missing.contains(.dnat) ? redirect : [linkLocal] + redirect
         let refusals = LastQueryRoute.refusals(usesFib: !missing.contains(.fib))
         let reverse = [AnyIPBlock(network), ipv6Network].compactMap(\.self).flatMap(QueryPattern.all(ofReverse:))
+        let counts = !missing.contains(.counters)
+        let tries = counts && !missing.contains(.fib) ? counters : nil
+        let entries = tries?.entries(.tried) ?? []
         let chains: [TableContents.Chain] = [
             .init(name: "containers", rules: containers),
             .init(
-                name: "pre", hook: "filter hook prerouting priority raw",
-                rules: untracking.incoming + ["udp dport 53 goto containers"],
+                name: "pre", hook: ConnectionCounters.earlyHook,
+                rules: untracking.incoming + entries + ["udp dport 53 goto containers"],
                 notes: untracking.incoming.map { _ in Self.untrackingNote }),
             .init(
                 name: "outgoing", hook: "filter hook output priority raw",
@@ -108,8 +114,9 @@ package struct NameDiversion: Hashable, Sendable {
                 notes: untracking.outgoing.map { _ in Self.untrackingNote }),
             .init(name: "queries", rules: ["jump reverse", "jump suffix"]),
             .init(
-                name: "divert", rules: ["ct original zone set \(port) accept"], notes: ["natpre and natout redirect it"]
-            ),
+                name: "divert",
+                rules: ["ct original zone set \(port)"] + (counts ? counting(.tried) : []) + ["accept"],
+                notes: ["natpre and natout redirect it"]),
             .init(name: "natpre", hook: "nat hook prerouting priority -110", rules: redirect),
             .init(name: "natout", hook: "nat hook output priority -110", rules: localRedirect),
             // A NAT chain sees only the first packet of a flow, and a query that is dropped begins none.
@@ -118,14 +125,26 @@ package struct NameDiversion: Hashable, Sendable {
                 notes: refusals.map { _ in "no route to its server" }),
             .init(
                 name: "server",
-                rules: ["iifname \"lo\" accept", "ct status dnat accept", "ct direction reply accept", "drop"]),
+                rules: (counts ? counting(.passed).map { "ct status dnat \($0)" } : []) + [
+                    "iifname \"lo\" accept", "ct status dnat accept", "ct direction reply accept", "drop",
+                ]),
+            // Behind other firewalls, so that it counts only the queries which those have passed.
             .init(
-                name: "incoming", hook: "filter hook input priority filter",
+                name: "incoming", hook: "filter hook input priority 450",
                 rules: ["udp", "tcp"].map { "\($0) dport \(port) goto server" }),
             Self.chain("reverse", diverting: reverse),
             Self.chain("suffix", diverting: QueryPattern.all(ofSuffix: suffix)),
         ]
-        return TableContents(network: network, chains: chains, family: "inet")
+        let queries = counts ? [.tried, .passed].map(ConnectionCounters.Flow.queries.counter) : []
+        return TableContents(
+            network: network, counters: queries + (tries?.names(.tried) ?? []),
+            chains: chains + (tries?.chains(.tried) ?? []), family: "inet")
+    }
+
+    /// The rules that count the queries of this network's containers.
+    private func counting(_ stage: ConnectionCounters.Stage) -> [String] {
+        let counter = "counter name \"\(ConnectionCounters.Flow.queries.counter(stage))\""
+        return ownSubnets.map { "\($0.family.keyword) saddr \($0) meta iifkind \"bridge\" \(counter)" }
     }
 
     private static func chain(_ name: String, diverting patterns: [QueryPattern]) -> TableContents.Chain {
@@ -142,9 +161,10 @@ private enum Feature: String, CaseIterable {
     /// Only for the machine's own queries to a link-local server.
     case dnat = "nft_nat"
     case fib = "nft_fib_inet"
+    case counters = "nft_objref"
 
     /// Each choice of features without which names still resolve.
-    static let dispensableSets: [[Feature]] = [[], [.fib], [.dnat], [.dnat, .fib]]
+    static let dispensableSets: [[Feature]] = [[], [.fib], [.dnat], [.dnat, .fib]].flatMap { [$0, $0 + [.counters]] }
 
     var isDispensable: Bool { Self.dispensableSets.contains([self]) }
 
@@ -158,11 +178,13 @@ private enum Feature: String, CaseIterable {
         case .redirect: "\(natHook) udp dport 53 redirect to :54;"
         case .dnat: "\(natHook) udp dport 53 dnat ip6 to ::1;"
         case .fib: "type filter hook output priority 0; fib daddr type local accept;"
+        case .counters: "counter name \"trial\";"
         }
     }
 
     /// Changes nothing in the kernel.
     static func accepts(chain body: String) -> Bool {
-        FirewallCommand.accepts("table inet felt-trial {\nchain trial {\n\(body)\n}\n}\n")
+        let counter = body.contains("counter") ? "counter trial { }\n" : ""
+        return FirewallCommand.accepts("table inet felt-trial {\n\(counter)chain trial {\n\(body)\n}\n}\n")
     }
 }

@@ -270,8 +270,7 @@ package struct PacketFilter: Hashable, Sendable {
         if !interfaces.uplinkBridges.isEmpty { rules += interfaces.skippingBridged }
         rules += interfaces.uplinks.map { "oifname \($0.asInterface) \(Drop.cleartext.verdict)" }
         rules += ["meta oifkind \"bridge\" accept"] + own.map { "\(ip) daddr \($0) accept" }
-        return Chain(
-            name: "leaving", hook: "filter hook postrouting priority filter", rules: rules + [Drop.cleartext.verdict])
+        return Chain(name: "leaving", hook: ConnectionCounters.lateHook, rules: rules + [Drop.cleartext.verdict])
     }
 }
 

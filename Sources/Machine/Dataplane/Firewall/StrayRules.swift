@@ -25,7 +25,7 @@ struct StrayRules {
             return "ip daddr \(ownSubnet.quickMatch()) oifname \(name.asInterface)\(viaGateway) drop"
         }
         let rules = ["\(Self.isRedirect(for: ownSubnet)) drop"] + drops
-        return [Chain(name: "strays", hook: "filter hook postrouting priority filter - 1", rules: rules)]
+        return [Chain(name: "strays", hook: ConnectionCounters.lateHook, rules: rules)]
     }
 
     /// A peer still sends redirects before its feltd has started, and if it runs flannel or an earlier release.

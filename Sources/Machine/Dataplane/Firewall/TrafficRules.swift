@@ -33,6 +33,10 @@ package struct TrafficRules: Hashable, Sendable {
     var published: [AnyIPAddress] = []
     /// Nil without guests, and for IPv6.
     var guests: GuestPlan?
+    /// Nil without a subnet, and for IPv6.
+    var counters: ConnectionCounters?
+    /// False if the `NameDiversion` counts the connections that are tried.
+    var countsTries = true
 
     /// Gossip and WireGuard use one UDP port towards peers, so that a router needs one mapping for both, and a firewall
     /// one rule. Bytes 2 to 4 are zero in WireGuard's packets, and never in gossip's. Other
@@ -54,12 +58,24 @@ package struct TrafficRules: Hashable, Sendable {
         let chains = [
             translation, sharing, untracking, besideFirewalld, transit, filter?.chains(on: interfaces) ?? [],
             guests.map { GuestRules(guests: $0, network: network, interfaces: interfaces).chains } ?? [],
-            steadySource, strays,
+            steadySource, strays, counting,
         ].flatMap(\.self)
         return TableContents(
-            network: identity, counters: PacketFilter.Drop.allCases.map(\.rawValue), sets: filter?.sets ?? [],
+            network: identity,
+            counters: PacketFilter.Drop.allCases.map(\.rawValue) + stages.flatMap { counters?.names($0) ?? [] },
+            sets: filter?.sets ?? [],
             chains: chains.merging("forged", into: "untracked_prerouting").merging("redirects", into: "outer")
-                .merging("untracked_output", into: "wireguard_out"), family: ip)
+                .merging("untracked_output", into: "wireguard_out").merging("early", into: "untracked_prerouting")
+                .merging("late", into: "strays").merging("late", into: "leaving"), family: ip)
+    }
+
+    private var stages: [ConnectionCounters.Stage] { countsTries ? [.tried, .passed] : [.passed] }
+
+    private var counting: [Chain] {
+        guard let counters else { return [] }
+        let early = Chain(name: "early", hook: ConnectionCounters.earlyHook, rules: counters.entries(.tried))
+        let late = Chain(name: "late", hook: ConnectionCounters.lateHook, rules: counters.entries(.passed))
+        return (countsTries ? [early, late] : [late]) + stages.flatMap(counters.chains)
     }
 
     /// Without a subnet the kernel may send from a temporary address, by which no peer knows this machine.
@@ -159,7 +175,7 @@ package struct TrafficRules: Hashable, Sendable {
         guard let untracked, let packets = filter?.vxlan, !packets.isEmpty else { return [] }
         let rules = Untracking(packets, at: untracked)
         return [
-            Chain(name: "untracked_prerouting", hook: "filter hook prerouting priority raw", rules: rules.incoming),
+            Chain(name: "untracked_prerouting", hook: ConnectionCounters.earlyHook, rules: rules.incoming),
             Chain(name: "untracked_output", hook: "filter hook output priority raw", rules: rules.outgoing),
         ]
     }

@@ -28,6 +28,8 @@ struct TrafficTableKeeper {
     /// The guests' block at the last change of the table.
     private var guestBlock: IPv4Block?
     let rescue: TableRescue
+    /// Nil until it has been written.
+    private(set) var ipv4Table: FirewallTable?
     /// For felt-guard.service.
     private(set) var bootScripts: [IPFamily: String] = [:]
 
@@ -62,7 +64,10 @@ struct TrafficTableKeeper {
                 if rules.guests?.devices.isEmpty != false { outcome.problem = outcome.problem ?? problem }
             }
         }
-        if family == .v4 { guestBlock = rules.guests?.block }
+        if family == .v4 {
+            guestBlock = rules.guests?.block
+            ipv4Table = FirewallTable(family: FirewallTable.ipv4, name: table.name)
+        }
         bootScripts[family] = rules.contentsAtBoot?.script(for: table.name) ?? ""
         return outcome
     }

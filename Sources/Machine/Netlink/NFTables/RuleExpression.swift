@@ -175,6 +175,7 @@ struct RuleExpression {
     static var accept: Self { verdict(1) }
     static var leaveChain: Self { verdict(NFT_RETURN.rawValue) }
     static func goto(_ chain: Substring) -> Self { verdict(NFT_GOTO.rawValue, [.text(NFTA_VERDICT_CHAIN, chain)]) }
+    static func jump(_ chain: Substring) -> Self { verdict(NFT_JUMP.rawValue, [.text(NFTA_VERDICT_CHAIN, chain)]) }
 
     private static func verdict(_ code: Int32, _ chain: [TableAttribute] = []) -> Self {
         let verdict = TableAttribute.nested(NFTA_DATA_VERDICT, [.number(NFTA_VERDICT_CODE, code)] + chain)

@@ -51,10 +51,11 @@ struct RuleTranslator {
                 .compare([1, 0, 0, 0]),
             ]
         ),
-        (
-            "tcp flags & (syn | rst) == syn",
-            isProtocol(IPPROTO_TCP) + [.load(.transport(offset: 13, length: 1)), .mask([0x06]), .compare([0x02])]
-        ),
+        // RFC 9293 §3.1: SYN is 2, RST 4 and ACK 16.
+        ("tcp flags & (syn | rst) == syn", tcpFlags(0x06) + [.compare([0x02])]),
+        ("tcp flags & (syn | rst) != 0", tcpFlags(0x06) + [.compare([0], NFT_CMP_NEQ)]),
+        ("tcp flags & (syn | ack) == syn | ack", tcpFlags(0x12) + [.compare([0x12])]),
+        ("tcp flags & (syn | ack) == syn", tcpFlags(0x12) + [.compare([0x02])]),
         ("tcp option maxseg size set rt mtu", [.routeSegmentSize, .toNetworkOrder, .storeSegmentSize]),
         // RFC 792.
         ("icmp type echo-reply", hasType(0, in: IPPROTO_ICMP)),
@@ -83,6 +84,10 @@ struct RuleTranslator {
         [.meta(NFT_META_L4PROTO), .compare([UInt8(number)])]
     }
 
+    private static func tcpFlags(_ mask: UInt8) -> [RuleExpression] {
+        isProtocol(IPPROTO_TCP) + [.load(.transport(offset: 13, length: 1)), .mask([mask])]
+    }
+
     private static func hasType(_ type: UInt8, in icmp: Int) -> [RuleExpression] {
         isProtocol(icmp) + [.load(.transport(offset: 0, length: 1)), .compare([type])]
     }
@@ -92,11 +97,13 @@ struct RuleTranslator {
     private mutating func translateStatement() throws {
         for phrase in Self.phrases where skip(phrase.text) {
             expressions += phrase.expressions
+            if phrase.text.hasPrefix("tcp flags") { transport = Int(IPPROTO_TCP) }
             return
         }
         let word = try nextWord()
         switch word {
         case "goto": expressions.append(.goto(try nextWord()))
+        case "jump": expressions.append(.jump(try nextWord()))
         case "counter" where skip("name"): expressions.append(.count(in: try nextQuoted()))
         case "iifname": try compareName(.meta(NFT_META_IIFNAME))
         case "oifname": try compareName(.meta(NFT_META_OIFNAME))

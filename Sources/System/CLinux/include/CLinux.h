@@ -21,7 +21,7 @@ int clinux_pipe(int ends[2]);
 /// memfd_create(2) with MFD_CLOEXEC. Returns the descriptor, or -1 with errno.
 int clinux_memory_file(void);
 
-/// A packet socket (packet(7)) that receives ARP packets, and UDP datagrams to this port, on all interfaces. Needs
+/// A packet socket (packet(7)) that receives ARP packets, and TCP and UDP to this port, on all interfaces. Needs
 /// CAP_NET_RAW. Returns the descriptor, or -1 with errno.
 int clinux_watch_packets(unsigned short port);
 /// Receives one such packet, starting at the header of its protocol (ETH_P_IP or ETH_P_ARP). Never blocks. Returns the

@@ -51,7 +51,8 @@ enum ContainerChecks {
     }
 
     static func resolvers(_ facts: Facts) -> [Finding] {
-        facts.containers.filter { $0.unresolved != nil }.map { container in
+        guard facts.queryDrops.isEmpty else { return [] }
+        return facts.containers.filter { $0.unresolved != nil }.map { container in
             let servers = container.resolver?.servers.map(\.shown).listed(3) ?? ""
             return Finding(
                 .containerDNS, subject: container.name,

@@ -47,6 +47,16 @@ enum NameChecks {
         }
     }
 
+    static func droppedQueries(_ facts: Facts) -> [Finding] {
+        facts.queryDrops.prefix(1).map { drop in
+            Finding(
+                .namesNotDiverted, subject: drop.chain,
+                what: "\(drop.chain) drops the containers' queries for Felt's names: \(drop.words)",
+                why: "Containers on this machine cannot find others by name.",
+                cure: FirewallDrop.remedy(for: [drop], facts))
+        }
+    }
+
     static func publishing(_ facts: Facts) -> [Finding] {
         guard let names = facts.names else { return [] }
         let watchers = names.deadWatchers.map { runtime in

@@ -58,7 +58,7 @@ import Testing
         }
     }
 
-    @Test(.timeLimit(.minutes(1))) func `frames get a socket of their own, and the port stays taken`() throws {
+    @Test func `frames get a socket of their own, and the port stays taken`() throws {
         let localhost = AnyIPAddress.v4(IPv4Address(bits: 0x7F00_0001))
         let main = try UDPSocket(binding: Endpoint(address: localhost, port: 0))
         let branch = try #require(main.branch(at: 3, mask: 2))

@@ -1,17 +1,24 @@
 """Draws a story from a seed: a fleet, and a life for it. A story is a list of steps, each a verb and its arguments."""
 
+import itertools
 import random
 from collections.abc import Callable
 
+from interruptions import Pair
 from lab import MISTAKES
 from model import ADMIN
 from rules import Rules
 from story import Story
 
+# A path is quiet or idle after three minutes without traffic (internals/paths.md).
+QUIET_TIME = 240
+
 
 class Author:
     def __init__(self, seed: int, has_former: bool) -> None:
         self.chance = random.Random(seed)
+        # A seed draws the same events whatever traffic is drawn beside them.
+        self.traffic = random.Random(f"traffic {seed}")
         self.has_former = has_former
         self.rules = Rules()
         self.story: Story = []
@@ -117,25 +124,64 @@ class Author:
             (5, lambda: ["disallow", *pick(sorted(rules.policy.rules) or [("all", "all", "")])]),
         ]
 
+    def pairs(self) -> list[tuple[str, str]]:
+        """Callers and callees, in a random order."""
+        pairs = list(itertools.permutations(self.rules.machines, 2))
+        self.traffic.shuffle(pairs)
+        return pairs
+
+    def start_streams(self) -> None:
+        """The first one takes a path through NAT, if there is one."""
+        pairs = [pair for pair in self.pairs() if self.rules.step_call(*pair)]
+        hardest = sorted(pairs, key=lambda pair: -len(Pair(self.rules, *pair).relays))[:1]
+        for pair in hardest + pairs:
+            if len(self.rules.streams) < min(len(self.rules.members) // 2, 3):
+                self.add("stream", *pair, "on")
+
+    def first_calls(self, event: list[str]) -> list[tuple[str, str]]:
+        """Up to three silent pairs that the event concerns, each in one direction."""
+        calls = {
+            frozenset(pair): pair
+            for pair in self.pairs()
+            if self.rules.step_call(*pair) and Pair(self.rules, *pair).row(event)
+        }
+        return list(calls.values())[:3]
+
     def draw_life(self, steps: int) -> None:
         weights, makers = zip(*self.candidates(), strict=True)
+        self.start_streams()
         for _ in range(steps):
+            was_settled = self.rules.settling == 0
             while not self.add(*self.chance.choices(makers, weights)[0]()):
                 continue
             # Some faults overlap, and some hide behind a silence.
             if self.one_in(5):
                 self.add("sleep", self.chance.choice([1, 10, 40]))
                 continue
+            calls = self.first_calls(self.story[-1]) if was_settled and self.traffic.randrange(3) else []
+            if calls:
+                # The event strikes quiet paths. Time that passes in a settled fleet changes nothing in the model.
+                self.story.insert(-1, ["silence", str(QUIET_TIME)])
             if self.one_in(4):
-                self.add("sleep", self.chance.choice([300, 1300]))
+                self.add("silence" if calls else "sleep", self.chance.choice([300, 1300]))
+            elif calls:
+                self.add("silence", self.traffic.choice([1, 1, 60]))
+            for pair in calls:
+                self.add("call", *pair)
             self.check()
         if self.one_in(2):
             self.end_faults()
-        self.add("sleep", 1300)
+        last = "silence" if self.rules.settling else "sleep"
+        # The streams must outlast the last event, and only a site without one owes its budget.
+        if self.rules.streams:
+            self.add("silence", 120)
+        for pair in sorted(self.rules.streams):
+            self.add("stream", *pair, "off")
+        self.add(last, 1300)
         self.check()
 
     def end_faults(self) -> None:
-        """Only a fleet that has recovered owes its budgets and a clean `status`."""
+        """Only a fleet that has recovered owes a clean `status`."""
         rules = self.rules
         for site in rules.sites:
             self.add("uplink", site, "up")

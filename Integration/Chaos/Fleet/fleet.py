@@ -11,6 +11,7 @@ import signal
 import sys
 import tempfile
 import time
+from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -19,6 +20,7 @@ from feltlab.world import World
 from judge import Judge
 from lab import Failure, Lab
 from rules import Rules
+from stopwatch import Stopwatch
 from story import STEPS, BadStory, Story, read, usage
 
 # Without these, no other step applies.
@@ -33,13 +35,44 @@ class Result:
     # The same with their commands, as the text of a story's file.
     lines: list[str] = field(default_factory=list)
     failure: Failure | None = None
+    # What was measured.
+    summary: str = ""
+
+
+def take(step: list[str], was_settled: bool, judge: Judge, stopwatch: Stopwatch, steps: int) -> Iterator[Failure]:
+    """Plays a step that the model has taken, and yields the promises that have broken meanwhile."""
+    verb, *arguments = step
+    try:
+        if verb == "check":
+            judge.check(steps)
+        elif verb == "sleep" and was_settled:
+            judge.sleep(int(arguments[0]))
+        elif verb == "stream":
+            stopwatch.step_stream(*arguments)
+        elif verb == "call":
+            stopwatch.step_call(*arguments)
+        elif verb != "expect":
+            judge.lab.take(step)
+    except AssertionError as error:
+        raise Failure("start", str(error)) from error
+    except Failure as failure:
+        # The story cannot go on without this step.
+        if failure.kind == "command":
+            raise
+        yield failure
+    if verb == "check":
+        judge.model.note_check()
+    if failure := stopwatch.follow(step):
+        yield failure
 
 
 def play(story: Story, keep: Path, options: argparse.Namespace) -> Result:
     result, rules = Result(), Rules()
+    # The kind of failure that a sabotage must cause.
+    expected = ""
     with tempfile.TemporaryDirectory(prefix="feltlab") as folder:
         lab = Lab(World(Path(folder), rules.backend, options.programs, options.former), rules)
-        judge = Judge(lab)
+        judge, stopwatch = Judge(lab), Stopwatch(lab)
         try:
             for step in story:
                 was_settled = rules.settling == 0
@@ -49,30 +82,33 @@ def play(story: Story, keep: Path, options: argparse.Namespace) -> Result:
                 result.lines.append(shlex.join(step))
                 if options.verbose:
                     print(f"{time.monotonic() - judge.start:7.0f} s  {result.lines[-1]}", flush=True)
+                if step[0] == "expect":
+                    expected = step[1]
                 try:
-                    if step == ["check"]:
-                        judge.check(len(result.story))
-                    elif step[0] == "sleep" and was_settled:
-                        judge.sleep(int(step[1]))
-                    else:
-                        lab.take(step)
-                except AssertionError as error:
-                    raise Failure("start", str(error)) from error
-                except Failure as failure:
-                    if not options.keep_going or step[0] not in ("check", "sleep"):
-                        raise
-                    print(f"after step {len(result.story)}: {failure}", flush=True)
-                    result.failure = failure
-                    rules.note_check()
+                    for failure in take(step, was_settled, judge, stopwatch, len(result.story)):
+                        if expected or not options.keep_going:
+                            raise failure
+                        print(f"after step {len(result.story)}: {failure}", flush=True)
+                        result.failure = failure
                 finally:
-                    result.lines += [f"    # {command}" for command in lab.commands]
+                    notes = [f"    # {command}" for command in lab.commands]
+                    result.lines += notes
                     lab.commands = []
+                    if options.verbose and notes:
+                        print(*(f"{'':7}{note}" for note in notes), sep="\n", flush=True)
+            if expected:
+                raise Failure("blind", f"the sabotage has caused no failure of the kind {expected}")
         except Failure as failure:
-            result.failure = failure
+            if failure.kind == expected:
+                result.summary = f"as expected, {str(failure).splitlines()[0]}"
+            else:
+                result.failure = failure
         finally:
+            stopwatch.close()
             if result.failure:
                 save(result, lab, keep)
             lab.remove()
+    result.summary = result.summary or stopwatch.summary
     return result
 
 
@@ -145,7 +181,7 @@ def main() -> int:
     parser.add_argument("--replays", type=int, default=12, help="how often a failed story is played to shorten it")
     parser.add_argument("--keep", type=Path, default=Path(".build/logs/chaos"), help="the folder for failures")
     parser.add_argument("--keep-going", action="store_true", help="print each failed check, and go on with the story")
-    parser.add_argument("--verbose", action="store_true", help="print each step")
+    parser.add_argument("--verbose", action="store_true", help="print each step, and what it has run and measured")
     options = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     try:
@@ -158,7 +194,8 @@ def main() -> int:
         start, keep = time.monotonic(), options.keep / name
         result = play(story, keep, options)
         minutes = (time.monotonic() - start) / 60
-        print(f"{name}: {'FAILED' if result.failure else 'passed'} after {minutes:.0f} minutes", flush=True)
+        verdict = f"{name}: {'FAILED' if result.failure else 'passed'} after {minutes:.0f} minutes"
+        print(f"{verdict}; {result.summary}" if result.summary else verdict, flush=True)
         if result.failure:
             failed += 1
             if not options.keep_going:

@@ -41,7 +41,6 @@ class Judge:
         self.await_no(lambda: self.judge_packets(passed, closed_by), deadline)
         self.judge_cleartext()
         self.judge_resources(steps + (time.monotonic() - self.start) / 3600)
-        self.model.note_check()
 
     def sleep(self, seconds: int) -> None:
         """Calls are placed before the silence and answered after it, so the cluster must have settled."""

@@ -53,10 +53,10 @@ class Lab:
         # By the machine: the host, and the last byte of its address in the machine's subnet.
         self.devices: dict[str, tuple[Host, int]] = {}
         self.laptops: dict[str, Host] = {}
-        self.crons: list[subprocess.Popen[bytes]] = []
+        self.loops: list[subprocess.Popen[bytes]] = []
         # The names that a removed machine has had before their present one.
         self.inherited: set[str] = set()
-        # The commands of the present step.
+        # What the present step has run and measured.
         self.commands: list[str] = []
         world.internet.nft("""table inet watch {
             set cleartext { type ipv4_addr . ipv4_addr . inet_proto . inet_service; flags dynamic; counter; }
@@ -95,7 +95,7 @@ class Lab:
         wait_for(problem, 60)
 
     def remove(self) -> None:
-        processes.stop(self.crons)
+        processes.stop(self.loops)
         for computer in self.computers.values():
             computer.discard()
         self.world.remove()
@@ -133,7 +133,7 @@ class Lab:
         """Asks all machines for their status every 20 seconds from now on, as an open page does."""
         computer, script = self.computers[name], "while sleep 20; do leasectl status --all >/dev/null || true; done"
         self.commands.append(f"{name}# {script} &")
-        self.crons.append(computer.spawn(f"sh -c '{script}'", "cron.log"))
+        self.loops.append(computer.spawn(f"sh -c '{script}'", "cron.log"))
 
     def step_sleep(self, seconds: str) -> None:
         limits = {site: limit for site in self.edges if (limit := self.model.daily_bytes(site))}
@@ -144,12 +144,16 @@ class Lab:
         elif self.overspending(limits, counted) and (failure := self.overspending(limits, 3600)):
             raise failure
 
+    step_silence = step_sleep
+
     def overspending(self, limits: dict[str, float], seconds: int) -> Failure | None:
         time.sleep(IDLE_TIME)
         with ThreadPoolExecutor(len(limits)) as pool:
-            costs = pool.map(lambda site: daily_bytes(self.edges[site], seconds), limits)
-        for (site, limit), cost in zip(limits.items(), costs, strict=True):
-            if cost > limit:
+            counts = pool.map(lambda site: daily_bytes(self.edges[site], seconds), limits)
+        costs = dict(zip(limits, counts, strict=True))
+        self.commands += [f"{site} uses {cost / 1e6:.1f} MB a day" for site, cost in costs.items()]
+        for site, limit in limits.items():
+            if (cost := costs[site]) > limit:
                 return Failure("budget", f"the silent {site} uses {cost / 1e6:.1f} MB a day, not {limit / 1e6:g}")
         return None
 
@@ -365,3 +369,23 @@ class Lab:
 
     def step_mistake(self, name: str, kind: str) -> None:
         self.on(name, MISTAKES[kind])
+
+    # Sabotages, which the judge must notice by itself
+
+    def step_cut(self, caller: str, callee: str, seconds: str, period: str) -> None:
+        """Drops the packets from one container to another for the first seconds of each period."""
+        source = f"ip saddr {self.computers[caller].container_address}"
+        self.computers[callee].container.nft(f"""table ip sabotage {{
+            set periods {{ type ipv4_addr; flags dynamic; timeout {period}s; }}
+            set cuts {{ type ipv4_addr; flags dynamic; timeout {seconds}s; }}
+            chain c {{
+                type filter hook input priority 0
+                {source} ip saddr != @periods add @periods {{ ip saddr }} add @cuts {{ ip saddr }}
+                ip saddr @cuts drop
+            }}
+        }}""")
+
+    def step_chatter(self, name: str) -> None:
+        """The machine spends 16 MB a day on pings to the lab's Internet."""
+        address = f"{self.edges[self.model.machines[name].site].network}.1"
+        self.loops.append(self.computers[name].spawn(f"ping -q -i 15 -s 1400 {address}", "chatter.log"))

@@ -8,8 +8,9 @@ PORTS = (80, 5432)
 # A strict firewall of the owner's drops this one, on its way to the containers.
 CLOSED_PORT = 5432
 DEVICE_PORT = 9100
-# All others are ports of TCP.
 UDP_PORT = 5683
+# Streams take any free port of UDP. All others are ports of TCP.
+STREAM_PORT = 0
 # In milliseconds (reference/limits.md). The lab's links add a tenth as jitter.
 MAX_ROUND_TRIP = 3000 / 1.1
 
@@ -42,7 +43,7 @@ class Policy:
             return True
         if {caller, callee} & self.removed:
             return False
-        transport = "udp" if port == UDP_PORT else "tcp"
+        transport = "udp" if port in (UDP_PORT, STREAM_PORT) else "tcp"
         services = ("", transport, f"{transport}/{port}")
         return any(
             source in self.names(caller) and target in self.names(callee) and service in services
@@ -108,6 +109,8 @@ class Model:
         self.policy = Policy()
         # Two sites between which a provider drops packets, and which: "wireguard" or "all".
         self.providers: dict[frozenset[str], str] = {}
+        # The caller and the callee of each steady stream.
+        self.streams: set[tuple[str, str]] = set()
         # The seconds that Felt may still take to follow the steps so far.
         self.settling = 0.0
         # Whether a path may have come to cross a small MTU since the last calls.
@@ -160,9 +163,10 @@ class Model:
 
     @property
     def is_healthy(self) -> bool:
-        return self.is_whole and not any(
-            self.is_blocked(one) or one.has_full_disk or one.is_device_off for one in self.members
-        )
+        return self.is_whole and not any(map(self.has_fault, self.members))
+
+    def has_fault(self, one: Member) -> bool:
+        return self.is_blocked(one) or one.has_full_disk or one.is_device_off
 
     @staticmethod
     def is_blocked(one: Member) -> bool:
@@ -193,12 +197,23 @@ class Model:
         # The owner's rule wins.
         if callee.firewall == "strict" and port == CLOSED_PORT:
             return Verdict.FORBIDDEN
+        return Verdict.PASSES if len(policies) == 1 and self.has_path(caller, callee) else Verdict.OPEN
+
+    def has_path(self, caller: Member, callee: Member) -> bool:
         pair = (caller, callee)
-        if len(policies) > 1 or any(self.is_blocked(one) or self.is_rough_for_former(one) for one in pair):
-            return Verdict.OPEN
+        if any(self.is_blocked(one) or self.is_rough_for_former(one) for one in pair):
+            return False
         if any(one.name in self.policy.removed for one in pair) or self.may_keep_wrong_mtu(pair):
-            return Verdict.OPEN
-        return Verdict.PASSES if self.talk(caller, callee) or self.keep_routes(caller, callee) else Verdict.OPEN
+            return False
+        return self.talk(caller, callee) or self.keep_routes(caller, callee)
+
+    def must_flow(self, caller: Member, callee: Member) -> bool:
+        """Whether the table of interruptions holds for the pair. It does not describe the former release."""
+        if any(not one.has_joined or one.may_move or one.is_former for one in (caller, callee)):
+            return False
+        policies = [self.policy, *caller.missed, *callee.missed]
+        is_allowed = all(policy.allows(caller.name, callee.name, STREAM_PORT) for policy in policies)
+        return is_allowed and self.has_path(caller, callee) and not self.is_mixed_and_slow
 
     def has_way_out(self, one: Member) -> bool:
         """doctor's cure for a closed firewall opens only the cluster's network."""
@@ -217,12 +232,20 @@ class Model:
     def daily_bytes(self, name: str) -> float | None:
         """What the site's uplink may carry while its containers are silent. None if the manual promises nothing."""
         site = self.sites[name]
-        if site.kind == "public" or not self.is_healthy or self.providers:
+        if site.kind == "public" or not site.has_uplink or self.providers:
+            return None
+        streaming = [end for stream in self.streams if self.machines[stream[0]].has_power for end in stream]
+        if any(self.machines[end].site == name for end in streaming):
+            return None
+        # Machines that are off, stopped or without an uplink excuse nothing.
+        if any(map(self.has_fault, self.members)):
+            return None
+        if any(self.is_too_slow(one, other) for one in self.members for other in self.members):
             return None
         if any(one.is_former or one.name in self.policy.removed for one in self.machines.values() if one.has_joined):
             return None
         # A metered machine's budget does not hold back the records with which all machines renew their leases.
-        budgets = [3e6 if one.is_metered else 15e6 for one in self.members if one.site == name]
+        budgets = [3e6 if one.is_metered else 15e6 for one in self.members if one.site == name and one.has_power]
         # Loss costs bytes on every path that it lies on (performance.md).
         is_lossy = site.loss or any(self.sites[one.site].loss for one in self.members if self.is_public(one))
         return sum(budgets) * (2 if is_lossy else 1) or None

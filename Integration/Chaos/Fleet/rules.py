@@ -5,7 +5,8 @@ from dataclasses import replace
 from model import ADMIN, Member, Model, Site
 
 # These steps give Felt nothing to follow.
-CALM = ("backend", "site", "machine", "check", "sleep", "backup", "mistake", "cron")
+CALM = ("backend", "site", "machine", "check", "sleep", "silence", "backup", "mistake", "cron", "stream", "call")
+SABOTAGES = ("expect", "cut", "chatter")
 
 
 class Rules(Model):
@@ -15,7 +16,7 @@ class Rules(Model):
         was_settled = self.settling == 0
         if not step(*arguments):
             return False
-        if verb not in CALM:
+        if verb not in CALM + SABOTAGES:
             self.disturb()
         if verb in ("stop", "kill"):
             self.machines[arguments[0]].is_untouched = was_settled
@@ -70,6 +71,20 @@ class Rules(Model):
 
     def step_sleep(self, seconds: str) -> bool:
         self.settling = max(0, self.settling - float(seconds))
+        return True
+
+    step_silence = step_sleep
+
+    # Traffic
+
+    def step_call(self, caller: str, callee: str) -> bool:
+        is_silent = not self.streams & {(caller, callee), (callee, caller)}
+        return caller != callee and is_silent and self.must_flow(self.machines[caller], self.machines[callee])
+
+    def step_stream(self, caller: str, callee: str, state: str) -> bool:
+        if not (self.step_call(caller, callee) if state == "on" else (caller, callee) in self.streams):
+            return False
+        self.streams ^= {(caller, callee)}
         return True
 
     # Machines
@@ -301,3 +316,14 @@ class Rules(Model):
 
     def step_mistake(self, name: str, kind: str) -> bool:
         return self.runs(name) and (kind != "not-admin" or self.is_managed and name != ADMIN)
+
+    # Sabotages change nothing in the model
+
+    def step_expect(self, _kind: str) -> bool:
+        return True
+
+    def step_cut(self, caller: str, callee: str, seconds: str, period: str) -> bool:
+        return self.runs(caller) and self.runs(callee) and 0 < int(seconds) <= int(period) <= 86_400
+
+    def step_chatter(self, name: str) -> bool:
+        return self.runs(name)

@@ -15,7 +15,9 @@ STEPS = {
     "site": "NAME public|filtering|symmetric",
     "machine": "NAME SITE [former|FLAG...]",
     **dict.fromkeys(("check", "enable-access", "rotate-key"), ""),
-    "sleep": "SECONDS",
+    **dict.fromkeys(("sleep", "silence"), "SECONDS"),
+    "stream": "MACHINE MACHINE on|off",
+    "call": "MACHINE MACHINE",
     **dict.fromkeys(("join", "start", "stop", "kill", "power-off", "upgrade", "reinstall", "cron"), "MACHINE"),
     **dict.fromkeys(("flush-routes", "flush-ruleset", "delete-tunnels", "vpn", "arp-ignore", "cure"), "MACHINE"),
     **dict.fromkeys(("remove", "undo-removal", "move", "backup", "restore", "lose-database", "device"), "MACHINE"),
@@ -32,6 +34,9 @@ STEPS = {
     "uplink": "SITE down|up",
     "link": "SITE MILLISECONDS PERCENT BYTES",
     "provider": "SITE SITE wireguard|all|nothing",
+    "expect": "gap|first-call|budget",
+    "cut": "MACHINE MACHINE SECONDS SECONDS",
+    "chatter": "MACHINE",
 }
 NUMBERS = ("SECONDS", "MILLISECONDS", "PERCENT", "BYTES")
 

@@ -33,6 +33,17 @@ import Testing
         #expect(page[.summary]?.contains("up to 4m old") == true)
     }
 
+    @Test func `a release is shown with its hash`() {
+        var cluster = Sample.cluster(size: 2)
+        cluster.release = "0.4.0~git20261231.0533.125b0dc"
+        #expect(render(cluster)[.nodes]?.ranges(of: cluster.release).count == 2)
+    }
+
+    @Test func `a machine that is off shows since when`() {
+        let page = render(FakeCluster(size: 8))
+        #expect(page[.faults]?.contains("<b>shop8</b> has not answered for 1s") == true)
+    }
+
     @Test func `a missing path between two other machines is one fault, and both look broken everywhere`() throws {
         let page = render(Sample.cluster(size: 5, blocked: [3, 4]))
         #expect(page[.summary]?.contains("1 fault affects 2 of 5 machines") == true)

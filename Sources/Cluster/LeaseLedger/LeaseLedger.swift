@@ -247,6 +247,12 @@ package struct LeaseLedger: Sendable {
     /// When any node last heard `nodeID`. Nil if it is live or unknown.
     package func lastHeard(_ nodeID: NodeID) -> ClusterTime? { presence.lastHeard(nodeID) }
 
+    /// For how long no node has heard this one, as far as the cluster has run. Nil while it is live.
+    package func absence(of nodeID: NodeID, at now: Instant) -> Duration? {
+        guard !isLive(nodeID), let lastHeard = presence.lastHeard(nodeID) else { return nil }
+        return max(clock.time(at: now) - lastHeard, .zero)
+    }
+
     /// The latest time for the next `handle(.tick)`. Nil if only another input can change anything.
     package var nextDeadline: Instant? {
         guard phase != .stopped, let sweep = nextSweep else { return nextTransition }

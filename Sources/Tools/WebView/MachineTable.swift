@@ -28,7 +28,7 @@ enum MachineTable {
             cell("encryption", row.encryptionWords, title: row.lease?.wireGuard.map(traffic)),
             cell("paths", row.report?.paths == nil ? "-" : row.pathCountWords.html + age(row)),
             hasGroups ? cell("groups", row.groupWords.cut(200).html) : "",
-            cell("release", (row.release ?? "-").cut(24).html),
+            cell("release", (row.release ?? "-").cut(64).html),
             cell("subnet", subnets ?? "-", title: claim),
             cell("problems", row.problemWords.cut(400).html),
         ]

@@ -162,7 +162,9 @@ struct ClusterView: Sendable {
             guard withPaths else { return info }
             info.path = paths.path(to: record.nodeID)
             if record.record.role != .member { info.role = "\(record.record.role)" }
-            info.lastSeenSeconds = isSelf ? 0 : member?.silence(at: now)?.inSeconds
+            // Only the ledger knows of a node that went down before this instance started.
+            let silence = member?.silence(at: now) ?? gossip.ledger?.absence(of: record.nodeID, at: now)
+            info.lastSeenSeconds = isSelf ? 0 : silence?.inSeconds
             info.machineAddress = gossip.machineAddress(of: record.nodeID)?.description
             info.sshAddress = paths.sshAddress(of: record.nodeID)?.description
             info.reportAgeSeconds = gossip.reportAge(of: record.nodeID, at: now).map { Int($0.components.seconds) }

@@ -19,11 +19,17 @@ package struct FleetFault: Hashable, Sendable {
         }
         return order.map { id in
             let rows = sufferers[id] ?? []
-            let words = rows.count == 1 ? id.text : id == .down ? "none of them answers" : "each \(id.text)"
             return FleetFault(
                 id: id, subject: rows.map(\.label).listed(3), nodeIDs: rows.map(\.nodeID),
-                message: words, cure: rows.first.flatMap { cure(of: id, on: $0) })
+                message: message(of: id, on: rows), cure: rows.first.flatMap { cure(of: id, on: $0) })
         }
+    }
+
+    private static func message(of problem: Problem, on rows: [MachineRow]) -> String {
+        guard problem == .down else { return rows.count == 1 ? problem.text : "each \(problem.text)" }
+        let silence = rows.compactMap(\.lastSeenSeconds).min().map { " for \(shortAge($0))" }
+        guard let silence else { return rows.count == 1 ? problem.text : "none of them answers" }
+        return (rows.count == 1 ? "has not answered" : "none of them has answered") + silence
     }
 
     private static func cure(of problem: Problem, on row: MachineRow) -> Cure? {

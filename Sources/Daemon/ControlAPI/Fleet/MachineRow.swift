@@ -102,7 +102,9 @@ package struct MachineRow: Hashable, Sendable {
     /// Never a dash for a machine that was asked and has not answered.
     package var problemWords: String {
         var reasons = problems.filter(\.id.explainsSilence).map(\.words)
-        if liveness == .left { reasons.append("its feltd was stopped") }
+        if liveness == .left {
+            reasons.append("its feltd was stopped" + (lastSeenSeconds.map { " \(shortAge($0)) ago" } ?? ""))
+        }
         if let report, !report.canReport, liveness.isLive == true { reasons.append("its release cannot report") }
         var parts = problems.filter { !$0.id.explainsSilence }.map(\.words)
         if lacksReport {

@@ -108,6 +108,11 @@ extension Integration {
                 all.succeeded && row("n3", in: all).contains("unknown (was last heard")
             }
             #expect(try hq.reports()["n3"]?.problems == nil)
+            // The next instance has never heard it.
+            try await hq.restart()
+            try await waitUntil("n1 still knows since when", hq.leasectl.run("status")) {
+                $0.succeeded && $0.output.contains("n3: has not answered for ")
+            }
             try hq.stop()
             #expect(try hq.leasectl.run("status", "--all").status == .exited(3))
         }

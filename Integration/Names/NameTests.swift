@@ -177,7 +177,7 @@ extension Integration {
                 $0.count > 1_400 && $0.contains("db") && !$0.contains("stolen")
             }
             #expect(far.log.contains("line 2"))
-            #expect(try near.leasectl.must("status").output.contains("in felt.internal, 300 on this node"))
+            #expect(try near.leasectl.must("status").output.contains("in felt.internal, 300 on this machine"))
             try await lab.administrator.cure("names-skipped", on: far) { _, _ in
                 try far.namespace.shell("cd \(far.runFolder)/names.d; rm pipe huge script3")
                 try far.publish("db")

@@ -145,14 +145,6 @@ struct FleetStatus {
             let machines = count == 1 ? "machine waits" : "machines wait"
             parts.append("\(count) refused \(machines) for approval; see `leasectl access`\n")
         }
-        parts.append(
-            """
-            Machines test their paths in turn. A new fault shows within a minute among a
-            few machines, after four minutes among 64, and after 15 on an unused path
-            through NAT. Only `leasectl doctor` on a machine finds a firewall between it
-            and its own containers.
-
-            """)
         return parts.filter { !$0.isEmpty }.joined(separator: "\n")
     }
 

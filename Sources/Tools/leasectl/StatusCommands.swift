@@ -204,6 +204,10 @@ struct ShowStatus: ParsableCommand {
             a machine, it asks the machines, and exits 5 if one of them would, or runs and does not answer. A machine that is \
             off or too old to report changes nothing.
 
+            Machines test their paths in turn. A new fault shows within a minute among a few machines, after four minutes \
+            among 64, and after 15 on an unused path through NAT. Only `leasectl doctor` on a machine finds a firewall \
+            between it and its own containers.
+
             STATE: \(MachineColumn.stateLegend) PATHS counts the machine's own paths by kind; see `leasectl list --help`.
 
             Example: leasectl status --all
@@ -222,125 +226,21 @@ struct ShowStatus: ParsableCommand {
     func run() throws {
         if all || node != nil { return try FleetStatus(options: options, node: node).run() }
         let status = try options.connect().call(ControlMethods.status)
-        try options.print(status, names: [status.node]) { _ in options.text(Table(facts: facts(status))) }
+        try options.print(status, names: [status.node]) { isWide in
+            let verdict = StatusVerdict(status: status, absences: absences(status), shell: options.shell)
+            return verdict.text + "\n" + options.text(StatusDetails(status: status, isWide: isWide).table)
+        }
         if status.ownProblems.contains(where: \.failsStatus) || !status.dataplane.inSync {
             throw ExitCode(Status.unhealthy)
         }
     }
 
-    /// Each missing path has a line of its own.
-    private func problemFacts(_ status: StatusInfo) -> [Table.Fact] {
-        let problems = status.ownProblems.filter { $0 != .noPath }
-        guard !problems.isEmpty else { return [] }
-        return problems.map { ("Problem", "this machine \($0.text)", $0.failsStatus ? .bad : .doubtful) }
-            + [("", "do: \(Cure.doctor.text(for: options.shell))", .plain)]
-    }
-
-    private func pathFacts(_ paths: PathSummary) -> [Table.Fact] {
-        guard !paths.words.isEmpty else { return [] }
-        let tone: Tone = !paths.faults.isEmpty ? .bad : paths[.unproven] + paths[.missing] > 0 ? .doubtful : .good
-        var facts: [Table.Fact] = [("Paths", paths.words, tone)]
-        for fault in paths.faults.prefix(8) {
-            facts.append(("No path", "\(fault.node): \(fault.path.message ?? "")", .bad))
-            if let cure = fault.path.anyCure { facts.append(("", "do: \(cure.text(for: options.shell))", .plain)) }
+    /// The machines that do not answer, in the words of `status --all`.
+    private func absences(_ status: StatusInfo) -> [FleetFault] {
+        guard status.peers.unreachable > 0, let members = try? options.connect().call(ControlMethods.members) else {
+            return []
         }
-        if paths.faults.count > 8 { facts.append(("", "see `leasectl list -o wide` for the others", .plain)) }
-        return facts
-    }
-
-    private func uplinkFacts(_ uplink: UplinkInfo) -> [Table.Fact] {
-        let usage = uplink.usage.map {
-            let span = shortAge(Double($0.measuredSeconds))
-            let doubt = uplink.metered && $0.measuredSeconds < 6 * 3_600 ? ", where each call still weighs much" : ""
-            return "feltd uses \($0.words), measured over \(span)\(doubt)"
-        }
-        var facts: [Table.Fact] = [("Uplink", usage ?? "feltd's own bytes are being measured", .plain)]
-        if let excess = uplink.excess { facts.append(("", excess.words, .doubtful)) }
-        if let obstacle = uplink.obstacle { return facts + [("Metered", "no effect: \(obstacle.words)", .doubtful)] }
-        guard let contact = uplink.contact else { return facts }
-        guard uplink.contactAnswers == true else {
-            return facts + [("Metered", "its contact \(contact) does not answer, and no other does", .bad)]
-        }
-        let costly = (uplink.earlierPeers ?? []) + (uplink.peersWithoutWireGuard ?? [])
-        let rest = costly.isEmpty ? "" : "; the paths to \(costly.listed(3)) cannot be idle, see `leasectl doctor`"
-        return facts + [("Metered", "its contact is \(contact)\(rest)", costly.isEmpty ? .good : .doubtful)]
-    }
-
-    private func guestFacts(_ guests: GuestsInfo) -> [Table.Fact] {
-        var facts: [Table.Fact] = [("Guests", guests.words + (guests.block.map { " in \($0)" } ?? ""), .plain)]
-        if let problem = guests.problem { facts.append(("", problem, .bad)) }
-        if let warning = guests.suspensionWords { facts.append(("", warning, .bad)) }
-        for (state, words) in [(DeviceReach.moved, "closed, because the way has changed"), (.silent, "silent")] {
-            let names = guests.devices(in: state)
-            if !names.isEmpty { facts.append(("", "\(words): \(names.listed(8))", state == .moved ? .bad : .doubtful)) }
-        }
-        guard !guests.outdatedClients.isEmpty else { return facts }
-        let names = guests.outdatedClients.listed(8)
-        return facts + [("", "these clients need a new configuration, so remove and add them: \(names)", .doubtful)]
-    }
-
-    private func facts(_ status: StatusInfo) -> [Table.Fact] {
-        let (peers, pool, plane) = (status.peers, status.pool, status.dataplane)
-        let isMember = !status.ownProblems.contains(.departed)
-        let lease = (status.lease ?? "none") + (pool.ipv6Subnet.map { ", \($0)" } ?? "")
-        let sync = "\(plane.inSync ? "in sync" : "not in sync"), \(plane.desired) entries"
-        var facts: [Table.Fact] = [
-            ("Node", "\(status.node) (\(status.nodeID.prefix(8)))", .plain), ("Cluster", status.cluster, .plain),
-            ("State", status.stateWords, status.ready && isMember ? Tone(state: status.state) : .bad),
-            ("Lease", lease, .plain),
-            ("Backend", status.chosenBackend, .plain),
-            ("Peers", peers.words, peers.unreachable > 0 ? .bad : peers.suspect > 0 ? .doubtful : .good),
-            (
-                "Pool", "\(pool.used) of \(pool.total) subnets used, \(pool.free) free",
-                pool.free == 0 && pool.total > 0 ? .doubtful : .plain
-            ),
-            ("Data plane", sync, plane.inSync ? .good : .bad),
-            ("Store", "\(status.store.path), \(status.store.writes) writes", .plain),
-        ]
-        facts += (status.paths.map(pathFacts) ?? []) + problemFacts(status)
-        facts += status.uplink.map(uplinkFacts) ?? []
-        if plane.automatic == true, let text = plane.encryption {
-            facts.append(("Encryption", text, .plain))
-        } else if let unencrypted = plane.unencrypted {
-            let text =
-                unencrypted == 0
-                ? "all traffic to peers" : "\(unencrypted) peer\(unencrypted == 1 ? " is" : "s are") reached without it"
-            facts.append(("Encryption", text, unencrypted == 0 ? .good : .doubtful))
-        }
-        if let keys = status.keys {
-            let lacking = Set(keys.keys.flatMap(\.missing)).count
-            let rest = lacking == 0 ? "" : "; \(lacking) live nodes lack a key"
-            let others = keys.keys.count > 1 ? ", and accepts \(keys.keys.count - 1) more" : ""
-            let text = "encrypts with key \(keys.sealing)\(others)\(rest)"
-            facts.append(("Keys", text, lacking == 0 ? .plain : .doubtful))
-        }
-        if let access = status.access {
-            let text =
-                access.admin.map { "managed by \($0), roster version \(access.version ?? 0)" }
-                ?? "waiting for the roster"
-            facts.append(("Access", access.refusal ?? text, access.refusal == nil ? .plain : .bad))
-            if let waiting = access.waiting {
-                let shown = waiting.compactMap(\.address).prefix(3)
-                let rest = (access.waitingCount ?? waiting.count) - shown.count
-                let places = shown.joined(separator: ", ") + (rest > 0 ? " and \(rest) more" : "")
-                facts.append(("Waiting", "refused machines knock from \(places); see `leasectl access`", .doubtful))
-            }
-        }
-        if let names = status.names, names.total > 0 {
-            let text = "\(names.total) in \(names.suffix), \(names.own) on this node"
-            facts.append(("Names", text, names.problems.isEmpty ? .plain : .doubtful))
-        }
-        facts += status.guests.map(guestFacts) ?? []
-        if let banned = status.banned, !banned.isEmpty {
-            facts.append(("Banned", banned.joined(separator: ", "), .plain))
-        }
-        if let problem = status.store.problem { facts.append(("", problem, .bad)) }
-        facts += plane.failures.map { ("Refused", "\($0.subject): \($0.message)", .bad) }
-        facts += plane.skipped.map { ("Skipped", "\($0.subject): \($0.message)", .doubtful) }
-        facts += (plane.notes ?? []).filter { $0.subject != "clients" }.map {
-            ("Note", "\($0.subject): \($0.message)", .doubtful)
-        }
-        return facts
+        return Fleet(status: status, leases: [], members: members).faults.filter { $0.id == .down }
     }
 }
 

@@ -1,0 +1,105 @@
+internal import ControlAPI
+
+/// The head of `leasectl status`: whether this machine works, and what to do about each problem.
+struct StatusVerdict {
+    /// One problem as it is printed.
+    private struct Entry {
+        var text: String
+        var fails: Bool
+        var details: [String] = []
+        var cure: Cure?
+    }
+
+    let status: StatusInfo
+    /// The other machines that do not answer.
+    let absences: [FleetFault]
+    let shell: OperatorShell
+
+    private static let maxPaths = 8
+
+    var text: String {
+        let entries = ownEntries + pathEntries + absenceEntries
+        var lines = [headline(of: entries)]
+        for entry in entries.filter(\.fails) + entries.filter({ !$0.fails }) {
+            lines.append("  " + (entry.fails ? Tone.bad : .doubtful).applied(to: entry.text.shown))
+            lines += entry.details.map { "    " + $0.shown }
+            if let cure = entry.cure { lines.append("    do: " + cure.text(for: shell).shown) }
+        }
+        return lines.map { $0 + "\n" }.joined()
+    }
+
+    private func headline(of entries: [Entry]) -> String {
+        let name = status.node.shown
+        if entries.contains(where: \.fails) { return Tone.bad.applied(to: "\(name) needs repair:") }
+        guard status.dataplane.inSync else {
+            return Tone.doubtful.applied(to: "\(name) is updating its routes; ask again in a moment.")
+        }
+        let unproven = status.paths?[.unproven] ?? 0
+        let paths = unproven == 1 ? "1 path is" : "\(unproven) paths are"
+        let verdict = unproven == 0 ? "\(name) is working" : "\(name) shows no fault, and \(paths) unproven"
+        guard entries.isEmpty else { return Tone.doubtful.applied(to: "\(verdict), but:") }
+        return (unproven == 0 ? Tone.good : .doubtful).applied(to: "\(verdict).")
+    }
+
+    private var ownEntries: [Entry] {
+        // Each missing path is an entry of its own.
+        status.ownProblems.filter { $0 != .noPath }.map {
+            Entry(text: "It \($0.text).", fails: $0.failsStatus, details: details(of: $0), cure: cure(of: $0))
+        }
+    }
+
+    private var pathEntries: [Entry] {
+        let faults = status.paths?.faults ?? []
+        // Another problem may explain the missing paths. Then its cure is the only one that helps.
+        let isExplained = Problem.noPath.follows(from: status.ownProblems)
+        var entries = faults.prefix(Self.maxPaths).map { fault in
+            Entry(
+                text: "No path to \(fault.node): \(fault.path.message ?? "the cause is unknown").", fails: true,
+                cure: isExplained ? nil : fault.path.anyCure ?? .doctor)
+        }
+        if faults.count > Self.maxPaths {
+            entries.append(
+                Entry(
+                    text: "No path to \(faults.count - Self.maxPaths) more.", fails: true,
+                    cure: .run("\(.leasectl) list -o wide")))
+        }
+        return entries
+    }
+
+    private var absenceEntries: [Entry] {
+        absences.map { Entry(text: "\($0.subject): \($0.message).", fails: false, cure: $0.cure) }
+    }
+
+    /// doctor, where it finds a more exact cure than the catalogue's.
+    private func cure(of problem: Problem) -> Cure? {
+        switch problem {
+        case .refused: status.access?.cure ?? .doctor
+        // Its details name the cause.
+        case .overBudget: nil
+        case .departed: problem.cure
+        default: problem.hasCheck ? .doctor : problem.cure
+        }
+    }
+
+    /// What the status says about the problem besides its name.
+    private func details(of problem: Problem) -> [String] {
+        let failures = status.dataplane.failures
+        let guests = status.guests
+        let lines: [String?] =
+            switch problem {
+            case .store: [status.store.problem]
+            case .refused: [status.access?.refusal]
+            case .unenforced: failures.filter { $0.subject == "access" }.map(\.message)
+            case .dataplane: failures.filter { $0.subject != "access" }.map { "\($0.subject): \($0.message)" }
+            case .overBudget: [status.uplink?.excess?.words]
+            case .guestsUnserved: [guests?.problem]
+            case .guestSuspended: [guests.map { "suspended after a restore: \($0.suspended.listed(8))" }]
+            case .clientOutdated: [guests.map { "these need a new configuration: \($0.outdatedClients.listed(8))" }]
+            case .deviceMoved: [guests?.devices(in: .moved).listed(8)]
+            case .deviceUnforwarded: [guests?.devices(in: .unforwarded).listed(8)]
+            case .deviceSilent: [guests?.devices(in: .silent).listed(8)]
+            default: []
+            }
+        return lines.compactMap(\.self)
+    }
+}

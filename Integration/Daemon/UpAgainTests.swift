@@ -78,6 +78,26 @@ extension Integration {
             #expect(try !paste(second, on: machine).output.contains("member already"))
         }
 
+        @Test func `a shop that was given the recovery line says so, and joins with an invitation`() async throws {
+            let lab = try await Lab.cluster(nodes: 1)
+            let admin = lab.nodes[0]
+            try await lab.enableRoster()
+            let machine = try await Machine(lab.addNode())
+            func line(_ words: String...) throws -> String {
+                let printed = try #require(try admin.leasectl.run(words).lines.last)
+                return printed.replacing("sudo feltd up", with: "feltd up --name shop1")
+            }
+            let recovery = try line("access", "recovery-line")
+            #expect(recovery.contains("--join - # RECOVERY LINE"))
+            let mistaken = try paste(recovery, on: machine)
+            #expect(mistaken.succeeded, "\(mistaken)")
+            #expect(mistaken.output.hasPrefix("This machine has NOT joined: it was given the recovery line"))
+
+            let joined = try paste(try line("invite"), on: machine)
+            #expect(joined.output.contains("It was given the invitation"), "\(joined)")
+            try machine.mustRun(["ping", "-c", "1", "-w", "10", admin.addPod().address])
+        }
+
         /// The fake feltd is refused after more and more connections, so the refusal arrives between any two
         /// of the command's questions. A restored machine has a roster, and a fresh one has none.
         @Test(arguments: [nil, 7] as [UInt64?])

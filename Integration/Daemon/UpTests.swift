@@ -106,7 +106,9 @@ extension Integration {
                 try await waitUntil("feltd has ended", lab.nodes[0].leasectl.run("status")) { $0.status == .exited(3) }
                 return up.log
             }
-            #expect(try await greeting("feltd up --name shop1").contains("echo felt"))
+            let first = try await greeting("feltd up --name shop1")
+            #expect(first.contains("echo felt"))
+            #expect(first.contains("It has only private addresses."))
             let changed = try await greeting("feltd up --name shop2")
             #expect(!changed.contains("echo felt") && changed.contains("run here:"), "\(changed)")
             #expect(try await greeting("feltd up").contains("echo felt"))

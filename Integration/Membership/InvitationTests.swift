@@ -14,7 +14,8 @@ extension Integration {
             try lab.nodes[0].stop(SIGKILL)
             let (invited, second) = (try await Machine(lab.addNode()), try await Machine(lab.addNode()))
             let up = try invited.start(["sh", "-c", "\(line) --name shop"], log: "\(lab.folder)/up")
-            try await waitUntil("it has joined", up.log) { $0.contains("To add a machine, run on n1") }
+            try await waitUntil("it has joined", up.log) { $0.contains("It was given the invitation") }
+            #expect(!up.log.contains("To add a machine"), "\(up.log)")
             try invited.mustRun(["ping", "-c", "1", "-w", "10", lab.nodes[1].addPod().address])
             let refused = try second.run(["sh", "-c", line])
             #expect(refused.status == .exited(1) && refused.errors.contains("its invitation is used up"), "\(refused)")

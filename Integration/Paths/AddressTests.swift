@@ -231,7 +231,7 @@ extension Integration {
             #expect(after.nodeID == before.nodeID && after.lease == before.lease)
             if usesUp {
                 try await waitUntil("up shows the token", process.log) {
-                    $0.contains("leads to 192.168.50.2:8473, 192.168.50.1:8473.\nIt has only private addresses.")
+                    $0.contains("leads to 192.168.50.2:8473, 192.168.50.1:8473:\n  echo felt1-")
                 }
             }
             try withExtendedLifetime(process) { try machine.end() }

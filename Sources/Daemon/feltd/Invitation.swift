@@ -3,7 +3,7 @@ internal import Agent
 internal import ControlAPI
 
 /// What `feltd up` says about tokens.
-struct Invitation: CustomStringConvertible {
+struct Invitation {
     /// This machine's token. Nil in an insecure cluster.
     private let token: JoinToken?
 
@@ -11,28 +11,40 @@ struct Invitation: CustomStringConvertible {
     private let options: String
     /// Nil in an open cluster.
     private let access: AccessStatus?
+    /// Whether the cluster has no other machine yet.
+    private let isFirst: Bool
 
     init(_ status: StatusInfo, token: () -> String?) {
         (options, access) = (status.pool.ipv6Network == nil ? "" : " --ipv6", status.access)
+        isFirst = status.peers == StatusInfo.Peers()
         // On the admin of a managed cluster, asking for a token would make an invitation.
         self.token = access == nil ? token().flatMap { try? JoinToken(parsing: $0) } : nil
     }
 
-    /// How to add the next machine, without the secret.
-    var hint: String {
-        token == nil ? description : "To see the line that adds a machine, run here:\n  sudo feltd up"
+    /// Explains how to add a machine until the cluster has a second one. From then on it is only the join line of an open
+    /// cluster, which scripts read. Nil if there is nothing to say.
+    func text(hidingToken: Bool) -> String? {
+        if isFirst {
+            let isHidden = hidingToken && token != nil
+            return isHidden ? "To see the line that adds a machine, run here:\n  sudo feltd up" : explanation
+        }
+        guard access == nil else { return nil }
+        guard let token else { return "Join line:\n  \(insecureLine)" }
+        guard !hidingToken else { return nil }
+        return "Join line (keep it secret); it leads to \(Self.targets(of: token)):\n  \(line(with: token))"
     }
 
-    /// How to add the next machine.
-    var description: String {
+    private var insecureLine: String { "sudo feltd up\(options) --insecure --join ADDRESS" }
+
+    private func line(with token: JoinToken) -> String { "echo \(token.text) | sudo feltd up\(options) --join -" }
+
+    private var explanation: String {
         if let admin = access?.admin { return "To add a machine, run on \(admin.shown):\n  sudo leasectl invite" }
-        guard let token else {
-            return "To add a machine, run there:\n  sudo feltd up\(options) --insecure --join ADDRESS"
-        }
+        guard let token else { return "To add a machine, run there:\n  \(insecureLine)" }
         let text = """
             To add a machine, run there (keep this line secret):
-              echo \(token.text) | sudo feltd up\(options) --join -
-            The token leads to \(token.name.map { "\($0), " } ?? "")\(Self.list(token.seeds)).
+              \(line(with: token))
+            The token leads to \(Self.targets(of: token)).
             """
         guard token.name == nil, token.seeds.allSatisfy({ $0.address.isPrivate || $0.address.family == .v6 }),
             token.seeds.first?.address.isPrivate != false
@@ -81,5 +93,7 @@ struct Invitation: CustomStringConvertible {
             """
     }
 
-    private static func list(_ seeds: [Endpoint]) -> String { seeds.map(\.description).joined(separator: ", ") }
+    private static func targets(of token: JoinToken) -> String {
+        ([token.name?.description] + token.seeds.map(\.description)).compactMap(\.self).joined(separator: ", ")
+    }
 }

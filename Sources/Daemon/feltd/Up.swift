@@ -176,6 +176,12 @@ struct Newcomer {
     /// Whether the operator only changes a setting, at a terminal that others may see. Scripts still get the token.
     private let hidesToken: Bool
     private static let startTimeout = Duration.seconds(60)
+    private static let recoveryGreeting = """
+        This machine has NOT joined: it was given the recovery line, which is no invitation.
+        To replace a lost admin with this machine, run here:
+          sudo leasectl access recover -
+        To add it as an ordinary member, paste the line that `leasectl invite` prints on the admin.
+        """
 
     /// Call this before feltd starts.
     init(_ settings: FeltdConfiguration, given: [Setting: [String]]) {
@@ -263,9 +269,7 @@ struct Newcomer {
             if hasRecoveryLine, let access = status.access,
                 access.refusal != nil || access.version == nil && !awaitsTests
             {
-                return .success(
-                    "feltd runs, and is no member yet. To make this machine the admin, run:\n  sudo leasectl access recover -"
-                )
+                return .success(Self.recoveryGreeting)
             }
             rejoin(status)
             let leases = try client.call(ControlMethods.list)
@@ -316,12 +320,13 @@ struct Newcomer {
         let dnsmasq = (status.names == nil ? nil : Dnsmasq.problem).map {
             "\nNote: \($0), so containers' names do not resolve here; \(Dnsmasq.advice), then run `feltd up` again"
         }
+        let given = (isJoining ? settings.token?.invitationID : nil).map { "\nIt was given the invitation \($0)." }
+        let joining = invitation.text(hidingToken: hidesToken).map { $0 + "\n" }
         return """
-            \(status.node) has the subnet \(lease)\(reach.clause).\(reach.exceptions)\(encryption)\(warnings)\
-            \(notes)\(dnsmasq ?? "")
+            \(status.node) has the subnet \(lease)\(reach.clause).\(reach.exceptions)\(given ?? "")\(encryption)\
+            \(warnings)\(notes)\(dnsmasq ?? "")
 
-            \(hidesToken ? invitation.hint : invitation.description)
-            To connect containers, see `leasectl network --help`.
+            \(joining ?? "")To connect containers, see `leasectl network --help`.
             """
     }
 }

@@ -28,7 +28,7 @@ enum DaemonChecks {
                 why: "Started without a token, feltd founds a new cluster.",
                 cure: .byHand(
                     facts.instance != .unnamed
-                        ? byHand : "to join a cluster, \(joining); only on the first machine of a new one, run `\(.up)`"
+                        ? byHand : "to join a cluster, \(joining); \(founding)"
                 )
             )
         }
@@ -39,8 +39,9 @@ enum DaemonChecks {
             cure: .run("\(.systemctl) \(verb) \(.unit) || journalctl -u \(.unit) -n 5"))
     }
 
-    /// On a member of a managed cluster, `feltd up` says how the admin makes that line.
-    private static let joining = "paste here the line that `feltd up` prints on one of its machines"
+    private static let joining =
+        "paste here the line that `feltd up` prints on one of its machines, or `leasectl invite` if it has an admin"
+    private static let founding: Wording = "only on the first machine of a new one, run `\(.up) --backend auto`"
 
     /// The members refuse this node, or it has left them. That explains all else.
     static func outside(_ facts: Facts) -> Finding? {

@@ -57,7 +57,8 @@ extension GlobalOptions {
             if let line = result.recoveryLine {
                 lines += [
                     "Recovery line. Keep it with the code: a fresh machine needs both to replace the admin.",
-                    "  " + line,
+                    // The line looks like an invitation's, and the comment stays with it when it is copied.
+                    "  \(line)   # RECOVERY LINE: replaces a lost admin, and is no invitation",
                 ]
             }
             return lines.map { $0.shown + "\n" }.joined()

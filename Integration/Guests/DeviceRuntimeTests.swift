@@ -126,6 +126,10 @@ extension Integration {
             let before = try identifier()
             #expect(try docker.fitNetwork().output.contains("unchanged"))
 
+            func firstGuest() throws -> String {
+                try docker.machine.mustRun(["leasectl", "device", "add", "scale", "192.168.50.78", "--dry-run"]).errors
+            }
+            #expect(try firstGuest().contains("spares it only after `leasectl network docker --name felt`"))
             try shop.addDevice("printer", "192.168.50.77")
             let unit = try readText(DocumentationPage.packageFolder + "/Packaging/systemd/felt-network@.service")
             let variables = unit.split(separator: "\n").filter { $0.hasPrefix("Environment=FELT") }
@@ -137,6 +141,10 @@ extension Integration {
             #expect(try docker.fitNetwork().errors.contains("with the same addresses"))
             #expect(try identifier() != before)
             #expect(try await docker.address(of: "old") == "10.244.7.57")
+
+            try shop.leasectl.must("device", "remove", "printer")
+            #expect(try firstGuest().hasSuffix("is for guests now\n"))
+            try shop.addDevice("printer", "192.168.50.77")
 
             // The lower half has 30 addresses.
             for number in 1...22 {

@@ -18,7 +18,7 @@ struct LeaseVariables: Equatable {
     let ipv6Network: AnyIPBlock?
     let mtu: UInt32?
     /// The end of the subnet, which containers must leave to guests. Nil without guests.
-    let guests: IPv4Block?
+    var guests: IPv4Block?
     /// Whether feltd masquerades traffic that leaves the cluster's network. Nil if the file does not say.
     let masquerading: Bool?
     var isMasqueraded: Bool { masquerading == true }

@@ -1,6 +1,8 @@
 internal import Addressing
 import ArgumentParser
 internal import ControlAPI
+internal import Dataplane
+internal import Inspection
 
 /// The options of the commands that change this machine's devices and clients.
 struct GuestOptions: ParsableArguments {
@@ -14,9 +16,7 @@ struct GuestOptions: ParsableArguments {
     /// Says what is left to do, and returns when the kernel has followed the change.
     func finish(_ change: GuestChange) throws {
         if let block = change.reserved {
-            note(
-                "\(block) is for guests now. A network of an earlier release spares it only after `leasectl network "
-                    + "docker` (or podman, incus), which reconnects its containers")
+            note("\(block) is for guests now" + (adviceOnNetwork().map { ". \($0)" } ?? ""))
         }
         guard !change.dryRun else { return }
         var patient = options
@@ -31,6 +31,19 @@ struct GuestOptions: ParsableArguments {
             throw ControlError(.unhealthy, "the change is stored, but not in effect: \(problem)")
         }
         guests.problem.map(note)
+    }
+
+    /// Nil unless the network that `leasectl network` has made may give a container a guest's address.
+    private func adviceOnNetwork() -> String? {
+        guard let made = MadeNetwork(beside: options.database), let runtime = ContainerRuntime(rawValue: made.runtime),
+            var lease = try? LeaseVariables.read(options.subnetFile)
+        else { return nil }
+        // feltd has yet to write the block into the file.
+        lease.guests = lease.subnet.guestBlock
+        let network = try? RuntimeNetwork(runtime: runtime, name: made.name, lease: lease)
+        guard case .improvable? = try? network?.presence() else { return nil }
+        return "The network \(made.name) spares it only after `leasectl network \(made.runtime) --name \(made.name)`, "
+            + "which reconnects its containers"
     }
 
     func resume(_ name: String) throws {

@@ -247,9 +247,38 @@ extension Integration {
                 ])
                 #expect(both.output.contains(" made") && both.output.contains(" unchanged"), "\(both)")
 
+                // A stopped container does not keep its network from being pruned.
+                try docker.install()
+                let fixed = "\(try node.subnetEnv().subnet.base.advanced(by: 9))"
+                try docker.startContainer("web", options: ["--ip", fixed])
+                try docker.mustRun(["stop", "--time", "0", "web"])
                 try docker.mustRun(["network", "prune", "--force"])
                 #expect(try await docker.cure("network-missing").output.contains(" made"))
+                try docker.mustRun(["start", "web"])
+                #expect(try await docker.address(of: "web") == fixed)
             }
+        }
+
+        /// NetworkManager does that to a bridge that it manages, when it is turned off.
+        @Test func `a Docker bridge that has lost its address and its ports is set up again`() async throws {
+            let lab = try await Lab.cluster(nodes: 2)
+            let (node, peer) = (lab.nodes[0], try lab.nodes[1].addPod())
+            let docker = try await ContainerRuntime(.docker, on: node)
+            try await docker.start()
+            try docker.install()
+            _ = try docker.fitNetwork()
+            try docker.startContainer("web", options: ["--stop-timeout", "0"])
+            let breakage = "ip address flush dev felt0; ip link set $(ls /sys/class/net/felt0/brif) nomaster"
+            try docker.machine.mustRun(["sh", "-euc", breakage])
+            #expect(try !docker.run(in: "web", ["ping", "-c", "1", "-w", "1", peer.address]).succeeded)
+
+            let fix = try #require(try docker.finding("containers-cut")).fix
+            let restart = "systemctl restart docker && "
+            try #require(fix.hasPrefix(restart), "\(fix)")
+            try docker.stop()
+            try await docker.start()
+            try docker.machine.mustRun(["sh", "-euc", String(fix.dropFirst(restart.count))])
+            #expect(try docker.run(in: "web", ["ping", "-c", "1", "-w", "10", peer.address]).succeeded)
         }
 
         /// Starts a container on each of two nodes, and expects that they reach each other.

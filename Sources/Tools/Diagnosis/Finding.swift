@@ -174,13 +174,13 @@ enum DropIn {
             """)
 
     static func networkManager(_ device: String) -> Remedy {
-        let devices = names(device, "flannel.* flannel-v6.* flannel-wg* felt-clients wgc-*").split(separator: " ").map {
-            "interface-name:\($0)"
-        }
+        // When it is turned off, it also takes the address and the ports from the containers' bridge.
+        let patterns = "flannel.* flannel-v6.* flannel-wg* felt-clients wgc-* felt0 felt-*0 cni0"
+        let devices = names(device, patterns).split(separator: " ").map { "interface-name:\($0)" }
         return .file(
             path: "/etc/NetworkManager/conf.d/50-felt.conf",
             contents: """
-                # feltd keeps these devices; NetworkManager leaves them alone.
+                # feltd and the runtimes keep these devices; NetworkManager leaves them alone.
                 [keyfile]
                 unmanaged-devices+=\(devices.joined(separator: ","))
 

@@ -129,7 +129,7 @@ enum BridgeChecks {
         return byDevice.sorted { $0.key < $1.key }.map { device, containers -> Finding in
             let addresses = containers.map(\.address).sorted().map(\.description)
             let gateway = facts.addresses.first { $0.device == device && $0.block.contains(containers[0].address) }
-            var cure = Cure.byHand("recreate these containers in their runtime: it sets up their bridge")
+            var cure = restartingRuntime(of: containers, facts)
             if let gateway {
                 cure = .run(
                     restoring(device, with: "ip route replace \(gateway.block) dev \(device.asShellWord)", facts),
@@ -141,6 +141,19 @@ enum BridgeChecks {
                 why: "Their bridge or its route is gone, or another bridge has the same subnet. Nobody reaches them.",
                 cure: cure)
         }
+    }
+
+    /// The cure for containers that were taken off their bridge, as NetworkManager does when it is turned off. A new
+    /// container would join the bridge, but only the runtime's start gives that its address back.
+    private static func restartingRuntime(of containers: [AttachedAddress], _ facts: Facts) -> Cure {
+        let names = facts.dockerContainers.filter { docker in containers.contains { docker.has(.v4($0.address)) } }
+            .map(\.name.asShellWord)
+        guard !names.isEmpty else {
+            return .byHand("restart the container runtime, which sets up the bridge, and then these containers")
+        }
+        return .run(
+            "systemctl restart docker && docker restart \(names.joined(separator: " "))",
+            note: "this stops Docker's other containers too")
     }
 
     /// Bridges that have lost only their IPv6 address. The cures above restore it too.

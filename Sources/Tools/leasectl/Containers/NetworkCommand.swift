@@ -86,6 +86,9 @@ struct NetworkCommand: ParsableCommand {
             try lease.checkFree()
             try network.checkBridge()
             result.state = .made
+            let waiting = Set(containers.map(\.name))
+            containers += try network.orphans().filter { !waiting.contains($0.name) }
+            keepsSubnet = waiting.isEmpty
             steps = network.making(for: containers) + network.connecting(containers)
         case .outdated(let present, let hasSubnet):
             if !hasSubnet { try lease.checkFree() }
@@ -259,7 +262,8 @@ struct NetworkCommand: ParsableCommand {
         }
         if !result.moved.isEmpty {
             let names = result.moved.joined(separator: ", ")
-            Console.note(keepsSubnet ? "reconnected \(names) with the same addresses" : "new addresses for \(names)")
+            let addresses = result.state == .made ? "" : " with the same addresses"
+            Console.note(keepsSubnet ? "reconnected \(names)\(addresses)" : "new addresses for \(names)")
         }
         if !outdated.isEmpty {
             let commands = Dictionary(grouping: outdated, by: \.projectOption).map { project, containers in

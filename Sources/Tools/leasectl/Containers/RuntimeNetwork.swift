@@ -265,6 +265,10 @@ struct RuntimeNetwork {
         return modes.split(separator: "\n").contains { $0 != name && identifier.hasPrefix($0) }
     }
 
+    /// Docker's stopped containers that belong to a network of this name, although it is gone. They remember its ID, and
+    /// start in a new one only after they were connected to it.
+    func orphans() throws -> [Container] { runtime == .docker ? try containers() : [] }
+
     private func containers() throws -> [Container] {
         try runtime.isLikeDocker ? containerNames().map(container) : instances()
     }

@@ -97,7 +97,7 @@ ip netns exec "$name-pod1" ping -i 0.05 "$address" >"$work/pings" &
 pinger=$!
 for package in "$new" "$former"; do
     for machine in 1 2; do
-        # The way back, as CHANGELOG.md describes it.
+        # The way back, as Documentation/reference/upgrading.md describes it.
         [ "$package" = "$new" ] || on $machine 'systemctl stop feltd; cd /var/lib/felt; rm -f felt.db-wal felt.db-shm
             for file in felt.db identity; do mv $file.former $file; done'
         install_on $machine "$package"

@@ -45,7 +45,7 @@ class Judge:
     def sleep(self, seconds: int) -> None:
         """Calls are placed before the silence and answered after it, so the cluster must have settled."""
         calls = [call for call, verdict in self.calls().items() if verdict is Verdict.PASSES and call.port == PORTS[0]]
-        # The former release gives its clients no keepalive (CHANGELOG.md).
+        # The former release gives its clients no keepalive.
         forgotten = [laptop for name, laptop in self.lab.laptops.items() if self.model.machines[name].is_former]
         calls = [call for call in calls if call.caller not in forgotten]
         with ThreadPoolExecutor(1) as pool:

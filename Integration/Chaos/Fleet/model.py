@@ -179,14 +179,14 @@ class Model:
         return one.is_former and (is_troubled or site.round_trip > 100 or one.is_metered and site.mtu < 1500)
 
     def may_keep_wrong_mtu(self, pair: tuple[Member, Member]) -> bool:
-        """The former release does not adapt a metered path to a relay (CHANGELOG.md), whichever end is narrow."""
+        """The former release does not adapt a metered path to a relay, whichever end is narrow."""
         sites = {one.site for one in pair}
         is_narrow = len(sites) > 1 and any(self.sites[site].mtu < 1500 for site in sites)
         return is_narrow and any(one.is_former and one.is_metered for one in pair)
 
     @property
     def is_mixed_and_slow(self) -> bool:
-        """A slow site is suspected again and again until all machines are upgraded (CHANGELOG.md)."""
+        """A slow site is suspected again and again until all machines are upgraded."""
         is_slow = any(self.sites[one.site].round_trip > 100 for one in self.members)
         return is_slow and any(one.is_former for one in self.members)
 
@@ -266,7 +266,7 @@ class Model:
     @property
     def time_to_settle(self) -> float:
         """An unused path may be tested and measured only at its next use, so a silence does not count
-        (guide/backends.md, internals/paths.md). The former release may leave a slow path at any time (CHANGELOG.md)."""
+        (guide/backends.md, internals/paths.md). The former release may leave a slow path at any time."""
         measuring = 300 if any(one.is_metered for one in self.members) else 60
         may_narrow = self.has_narrowed or self.is_mixed_and_slow
         return max(self.settling, measuring if may_narrow else 0, 30 if self.has_hidden_fault else 0)

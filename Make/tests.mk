@@ -2,7 +2,8 @@
 
 .PHONY: build-tests build-debug debug-feltd debug-leasectl test-rest unit-test integration-test fresh-seeds \
     wireguard-test former-programs former-release-test newest-runtimes-test application-deps applications-test \
-    device-programs-test newer-firewalls-test oldest-programs-test old-nft-sample arm64-test runtimes crash-test sanitize
+    device-programs-test firewall-programs-test newer-firewalls-test oldest-programs-test old-nft-sample arm64-test \
+    runtimes crash-test sanitize
 
 # For runs with the release programs. This leaves out felt-web and its HTTP server.
 build-tests: deps
@@ -100,6 +101,12 @@ device-programs-test: test-deps build build-tests
 	    RUNLEVEL=1 DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends $(DEVICE_PACKAGES)
 	[ -d .build/bacnet/bacpypes3 ] || python3 -m pip install --quiet --target .build/bacnet bacpypes3==0.0.110
 	FELT_BACNET=$(CURDIR)/.build/bacnet $(call TESTS,$@)
+
+# fail2ban and Shorewall beside Docker.
+firewall-programs-test: test-deps build build-tests
+	@{ $(call INSTALLED,bc ipset); } || apt-get install -y -qq --no-install-recommends bc ipset
+	[ -d .build/firewalls/usr ] || .ci/unpack-firewalls .build/firewalls
+	FELT_FIREWALL_PROGRAMS=$(CURDIR)/.build/firewalls $(call TESTS,$@)
 
 # Who reaches what with every firewall and backend, with Docker, firewalld and Incus of a later Debian.
 SUITE = trixie

@@ -29,6 +29,9 @@ extension Need {
         .programs("cupsd", "gst-launch-1.0", from: .devicePrograms),
         Need("a BACnet stack in FELT_BACNET", from: .devicePrograms) { environmentVariable("FELT_BACNET") != nil },
     ])
+    static let firewallPrograms = Need("fail2ban and Shorewall in FELT_FIREWALL_PROGRAMS", from: .firewallPrograms) {
+        environmentVariable("FELT_FIREWALL_PROGRAMS") != nil
+    }
 
     static let wireGuard = all([
         Need("a kernel with WireGuard", from: .wireGuard) { hasWireGuard }, .programs("wg", from: .wireGuard),

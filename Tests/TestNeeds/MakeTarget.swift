@@ -9,6 +9,7 @@ package enum MakeTarget: String, CaseIterable, Comparable, Sendable {
     case newestRuntimes = "newest-runtimes-test"
     case applications = "applications-test"
     case devicePrograms = "device-programs-test"
+    case firewallPrograms = "firewall-programs-test"
     case formerRelease = "former-release-test"
     /// The test is not meant for the programs of this run, such as this former release. Another run has it.
     case anotherRun = "another-run"

@@ -6,8 +6,8 @@
 
 # The long proofs, in three lanes: those that wait for real time-outs, those that can bear a busy machine, and those that
 # only compute. All of them run, even if one fails, and a second run goes on where the first ended.
-DEEP_TIMED = test-deb newer-firewalls-test oldest-programs-test applications-test device-programs-test fresh-seeds \
-    crash-test busy-machine
+DEEP_TIMED = test-deb newer-firewalls-test oldest-programs-test applications-test device-programs-test \
+    firewall-programs-test fresh-seeds crash-test busy-machine
 DEEP_PATIENT = chaos arm64-test former-release-test former-paths fleet-paths storm path-matrix
 DEEP_COMPUTED = sim fuzz check-restore check-mutants cold-demo
 deep: ci-deps build build-tests former-programs
@@ -73,18 +73,18 @@ former-paths: test-deps build former-programs
 BUSY_MACHINE = Integration/BusyMachine/compare.py --programs $(RELEASE)
 SEEDS = 300
 busy-machine-deps: test-deps
-	@{ $(call INSTALLED,python3-venv); } || apt-get install -y -qq --no-install-recommends python3-venv
+	@{ $(call INSTALLED,python3-venv ipset); } || apt-get install -y -qq --no-install-recommends python3-venv ipset
 	@[ -x .build/pycares/bin/pip ] || python3 -m venv .build/pycares
 	@.build/pycares/bin/pip install --quiet --disable-pip-version-check pycares==5.2.1
 
 busy-machine: busy-machine-deps build
-	$(BUSY_MACHINE) --seed $(SEED) --seeds $(SEEDS) --jobs 4
+	$(BUSY_MACHINE) --seed $(SEED) --seeds $(SEEDS) --jobs 8
 	Integration/with-wireguard $(BUSY_MACHINE) --backends wireguard --seed $(SEED) --seeds $$(($(SEEDS) / 25 + 1)) --jobs 4
 
-# The last seed has an owner's `-g` above Docker's rules, and `ufw route` below them.
+# Seed 12 has nftables policies, 24 an internal network with IPv6 and a reload like Shorewall's, and 6075609 an owner's
+# `-g` above Docker's rules with `ufw route` below them. Those that wait for `status` come first.
 busy-machine-quick: busy-machine-deps build
-	$(BUSY_MACHINE) --seed 1 --seeds 8 --jobs 2
-	$(BUSY_MACHINE) --seed 6075609 --seeds 1
+	$(BUSY_MACHINE) --seed 3 4 6 7 8 12 1 2 5 24 6075609 --jobs 8
 
 # Plays the lives of FLEETS fleets, drawn from the seeds from SEED on, or the files in STORY. Some machines begin with the
 # last release. A failure leaves its story in .build/logs/chaos.

@@ -25,8 +25,22 @@ INTERNAL_BRIDGE = "br-0123456789ab"
 # Another cluster's pods, which the VMs route among themselves. That cluster uses the same network as Felt.
 NESTED = ("10.244.201.1", "10.244.202.1")
 
+# No host has these addresses.
+NOBODY = "198.51.100.0/24"
+# The owner's ipsets, and nft's sets of the same names. Each name ends with the family, as in banned4.
+SETS = {
+    "banned": (STRANGER, VPN_CLIENT),
+    "offices": (SECOND_LAN, BRANCH_LAN),
+    "shops": (PEER_SUBNET,),
+    "nobody": (NOBODY,),
+}
+
 # Each host answers at these ports.
 SERVICES = (("tcp", 80), ("tcp", 443), ("udp", 500))
+# No rule names this port.
+ARBITRARY_PORT = 47011
+# Gossip and WireGuard, VXLAN, and the containers' queries for Felt's names.
+GOSSIP_PORT, VXLAN_PORT, DNS_PORT = 8473, 8472, 8453
 # The machine's ports that lead to the container web.
 PUBLISHED = {("tcp", 80): 8080, ("udp", 500): 8500}
 
@@ -37,6 +51,12 @@ def spell(text: str, family: int) -> str:
     def twin(found: re.Match[str]) -> str:
         a, b, c, d = map(int, found[1].split("."))
         address = f"fd44:0:0:{c:x}::{d:x}" if (a, b) == (10, 244) else f"fd00:{a}:{b}:{c}::{d}"
-        return address + {None: "", "/8": "/8", "/16": "/48", "/24": "/64", "/32": "/128"}[found[2]]
+        lengths = {None: "", "/8": "/8", "/16": "/48", "/24": "/64", "/27": "/123", "/32": "/128"}
+        return address + lengths[found[2]]
 
     return text if family == 4 else re.sub(r"(\d+\.\d+\.\d+\.\d+)(/\d+)?", twin, text)
+
+
+def members(name: str) -> list[str]:
+    """The addresses and prefixes in one of the owner's sets."""
+    return [spell(member, int(name[-1])) for member in SETS[name[:-1]]]

@@ -62,6 +62,13 @@ class Member:
     def command(self, *words: str) -> None:
         self.shell.run(self.space, *self.leasectl, *words)
 
+    def fleet_status(self) -> tuple[set[str], int]:
+        """The codes of all machines' problems, and the exit status."""
+        ended = self.shell.attempt(self.space, *self.leasectl, "status", "--all", "--output", "json")
+        if not ended.stdout:
+            raise RuntimeError(f"status --all on the {self.space}: {ended.stderr.strip()}")
+        return {code for report in json.loads(ended.stdout) for code in report.get("codes", [])}, ended.returncode
+
     def is_ready(self) -> bool:
         if self.running[0].poll() is not None:
             raise RuntimeError(f"feltd has ended on the {self.space}")

@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Builds a busy machine from each seed, and compares it before feltd, with it, and after `leasectl cleanup`.
 
-Only the differences in differences.py may show. A failure prints the set-up as shell commands, the flows, and their
-three results.
+Only the differences in differences.py may show, and `status` must say what alarms.py expects. A failure prints the
+set-up as shell commands, the flows, and their three results.
 """
 
 import argparse
@@ -45,7 +45,8 @@ def play(setup: Setup, folder: Path, programs: str, former: str | None) -> tuple
             trial = Trial(shell, setup, programs, former)
             failures = trial.run()
             if not failures:
-                return True, f"seed {setup.seed}: {setup}: {len(trial.flows)} flows, {time.monotonic() - start:.1f} s"
+                facts = [f"{len(trial.flows)} flows", *sorted(trial.alarms), f"{time.monotonic() - start:.1f} s"]
+                return True, f"seed {setup.seed}: {setup}: {', '.join(facts)}"
             details = ["--- the table filter with feltd", trial.rules_with_felt, *describe(failures)]
         except (RuntimeError, OSError, ValueError, subprocess.TimeoutExpired) as error:
             logs = sorted(shell.folder.glob("*/*.log"))
@@ -59,8 +60,8 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--programs", default=".build/release", help="the folder with feltd and leasectl")
     parser.add_argument("--former", help="the folder of a former release, from which the machine is upgraded")
-    parser.add_argument("--seed", type=int, default=1, help="the first seed")
-    parser.add_argument("--seeds", type=int, default=1, help="how many seeds to run")
+    parser.add_argument("--seed", type=int, nargs="+", default=[1], help="the first seed, or several")
+    parser.add_argument("--seeds", type=int, default=1, help="how many seeds to run from each of those on")
     parser.add_argument("--jobs", type=int, default=2 * len(os.sched_getaffinity(0)))
     parser.add_argument("--backends", help=f"some of {','.join(BACKENDS)} (default: all that the kernel has)")
     options = parser.parse_args()
@@ -70,7 +71,7 @@ def main() -> int:
         backends = [name for name in BACKENDS if name != "wireguard" or has_wireguard()]
     if set(backends) - set(BACKENDS):
         parser.error(f"no such backend; there are {', '.join(BACKENDS)}")
-    if options.seed < 0 or options.seeds < 1 or options.jobs < 1:
+    if min(options.seed) < 0 or options.seeds < 1 or options.jobs < 1:
         parser.error("--seed must not be negative, and --seeds and --jobs must be at least 1")
     for needed in (RESOLVED, PYCARES):
         if not needed.exists():
@@ -82,7 +83,7 @@ def main() -> int:
     limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
     print(f"--backends {','.join(backends)}", flush=True)
-    setups = [draw(seed, backends) for seed in range(options.seed, options.seed + options.seeds)]
+    setups = [draw(first + step, backends) for first in options.seed for step in range(options.seeds)]
     programs, failed = os.path.abspath(options.programs), 0
     former = os.path.abspath(options.former) if options.former else None
     # With threads, a program that one seed starts would hold another seed's sockets open for a moment.

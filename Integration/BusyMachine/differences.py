@@ -1,14 +1,13 @@
 """What feltd may change, as Documentation/reference/firewalls.md lists it. All else must stay as it was."""
 
-import ipaddress
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import addresses as a
 from calls import LOST, STOPPED, answered
 from flows import Flow, Kind
 from lookups import FELTS_NAME, NO_ADDRESS, Lookup
-from netfilter import Filter, Packet, Trail
+from netfilter import WINNING_CHAINS, Filter, Firewalls, Packet, Rule, Trail, is_policy
 from setups import Setup
 from sitedns import PLAIN
 
@@ -19,15 +18,21 @@ Results = set[str] | frozenset[str]
 class Case:
     setup: Setup
     flow: Flow
-    firewall: Filter
+    firewalls: Firewalls
     before: str
+    # Whether to judge only the first packet.
+    is_start: bool = False
+
+    @property
+    def firewall(self) -> Filter:
+        return self.firewalls.filter
 
     @property
     def packets(self) -> list[Packet]:
         """Those that pass the machine's chain FORWARD."""
         if self.flow.is_bridged and not self.setup.br_netfilter:
             return []
-        return self.flow.packets()
+        return self.flow.packets()[: 1 if self.is_start else None]
 
     def stop(self, counts: Callable[[Trail], bool], chain: str = "FORWARD") -> Trail | None:
         return self.firewall.stop(self.packets, chain, counts)
@@ -49,16 +54,32 @@ class Case:
 
     @property
     def is_opened_by_felt(self) -> bool:
-        """Felt opens its own CNI network, and a bridge that no other rule mentions. A runtime opens its own."""
-        subnet = ipaddress.ip_network(a.spell(a.SUBNET, self.flow.family))
-        mentions = self.firewall.owner_names(self.setup.bridge, str(subnet))
-        return self.setup.attachment == "cni" or (self.setup.attachment == "by-hand" and not mentions)
+        """A runtime opens its own bridge."""
+        return self.setup.attachment in ("cni", "by-hand")
+
+    @property
+    def skippable_rules(self) -> list[Rule]:
+        """The incomplete rules that match the flow, although Felt's rules may have to stand before them: between
+        members, and if a rule that acts as a policy comes first."""
+        is_between_members = self.flow.kind in (Kind.BETWEEN_MEMBERS, Kind.BETWEEN_LOCAL_CONTAINERS)
+        found = []
+        for packet in self.packets:
+            first = self.firewall.stop([packet], counts=lambda trail: bool(trail) and trail[-1].is_owners)
+            if is_between_members or (first and is_policy(first)):
+                found += [rule for rule in self.firewall.incomplete_rules if rule.matches(packet)]
+        return found
+
+    @property
+    def may_stay_closed(self) -> bool:
+        """Whether a runtime drops the flow, and Felt's rules may have to stand behind that for an incomplete rule."""
+        is_dropped = self.stop(lambda trail: bool(trail) and not trail[-1].is_owners) is not None
+        return self.flow.kind in (Kind.DEVICE, Kind.ADMITTED) and is_dropped and bool(self.firewall.incomplete_rules)
 
 
 def cuts_overlay(trail: Trail) -> bool:
     if not trail or not trail[-1].is_owners:
         return False
-    if any(rule.chain in ("DOCKER-USER", "ufw-user-forward", "ufw6-user-forward") for rule in trail):
+    if any(rule.chain in WINNING_CHAINS for rule in trail):
         return True
     return any(condition.names_cluster for rule in trail if rule.is_owners for condition in rule.conditions)
 
@@ -78,7 +99,8 @@ def is_sent_to_policy(case: Case) -> bool:
 def between_members(case: Case) -> Results:
     if case.stop(cuts_overlay) is not None:
         return STOPPED
-    return case.arrival | STOPPED if has_hidden_refusal(case) else case.arrival
+    meets_incomplete_rule = case.stop(lambda trail: bool(trail) and trail[-1].is_incomplete) is not None
+    return case.arrival | STOPPED if meets_incomplete_rule or has_hidden_refusal(case) else case.arrival
 
 
 def between_local_containers(case: Case) -> Results:
@@ -88,7 +110,7 @@ def between_local_containers(case: Case) -> Results:
 
 
 def at_the_edge(case: Case) -> Results:
-    rule = case.stop(lambda trail: not case.firewall.is_policy(trail))
+    rule = case.stop(lambda trail: not is_policy(trail))
     if rule is not None:
         is_same_rule = case.setup.is_router and rule == case.stop(lambda _: True)
         return {case.before} if is_same_rule else STOPPED
@@ -99,12 +121,13 @@ def at_the_edge(case: Case) -> Results:
 
 
 def let_in(case: Case) -> Results:
-    if case.stop(lambda trail: not case.firewall.is_policy(trail) and trail[-1].is_owners) is not None:
+    if case.stop(lambda trail: not is_policy(trail) and trail[-1].is_owners) is not None:
         return STOPPED
     if case.before not in STOPPED:
         is_refused_by_ufw = case.flow.kind is Kind.ADMITTED and case.setup.ufw and has_hidden_refusal(case)
         return case.arrival | STOPPED if is_refused_by_ufw else case.arrival
-    return case.arrival | STOPPED if has_hidden_refusal(case) or is_sent_to_policy(case) else case.arrival
+    may_stop = has_hidden_refusal(case) or is_sent_to_policy(case) or case.may_stay_closed
+    return case.arrival | STOPPED if may_stop else case.arrival
 
 
 @dataclass(frozen=True)
@@ -159,33 +182,43 @@ def expect(case: Case) -> tuple[Results, str]:
     """The results that the flow may have while feltd runs, and the reason."""
     for difference in DIFFERENCES:
         if case.flow.kind in difference.kinds:
-            return difference.results(case), str(difference)
+            if case.firewalls.second.stop(case.packets) is not None:
+                return STOPPED, f"a rule in the owner's {case.setup.second_firewall} table always wins."
+            rest = replace(case.firewalls, filter=case.firewall.without(case.skippable_rules))
+            return difference.results(case) | difference.results(replace(case, firewalls=rest)), str(difference)
     if case.flow.kind is Kind.INTERNAL:
         is_opened_by_owner = case.stop(lambda _: True) is None
         return case.arrival | STOPPED if is_opened_by_owner else STOPPED, "an internal network stays closed."
     return {case.before}, "Felt has no part in this flow."
 
 
-def expect_lookup(setup: Setup, lookup: Lookup, firewall: Filter, before: str) -> tuple[Results, str]:
+def drops_queries(setup: Setup, firewalls: Firewalls) -> bool:
+    """Whether the second firewall drops the containers' queries for Felt's names, once they are diverted."""
+    return firewalls.second.stop([Packet(setup.bridge, "", a.WEB, a.GATEWAY, "udp", a.DNS_PORT)], "INPUT") is not None
+
+
+def expect_lookup(setup: Setup, lookup: Lookup, firewalls: Firewalls, before: str) -> tuple[Results, str]:
     flow = lookup.flow
+    if lookup.name == FELTS_NAME and flow.client.space == "web" and drops_queries(setup, firewalls):
+        return {NO_ADDRESS}, "the owner's nftables table drops the diverted query."
     if lookup.name == FELTS_NAME and flow.client.space in ("machine", "web"):
         return {a.DB}, NAMES
     if flow.kind is Kind.UNRELATED:
         return {before}, "Felt has no part in this look-up."
-    results, reason = expect(Case(setup, flow, firewall, LOST if before == NO_ADDRESS else answered(flow.source)))
+    results, reason = expect(Case(setup, flow, firewalls, LOST if before == NO_ADDRESS else answered(flow.source)))
     return {NO_ADDRESS if result in STOPPED else PLAIN for result in results}, reason
 
 
-def passes_without_felt(setup: Setup, flow: Flow, firewall: Filter) -> bool:
+def passes_without_felt(setup: Setup, flow: Flow, firewalls: Firewalls) -> bool:
     """The model's prediction, as a control of the model and of the lab."""
     if flow.needs_felt:
         return False
     packets = flow.packets()
     if not flow.client.interface or not flow.server.interface:
-        return firewall.stop([packet for packet in packets if not packet.outgoing], "INPUT") is None
+        return firewalls.pass_all([packet for packet in packets if not packet.outgoing], "INPUT")
     if flow.is_bridged:
-        return not setup.br_netfilter or firewall.stop(packets) is None
+        return not setup.br_netfilter or firewalls.pass_all(packets)
     # Docker 28 drops in the table `raw` what comes for a container's own address through another interface.
     guarded = ["docker0", setup.bridge] if setup.attachment == setup.docker else ["docker0"]
     is_guarded = setup.docker == "docker-28" and flow.server.interface in guarded and not flow.alias
-    return setup.is_router and not is_guarded and firewall.stop(packets) is None
+    return setup.is_router and not is_guarded and firewalls.pass_all(packets)

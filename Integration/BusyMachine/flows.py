@@ -1,6 +1,7 @@
 """The flows that cross the machine or end there."""
 
 import ipaddress
+import itertools
 from dataclasses import dataclass
 from enum import Enum, auto
 
@@ -114,6 +115,8 @@ def list_flows(setup: Setup) -> list[Flow]:
     add(Kind.UNRELATED, [(visitor, machine), (laptop, machine), (machine, internet), (machine, branch)], both)
     add(Kind.BETWEEN_MEMBERS, [(web, remote), (db, remote), (remote, web), (remote, db)], containers)
     add(Kind.BETWEEN_MEMBERS, [(peer, web)], (4,))
+    for client, server, protocol in itertools.product((peer, remote), (web, db), ("tcp", "udp")):
+        flows.append(Flow(Kind.BETWEEN_MEMBERS, client, server, 4, protocol, a.ARBITRARY_PORT))
     add(Kind.BETWEEN_LOCAL_CONTAINERS, [(web, db), (db, web)], containers)
     add(Kind.PUBLISHED_PORT, [(visitor, web), (stranger, web), (office, web), (laptop, web)], containers, a.MACHINE)
     add(Kind.WAY_OUT, [(web, internet), (db, internet), (web, printer), (db, visitor), (web, branch)], containers)
@@ -130,7 +133,7 @@ def list_flows(setup: Setup) -> list[Flow]:
         add(Kind.SIDEWAYS, [(web, other)], containers)
     if setup.attachment == setup.docker:
         internal = Host("the internal container", "internal", a.INTERNAL_CONTAINER, a.INTERNAL_BRIDGE)
-        add(Kind.INTERNAL, [(remote, internal), (internal, remote)], (4,))
+        add(Kind.INTERNAL, [(remote, internal), (internal, remote)], containers)
     if setup.device:
         add(Kind.DEVICE, [(remote, printer), (db, printer)], (4,), DEVICE_ADDRESS)
     return flows

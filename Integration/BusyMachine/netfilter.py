@@ -3,15 +3,18 @@
 The results before feltd starts must agree with this model, so each seed also tests it.
 """
 
+import copy
 import ipaddress
 import shlex
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
-from addresses import NETWORK, spell
-from setups import TUNNELS
+from addresses import NETWORK, members, spell
+from setups import BY_NFT, TUNNELS
 
 REFUSALS = ("DROP", "REJECT")
+# All of their rules win, also between members.
+WINNING_CHAINS = ("DOCKER-USER", "ufw-user-forward", "ufw6-user-forward")
 # Options that decide nothing here. Only LOG rules have a limit.
 IGNORED = ("-m", "--comment", "--reject-with", "--limit")
 
@@ -45,7 +48,11 @@ class Condition:
         match self.option:
             case "-s" | "-d":
                 address = packet.source if self.option == "-s" else packet.destination
-                found = ipaddress.ip_address(address) in ipaddress.ip_network(self.value)
+                found = ipaddress.ip_address(address) in ipaddress.ip_network(self.value, strict=False)
+            case "--match-set":
+                name, side = self.value.split()
+                option = "-s" if side == "src" else "-d"
+                found = any(Condition(option, member, False).holds(packet) for member in members(name))
             case "-i" | "-o":
                 found = self.value == (packet.incoming if self.option == "-i" else packet.outgoing)
             case "-p":
@@ -77,6 +84,8 @@ class Rule:
     target: str
     is_goto: bool
     is_owners: bool
+    # Whether iptables-save omits some of its conditions.
+    is_incomplete: bool
 
     def matches(self, packet: Packet) -> bool:
         return all(condition.holds(packet) for condition in self.conditions)
@@ -87,20 +96,26 @@ def parse(line: str, is_owners: bool) -> Rule:
     values, conditions = {}, []
     for word in words:
         option = next(words) if word == "!" else word
-        values[option] = next(words)
+        values[option] = next(words) + (f" {next(words)}" if option == "--match-set" else "")
         if option not in ("-A", "-j", "-g", *IGNORED):
             conditions.append(Condition(option, values[option], is_negated=word == "!"))
-    return Rule(values["-A"], tuple(conditions), values.get("-j") or values["-g"], "-g" in values, is_owners)
+    target = values.get("-j") or values["-g"]
+    return Rule(values["-A"], tuple(conditions), target, "-g" in values, is_owners, BY_NFT in line)
 
 
 # The rules that led to a verdict: the jumps, and the rule with the verdict. Empty for a chain's policy.
 Trail = tuple[Rule, ...]
 
 
-class Filter:
-    """The table `filter` of one family. `generated`: the same table before the owner added to it."""
+def is_policy(trail: Trail) -> bool:
+    """Whether it is a policy, or acts as one."""
+    return not any(rule.conditions or rule.chain in WINNING_CHAINS for rule in trail)
 
-    def __init__(self, saved: str, generated: str) -> None:
+
+class Filter:
+    """A table of one family. `generated`: the same table before the owner added to it."""
+
+    def __init__(self, saved: str, generated: str = "") -> None:
         others = set(generated.splitlines())
         lines = saved.splitlines()
         self.policies = {words[0][1:]: words[1] for words in (line.split() for line in lines if line.startswith(":"))}
@@ -133,21 +148,28 @@ class Filter:
                 break
         return ()
 
-    def is_policy(self, trail: Trail) -> bool:
-        """Whether it is a policy, or acts as one: it has no condition, and no rule of the owner's follows it."""
-        if any(rule.conditions for rule in trail):
-            return False
-        return not any(self.has_owners_rule(self.after(rule)) for rule in trail)
-
-    def after(self, rule: Rule) -> list[Rule]:
-        return [later for later in self.rules[self.rules.index(rule) + 1 :] if later.chain == rule.chain]
-
-    def has_owners_rule(self, rules: list[Rule]) -> bool:
-        called = [rule for rule in self.rules if any(caller.target == rule.chain for caller in rules)]
-        return any(rule.is_owners for rule in rules) or (bool(called) and self.has_owners_rule(called))
-
     def has_goto_for(self, packets: list[Packet]) -> bool:
         return any(rule.is_goto and rule.matches(packet) for rule in self.rules for packet in packets)
 
-    def owner_names(self, *values: str) -> bool:
-        return any(c.value in values for rule in self.rules if rule.is_owners for c in rule.conditions)
+    @property
+    def incomplete_rules(self) -> list[Rule]:
+        """Those that Felt's rules must follow. It calls the winning chains instead of copying them."""
+        return [rule for rule in self.rules if rule.is_incomplete and rule.chain not in WINNING_CHAINS]
+
+    def without(self, rules: list[Rule]) -> "Filter":
+        rest = copy.copy(self)
+        rest.rules = [rule for rule in self.rules if rule not in rules]
+        return rest
+
+
+@dataclass(frozen=True)
+class Firewalls:
+    """The machine's firewalls for one family."""
+
+    # iptables' table `filter`.
+    filter: Filter
+    # Felt leaves this one alone.
+    second: Filter
+
+    def pass_all(self, packets: list[Packet], chain: str = "FORWARD") -> bool:
+        return self.filter.stop(packets, chain) is None and self.second.stop(packets, chain) is None

@@ -9,13 +9,12 @@ from typing import Any
 
 import addresses as a
 from premises import SETTINGS, bridge, cable, configure, hardware_address, host, neighbour
-from setups import Setup
+from setups import ANSWERS, Setup
 from shell import Shell
 
 CONTAINERS = {"web": a.WEB, "db": a.DB}
 CNI_PLUGINS = "/usr/lib/cni"
 NETAVARK = "/usr/lib/podman/netavark"
-ANSWERS = "-m conntrack --ctstate RELATED,ESTABLISHED"
 
 
 def start(shell: Shell, setup: Setup) -> None:
@@ -89,15 +88,17 @@ def start_kube_proxy(shell: Shell, setup: Setup) -> None:
 def add_internal_network(shell: Shell, setup: Setup) -> None:
     name, subnet = a.INTERNAL_BRIDGE, a.INTERNAL_SUBNET
     shell.add_spaces(["internal"], SETTINGS)
-    links = [bridge(name), cable("to-internal", "internal", a.INTERNAL_CONTAINER, name)]
-    shell.ip("machine", [*links, f"addr add {a.INTERNAL_GATEWAY}/27 dev {name}"])
-    shell.ip("internal", host([a.INTERNAL_CONTAINER], a.INTERNAL_GATEWAY))
+    shell.ip("machine", [bridge(name), cable("to-internal", "internal", a.INTERNAL_CONTAINER, name)])
+    configure(shell, "machine", [f"addr add {a.INTERNAL_GATEWAY}/27 dev {name}"], setup.container_families)
+    configure(shell, "internal", host([a.INTERNAL_CONTAINER], a.INTERNAL_GATEWAY), setup.container_families)
     chain = "FORWARD" if setup.docker == "docker-20" else "DOCKER-FORWARD"
-    rules = [
-        f"-I DOCKER-ISOLATION-STAGE-1 ! {side} {subnet} {way} {name} -j DROP"
-        for side, way in (("-d", "-i"), ("-s", "-o"))
-    ]
-    shell.restore("machine", 4, "filter", [*rules, f"-A {chain} -i {name} -o {name} -j ACCEPT"])
+    for family in setup.container_families:
+        ways = {"-d": f"-i {name}", "-s": f"-o {name}"}
+        if family == 6 and setup.docker == "docker-28":
+            ways = {"-d": f"-i {name} ! -o {name}", "-s": f"! -i {name} -o {name}"}
+        rules = [f"-I DOCKER-ISOLATION-STAGE-1 ! {side} {subnet} {way} -j DROP" for side, way in ways.items()]
+        rules.append(f"-A {chain} -i {name} -o {name} -j ACCEPT")
+        shell.restore("machine", family, "filter", [a.spell(rule, family) for rule in rules])
 
 
 def start_docker(shell: Shell, setup: Setup) -> None:

@@ -15,6 +15,9 @@ BACKENDS = {
 # The ways of attaching containers, and the bridge of each.
 BRIDGES = {"cni": "cni0", "by-hand": "felt0", "docker-20": "felt0", "docker-28": "felt0", "netavark": "podman1"}
 TUNNELS = ("flannel.1", "flannel-wg")
+ANSWERS = "-m conntrack --ctstate RELATED,ESTABLISHED"
+# Marks a rule that nft adds, with sets of its own. iptables-save prints it without them.
+BY_NFT = "-m comment --comment nft"
 
 
 @dataclass
@@ -23,6 +26,10 @@ class OwnersRules:
 
     early: list[str] = field(default_factory=list)
     late: list[str] = field(default_factory=list)
+    # Those of the second firewall.
+    second: list[str] = field(default_factory=list)
+    # Rules that match no packet of any flow, without their chains.
+    idle: list[str] = field(default_factory=list)
 
 
 @dataclass
@@ -53,6 +60,10 @@ class Setup:
     cookies: bool
     # Whether the owner loads the late rules by replacing the whole table, as netfilter-persistent does.
     reloads: bool
+    # Whether that reload carries DOCKER-USER over as it is, as Shorewall does.
+    carries_docker_user: bool = False
+    # A firewall that Felt leaves alone: a table of "nftables", or the table "mangle".
+    second_firewall: str | None = None
     rules: dict[int, OwnersRules] = field(default_factory=dict)
 
     @property
@@ -63,6 +74,10 @@ class Setup:
     def path(self) -> str:
         """The machine's interface towards the peer's containers, once the backend has made its choice."""
         return {"vxlan": "flannel.1", "wireguard": "flannel-wg"}.get(self.backend, self.uplink)
+
+    @property
+    def tunnel(self) -> str:
+        return "flannel-wg" if self.backend == "wireguard" else "flannel.1"
 
     @property
     def vm_bridge(self) -> str:
@@ -82,6 +97,8 @@ class Setup:
         words = [self.backend, self.attachment, f"iptables-{self.iptables}", self.uplink, *switches]
         if self.docker and self.docker != self.attachment:
             words.append(f"beside {self.docker}")
+        if self.second_firewall:
+            words.append(f"behind {self.second_firewall}")
         return " ".join(words).replace("_", "-")
 
 
@@ -118,13 +135,22 @@ def draw(seed: int, backends: list[str]) -> Setup:
         reloads=chance(0.2),
     )
     setup.rules = {family: draw_rules(dice, setup, family) for family in (4, 6)}
+    setup.carries_docker_user = docker is not None and chance(0.4)
+    setup.reloads |= setup.carries_docker_user
+    setup.second_firewall = dice.choice([None] * 7 + ["nftables", "nftables", "mangle"])
+    for family, rules in setup.rules.items():
+        for edit in draw_rules_with_sets(dice, setup, family):
+            lines = dice.choice([rules.early, rules.late])
+            place = dice.randint(0, len(lines))
+            lines[place:place] = [a.spell(line, family) for line in edit]
+        rules.second = [a.spell(line, family) for line in draw_second_firewall(dice, setup, family)]
+        rules.idle = [a.spell(draw_idle_rule(dice, setup, family), family) for _ in range(dice.randint(3, 8))]
     return setup
 
 
 def draw_condition(dice: random.Random, setup: Setup) -> str:
     """What an owner might single out."""
-    bridge, uplink = setup.bridge, setup.uplink
-    tunnel = "flannel-wg" if setup.backend == "wireguard" else "flannel.1"
+    bridge, uplink, tunnel = setup.bridge, setup.uplink, setup.tunnel
     outside = [
         f"-s {a.STRANGER}",
         f"-s {a.LAN}",
@@ -148,6 +174,11 @@ def draw_condition(dice: random.Random, setup: Setup) -> str:
         return condition
     narrower = ["-p tcp --dport 80", "-p tcp -m multiport --dports 80,443", "-p udp", "-m conntrack --ctstate NEW"]
     return dice.choice([condition, f"{condition} {dice.choice(narrower)}"])
+
+
+def input_policy(family: int) -> list[str]:
+    allowed = [ANSWERS, "-i lo", f"-p {'icmp' if family == 4 else 'ipv6-icmp'}", "-p tcp --dport 443"]
+    return [f"-A INPUT {condition} -j ACCEPT" for condition in allowed] + ["-P INPUT DROP"]
 
 
 def draw_rules(dice: random.Random, setup: Setup, family: int) -> OwnersRules:
@@ -196,17 +227,64 @@ def draw_rules(dice: random.Random, setup: Setup, family: int) -> OwnersRules:
         called = [f"-N {chain}", f"-A {chain} {rule()}", f"-A {chain} -j {refusal()}", f"-A FORWARD -j {chain}"]
         return dice.choice([[], [], ["-P FORWARD DROP"], ["-P FORWARD DROP"], [f"-A FORWARD -j {refusal()}"], called])
 
-    answers = "-m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT"
     rules = OwnersRules()
     if dice.random() < 0.3:
-        allowed = [answers, "-i lo -j ACCEPT", f"-p {'icmp' if family == 4 else 'ipv6-icmp'} -j ACCEPT"]
-        allowed.append("-p tcp --dport 443 -j ACCEPT")
-        rules.early += [f"-A INPUT {text}" for text in allowed] + ["-P INPUT DROP"]
+        rules.early += input_policy(family)
     if dice.random() < 0.6:
-        rules.early.append(f"-A FORWARD {answers}")
+        rules.early.append(f"-A FORWARD {ANSWERS} -j ACCEPT")
     for _ in range(dice.randint(0, 4)):
         rules.early += edit()
     for _ in range(dice.randint(0, 3)):
         rules.late += edit()
     dice.choice([rules.early, rules.early, rules.late]).extend(ending())
     return OwnersRules(*([a.spell(line, family) for line in lines] for lines in (rules.early, rules.late)))
+
+
+def draw_rules_with_sets(dice: random.Random, setup: Setup, family: int) -> list[list[str]]:
+    """Edits that may come at any point among the others."""
+    has_docker = setup.docker is not None and family in setup.container_families
+    edits = []
+    for number in range(dice.choice([0, 0, 1, 1, 2, 3])):
+        conditions = [
+            f"-m set --match-set {dice.choice(list(a.SETS))}{family} {dice.choice(['src', 'src', 'dst'])}",
+            f"-m set --match-set banned{family} src",
+            dice.choice(["-p tcp -m multiport --dports 25,465", "-p tcp -m multiport --dports 25,443"]),
+        ]
+        rule = dice.choice(["", "", "", f"-i {setup.uplink} ", f"-o {setup.bridge} "]) + dice.choice(conditions)
+        if setup.iptables == "nft" and dice.random() < 0.6:
+            rule += f" {BY_NFT}"
+        rule += f" -j {dice.choice(['DROP'] * 4 + ['ACCEPT'])}"
+        chain = f"OWNER-SETS-{number}"
+        places = [[f"-A FORWARD {rule}"], [f"-A FORWARD {rule}"], [f"-I FORWARD {rule}"]]
+        places.append([f"-N {chain}", f"-A {chain} {rule}", f"{dice.choice(['-A', '-I'])} FORWARD -j {chain}"])
+        edits.append(dice.choice(places + ([[f"-I DOCKER-USER {rule}"]] if has_docker else [])))
+    if has_docker and dice.random() < 0.1:
+        allowed = [ANSWERS, f"-m set --match-set offices{family} src"]
+        edits.append(["-I DOCKER-USER -j DROP", *(f"-I DOCKER-USER {condition} -j RETURN" for condition in allowed)])
+    return edits
+
+
+def draw_second_firewall(dice: random.Random, setup: Setup, family: int) -> list[str]:
+    if not setup.second_firewall:
+        return []
+    conditions = [draw_condition(dice, setup), "-p tcp", "-p tcp -m multiport --dports 80,443", "-p udp --dport 500"]
+    lines = [f"-A FORWARD {dice.choice(conditions)} -j DROP" for _ in range(dice.randint(0, 1))]
+    if dice.random() < 0.6:
+        lines += [f"-A FORWARD {ANSWERS} -j ACCEPT", f"-A FORWARD {draw_condition(dice, setup)} -j ACCEPT"]
+        if dice.random() < 0.5:
+            lines.append(f"-A FORWARD -s {a.NETWORK} -d {a.NETWORK} -j ACCEPT")
+        lines.append("-P FORWARD DROP")
+    if setup.second_firewall == "nftables" and dice.random() < 0.5:
+        ports = [a.GOSSIP_PORT, a.VXLAN_PORT, *dice.choice([[], [a.DNS_PORT]])]
+        lines += [f"-A INPUT -p udp --dport {port} -j ACCEPT" for port in ports] + input_policy(family)
+    return lines
+
+
+def draw_idle_rule(dice: random.Random, setup: Setup, family: int) -> str:
+    """It may mention anything of Felt's."""
+    mentions = [f"{way} {name}" for way in ("-i", "-o") for name in (setup.bridge, setup.tunnel, setup.uplink)]
+    mentions += [f"{side} {block}" for side in ("-s", "-d") for block in (a.SUBNET, a.NETWORK)]
+    never = ["-p tcp --dport 9", "-p 253", "-m mark --mark 0x77", f"-m set --match-set nobody{family} dst"]
+    condition = f"{dice.choice(mentions)} {dice.choice(never)}"
+    condition = dice.choice([condition, condition, condition, f"-s {a.NOBODY}", "-i idle0"])
+    return f"{condition} {dice.choice(['-j DROP', '-j REJECT', '-j ACCEPT', '-j RETURN', '-j IDLE', '-g IDLE'])}"

@@ -1,4 +1,7 @@
-"""One seed: tries the same flows and look-ups before feltd, with it, and after `leasectl cleanup`."""
+"""One seed: tries the same flows and look-ups before feltd, with it, and after `leasectl cleanup`.
+
+With feltd, it also adds rules that match no flow, and compares `status` with the packets.
+"""
 
 import json
 import time
@@ -9,18 +12,27 @@ from typing import TypeVar
 import addresses as a
 import premises
 import runtimes
+from alarms import NO_NAMES, expect_alarms, is_watched
 from calls import STOPPED, try_flows
 from cluster import Cluster, wait_for
 from differences import Case, Results, expect, expect_lookup, passes_without_felt
 from flows import Flow, list_flows
 from lookups import FELTS_NAME, NO_ADDRESS, Lookup, list_lookups, serve_site, try_lookups
-from netfilter import Filter
+from netfilter import Firewalls
+from owner import Owner
 from setups import Setup
 from shell import Shell, iptables
 from sitedns import PLAIN, WITH_DNSSEC
 
 # How long a wrong result may last while feltd or the kernel catches up.
 SETTLING_SECONDS = 4
+# `status` must fail within the first time. A false alarm would come within the second.
+ALARM_SECONDS, QUIET_SECONDS = 120, 40
+# One in so many seeds waits for a false alarm even if calls pass.
+PATIENT_SEEDS = 10
+
+NOT_COMPARED = "not compared"
+IDLE = "a rule that matches none of a flow's packets must not change that flow."
 
 
 @dataclass
@@ -51,18 +63,17 @@ class Trial:
         self.flows, self.lookups = list_flows(setup), list_lookups(setup)
         premises.build(shell, setup)
         self.cluster = Cluster(shell, setup, programs)
-        # By family: the table `filter` without the owner's late rules, with them, and its model.
-        self.early_tables: dict[int, str] = {}
-        self.whole_tables: dict[int, str] = {}
-        self.firewalls: dict[int, Filter] = {}
+        self.owners: dict[int, Owner] = {}
         # What iptables-save printed while feltd ran.
         self.rules_with_felt = ""
+        # The problems that `status` showed in the end.
+        self.alarms: set[str] = set()
 
     def run(self) -> list[Failure]:
         shell, cluster = self.shell, self.cluster
         cluster.peer.start()
         runtimes.start(shell, self.setup)
-        self.load_rules()
+        self.owners = {family: Owner(shell, self.setup, family) for family in (4, 6)}
         with serve_site(shell, self.setup):
             shell.note("Before feltd: try the flows and look-ups.")
             before = self.settle(self.is_predicted)
@@ -71,19 +82,26 @@ class Trial:
             state = self.state()
 
             self.start_felt()
-            self.load_late_rules()
+            for owner in self.owners.values():
+                owner.load_late_rules()
+            self.wait_until_followed()
             shell.note("With feltd: try them again.")
             expected = {probe: self.expect(probe, result) for probe, result in before.items()}
             with_felt = self.settle(lambda probe, result: result in expected[probe][0])
-            self.rules_with_felt = self.saved(4, "filter") + self.saved(6, "filter")
+            cases = [self.case(flow, before[flow]) for flow in self.flows]
+            latest = {flow: with_felt[flow] for flow in self.flows}
+            failures = self.try_idle_rules(cases, latest)
+            self.rules_with_felt = "".join(owner.saved() for owner in self.owners.values())
+            failures += self.watch_status(cases, latest)
 
             for member in (cluster.machine, cluster.peer):
                 member.stop()
                 member.command("cleanup")
+            for owner in self.owners.values():
+                owner.remove_idle_rules()
             shell.note("After cleanup: try them again.")
             after = self.settle(lambda probe, result: is_restored(probe, before[probe], result))
 
-        failures = []
         for probe, (allowed, reason) in expected.items():
             if with_felt[probe] not in allowed:
                 reason = f"expected {' or '.join(sorted(allowed))}; {reason}"
@@ -94,51 +112,87 @@ class Trial:
             failures.append(Failure(str(probe), before[probe], with_felt[probe], after[probe], reason))
         for name, left in self.state().items():
             if left != state[name]:
-                failures.append(Failure(name, state[name], "not compared", left, "cleanup must restore it."))
+                failures.append(Failure(name, state[name], NOT_COMPARED, left, "cleanup must restore it."))
         return failures
 
     def is_predicted(self, probe: Probe, result: str) -> bool:
         if isinstance(probe, Flow):
-            return passes_without_felt(self.setup, probe, self.firewalls[probe.family]) == (result not in STOPPED)
-        if probe.name == FELTS_NAME or not passes_without_felt(self.setup, probe.flow, self.firewalls[4]):
+            return passes_without_felt(self.setup, probe, self.firewalls(probe.family)) == (result not in STOPPED)
+        if probe.name == FELTS_NAME or not passes_without_felt(self.setup, probe.flow, self.firewalls(4)):
             return result == NO_ADDRESS
         return result == (WITH_DNSSEC if "DNSSEC" in probe.resolver else PLAIN)
 
     def expect(self, probe: Probe, before: str) -> tuple[Results, str]:
         if isinstance(probe, Flow):
-            return expect(Case(self.setup, probe, self.firewalls[probe.family], before))
-        return expect_lookup(self.setup, probe, self.firewalls[4], before)
+            return expect(self.case(probe, before))
+        return expect_lookup(self.setup, probe, self.firewalls(4), before)
 
-    def saved(self, family: int, table: str) -> str:
-        lines = self.shell.read("machine", f"{iptables(family)}-save", "-t", table).splitlines()
-        return "".join(line.split(" [")[0] + "\n" for line in lines if not line.startswith("#"))
+    def case(self, flow: Flow, before: str) -> Case:
+        return Case(self.setup, flow, self.firewalls(flow.family), before)
+
+    def firewalls(self, family: int) -> Firewalls:
+        return self.owners[family].firewalls
+
+    def try_idle_rules(self, cases: list[Case], with_felt: dict[Flow, str]) -> list[Failure]:
+        """Updates the results in `with_felt`."""
+        self.shell.note("Add rules that match no flow, and try the flows again.")
+        for owner in self.owners.values():
+            owner.add_idle_rules()
+        self.wait_until_followed()
+        # An idle refusal before such a rule makes feltd let members pass before both.
+        exempt = {case.flow for case in cases if case.skippable_rules}
+
+        def is_same(flow: Flow, result: str) -> bool:
+            return result == with_felt[flow] or {result, with_felt[flow]} <= STOPPED or flow in exempt
+
+        results = repeat(lambda: try_flows(self.shell, self.flows), is_same)
+        failures = []
+        for case in cases:
+            flow, result = case.flow, results[case.flow]
+            if not is_same(flow, result):
+                seen = f"{with_felt[flow]}; with the idle rules: {result}"
+                failures.append(Failure(str(flow), case.before, seen, NOT_COMPARED, IDLE))
+        with_felt.update(results)
+        return failures
+
+    def watch_status(self, cases: list[Case], results: dict[Flow, str]) -> list[Failure]:
+        """Goes on calling and asking until `status --all` is right, and no false alarm can come any more."""
+        self.shell.note("Keep calling between the members, and run `leasectl status --all` on the peer.")
+        alarms = expect_alarms(cases, results)
+        is_patient = alarms.are_in_doubt or self.setup.seed % PATIENT_SEEDS == 0
+        earliest = time.monotonic() + (QUIET_SECONDS if is_patient and not alarms.required else 0)
+        latest = earliest + (ALARM_SECONDS if alarms.required else SETTLING_SECONDS)
+        flows = [flow for flow in self.flows if is_watched(flow)]
+        queries = [lookup for lookup in self.lookups if lookup.flow.client.space == "web"]
+        wrong_since = None
+        while True:
+            try_flows(self.shell, flows)
+            if NO_NAMES in alarms.required:
+                try_lookups(self.shell, queries)
+            codes, exit_status = self.cluster.peer.fleet_status()
+            now = time.monotonic()
+            wrong_since = (wrong_since or now) if alarms.false_alarm(codes, exit_status) else None
+            complaint = alarms.complaint(codes, exit_status)
+            if not complaint and now >= earliest:
+                self.alarms = codes
+                return []
+            if complaint and (now > latest or (wrong_since and now - wrong_since > SETTLING_SECONDS)):
+                seen = f"exit status {exit_status}, problems: {', '.join(sorted(codes)) or 'none'}"
+                return [Failure("leasectl status --all", NOT_COMPARED, seen, NOT_COMPARED, complaint)]
+            time.sleep(2)
 
     def state(self) -> dict[str, str]:
         state = {}
-        for family in (4, 6):
-            state[f"{iptables(family)}-save -t filter"] = self.saved(family, "filter")
+        for family, owner in self.owners.items():
+            state[f"{iptables(family)}-save -t filter"] = owner.saved()
             state[f"ip -{family} rule"] = self.shell.read("machine", "ip", f"-{family}", "rule")
         return state
-
-    def load_rules(self) -> None:
-        """Loads all of the owner's rules, and remembers the table as it was before the late ones."""
-        for family, rules in self.setup.rules.items():
-            generated = self.saved(family, "filter")
-            self.shell.restore("machine", family, "filter", rules.early)
-            self.early_tables[family] = self.saved(family, "filter")
-            self.shell.restore("machine", family, "filter", rules.late)
-            self.whole_tables[family] = self.saved(family, "filter")
-            self.firewalls[family] = Filter(self.whole_tables[family], generated)
-
-    def replace_table(self, family: int, saved: str) -> None:
-        self.shell.run("machine", f"{iptables(family)}-restore", "--wait", text=saved.strip())
 
     def start_felt(self) -> None:
         shell, setup, cluster, machine = self.shell, self.setup, self.cluster, self.cluster.machine
         shell.note("Take the late rules back, and start feltd.")
-        for family, rules in setup.rules.items():
-            if rules.late:
-                self.replace_table(family, self.early_tables[family])
+        for owner in self.owners.values():
+            owner.take_late_rules_back()
         if setup.attachment == "cni":
             runtimes.remove_cni_network(shell, setup)
         wait_for("feltd is ready on the peer", cluster.peer.is_ready)
@@ -164,12 +218,7 @@ class Trial:
             cluster.wait_until_connected()
             machine.wait_until_idle()
 
-    def load_late_rules(self) -> None:
-        for family, rules in self.setup.rules.items():
-            if self.setup.reloads:
-                self.replace_table(family, self.whole_tables[family])
-            else:
-                self.shell.restore("machine", family, "filter", rules.late)
+    def wait_until_followed(self) -> None:
         if self.setup.iptables == "legacy":
             self.shell.note("iptables-legacy sends no notification. This one saves the wait for feltd's audit.")
             self.shell.run("machine", "nft", "add table ip filter; delete table ip filter")

@@ -1,0 +1,82 @@
+"""What `leasectl status --all` must say about the packets that pass and those that do not.
+
+It must fail if all TCP or all UDP from other members to the machine's containers is dropped, also to an arbitrary port.
+It must not fail if calls pass in both directions, or an arbitrary port is open. The reference promises neither result
+for a firewall in between. feltd counts only IPv4.
+"""
+
+from dataclasses import dataclass, field, replace
+
+import addresses as a
+from calls import STOPPED
+from differences import Case, drops_queries, expect
+from flows import Flow, Kind
+
+DROPS, NO_NAMES, SKIPS_RULE = "forward-drop", "names-not-diverted", "rule-skipped"
+
+
+@dataclass
+class Alarms:
+    """The codes of the machine's problems."""
+
+    required: set[str] = field(default_factory=set)
+    tolerated: set[str] = field(default_factory=set)
+    # Whether all usual calls of one protocol and direction fail, so that feltd has to test.
+    are_in_doubt: bool = False
+
+    def complaint(self, codes: set[str], exit_status: int) -> str | None:
+        if missing := self.required - codes:
+            return f"no fault may be silent: expected {', '.join(sorted(missing))}."
+        return self.false_alarm(codes, exit_status)
+
+    def false_alarm(self, codes: set[str], exit_status: int) -> str | None:
+        if extra := codes - self.required - self.tolerated:
+            return f"nothing gives a reason for {', '.join(sorted(extra))}."
+        expected = 5 if codes & {DROPS, NO_NAMES} else 0
+        return None if exit_status == expected else f"expected the exit status {expected}."
+
+
+def is_watched(flow: Flow) -> bool:
+    """The usual calls between members, which go on while `status` is watched."""
+    return flow.kind is Kind.BETWEEN_MEMBERS and flow.port != a.ARBITRARY_PORT
+
+
+def is_incoming(flow: Flow) -> bool:
+    return flow.client.space in ("peer", "remote")
+
+
+def is_closed_for_incomplete_rule(case: Case) -> bool:
+    """Whether nothing else explains that the flow has stopped."""
+    incomplete = case.firewall.incomplete_rules
+    if not case.may_stay_closed or any(rule.matches(packet) for rule in incomplete for packet in case.packets):
+        return False
+    rest = replace(case.firewalls, filter=case.firewall.without(incomplete))
+    return not expect(replace(case, firewalls=rest))[0] & STOPPED
+
+
+def expect_alarms(cases: list[Case], results: dict[Flow, str]) -> Alarms:
+    """The results are those with feltd."""
+    alarms = Alarms()
+    ipv4 = [case for case in cases if case.flow.family == 4]
+    for protocol in ("tcp", "udp"):
+        calls = [case for case in ipv4 if case.flow.kind is Kind.BETWEEN_MEMBERS and case.flow.protocol == protocol]
+        passed = [case.flow for case in calls if results[case.flow] not in STOPPED]
+        directions = {is_incoming(flow) for flow in passed if is_watched(flow) and flow.client.space != "peer"}
+        if len(directions) == 2:
+            continue
+        alarms.are_in_doubt = True
+        # A packet cannot show where it was lost, so the model tells whether the first one has passed.
+        starts = [replace(case, is_start=True) for case in calls if is_incoming(case.flow)]
+        arbitrary = [flow.server for flow in passed if not is_watched(flow)]
+        is_open = any(arbitrary.count(server) == 2 for server in arbitrary)
+        if all(expect(start)[0] <= STOPPED for start in starts):
+            alarms.required.add(DROPS)
+        elif not is_open:
+            alarms.tolerated.add(DROPS)
+    if drops_queries(ipv4[0].setup, ipv4[0].firewalls):
+        alarms.required.add(NO_NAMES)
+    if any(case.firewall.incomplete_rules for case in cases):
+        alarms.tolerated.add(SKIPS_RULE)
+    if any(results[case.flow] in STOPPED and is_closed_for_incomplete_rule(case) for case in cases):
+        alarms.required.add(SKIPS_RULE)
+    return alarms

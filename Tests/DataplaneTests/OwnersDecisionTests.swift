@@ -85,11 +85,13 @@ import Testing
         for _ in 0..<2_000 {
             var rules = pick(runtimes) + pick([[], [], ufw])
             for _ in 0..<pick([0, 1, 2, 3, 4]) { rules.insert(rule(), at: pick(Array(0...rules.count))) }
+            if pick([false, true]) { rules.append("nft FORWARD \(pick(conditions))-j DROP") }
             let policy = pick(["DROP", "ACCEPT"])
             var more = rules
             more.insert(rule("--dport 9 "), at: pick(Array(0...rules.count)))
             let (before, after) = (try model(rules, policy: policy), try model(more, policy: policy))
-            for packet in Self.packets {
+            for var packet in Self.packets {
+                packet.port = pick(["25", "80"])
                 let isSame = before.accepts(packet) == after.accepts(packet)
                 try #require(isSame, "\(packet) with \(policy) and \(more); seed \(testSeed)")
             }
@@ -107,9 +109,18 @@ import Testing
         #expect(try wanted(tables(rules)).skipped == [])
     }
 
+    @Test(arguments: [("192.0.2.9/32", false), ("10.0.0.0/8", true)])
+    func `members skip an incomplete rule only if an earlier one would refuse them`(source: String, skips: Bool) throws
+    {
+        let model = try model(["FORWARD -j mine", "mine -s \(source) -j DROP", "nft FORWARD -j DROP"])
+        var packet = Self.member
+        #expect(model.accepts(packet))
+        packet.port = "25"
+        #expect(model.accepts(packet) == skips)
+    }
+
     @Test(arguments: [
         docker(on: "cni0") + ["nft FORWARD -j DROP"],
-        ["FORWARD -s 10.0.0.0/8 -j DROP", "nft FORWARD -j DROP"],
         ["FORWARD -j mine", "nft mine -j DROP", "mine -j REJECT"],
     ])
     func `members pass although an earlier rule would drop them, and the incomplete rule is named`(rules: [String])

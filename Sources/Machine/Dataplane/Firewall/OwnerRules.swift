@@ -96,6 +96,11 @@ struct OwnerRules {
         let floor = positionBehindIncompleteRules()
         let first = early < floor && !mayStopMembers(packets, among: early..<floor) ? floor : early
         wanted.skipped += incompleteRules(among: rules.dropFirst(first))
+        if early < first, let detour = detour(around: early..<first, &wanted) {
+            let target = filter(members(), to: detour, &wanted)
+            wanted.add(packets.isolated, to: "DROP", in: base, of: table, at: early...early)
+            wanted.add(packets.ofAnyone + packets.answers, to: target, in: base, of: table, at: early...early)
+        }
 
         let forMembers = acceptance(from: first, .betweenMembers, &wanted)
         let treatsAllAlike = first >= floor && forMembers == acceptance(from: first, .allButPolicy, &wanted)
@@ -201,20 +206,18 @@ struct OwnerRules {
         authors.reached(from: rules) { $0.isIncomplete || !$0.callsWinningChain }.filter(\.isIncomplete)
     }
 
-    /// Whether a rule at one of these positions may decide about members' packets although it must not.
-    private func mayStopMembers(_ packets: Packets, among positions: Range<Int>) -> Bool {
+    /// Whether a runtime's rule or the policy may decide about members' packets at one of these positions.
+    private mutating func mayStopMembers(_ packets: Packets, among positions: Range<Int>) -> Bool {
+        if let policy = authors.policyRule(in: base[...]), positions.contains(policy) { return true }
         func decides(_ rule: IPTables.Rule) -> Bool {
-            // A runtime that accepts a packet would keep it from the winning chains behind.
-            let skipsWinners = !winnersBehindRuntimes.isEmpty && rule.target == "ACCEPT" && authors.isGenerated(rule)
-            return rule.refuses || skipsWinners || rule.chain == base && rule.leavesChain
-        }
-        func mayBeOverridden(_ rule: IPTables.Rule) -> Bool {
             let isolates = packets.isolated.contains(rule.conditions.joined(separator: " "))
-            let isOwners = !authors.isGenerated(rule)
-            return !(isolates || rule.isIncomplete || rule.callsWinningChain || isOwners && namesFelt(rule))
+            // A runtime that accepts a packet would keep it from the winning chains behind.
+            let skipsWinners = !winnersBehindRuntimes.isEmpty && rule.target == "ACCEPT"
+            return authors.isGenerated(rule) && !isolates && (rule.refuses || skipsWinners)
         }
         return packets.ways.contains { way in
-            authors.reached(from: rules[positions]) { $0.mayMatch(way) && mayBeOverridden($0) }.contains(where: decides)
+            authors.reached(from: rules[positions]) { $0.mayMatch(way) && !$0.callsWinningChain }
+                .contains(where: decides)
         }
     }
 
@@ -237,6 +240,34 @@ struct OwnerRules {
             rules.append("\(container) \(network) \(wanted.mark) -j \(list)")
         }
         return wanted.chain(rules, of: table)
+    }
+
+    /// A target that accepts only those packets of members which one of the owner's rules at these positions would refuse
+    /// or send to the policy. The others go on to the incomplete rules behind. Nil if there is no such rule.
+    private mutating func detour(around positions: Range<Int>, _ wanted: inout IPTables.Wanted) -> String? {
+        let accepting = acceptance(from: positions.lowerBound, .betweenMembers, &wanted)
+        var detours: [Substring: String?] = [:]
+        func target(for rule: IPTables.Rule) -> String? {
+            guard !rule.isIncomplete else { return nil }
+            if rule.chain == base, rule.leavesChain { return accepting }
+            guard !rule.callsWinningChain, !namesFelt(rule) else { return nil }
+            guard let callee = authors.callee(of: rule) else {
+                return rule.refuses && !authors.isGenerated(rule) ? accepting : nil
+            }
+            if let known = detours[callee] { return known }
+            // This would also end a loop.
+            detours.updateValue(nil, forKey: callee)
+            let name = chain(for: authors[callee][...])
+            detours.updateValue(name, forKey: callee)
+            return name
+        }
+        func chain(for rules: ArraySlice<IPTables.Rule>) -> String? {
+            let copies = rules.compactMap { rule in
+                target(for: rule).map { (rule.conditions + ["-j", $0[...]]).joined(separator: " ") }
+            }
+            return copies.isEmpty ? nil : wanted.chain(copies, of: table)
+        }
+        return chain(for: rules[positions])
     }
 
     /// A target that accepts a packet, unless a selected rule at this position or later refuses it.

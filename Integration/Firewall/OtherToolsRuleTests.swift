@@ -82,6 +82,11 @@ extension Integration {
             let letters = [other.namespace.letter("closed", to: pod.address)]
             let table = "nft 'table inet mine { chain f { type filter hook forward priority 5; }; }'"
             let walls = [
+                // iptables lists both rules as `-j DROP`.
+                (
+                    "iptables -N DOCKER-USER; iptables -A FORWARD -j DOCKER-USER", "iptables -A DOCKER-USER -j DROP",
+                    "nft insert rule ip filter DOCKER-USER ip protocol { udp, sctp } drop", "iptables -F DOCKER-USER"
+                ),
                 (
                     "iptables -P FORWARD DROP; iptables -A FORWARD -s 192.0.2.9 -j DROP",
                     "iptables -A FORWARD -i flannel.1 -m comment --comment \"it's \\$HOME\" -j REJECT",

@@ -189,13 +189,15 @@ struct FirewallDrop: Equatable {
     /// The shell command that sets `n` to the number or handle of the rule above which the cure goes. It fails if that
     /// rule is gone. Nil if the cure needs none.
     private var search: String? {
-        guard case .above(let rule) = position else { return nil }
+        guard case .above(let rule, let repeats) = position else { return nil }
         guard isIPTables else {
             let listing = "nft -as list chain \(chain) | tr '\\t' @"
             return "n=$(\(listing) | grep -Fm1 \("@\(rule) # handle ".asShellWord) | grep -o '[0-9]*$')"
         }
         let listing = "\(iptablesProgram.joined(separator: " ")) -S \(cureChain.asShellWord) | grep '^-A'"
-        return "n=$(\(listing) | grep -nFxm1 -e \("-A \(cureChain) \(rule)".asShellWord) | grep -o '^[0-9]*')"
+        // Counted from the end: a like rule that is added later can then only move the cure down.
+        let matches = "grep -nFx -e \("-A \(cureChain) \(rule)".asShellWord) | tail -n \(repeats + 1)"
+        return "n=$(\(listing) | \(matches) | grep -om1 '^[0-9]*')"
     }
 
     private func commands(_ facts: Facts) -> [String] {

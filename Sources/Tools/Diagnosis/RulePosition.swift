@@ -5,8 +5,9 @@ internal import POSIX
 /// It is never a number: those change with feltd's rules and the owner's, and a cure may be pasted much later.
 enum RulePosition: Equatable {
     case top
-    /// Right above the rule that the chain's own program lists with this text.
-    case above(String)
+    /// Right above the rule that the chain's own program lists with this text. iptables lists a rule with a set like one
+    /// without, so `repeats` says how many later rules have the same text.
+    case above(String, repeats: Int = 0)
     case end
 
     /// - Parameters:
@@ -15,10 +16,10 @@ enum RulePosition: Equatable {
     ///   - listed: the same rules as the chain's own program lists them.
     init(ahead rule: String?, among rules: [String], listed: [String]) {
         let index = rule.map { rules.firstIndex(of: $0) } ?? rules.firstIndex(where: Self.mayLeaveChain)
-        if let index {
-            self = listed.count == rules.count ? .above(listed[index]) : .top
+        if let index, listed.count == rules.count {
+            self = .above(listed[index], repeats: listed[(index + 1)...].count { $0 == listed[index] })
         } else {
-            self = rule == nil ? .end : .top
+            self = rule == nil && index == nil ? .end : .top
         }
     }
 

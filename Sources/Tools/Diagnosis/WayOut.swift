@@ -45,8 +45,8 @@ enum WayOut {
             return "\(subject) is dropped on this machine; \(cure)"
         }
         guard chain.hasPrefix(FirewallTrace.tableName) else {
-            let place = last.droppingRule.map { "the rule `\($0)` in" } ?? "the policy of"
-            return "\(subject) is dropped by \(place) \(chain); \(cure)"
+            if let rule = last.droppingRule { return "\(subject) is dropped by the rule `\(rule)` in \(chain)" }
+            return "\(subject) is dropped by the policy of \(chain); \(cure)"
         }
         guard network.contains(last.source) else { return nil }
         return

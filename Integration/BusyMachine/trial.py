@@ -139,7 +139,7 @@ class Trial:
         for owner in self.owners.values():
             owner.add_idle_rules()
         self.wait_until_followed()
-        # An idle refusal before such a rule makes feltd let members pass before both.
+        # An idle refusal moves the place at which members pass early, which may then be before such a rule.
         exempt = {case.flow for case in cases if case.skippable_rules}
 
         def is_same(flow: Flow, result: str) -> bool:

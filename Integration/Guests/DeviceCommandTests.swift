@@ -15,7 +15,7 @@ extension Integration {
                 added.output
                     == "printer.n2.felt.internal is 10.244.2.224, and leads to 192.168.1.50 on lan0 (tcp/9100)\n")
             #expect(dry.output == "would: " + added.output)
-            #expect(added.errors.contains("leasectl network"))
+            #expect(added.errors == "leasectl: 10.244.2.224/27 is for guests now\n")
             try await hq.expectNames("printer")
             #expect(try hq.leasectl.must("names").lines.last == "printer 10.244.2.224 n2 alive device")
             try await hq.pods[0].namespace.expectAnswer(lan.answer, from: "10.244.2.224")

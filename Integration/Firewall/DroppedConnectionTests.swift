@@ -15,7 +15,8 @@ extension Integration {
             ("iptables -t mangle -A PREROUTING -i flannel.1 -p tcp -j DROP", true),
             (chain("prerouting priority raw", "iifname cni0 meta l4proto tcp drop"), true),
             ("iptables-legacy -t mangle -A FORWARD -p udp -j DROP", true),
-            (chain("forward priority 0", "th dport { 7000, 7001 } drop"), false),
+            ("iptables -t mangle -A FORWARD -i cni0 -m conntrack --ctstate NEW -j DROP", true),
+            (chain("forward priority 0", "ct state invalid drop; th dport { 7000, 7001 } drop"), false),
             (chain("forward priority 0", "policy drop; ct state established accept; th dport 7001 accept"), true),
         ]
 
@@ -36,9 +37,10 @@ extension Integration {
             }
             try await waitUntil("the walls show", within: .seconds(120)) {
                 for shop in shops {
-                    _ = try pods[0].namespace.attempt([
-                        "socat", "-u", "/dev/null", "TCP:\(shop.pods[0].address):7000,connect-timeout=0.1",
-                    ])
+                    for (caller, callee) in [(pods[0], shop.pods[0]), (shop.pods[0], pods[0])] {
+                        let target = "TCP:\(callee.address):7000,connect-timeout=0.1"
+                        _ = try caller.namespace.attempt(["socat", "-u", "/dev/null", target])
+                    }
                     try pods[0].namespace.letter("x", to: shop.pods[0].address).send()
                 }
                 let found = try failing()
@@ -55,7 +57,8 @@ extension Integration {
             #expect(try !pods[0].call(shops[1].pods[0]).lines.isEmpty)
             // feltd's next test ends it too, although nobody calls.
             for shop in shops + [idle] {
-                try shop.namespace.shell("nft delete table inet mine; iptables-legacy -t mangle -F")
+                try shop.namespace.shell(
+                    "nft delete table inet mine; iptables-legacy -t mangle -F; iptables -t mangle -F")
             }
             try await waitUntil("the fleet is well", hq.leasectl.run("status", "--all")) { $0.succeeded }
         }

@@ -50,7 +50,7 @@ import Testing
 
     @Test(arguments: [
         (ConnectionCounters.Flow.callsIn, ConnectionCounters.Flow.testCalls), (.callsOut, .testCalls),
-        (.answersIn, .testCalls), (.answersOut, .testAnswers), (.datagramsIn, .testDatagrams),
+        (.answersIn, .testCalls), (.answersOut, .testCalls), (.datagramsIn, .testDatagrams),
         (.datagramsOut, .testDatagrams),
     ])
     func `a flow is cut if its test is dropped too, until one of its packets passes`(
@@ -66,6 +66,18 @@ import Testing
         #expect(bench.problems == [.forwardDrop])
         bench.count(flow, .tried, .passed)
         #expect(bench.problems == [])
+    }
+
+    @Test(arguments: [(ConnectionCounters.Flow.callsOut, true), (.callsIn, false)])
+    func `a closed way out cuts only the containers' own calls`(flow: ConnectionCounters.Flow, isCut: Bool) {
+        var bench = Bench()
+        bench.count(flow, .tried)
+        bench.wait(30)
+        bench.test {
+            $0.counts[.testCallsOut, .tried] += 1
+            $0.count(.testCalls, .tried, .passed)
+        }
+        #expect(bench.problems == (isCut ? [.forwardDrop] : []))
     }
 
     @Test func `a narrower rule is the owner's choice`() {

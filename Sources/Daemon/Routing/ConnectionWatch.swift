@@ -26,8 +26,8 @@ package struct ConnectionWatch: Sendable {
     private var cut: Set<Flow> = []
     /// The transports of the test that runs.
     private var tested: Set<Transport> = []
-    /// The transports whose test packets were dropped since it began.
-    private var dropped: Set<Transport> = []
+    /// The flows whose test packets were dropped since it began.
+    private var dropped: Set<Flow> = []
     private var lastTest: (end: Instant, isMetered: Bool)?
     private var repeats = 0
 
@@ -62,11 +62,13 @@ package struct ConnectionWatch: Sendable {
         }
         // doctor's test packets count, too.
         for transport in Transport.allCases {
-            let lacksAnswer = transport == .tcp && isLost(.testAnswers)
-            if isLost(transport.test) || lacksAnswer {
-                dropped.insert(transport)
+            if isLost(transport.test) {
+                dropped.formUnion(transport.flows)
             } else if growth[transport.test, .passed] > 0 {
-                clear(transport.flows)
+                // Only TCP has a test of the way out, which follows that of the way in.
+                let closed: [Flow] = transport == .tcp && isLost(.testCallsOut) ? [.callsOut, .answersOut] : []
+                dropped.formUnion(closed)
+                clear(transport.flows.filter { !closed.contains($0) })
             }
         }
     }
@@ -100,7 +102,7 @@ package struct ConnectionWatch: Sendable {
     package mutating func endTest(hasTargets: Bool, isMetered: Bool, at now: Instant) {
         if !hasTargets { clear(tested.flatMap(\.flows)) }
         let open = tested.filter(needsTest)
-        cut.formUnion(open.intersection(dropped).flatMap(\.flows).filter { isDue($0, now) })
+        cut.formUnion(dropped.filter { isDue($0, now) })
         repeats = open.isEmpty && !isMetered ? 0 : repeats + 1
         lastTest = (now, isMetered)
         tested = []

@@ -237,7 +237,6 @@ package struct AccessRules: Hashable, Sendable {
             rules.append("\(machine) udp \(way.ownPort) \(probePort) accept")
             guard way == .from else {
                 rules.append("\(icmp) type echo-reply accept")
-                rules.append("\(here) \(own) tcp sport \(TestTraffic.port) tcp flags & rst != 0 accept")
                 continue
             }
             if let address = own.v4.map({ .v4($0.trialAddress) }) ?? IPv6Trial(in: own)?.target,
@@ -256,7 +255,7 @@ package struct AccessRules: Hashable, Sendable {
                 "\(here) \(own) \(icmp) type echo-request meta length \(length) \(contains(echo)) accept",
                 "\(here) \(own) udp dport \(TestTraffic.port) udp length \(8 + datagram.count) \(contains(datagram)) accept",
             ]
-            // A bare SYN has at most 60 bytes. Only a refusal may answer it, so it opens no connection.
+            // A bare SYN has at most 60 bytes. No answer to it may leave, so it opens no connection.
             guard own.family == .v4 else { continue }
             let isBareSYN = "tcp flags & (syn | ack) == syn meta length <= 60"
             rules.append("\(here) \(own) tcp dport \(TestTraffic.port) \(isBareSYN) accept")

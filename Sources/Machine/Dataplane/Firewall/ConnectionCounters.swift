@@ -19,8 +19,8 @@ package struct ConnectionCounters: Hashable, Sendable {
         /// Packets to the port of `TestTraffic`.
         case testCalls = "test_calls"
         case testDatagrams = "test_datagrams"
-        /// The containers' refusals of test calls.
-        case testAnswers = "test_answers"
+        /// The calls into which the containers' refusals of test calls are turned.
+        case testCallsOut = "test_calls_out"
         /// The containers' queries for Felt's names, on their way to this machine's dnsmasq.
         case queries
 
@@ -62,8 +62,25 @@ package struct ConnectionCounters: Hashable, Sendable {
     ]
     private static let outgoing: Sorting = [
         ("udp dport \(TestTraffic.port)", nil), (isDatagram, .datagramsOut), ("tcp dport \(TestTraffic.port)", nil),
-        ("tcp sport \(TestTraffic.port)", .testAnswers), (isCall, .callsOut), (isAnswer, .answersOut),
+        (isCall, .callsOut), (isAnswer, .answersOut),
     ]
+
+    /// Tests the way out. feltd cannot send from a container, so it turns the container's refusal of a test call into a
+    /// call from the next port, and drops that once it has passed the other firewalls.
+    ///
+    /// The refusal has the sequence number 0, the flags RST and ACK, and no window (RFC 9293 §3.10.7.1). The call has
+    /// SYN, and a window that keeps the checksum right: 0x5014 = 0x5002 + 0x11 + 1. The kernel refuses to write
+    /// the byte before the flags, and nft would save either field alone as a statement that changes the checksum.
+    private static func testOfWayOut(_ stage: Stage) -> [String] {
+        let (port, next) = (TestTraffic.port, TestTraffic.port + 1)
+        let count = "counter name \"\(Flow.testCallsOut.counter(stage))\""
+        let isRefusal = "tcp sport \(port) @th,32,32 0 @th,96,32 0x50140000"
+        return switch stage {
+        case .tried: ["\(isRefusal) @th,104,24 set 0x020011 @th,8,8 set \(next & 0xFF) \(count) return"]
+        case .passed: ["tcp sport \(next) @th,96,32 0x50020011 \(count) drop"]
+        case .denied: []
+        }
+    }
 
     /// The rules for a base chain. They accept nothing, and an established TCP connection meets no others.
     func entries(_ stage: Stage) -> [String] {
@@ -75,12 +92,14 @@ package struct ConnectionCounters: Hashable, Sendable {
 
     /// The chains to which `entries` lead.
     func chains(_ stage: Stage) -> [TableContents.Chain] {
-        func chain(_ name: String, _ sorting: Sorting, ownSide side: String) -> TableContents.Chain {
+        func chain(_ name: String, _ sorting: Sorting, ownSide side: String, tests: [String] = [])
+            -> TableContents.Chain
+        {
             let skips = excluded.map { "ip \(side) \($0) return" } + ["fib \(side) type local return"]
             let counts = sorting.map { condition, flow in
                 flow.map { "\(condition) counter name \"\($0.counter(stage))\" return" } ?? "\(condition) return"
             }
-            return .init(name: name, rules: skips + counts)
+            return .init(name: name, rules: skips + tests + counts)
         }
         let ways = [
             "ip daddr \(subnet) ip saddr \(network) ip saddr != \(subnet) goto \(stage)_in",
@@ -88,12 +107,12 @@ package struct ConnectionCounters: Hashable, Sendable {
         ]
         return [
             .init(name: "\(stage)", rules: ways), chain("\(stage)_in", Self.incoming, ownSide: "daddr"),
-            chain("\(stage)_out", Self.outgoing, ownSide: "saddr"),
+            chain("\(stage)_out", Self.outgoing, ownSide: "saddr", tests: Self.testOfWayOut(stage)),
         ]
     }
 
     /// The counters that `chains` use.
-    func names(_ stage: Stage) -> [String] { (Self.incoming + Self.outgoing).compactMap { $0.flow?.counter(stage) } }
+    func names(_ stage: Stage) -> [String] { Flow.allCases.filter { $0 != .queries }.map { $0.counter(stage) } }
 }
 
 /// One reading of the counters, or the growth between two.

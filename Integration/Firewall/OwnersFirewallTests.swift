@@ -148,7 +148,7 @@ extension Integration {
             try lab.administrator.find("forward-drop", of: "ip filter MINE", saying: ["flannel.1"], isAlone: true)
             try await lab.administrator.cure("forward-drop")
 
-            try node.namespace.run("sh", "-euc", "iptables -F MINE; iptables -A MINE -o flannel.1 -p tcp -j DROP")
+            try node.namespace.run("sh", "-euc", "iptables -F MINE; iptables -A MINE -i flannel.1 -p tcp -j DROP")
             try await node.waitForRest()
             try await lab.administrator.cure("forward-drop", of: "ip filter MINE", saying: ["tcp"], isAlone: true)
         }

@@ -62,8 +62,12 @@ import Testing
         #expect(throws: ControlClientError.unreachable(long, ENAMETOOLONG)) {
             try ControlClient(path: long, timeout: 1)
         }
-        #expect(throws: ControlClientError.unreachable("/etc/passwd", ECONNREFUSED)) {
-            try ControlClient(path: "/etc/passwd", timeout: 1)
+        // connect(2) needs the permission to write.
+        let file = "/tmp/felt-no-socket-\(getpid())"
+        close(creat(file, 0o600))
+        defer { unlink(file) }
+        #expect(throws: ControlClientError.unreachable(file, ECONNREFUSED)) {
+            try ControlClient(path: file, timeout: 1)
         }
     }
 }

@@ -121,7 +121,7 @@ import Testing
         }
     }
 
-    @Test func `the permission to change the network depends on the capability`() {
+    @Test(.needs(.root)) func `the permission to change the network depends on the capability`() {
         #expect(NetlinkSocket.mayChangeNetwork)
     }
 }

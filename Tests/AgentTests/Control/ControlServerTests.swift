@@ -5,7 +5,7 @@ import Testing
 
 @testable import Agent
 
-@Suite struct ControlServerTests {
+@Suite(.waitsForFreeThread) struct ControlServerTests {
     @Test func `the socket is open to its owner and group only, and removed with the server`() async throws {
         try await blocking {
             let fixture = try ControlFixture()

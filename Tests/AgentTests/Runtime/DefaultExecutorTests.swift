@@ -4,7 +4,7 @@ import Testing
 
 @testable import Agent
 
-@Suite struct DefaultExecutorTests {
+@Suite(.waitsForFreeThread) struct DefaultExecutorTests {
     @Test func `all sleeping tasks wake, and none early`() async {
         let executor = DefaultExecutor()
         let start = ContinuousClock.now + .milliseconds(20)

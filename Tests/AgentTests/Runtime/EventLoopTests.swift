@@ -5,7 +5,7 @@ import Testing
 
 @testable import Agent
 
-@Suite struct `Event loop` {
+@Suite(.waitsForFreeThread) struct `Event loop` {
     /// An actor that runs on an event loop, like the daemon.
     private actor Resident {
         nonisolated let loop: EventLoop

@@ -7,7 +7,7 @@ import Testing
 
 @testable import Agent
 
-@Suite struct HookTests {
+@Suite(.waitsForFreeThread) struct HookTests {
     let scratch: Scratch
 
     init() throws { scratch = try Scratch() }

@@ -3,7 +3,7 @@ import Testing
 
 @testable import Agent
 
-@Suite struct ServiceManagerTests {
+@Suite(.waitsForFreeThread) struct ServiceManagerTests {
     /// The service manager's end of the notification socket.
     private final class Manager {
         let descriptor: Int32

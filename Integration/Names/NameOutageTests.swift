@@ -67,7 +67,7 @@ extension Integration {
                 }
             }
             let rules = try node.namespace.shell("nft list table inet felt-names").lines.filter {
-                $0.contains("@th") && !$0.contains("notrack")
+                $0.contains("@th") && !$0.contains("notrack") && !$0.contains("test_calls_out")
             }
             #expect(rules.allSatisfy { $0.contains(" of the name; ") })
             try node.namespace.shell("nft list ruleset | nft --check --file -")

@@ -20,6 +20,7 @@ final class Network {
     var changes = 0
     /// The tests that have asked for a measurement of the loss.
     var misses = 0
+    private var use = PathUse.steady
     private var now = Instant.zero
     private var received: [Int: UInt16] = [:]
     private var queue: [(node: Int, input: Prober.Input)] = []
@@ -46,8 +47,10 @@ final class Network {
     func mtu(_ node: Int, _ peer: Int) -> UInt32? { probers[node].routeMTUs[Self.subnet(peer)] }
 
     func setQuiet(_ isQuiet: Bool) {
+        defer { use = isQuiet ? .quiet : .steady }
+        guard use == .quiet, !isQuiet else { return }
         for node in probers.indices {
-            for peer in probers.indices where peer != node { queue.append((node, .quiet(Self.id(peer), isQuiet))) }
+            for peer in probers.indices where peer != node { queue.append((node, .woke(Self.id(peer)))) }
         }
     }
 
@@ -56,7 +59,10 @@ final class Network {
         while true {
             while !queue.isEmpty {
                 let (node, input) = queue.removeFirst()
-                for effect in probers[node].handle(input, at: now) { carryOut(effect, of: node) }
+                let policy = use.policy
+                for effect in probers[node].handle(input, at: now, policy: { _ in policy }) {
+                    carryOut(effect, of: node)
+                }
             }
             let deadlines = probers.indices.compactMap { node in
                 stalled.contains(node) ? nil : probers[node].nextDeadline.map { ($0, node) }

@@ -107,13 +107,13 @@ import Testing
         var (prober, now) = (Prober(nodeID: Network.id(0), seed: 1), Instant.zero)
         let endpoint = Endpoint(address: .v4(Network.subnet(1).base), port: 1)
         var target = Prober.Target(subnet: Network.subnet(1), endpoint: endpoint, mtu: 1_450)
-        target.isMetered = true
-        _ = prober.handle(.targets([Network.id(1): target], routed: []), at: now)
+        let policy = { (_: NodeID) in PathUse.active.policy }
+        _ = prober.handle(.targets([Network.id(1): target], routed: []), at: now, policy: policy)
         target.underlay = [endpoint]
-        _ = prober.handle(.targets([Network.id(1): target], routed: []), at: now)
+        _ = prober.handle(.targets([Network.id(1): target], routed: []), at: now, policy: policy)
         while let due = prober.nextDeadline, prober.outcome(for: Network.id(1)) == nil {
             now = max(now, due)
-            _ = prober.handle(.tick, at: now)
+            _ = prober.handle(.tick, at: now, policy: policy)
         }
         #expect(now > .zero + .seconds(11))
     }
@@ -206,18 +206,20 @@ import Testing
     }
 
     @Test(arguments: [false, true])
-    func `a broken metered path rests when it takes a relay, but not when an uplink changes`(isNewUplink: Bool) {
+    func `a broken metered path gets no new test when it takes a relay, but does when an uplink changes`(
+        isNewUplink: Bool
+    ) {
         var (prober, now) = (Prober(nodeID: Network.id(0), seed: 1), Instant.zero + .seconds(100))
         let endpoint = Endpoint(address: .v4(Network.subnet(1).base), port: 1)
         var target = Prober.Target(subnet: Network.subnet(1), endpoint: endpoint, mtu: 1_450)
-        target.isMetered = true
-        _ = prober.handle(.targets([Network.id(1): target], routed: []), at: now)
+        let policy = { (_: NodeID) in PathUse.active.policy }
+        _ = prober.handle(.targets([Network.id(1): target], routed: []), at: now, policy: policy)
         while let due = prober.nextDeadline, due < .zero + .seconds(300) {
             now = max(now, due)
-            _ = prober.handle(.tick, at: now)
+            _ = prober.handle(.tick, at: now, policy: policy)
         }
         if isNewUplink { target.uplinks = [endpoint.address] } else { target.underlay = [endpoint] }
-        _ = prober.handle(.targets([Network.id(1): target], routed: []), at: now)
+        _ = prober.handle(.targets([Network.id(1): target], routed: []), at: now, policy: policy)
         #expect(prober.isTesting(Network.id(1)) == isNewUplink)
     }
 

@@ -181,7 +181,7 @@ import Testing
         var cluster = try chain()
         cluster.kill(shop, power: true)
         let nodeID = cluster.nodes[shop].identity.nodeID
-        cluster.give(.traffic(with: nodeID, isActive: true), to: caller)
+        cluster.give(.activity(.woken, of: nodeID), to: caller)
         // `Routing` does this when packets get no answer.
         cluster.run(for: .seconds(16))
         cluster.give(.invalidatePath(nodeID), to: caller)

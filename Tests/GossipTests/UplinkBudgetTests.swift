@@ -111,8 +111,8 @@ import Testing
     @Test func `a command on an idle path waits for a slow contact, and is sent once`() {
         let office = offices[0]
         for isActive in [true, false] {
-            cluster.give(.traffic(with: id(shop), isActive: isActive), to: office)
-            cluster.give(.traffic(with: id(office), isActive: isActive), to: shop)
+            cluster.give(.activity(isActive ? .woken : .ordinary, of: id(shop)), to: office)
+            cluster.give(.activity(isActive ? .woken : .ordinary, of: id(office)), to: shop)
             cluster.run(for: .seconds(10))
         }
         cluster.network.links[contact] = SlowLink(roundTrip: .seconds(2))
@@ -129,8 +129,8 @@ import Testing
 
     @Test func `a path in use outlasts the only contact, and carries the reports`() {
         let office = offices[0]
-        cluster.give(.traffic(with: id(shop), isActive: true), to: office)
-        cluster.give(.traffic(with: id(office), isActive: true), to: shop)
+        cluster.give(.activity(.woken, of: id(shop)), to: office)
+        cluster.give(.activity(.woken, of: id(office)), to: shop)
         cluster.run(for: .seconds(10))
         cluster.kill(contact, power: true)
         cluster.run(for: .seconds(900))

@@ -23,18 +23,17 @@ import Testing
         var outage = 0
         /// Of the peer's feltd.
         var instance: UInt64 = 0
-        private let isMetered: Bool
+        var use: PathUse
         private(set) var sent = 0
 
         init(relays: UInt128 = 5, isMetered: Bool = false) {
-            self.isMetered = isMetered
+            use = isMetered ? .active : .steady
             paths = [Self.direct] + (0..<relays).map { Path.relayed(by: NodeID(bits: 2 + $0)) }
             showTarget()
         }
 
         func showTarget() {
-            let target = PathJudge.Target(
-                path: path, direct: Self.direct, follows: true, isMetered: isMetered, instance: instance)
+            let target = PathJudge.Target(path: path, direct: Self.direct, follows: true, instance: instance)
             feed(.targets([node: target]))
         }
 
@@ -49,7 +48,8 @@ import Testing
         }
 
         func feed(_ input: PathJudge.Input) {
-            for effect in judge.handle(input, at: now) {
+            let policy = use.policy
+            for effect in judge.handle(input, at: now, policy: { _ in policy }) {
                 switch effect {
                 case .probe(_, let number):
                     sent += 1
@@ -105,12 +105,14 @@ import Testing
         bench.lost = (4, 4)
         bench.feed(.missed(bench.node))
         bench.wait(.seconds(180))
-        bench.feed(.quiet(bench.node, true))
+        bench.use = .quiet
+        bench.feed(.policyChanged)
         bench.wait(.seconds(30))
         let sent = bench.sent
         bench.wait(.seconds(86_400))
         #expect(bench.sent == sent)
-        bench.feed(.quiet(bench.node, false))
+        bench.use = .steady
+        bench.feed(.policyChanged)
         bench.wait(.seconds(1))
         #expect(bench.sent > sent)
     }

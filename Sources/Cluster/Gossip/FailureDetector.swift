@@ -15,7 +15,7 @@ internal import Paths
 /// The `PathTable` knows how members are reached. A member behind NAT to which it has no path is pinged through the
 /// member's fixed helpers: three members to which a node behind NAT writes regularly, in every release.
 ///
-/// A quiet member's turn is skipped, and its `Guardians` judge it.
+/// If a path's policy says so, the member's turn is skipped, and its `Guardians` judge it.
 ///
 /// A metered node and its peers beyond the LAN do not *watch* each other: they exchange no probes or broadcasts. Its
 /// contact judges its liveness for all, and tells it that of the others.
@@ -33,7 +33,7 @@ struct FailureDetector: Sendable {
         /// Whether a path to the member works now. `isNear`: on the LAN, although one of the two is metered.
         case path(NodeID, works: Bool, isNear: Bool, RoundTrip)
         case roundTrip(NodeID, RoundTrip)
-        case quiet(NodeID, Bool)
+        case policy(NodeID, PathPolicy)
         /// The containers' packets do not arrive on some path.
         case doubted
         case negativeAcknowledgement(sequence: UInt32)
@@ -227,10 +227,10 @@ struct FailureDetector: Sendable {
             members[subject]?.isNear = isNear
             refile(subject, now)
         case .roundTrip(let subject, let roundTrip): members[subject]?.roundTrip = roundTrip
-        case .quiet(let subject, let isQuiet):
-            members[subject]?.setQuiet(isQuiet, now)
-            if members[subject] != nil { guardians.setQuiet(isQuiet, subject, now) }
-        case .doubted: guardians.hurry(now)
+        case .policy(let subject, let policy):
+            members[subject]?.follow(policy, now)
+            if policy.isLeftToGuardians { guardians.start(now) }
+        case .doubted: guardians.hurry(members, now)
         case .negativeAcknowledgement(let sequence): denied(sequence, now)
         case .inquiry(let sequence, let subject, let origin): vouch(for: subject, sequence, to: origin)
         case .hasContact(let hasContact): setHasContact(hasContact, now)
@@ -664,7 +664,7 @@ struct FailureDetector: Sendable {
         guard let due = nextProbe, due <= now else { return }
         nextProbe = order.members.isEmpty ? nil : now + scaled(timing.probeInterval)
         guard probes.count < Self.maxProbes, let target = order.nextMember(using: &random) else { return }
-        if !guardians.spares(target) { _ = beginProbe(of: target, now) }
+        if !guardians.spares(members[target]) { _ = beginProbe(of: target, now) }
     }
 
     /// - Returns: false if the member is being probed already, or too many others are.
@@ -869,9 +869,8 @@ struct FailureDetector: Sendable {
     }
 
     private mutating func isWorthContacting(_ subject: NodeID, _ now: Instant) -> Bool {
-        guard guardians.isGuarded, let member = members[subject], now - member.since >= Self.longAbsence else {
-            return true
-        }
+        guard let member = members[subject], now - member.since >= Self.longAbsence, guardians.isGuarded(members)
+        else { return true }
         return Int.random(in: 0..<Self.guardedContactShare, using: &random) == 0
     }
 
@@ -1067,8 +1066,10 @@ package struct Member: Sendable {
     /// False if a metered uplink lies between the two nodes.
     package fileprivate(set) var isWatched = true
     fileprivate var isNear = false
-    private var isQuiet = false
-    private var quietUntil: Instant?
+    /// A copy of that in the path's policy.
+    private(set) var isLeftToGuardians = false
+    /// When that last ended.
+    private var guardedUntil: Instant?
     fileprivate(set) var canGuard = false
     fileprivate(set) var needsGuardians = false
     /// When the member was last heard or its contact was last seen live. Matters only if it is metered.
@@ -1091,14 +1092,14 @@ package struct Member: Sendable {
 
     package var roundTripTime: Duration? { roundTrip.smoothed }
 
-    /// How long ago the member was last heard. While it is quiet, the word of its guardians counts as that.
+    /// How long ago the member was last heard. While it is left to its guardians, their word counts as that.
     package func silence(at now: Instant) -> Duration? {
-        isQuiet ? .zero : [lastHeard, quietUntil].compactMap(\.self).max().map { now - $0 }
+        isLeftToGuardians ? .zero : [lastHeard, guardedUntil].compactMap(\.self).max().map { now - $0 }
     }
 
-    fileprivate mutating func setQuiet(_ new: Bool, _ now: Instant) {
-        if isQuiet { quietUntil = now }
-        isQuiet = new
+    fileprivate mutating func follow(_ policy: PathPolicy, _ now: Instant) {
+        if isLeftToGuardians { guardedUntil = now }
+        isLeftToGuardians = policy.isLeftToGuardians
     }
 
     init(endpoint: Endpoint, liveness: Liveness, incarnation: UInt64, since: Instant, isAssumed: Bool = false) {

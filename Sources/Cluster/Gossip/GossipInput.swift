@@ -28,10 +28,8 @@ package enum GossipInput: Sendable {
     /// These paths answer gossip, but do not carry the containers' packets: find a detour for those. Replaces the
     /// former list.
     case avoidPaths([Path], to: NodeID)
-    /// Containers' packets have begun to pass on an idle path, or have ended.
-    case traffic(with: NodeID, isActive: Bool)
-    /// No container has used a working path through NAT for minutes, or that has ended.
-    case quiet(NodeID, Bool)
+    /// What containers do with the peer's path has changed.
+    case activity(PathActivity, of: NodeID)
     /// Send a request to a peer. `requestEnded` reports the result with the same number.
     case request(PeerRequest, to: NodeID, number: UInt64)
     /// What this metered node would report now.

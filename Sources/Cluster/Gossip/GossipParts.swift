@@ -157,12 +157,10 @@ struct GossipParts: ~Copyable, Sendable {
             if !isWatched(node), node != contact { metered.needContact(isUrgent: true, now) }
         case .candidates(let endpoints, let node): feedPaths(.named(endpoints, node), now)
         case .avoidPaths(let paths, let node): feedPaths(.avoid(paths, node), now)
-        case .traffic(let node, let isActive):
-            feedPaths(.traffic(node, isActive: isActive), now)
-            if isActive { metered.needContact(now) }
-        case .quiet(let node, let isQuiet):
-            feedPaths(.quiet(node, isQuiet), now)
-            feedDetector(.quiet(node, isQuiet), now)
+        case .activity(let activity, let node):
+            feedPaths(.activity(activity, of: node), now)
+            feedDetector(.policy(node, paths.policy(for: node)), now)
+            if activity == .woken { metered.needContact(now) }
         case .request(let request, let peer, let number): ask(request, number: number, of: peer, now)
         case .report(let report): budget.setReport(report)
         case .publish(let kind, let body): feedDocuments(.publish(kind, body), now)

@@ -59,13 +59,9 @@ package struct PathStatus: Hashable, Sendable {
     package var fallback: Endpoint?
     /// The member through which the containers' packets go instead, because they do not arrive on `path`.
     package var detour: NodeID?
-    /// Whether a metered uplink lies on the path, so that it is kept up only while containers use it.
-    package var isOnDemand = false
-    /// Whether it is on demand, and no container uses it.
-    package var isIdle = false
-    /// Whether it leads through a relay only because no container uses it.
-    package var isResting = false
+    package var use = PathUse.steady
 
+    package var isOnDemand: Bool { use.policy.isOnDemand }
     package var isProven: Bool { if case .proven = evidence { true } else { false } }
 }
 

@@ -19,10 +19,8 @@ package import LeaseLedger
 /// Peers of a release without probes (`NodeRecord.provesPaths`) get pings and `pathChallenge` instead. Such members
 /// forward nothing, but say where they see a peer, and may relay its packets on ports of their own.
 ///
-/// A path across a metered uplink is *dormant* while no container uses it: it leads through the metered node's contact,
-/// and has no checks, searches or keepalives. Traffic starts a search.
-///
-/// Another path that no container uses is *quiet*, and may rest on a relay (`QuietPaths`). Any search ends the rest.
+/// How much of this a path gets follows from its `PathUse`. An idle path leads through the metered node's contact, and
+/// traffic starts a search. A quiet path may rest on a relay (`RestOffers`), and any search ends the rest.
 package struct PathTable: Sendable {
     package enum Input {
         /// A peer's record is new or has changed. `stored`: the endpoint that an earlier instance has proven.
@@ -50,9 +48,7 @@ package struct PathTable: Sendable {
         case named([Endpoint], NodeID)
         /// The containers' packets do not arrive on these paths, which gossip passes.
         case avoid([Path], NodeID)
-        /// Containers' packets have begun to pass on an idle path, or have ended.
-        case traffic(NodeID, isActive: Bool)
-        case quiet(NodeID, Bool)
+        case activity(PathActivity, of: NodeID)
         case paused(Duration)
         /// The node's timer was late by this much.
         case delayed(Duration)
@@ -89,7 +85,7 @@ package struct PathTable: Sendable {
     private var detoured: Set<NodeID> = []
     /// The value of `minorChanges` after each peer's last one.
     private var lastMinorChanges: [NodeID: UInt64] = [:]
-    private var quiet = QuietPaths()
+    private var restOffers = RestOffers()
     /// The metered peers whose contact this node is.
     private var beacons: [Beacon: NodeID] = [:]
     private var challenges = Challenges()
@@ -116,7 +112,8 @@ package struct PathTable: Sendable {
     private static let sourcePause = Duration.milliseconds(250)
     private static let roundPause = Duration.milliseconds(20)
     private static let relaysPerRound = 2
-    private static let quietSearchPause = Duration.seconds(900)
+    /// The rounds of a search while a relay carries the packets, and the peer probes too.
+    private static let introducedRounds = 3
     /// Anybody on the way can repeat a beacon, and the probes cost the metered node.
     private static let beaconPause = Duration.seconds(10)
 
@@ -140,7 +137,7 @@ package struct PathTable: Sendable {
                 noteMinorChange(of: node)
             }
             surroundings.addresses = addresses
-            reviewKeepalive(now)
+            reviewMetering(now)
         case .liveness(let node, let isLive): setLiveness(of: node, isLive: isLive, now)
         case .pinged(let node, let sequence): pinged(node, sequence, now)
         case .contacted(let node): contact(node, now)
@@ -150,7 +147,8 @@ package struct PathTable: Sendable {
         case .answered(let endpoint, let number, let node): answered(endpoint, number: number, by: node, now)
         case .message(let message, let node, let source, let isSeed):
             receive(message, by: node, from: source, isSeed: isSeed, now)
-        case .doubted(let node): if let peer = peers[node], !peer.isLost { check(node, isAwake: peer.isInUse, now) }
+        case .doubted(let node):
+            if let peer = peers[node], !peer.isLost { check(node, isAwake: peer.activity == .woken, now) }
         case .named(let endpoints, let node):
             guard let peer = peers[node] else { break }
             for endpoint in endpoints.filter(surroundings.mayBePeer).prefix(PathTableRow.maxCandidates)
@@ -158,11 +156,7 @@ package struct PathTable: Sendable {
                 probe(node, on: .direct(endpoint), now)
             }
         case .avoid(let paths, let node): avoid(paths, to: node, now)
-        case .traffic(let node, let isActive):
-            guard let previous = peers[node], previous.isInUse != isActive else { break }
-            peers[node]?.isInUse = isActive
-            updateKeepalive(of: node, after: previous, now)
-        case .quiet(let node, let isQuiet): setQuiet(isQuiet, node, now)
+        case .activity(let activity, let node): setActivity(activity, of: node, now)
         case .paused(let span):
             stalledAt = now
             checks.delayAll(by: span)
@@ -197,7 +191,7 @@ package struct PathTable: Sendable {
         (peers[node], findings[node], checks[node], searches[node]) = (nil, nil, nil, nil)
         lastMinorChanges[node] = nil
         detoured.remove(node)
-        quiet.remove(node)
+        restOffers.remove(node)
         loseRelay(node, now)
         forgetBeacon(of: node)
         defer { effects = [] }
@@ -227,12 +221,13 @@ package struct PathTable: Sendable {
     /// The proven endpoints that differ from the first one in the peer's record, or that put a metered pair on one LAN.
     package var foundEndpoints: [NodeID: Endpoint] {
         peers.all.compactMapValues { peer in
-            peer.lastDirect == peer.published.endpoints.first && peer.keepalivePolicy != .near ? nil : peer.lastDirect
+            let isPublished = peer.lastDirect == peer.published.endpoints.first
+            return isPublished && peer.metering != .near ? nil : peer.lastDirect
         }
     }
 
     /// Whether one of the two nodes is metered, and they share a LAN.
-    package func isNear(_ node: NodeID) -> Bool { peers[node]?.keepalivePolicy == .near }
+    package func isNear(_ node: NodeID) -> Bool { peers[node]?.metering == .near }
 
     /// Where a metered node calls a member beyond its LAN without its contact. Nil if no such endpoint is known.
     package func directEndpoint(of node: NodeID) -> Endpoint? {
@@ -246,12 +241,14 @@ package struct PathTable: Sendable {
         var roundTrip = peers[node]?.roundTrip ?? RoundTrip()
         let mayBeNear = peers[node]?.published.endpoints.first.map(surroundings.mayShareSite) ?? true
         if !mayBeNear { roundTrip.isRemote = true }
-        // Nothing measures a dormant path.
-        guard let peer = peers[node], peer.isDormant, let contact = peer.goBetween.flatMap({ peers[$0] }) else {
+        // An idle path's estimate builds on its contact's, because nothing measures it.
+        guard let peer = peers[node], let contact = peer.goBetween.flatMap({ peers[$0] }), !peer.policy.isKeptUp else {
             return roundTrip
         }
         return roundTrip.through(contact.roundTrip)
     }
+
+    package func policy(for node: NodeID) -> PathPolicy { peers[node]?.policy ?? PathUse.steady.policy }
 
     package func works(_ node: NodeID) -> Bool { peers[node]?.works == true }
 
@@ -280,28 +277,27 @@ package struct PathTable: Sendable {
     }
 
     private func relayEndpoint(of peer: PathTableRow) -> Endpoint? {
-        peer.works || peer.isLive && peer.evidence == .untested && isPlain(peer) ? peer.path.endpoint : nil
+        if peer.works { return peer.path.endpoint }
+        let isPresumed = peer.isLive && peer.evidence == .untested && isPlain(peer)
+        return isPresumed ? peer.path.endpoint : nil
     }
 
     package func status(of node: NodeID, at now: Instant) -> PathStatus? {
         guard let peer = peers[node] else { return nil }
         let (found, rank) = (findings[node], rank(of: peer.path, to: peer))
-        let evidence = hasOldProof(node, peer, now) ? .untested : peer.evidence
-        let isOnDemand = peer.crossesMeteredUplink && peer.published.pausesPaths
+        let evidence = hasOldProof(peer, now) ? .untested : peer.evidence
         let isSeenElsewhere = found?.seenAs.map { !surroundings.isOwn($0.address) } ?? false
         return PathStatus(
             path: peer.path, rank: rank, evidence: evidence, lastDirect: peer.lastDirect, seenAs: found?.seenAs,
             isTranslated: rank == .translated || rank != .lan && isSeenElsewhere,
             fallback: carriesPackets(peer) ? nil : found?.relayPort ?? found?.reported.first,
-            detour: peer.avoids(peer.path) ? peer.detour : nil, isOnDemand: isOnDemand,
-            isIdle: isOnDemand && !peer.isInUse, isResting: quiet.isResting(node))
+            detour: peer.avoids(peer.path) ? peer.detour : nil, use: peer.use)
     }
 
-    /// The failure detector pings each peer at least once in two rounds, one peer a second.
-    private func hasOldProof(_ node: NodeID, _ peer: PathTableRow, _ now: Instant) -> Bool {
-        guard case .proven(let time) = peer.evidence, !peer.crossesMeteredUplink, !quiet.isQuiet(node) else {
-            return false
-        }
+    /// Whether the failure detector should have renewed the proof. It pings each peer at least once in two rounds, one
+    /// peer a second.
+    private func hasOldProof(_ peer: PathTableRow, _ now: Instant) -> Bool {
+        guard case .proven(let time) = peer.evidence, peer.policy.proofExpires else { return false }
         return now - time > .seconds(30 + 2 * peers.count)
     }
 
@@ -349,7 +345,8 @@ package struct PathTable: Sendable {
         guard !surroundings.isBehindNAT, !peer.published.isBehindNAT, let first = peer.published.endpoints.first,
             peer.path == .direct(first), surroundings.hasFamily(of: first)
         else { return false }
-        return peer.published.endpoints.count == 1 || surroundings.mayBePeer(first) && isBest(peer)
+        if peer.published.endpoints.count == 1 { return true }
+        return surroundings.mayBePeer(first) && isBest(peer)
     }
 
     // MARK: Records and liveness
@@ -360,26 +357,29 @@ package struct PathTable: Sendable {
         if record.contact == identity.nodeID { beacons[Beacon(runNonce: record.version.runNonce)] = node }
         guard var peer = peers[node] else {
             peers[node] = PathTableRow(record, stored: stored)
-            return reviewKeepalive(of: node, now)
+            return reviewMetering(of: node, now)
         }
         let (previous, published) = (peer.published, PathTableRow.Published(record))
         guard previous != published else { return }
         peer.published = published
         peer.roundTrip.isRemote = published.isRemote
-        let isWithdrawn = { (endpoint: Endpoint?) in
-            endpoint.map { ($0.port == 0 || previous.endpoints.contains($0)) && !published.endpoints.contains($0) }
-                == true
+        func isWithdrawn(_ endpoint: Endpoint?) -> Bool {
+            guard let endpoint, !published.endpoints.contains(endpoint) else { return false }
+            return endpoint.port == 0 || previous.endpoints.contains(endpoint)
         }
         if isWithdrawn(peer.lastDirect) { peer.lastDirect = nil }
-        if isWithdrawn(peer.path.endpoint) || peer.path.relay != nil && !published.provesPaths {
-            (peer.path, peer.evidence, checks[node]) = (.direct(record.endpoint), .lost, nil)
+        let cannotUseRelay = peer.path.relay != nil && !published.provesPaths
+        if isWithdrawn(peer.path.endpoint) || cannotUseRelay {
+            peer.path = .direct(record.endpoint)
+            peer.evidence = .lost
+            checks[node] = nil
             peer.hasMoved = true
         }
         peers[node] = peer
         if !peer.worksDirectly || previous.relaysPackets != published.relaysPackets { loseRelay(node, now) }
         if peer.worksDirectly { reached.insert(node) }
         effects.append(.changed(node))
-        reviewKeepalive(of: node, now)
+        reviewMetering(of: node, now)
         guard let peer = peers[node], peer.isLive else { return }
         if peer.hasMoved, hasPlainAddress(peer), searches[node] == nil {
             // All nodes get this record at once. They let it spread first, and search only if their pings fail.
@@ -399,7 +399,7 @@ package struct PathTable: Sendable {
         if record.contact != surroundings.contact || record.pausesPaths != surroundings.pausesPaths {
             surroundings.contact = record.contact
             surroundings.pausesPaths = record.pausesPaths
-            reviewKeepalive(now)
+            reviewMetering(now)
         }
         if record.contact != nil { nextKeepalive = nextKeepalive ?? now }
         guard record.isBehindNAT else { return }
@@ -432,7 +432,7 @@ package struct PathTable: Sendable {
             if peer.worksDirectly, peer.published.isBehindNAT, checks[node]?.isAwake == true,
                 let relay = nextRelays(for: node, peer).first
             {
-                // Containers wait, and the peer's router does not know the new address.
+                // Tries a relay at once: containers wait, and the peer's router does not know the new address.
                 check(node, against: .relayed(by: relay), now)
             }
             if peer.works { check(node, now) }
@@ -452,7 +452,7 @@ package struct PathTable: Sendable {
 
     /// The peer's router may have another address, or its uplink may be back.
     private mutating func heardBeacon(of node: NodeID, at source: Endpoint, _ now: Instant) {
-        guard let peer = peers[node], peer.keepalivePolicy == .contact, !peer.works || peer.path != .direct(source),
+        guard let peer = peers[node], peer.metering == .contact, !peer.works || peer.path != .direct(source),
             findings[node]?.sourceTested.map({ now - $0 >= Self.beaconPause }) ?? true
         else { return }
         heard(node, from: Destination(source), now)
@@ -460,44 +460,48 @@ package struct PathTable: Sendable {
         if !peer.works, peer.path == .direct(source) { probe(node, on: peer.path, now) }
     }
 
-    /// Whether the pair's keepalive policy or its rest permits a probe on `path`.
-    private func mayTry(_ path: Path, to node: NodeID, _ peer: PathTableRow) -> Bool {
-        if quiet.isResting(node) { return path.relay != nil }
-        if peer.isDormant { return isOnLAN(path, to: peer) }
-        return !peer.crossesMeteredUplink || path.relay == nil || path.relay == peer.goBetween
+    /// Whether the policy permits a probe on `path`.
+    private func mayTry(_ path: Path, to peer: PathTableRow) -> Bool {
+        switch peer.policy.permittedPaths {
+        case .any: true
+        case .relayed: path.relay != nil
+        case .directOrContact: path.relay == nil || path.relay == peer.goBetween
+        case .lan: isOnLAN(path, to: peer)
+        }
     }
 
-    private func keepalivePolicy(of node: NodeID, _ peer: PathTableRow) -> PathTableRow.KeepalivePolicy {
-        guard let contact = surroundings.contact ?? peer.published.contact else { return .always }
+    private func metering(of node: NodeID, _ peer: PathTableRow) -> PathTableRow.Metering {
+        guard let contact = surroundings.contact ?? peer.published.contact else { return .off }
         if let last = peer.lastDirect, isOnLAN(.direct(last), to: peer) { return .near }
         if contact == node || contact == identity.nodeID { return .contact }
-        return surroundings.pausesPaths && peer.published.pausesPaths ? .onDemand(through: contact) : .always
+        return surroundings.pausesPaths && peer.published.pausesPaths ? .onDemand(through: contact) : .off
     }
 
-    private mutating func reviewKeepalive(_ now: Instant) {
-        let nodes = peers.all.filter { $0.value.keepalivePolicy != .always || hasMeteredEnd($0.value) }.keys
-        for node in nodes.sorted() { reviewKeepalive(of: node, now) }
+    private mutating func reviewMetering(_ now: Instant) {
+        let nodes = peers.all.filter { $0.value.metering != .off || hasMeteredEnd($0.value) }.keys
+        for node in nodes.sorted() { reviewMetering(of: node, now) }
     }
 
-    private mutating func reviewKeepalive(of node: NodeID, _ now: Instant) {
+    private mutating func reviewMetering(of node: NodeID, _ now: Instant) {
         guard let previous = peers[node] else { return }
-        let keepalivePolicy = keepalivePolicy(of: node, previous)
-        guard keepalivePolicy != previous.keepalivePolicy else { return }
-        peers[node]?.keepalivePolicy = keepalivePolicy
-        if quiet.isResting(node) { search(for: node, now) }
-        updateKeepalive(of: node, after: previous, now)
+        let metering = metering(of: node, previous)
+        guard metering != previous.metering else { return }
+        peers[node]?.metering = metering
+        if previous.isResting { search(for: node, now) }
+        updateMeteredPath(of: node, after: previous, now)
     }
 
-    /// The pair's keepalive policy has changed, or its containers have begun or ceased to use the path.
-    private mutating func updateKeepalive(of node: NodeID, after previous: PathTableRow, _ now: Instant) {
+    /// Moves the path to the contact or away from it, after the pair's metering or its containers' activity has changed.
+    private mutating func updateMeteredPath(of node: NodeID, after previous: PathTableRow, _ now: Instant) {
         guard var peer = peers[node] else { return }
         effects.append(.changed(node))
         if let contact = peer.goBetween {
-            guard peer.isDormant || !peer.worksDirectly else { return }
+            let isIdle = !peer.policy.isKeptUp
+            guard isIdle || !peer.worksDirectly else { return }
             peer.path = .relayed(by: contact)
             peer.evidence = .untested
-            if peer.isDormant { findings[node] = nil }
-        } else if peer.path.relay != nil, previous.goBetween != nil || peer.keepalivePolicy == .contact {
+            if isIdle { findings[node] = nil }
+        } else if peer.path.relay != nil, previous.goBetween != nil || peer.metering == .contact {
             guard let endpoint = peer.lastDirect ?? peer.published.endpoints.first else { return }
             peer.path = .direct(endpoint)
             peer.evidence = .lost
@@ -511,17 +515,31 @@ package struct PathTable: Sendable {
         if peer.isLive { search(for: node, now) }
     }
 
-    // MARK: Quiet paths
+    // MARK: Containers' activity, and rests
 
-    private mutating func setQuiet(_ isQuiet: Bool, _ node: NodeID, _ now: Instant) {
-        guard let peer = peers[node], isQuiet != quiet.isQuiet(node) else { return }
-        // The age of its proof counts again, or no longer.
+    private mutating func setActivity(_ activity: PathActivity, of node: NodeID, _ now: Instant) {
+        guard let previous = peers[node], previous.activity != activity else { return }
+        peers[node]?.activity = activity
+        if activity == .quiet {
+            // The status changes, because the age of its proof no longer counts.
+            return noteMinorChange(of: node)
+        }
+        if previous.activity == .quiet { endQuiet(of: node, previous, now) }
+        if previous.activity == .woken || activity == .woken { updateMeteredPath(of: node, after: previous, now) }
+    }
+
+    /// Checks the path, and looks for a direct one if it is relayed.
+    private mutating func endQuiet(of node: NodeID, _ peer: PathTableRow, _ now: Instant) {
         noteMinorChange(of: node)
-        if isQuiet { return quiet.add(node) }
-        quiet.remove(node)
+        endRest(of: node)
+        restOffers.remove(node)
         guard peer.isLive, !peer.isLost else { return }
         check(node, now)
         if peer.path.relay != nil { search(for: node, now) }
+    }
+
+    private mutating func endRest(of node: NodeID) {
+        if peers[node]?.isResting == true { peers[node]?.isResting = false }
     }
 
     /// The public members that relay packets, and that this node reaches directly.
@@ -532,16 +550,16 @@ package struct PathTable: Sendable {
     /// The relays on which a path may rest. Empty if this node keeps a mapping to every peer.
     private var restingPlaces: [NodeID] {
         guard surroundings.isBehindNAT, surroundings.contact == nil,
-            peers.all.values.count(where: \.published.isBehindNAT) >= QuietPaths.maxMappings
+            peers.all.values.count(where: \.published.isBehindNAT) >= RestOffers.maxMappings
         else { return [] }
         let relays = publicRelays
-        return relays.count >= QuietPaths.minRelays ? relays : []
+        return relays.count >= RestOffers.minRelays ? relays : []
     }
 
     /// False if the peer is on this node's private network, or relays this node's packets to another peer.
     private func mayRest(_ node: NodeID) -> Bool {
-        guard let peer = peers[node], quiet.isQuiet(node), peer.works, peer.published.isBehindNAT,
-            peer.keepalivePolicy == .always, peer.avoided.isEmpty
+        guard let peer = peers[node], peer.activity == .quiet, peer.works, peer.published.isBehindNAT,
+            peer.metering == .off, peer.avoided.isEmpty
         else { return false }
         if let last = peer.lastDirect, rank(of: .direct(last), to: peer) <= .privateNetwork { return false }
         return !peers.all.values.contains { $0.path.relay == node || $0.detour == node }
@@ -550,9 +568,10 @@ package struct PathTable: Sendable {
     private mutating func offerRests(_ now: Instant) {
         let relays = restingPlaces
         guard !relays.isEmpty else { return }
-        for node in quiet.awaitingOffer(at: now, where: mayRest) {
+        let quiet = peers.all.compactMap { $0.value.use == .quiet ? $0.key : nil }
+        for node in restOffers.due(among: quiet, at: now, where: mayRest) {
             let ranked = relays.sorted { spread($0, for: node) < spread($1, for: node) }
-            let relay = ranked[quiet.countOffer(to: node, at: now) % ranked.count]
+            let relay = ranked[restOffers.countOffer(to: node, at: now) % ranked.count]
             probe(node, on: .relayed(by: relay), offersRest: true, now)
         }
     }
@@ -564,8 +583,8 @@ package struct PathTable: Sendable {
     /// - Returns: whether this node agrees.
     private mutating func acceptRest(with node: NodeID, on path: Path, _ now: Instant) -> Bool {
         guard mayRest(node, on: path) else { return false }
-        if quiet.owesOffer(to: node, at: now) {
-            _ = quiet.countOffer(to: node, at: now)
+        if peers[node]?.isResting == false, restOffers.owesOffer(to: node, at: now) {
+            _ = restOffers.countOffer(to: node, at: now)
             probe(node, on: path, offersRest: true, now)
         }
         return true
@@ -574,8 +593,8 @@ package struct PathTable: Sendable {
     /// The peer has agreed to an offer that was sent at `sentAt`.
     private mutating func rest(_ node: NodeID, on path: Path, sentAt: Instant, _ now: Instant) {
         guard mayRest(node, on: path) else { return }
-        quiet.rest(node)
-        // The routers will forget the pair's ports.
+        peers[node]?.isResting = true
+        // Drops what searches have found, because the routers will forget the pair's ports.
         (searches[node], findings[node]) = (nil, nil)
         prove(path, to: node, sentAt: sentAt, now)
     }
@@ -583,7 +602,7 @@ package struct PathTable: Sendable {
     // MARK: The path in use
 
     private mutating func pinged(_ node: NodeID, _ sequence: UInt32, _ now: Instant) {
-        guard let peer = peers[node], !peer.isDormant else { return }
+        guard let peer = peers[node], peer.policy.isKeptUp else { return }
         pings.add(sequence, to: node, on: peer.path, now)
         guard checks[node] == nil else { return }
         let count = peer.isLive && !peer.isLost ? Revalidation.pings : 0
@@ -593,7 +612,7 @@ package struct PathTable: Sendable {
     private mutating func check(_ node: NodeID, isAwake: Bool = false, _ start: Instant) {
         // A check that still waits for the answer to the failure detector's ping begins at once if packets are missed.
         let mayBegin = checks[node].map { isAwake && !$0.isAwake && $0.pingsLeft == Revalidation.pings } ?? true
-        guard mayBegin, peers[node]?.isDormant == false else { return }
+        guard mayBegin, peers[node]?.policy.isKeptUp == true else { return }
         checks[node] = Revalidation(pingsLeft: Revalidation.pings, deadline: start, isAwake: isAwake)
     }
 
@@ -612,19 +631,19 @@ package struct PathTable: Sendable {
         if let rival = check.rival, check.pingsLeft == Revalidation.pings - 1 { probe(node, on: rival, now) }
     }
 
-    /// The peer has moved, or has lost this path. On a slow link, a whole check and then a search would take seconds.
+    /// Checks the path, and probes `rival` meanwhile. The peer has moved, or has lost this path, and on a slow link a
+    /// whole check and then a search would take seconds.
     private mutating func check(_ node: NodeID, against rival: Path, _ now: Instant) {
         check(node, isAwake: true, now)
-        // Nobody waits for a quiet path. The datagram may be an offer of a rest, which a probe would end at once.
-        guard !quiet.isQuiet(node) else { return }
+        guard peers[node]?.policy.probesRivals == true else { return }
         guard let check = checks[node], check.rival == nil, rival != peers[node]?.path else { return }
         checks[node]?.rival = rival
         if check.pingsLeft <= Revalidation.pings - 2 { probe(node, on: rival, now) }
     }
 
     private mutating func lose(_ node: NodeID, _ now: Instant) {
-        guard let peer = peers[node], !peer.isDormant else { return }
-        quiet.wake(node)
+        guard let peer = peers[node], peer.policy.isKeptUp else { return }
+        endRest(of: node)
         if peer.isLive, !peer.isLost || searches[node] == nil { search(for: node, now) }
         if !peer.isLost || !peer.isLive { peers[node]?.evidence = .lost }
         guard !peer.isLost else { return }
@@ -635,12 +654,12 @@ package struct PathTable: Sendable {
 
     private mutating func loseRelay(_ relay: NodeID, _ now: Instant) {
         let wasReached = reached.remove(relay) != nil
-        // The search for a relayed peer never ends.
+        // Loses the paths through this relay. Each has a search, which never ends for a relayed peer, or it rests.
         for node in searches.keys.filter({ peers[$0]?.path == .relayed(by: relay) }).sorted() { lose(node, now) }
         for node in detoured.sorted() where peers[node]?.detour == relay { setDetour(nil, to: node, now) }
         guard wasReached, peers[relay]?.published.isBehindNAT != true else { return }
-        let hasEnoughRelays = publicRelays.count >= QuietPaths.minRelays
-        for node in quiet.resting {
+        let hasEnoughRelays = publicRelays.count >= RestOffers.minRelays
+        for node in peers.all.filter(\.value.isResting).keys.sorted() {
             if peers[node]?.path.relay == relay {
                 lose(node, now)
             } else if !hasEnoughRelays {
@@ -657,7 +676,7 @@ package struct PathTable: Sendable {
     }
 
     private mutating func setDetour(_ relay: NodeID?, to node: NodeID, _ now: Instant) {
-        // Without a relay the packets stay where they are. A change would keep a lossy path from becoming quiet.
+        // Reports a change only if the packets move. Other changes would keep a lossy path from becoming quiet.
         if relay != nil || peers[node]?.detour != nil { effects.append(.changed(node)) }
         peers[node]?.detour = relay
         if relay == nil { detoured.remove(node) } else { detoured.insert(node) }
@@ -666,11 +685,10 @@ package struct PathTable: Sendable {
 
     /// The peer has answered a question that was sent on `path` at `sentAt`.
     private mutating func prove(_ path: Path, to node: NodeID, sentAt: Instant, _ now: Instant) {
-        let isResting = quiet.isResting(node)
-        guard let previous = peers[node], path == previous.path || isResting || isBetter(path, for: previous),
-            mayTry(path, to: node, previous), destination(of: node, on: path) != nil
+        guard let previous = peers[node], path == previous.path || previous.isResting || isBetter(path, for: previous),
+            mayTry(path, to: previous), destination(of: node, on: path) != nil
         else { return }
-        if !previous.works || hasOldProof(node, previous, now) { noteMinorChange(of: node) }
+        if !previous.works || hasOldProof(previous, now) { noteMinorChange(of: node) }
         var peer = previous
         peer.hasMoved = false
         if sentAt >= stalledAt {
@@ -679,17 +697,19 @@ package struct PathTable: Sendable {
             effects.append(.measured(node, peer.roundTrip))
         }
         (peer.path, peer.evidence, peer.lastDirect) = (path, .proven(at: now), path.endpoint ?? previous.lastDirect)
-        // The two nodes may no longer share a LAN.
-        if peer.keepalivePolicy == .near, path.relay != nil { peer.lastDirect = nil }
+        // Forgets the endpoint on the LAN, which the two nodes may no longer share.
+        if peer.metering == .near, path.relay != nil { peer.lastDirect = nil }
         (peers[node], checks[node]) = (peer, nil)
-        defer { reviewKeepalive(of: node, now) }
+        defer { reviewMetering(of: node, now) }
         guard path != previous.path || !previous.works else { return }
         if path != previous.path || previous.isLost || !isPlain(peer) { effects.append(.changed(node)) }
         if carriesPackets(peer) { findings[node]?.relayPort = nil }
         if peer.mayPassFirewall { nextKeepalive = nextKeepalive ?? now + Self.keepaliveInterval }
-        if peer.isLive, !isResting, searches[node] == nil, !isBest(peer) || peer.lacksDetour { search(for: node, now) }
+        if peer.isLive, !peer.isResting, searches[node] == nil, !isBest(peer) || peer.lacksDetour {
+            search(for: node, now)
+        }
         guard path.endpoint != nil else { return loseRelay(node, now) }
-        // The peer may be the relay that other searches have lacked.
+        // Restarts the searches that lack a relay, because this peer may be one.
         guard reached.insert(node).inserted, previous.isLost || reached.count <= Self.relaysPerRound else { return }
         for (other, waiting) in searches where waiting.round == 0 && peers[other]?.needsRelay == true {
             search(for: other, now)
@@ -698,11 +718,13 @@ package struct PathTable: Sendable {
 
     /// A datagram on another path than the one in use suggests that the peer has moved, or has found a better path.
     private mutating func heard(_ node: NodeID, from source: Destination, _ now: Instant) {
-        guard let peer = peers[node], !quiet.isResting(node), case let path = source.path else { return }
-        guard path != peer.path || peer.isLost, mayTry(path, to: node, peer) else { return }
+        guard let peer = peers[node], !peer.isResting else { return }
+        let path = source.path
+        guard path != peer.path || peer.isLost, mayTry(path, to: peer) else { return }
         guard path.endpoint.map(surroundings.mayBePeer) ?? true else { return }
         let found = findings[node] ?? PathTableRow.Findings()
-        let isPromising = isBetter(path, for: peer) && (peer.isLost || path.endpoint != nil || !isPlain(peer))
+        let isNeedlessRelay = path.relay != nil && !peer.isLost && isPlain(peer)
+        let isPromising = isBetter(path, for: peer) && !isNeedlessRelay
         guard isPromising || found.source != path else { return }
         // A direct datagram is not held back by a relayed one that came just before it.
         let isFirstDirect = path.endpoint != nil && found.source?.relay != nil
@@ -716,7 +738,7 @@ package struct PathTable: Sendable {
     // MARK: Searches
 
     private mutating func search(for node: NodeID, _ now: Instant) {
-        quiet.wake(node)
+        endRest(of: node)
         searches[node, default: HolePunchSchedule(at: now)].restart(now)
         nextSearch = now
     }
@@ -729,23 +751,28 @@ package struct PathTable: Sendable {
 
     private mutating func advance(_ search: HolePunchSchedule, of node: NodeID, _ now: Instant) {
         guard let peer = peers[node] else { return searches[node] = nil }
-        guard !peer.isDormant else { return searchLAN(for: node, peer, now) }
+        guard peer.policy.isKeptUp else { return searchLAN(for: node, peer, now) }
         // Only a proof tells this node where the peer sees it.
         let lacksAddress = surroundings.isBehindNAT && peer.published.provesPaths && findings[node]?.seenAs == nil
-        guard !peer.works || !isBest(peer) || lacksAddress || peer.lacksDetour else { return searches[node] = nil }
-        // Endpoints of the peer's record need no help from its side, so one round will do.
+        let hasBestPath = peer.works && isBest(peer)
+        if hasBestPath, !lacksAddress, !peer.lacksDetour {
+            searches[node] = nil
+            return
+        }
+        // The peer must open its router, unless the only better candidates are the endpoints in its record.
         let needsPeer = !peer.works || rank(of: peer.path, to: peer) > .translated
-        let rounds = !needsPeer ? 1 : carriesPackets(peer) && search.isIntroduced ? 3 : HolePunchSchedule.maxRounds
-        guard search.round < (peer.lacksDetour ? HolePunchSchedule.maxRounds : rounds) else {
+        guard search.round < roundCount(of: search, for: peer, needsPeer: needsPeer) else {
             return finishSearch(for: node, peer, now)
         }
         searches[node]?.finishRound(peer.roundTrip, now)
-        // Only a probe tells the peer that it is behind NAT. It forgets that with its database.
-        let isUnaware = !peer.published.isBehindNAT && rank(of: peer.path, to: peer) == .translated
-        let probesPathInUse = lacksAddress || isUnaware && peer.published.provesPaths
+        // The path in use is probed too if the peer must learn that it is behind NAT. It forgets that with its database.
+        let isUnaware =
+            peer.published.provesPaths && !peer.published.isBehindNAT && rank(of: peer.path, to: peer) == .translated
+        let probesPathInUse = lacksAddress || isUnaware
         for endpoint in peer.candidates(findings[node], in: surroundings) {
             let path = Path.direct(endpoint)
-            if isBetter(path, for: peer) || probesPathInUse && path == peer.path { probe(node, on: path, now) }
+            let isWanted = probesPathInUse && path == peer.path
+            if isWanted || isBetter(path, for: peer) { probe(node, on: path, now) }
         }
         let needsRelay = needsPeer && (!search.isIntroduced || !carriesPackets(peer))
         guard needsRelay || peer.lacksDetour else { return }
@@ -758,13 +785,21 @@ package struct PathTable: Sendable {
         }
     }
 
-    /// A peer whose address fits this machine's LAN may be there, or on another site with the same addresses.
+    /// How many rounds the search has.
+    private func roundCount(of search: HolePunchSchedule, for peer: PathTableRow, needsPeer: Bool) -> Int {
+        if peer.lacksDetour { return HolePunchSchedule.maxRounds }
+        if !needsPeer { return 1 }
+        if carriesPackets(peer), search.isIntroduced { return Self.introducedRounds }
+        return HolePunchSchedule.maxRounds
+    }
+
+    /// Probes only the candidates on this machine's LAN. The peer may be there, or on another site with its addresses.
     private mutating func searchLAN(for node: NodeID, _ peer: PathTableRow, _ now: Instant) {
         let paths = peer.candidates(nil, in: surroundings).map(Path.direct).filter { isOnLAN($0, to: peer) }
         guard !paths.isEmpty else { return searches[node] = nil }
         for path in paths { probe(node, on: path, now) }
         searches[node]?.finishRound(peer.roundTrip, now)
-        let longest = Duration.seconds(max(60, searches.count * 6))
+        let longest = max(peer.policy.searchPause.lost, .seconds(searches.count * 6))
         searches[node]?.finish(longestPause: longest, now, using: &random)
     }
 
@@ -773,14 +808,14 @@ package struct PathTable: Sendable {
             peers[node]?.evidence = .failed
             effects.append(.changed(node))
         }
-        if !peer.works, peer.crossesMeteredUplink { effects.append(.failed(node)) }
+        let policy = peer.policy
+        if !peer.works, policy.isOnDemand { effects.append(.failed(node)) }
         findings[node]?.source = nil
         // In a large cluster, all searches together send a few datagrams a second.
-        var longest = Duration.seconds(max(60, searches.count * (peer.worksDirectly ? 2 : 6)))
-        if quiet.isQuiet(node) { longest = max(longest, Self.quietSearchPause) }
-        if peer.crossesMeteredUplink, peer.works { longest = .seconds(3_600) }
+        let share = Duration.seconds(searches.count * (peer.worksDirectly ? 2 : 6))
+        var longest = max(share, peer.works ? policy.searchPause.working : policy.searchPause.lost)
         if !carriesPackets(peer), peer.published.isBehindNAT || surroundings.isBehindNAT {
-            // A member that was restarted opens its ports again only when it is asked.
+            // Asks again and again, because a member that was restarted opens its ports only when it is asked.
             if let member = memberWithRelayPorts(for: node) {
                 ask(member, about: node, relayed: true, now)
                 longest = .seconds(30)
@@ -794,7 +829,7 @@ package struct PathTable: Sendable {
     /// The members to try in this round: first those that have worked for this pair, then those with a public address.
     /// Later rounds and searches try all others.
     private mutating func nextRelays(for node: NodeID, _ peer: PathTableRow) -> [NodeID] {
-        guard !peer.crossesMeteredUplink else { return peer.goBetween.map { [$0] } ?? [] }
+        guard !peer.policy.isOnDemand else { return peer.goBetween.map { [$0] } ?? [] }
         if let contact = surroundings.contact { return [contact] }
         let known = [peer.path.relay, findings[node]?.source?.relay, peer.published.contact]
         let tried = searches[node]?.triedRelays ?? []
@@ -825,7 +860,7 @@ package struct PathTable: Sendable {
     }
 
     private mutating func probe(_ node: NodeID, on path: Path, offersRest: Bool = false, _ now: Instant) {
-        guard let peer = peers[node], mayTry(path, to: node, peer), let destination = destination(of: node, on: path)
+        guard let peer = peers[node], mayTry(path, to: peer), let destination = destination(of: node, on: path)
         else { return }
         let endpoint = destination.endpoint
         if peer.published.provesPaths {
@@ -840,7 +875,7 @@ package struct PathTable: Sendable {
         } else if (peer.published.endpoints + (findings[node]?.reported ?? [])).contains(endpoint)
             || endpoint == peer.lastDirect
         {
-            // The peer would send a signature to where it reaches this node, and it may not reach it yet.
+            // Sends a ping. The peer would answer a challenge where it reaches this node, and it may not reach it yet.
             guard let number = challenges.open(.ping(endpoint), to: node, now, using: &random) else { return }
             effects.append(.ping(node, sequence: UInt32(truncatingIfNeeded: number), to: destination))
         } else if let number = challenges.open(.challenge(endpoint), to: node, now, using: &random) {
@@ -909,14 +944,14 @@ package struct PathTable: Sendable {
     ) {
         guard challenges.spendSignature(now) else { return }
         let isRelayed = source.forwarding != nil
-        if quiet.isResting(node), !probe.offersRest { search(for: node, now) }
+        if peer.isResting, !probe.offersRest { search(for: node, now) }
         if probe.offersRest {
             guard acceptRest(with: node, on: source.path, now) else { return }
         } else if isRelayed {
             noteReported(probe.candidates, of: node, now)
-            // The peer has no direct path, whatever this node believes.
+            // Checks the direct path: the peer has none, whatever this node believes.
             if !peer.isLost, peer.path.endpoint != nil { check(node, isAwake: true, now) }
-            // On a path that works, the two would keep answering each other's probes with probes.
+            // Tries the relay only if the check is failing. Otherwise the two would keep answering probes with probes.
             if checks[node]?.isFailing(peer.roundTrip, now) == true { check(node, against: source.path, now) }
             searches[node]?.join(peer.roundTrip, now)
             nextSearch = searches.isEmpty ? nil : now
@@ -947,8 +982,8 @@ package struct PathTable: Sendable {
             verify(proof.signature, signed, peer.published.publicKey)
         else { return }
         if offersRest { return rest(node, on: probed.path, sentAt: open.sentAt, now) }
-        // The answer to a search from before the rest.
-        if quiet.isResting(node) { return }
+        // Ignores the answer to a search from before the rest.
+        if peer.isResting { return }
         if let check = checks[node], check.rival == probed.path, check.isFailing(peer.roundTrip, now) {
             lose(node, now)
         }
@@ -967,7 +1002,7 @@ package struct PathTable: Sendable {
 
     /// Other members see the peer at these endpoints.
     private mutating func noteReported(_ endpoints: [Endpoint], of node: NodeID, _ now: Instant) {
-        guard let peer = peers[node], !peer.isDormant else { return }
+        guard let peer = peers[node], peer.policy.isKeptUp else { return }
         let previous = findings[node]?.reported ?? []
         let usable = endpoints.filter(surroundings.mayBePeer)
         findings[node, default: .init()].reported = usable
@@ -988,10 +1023,8 @@ package struct PathTable: Sendable {
         if !surroundings.isBehindNAT { effects.append(.translated(endpoint)) }
         // A symmetric router shows each peer another port, so a new port alone does not mean that it has changed.
         let isNewAddress = !surroundings.observed.contains { $0.address == endpoint.address }
-        if surroundings.observe(endpoint, insteadOf: previous), isNewAddress || previous != nil && previous != endpoint
-        {
-            planReview(now)
-        }
+        let hasChangedForPeer = previous != nil && previous != endpoint
+        if surroundings.observe(endpoint, insteadOf: previous), isNewAddress || hasChangedForPeer { planReview(now) }
     }
 
     // MARK: Routers
@@ -1021,8 +1054,8 @@ package struct PathTable: Sendable {
 
     private func needsKeepalive(_ node: NodeID, _ peer: PathTableRow) -> Bool {
         // A mobile network may filter a public address, too.
-        if peer.keepalivePolicy == .contact { return node == surroundings.contact }
-        if peer.isDormant { return false }
+        if peer.metering == .contact { return node == surroundings.contact }
+        guard peer.policy.isKeptUp else { return false }
         return surroundings.isBehindNAT || peer.mayPassFirewall || findings[node]?.wasIntroduced == true
     }
 

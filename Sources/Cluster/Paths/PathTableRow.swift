@@ -47,21 +47,23 @@ package struct PathTableRow: Sendable {
         var wasIntroduced = false
     }
 
-    /// When the path is kept up.
-    enum KeepalivePolicy: Equatable {
-        case always
+    /// What a metered end means for the path.
+    enum Metering: Equatable {
+        /// Neither node has a contact, or one of them cannot let the path be idle.
+        case off
         /// One of the two nodes is metered, but the path stays on their LAN.
         case near
         /// Between a metered node and its contact. Gossip keeps the path open; the containers' tunnel may be idle.
         case contact
-        /// While containers use it. Otherwise it leads through this contact, and costs nothing.
+        /// While no container uses the path, it leads through this contact, and costs nothing.
         case onDemand(through: NodeID)
     }
 
     var published: Published
-    var keepalivePolicy = KeepalivePolicy.always
-    /// Whether containers use the path. Known only if a metered uplink lies on it.
-    var isInUse = false
+    var metering = Metering.off
+    var activity = PathActivity.ordinary
+    /// Whether the two nodes have agreed to let their quiet path rest on its relay.
+    var isResting = false
     var path: Path
     var evidence = PathStatus.Evidence.untested
     var lastDirect: Endpoint?
@@ -87,15 +89,21 @@ package struct PathTableRow: Sendable {
         roundTrip.isRemote = published.isRemote
     }
 
+    var use: PathUse {
+        let isOnDemand = metering == .contact ? published.pausesPaths : goBetween != nil
+        return PathUse(activity, isOnDemand: isOnDemand, isResting: isResting)
+    }
+
+    /// The policy for gossip. The path between a metered node and its contact is active, whatever containers do.
+    var policy: PathPolicy { metering == .contact ? PathUse.active.policy : use.policy }
+
     var works: Bool { if case .proven = evidence { true } else { false } }
-    /// The contact through which the path leads while it is not in use.
-    var goBetween: NodeID? { if case .onDemand(let contact) = keepalivePolicy { contact } else { nil } }
-    /// Nothing is sent for a dormant path, except on the LAN.
-    var isDormant: Bool { goBetween != nil && !isInUse }
-    var crossesMeteredUplink: Bool { keepalivePolicy == .contact || goBetween != nil }
-    /// How long to wait for the answer to a ping. A modem that has been idle needs a second or two to wake up.
+    /// The contact through which the path leads while it is idle.
+    var goBetween: NodeID? { if case .onDemand(let contact) = metering { contact } else { nil } }
+    /// How long to wait for the answer to a ping.
+    /// - Parameter isAwake: whether packets have just passed the modems on the path.
     func timeout(isAwake: Bool) -> Duration {
-        max(crossesMeteredUplink && !isAwake ? .seconds(3) : Revalidation.timeout, roundTrip.timeout)
+        max(Revalidation.timeout, roundTrip.timeout, isAwake ? .zero : policy.wakeUpTime)
     }
     var worksDirectly: Bool { works && path.endpoint != nil }
     var lacksDetour: Bool { detour == nil && avoids(path) }
@@ -172,7 +180,7 @@ struct HolePunchSchedule: Sendable, Expiring {
     private static let waits: [Duration] = [100, 200, 400, 800, 1_000].map { .milliseconds($0) }
     private static let firstPause = Duration.seconds(1)
     /// Longer than the rounds of two searches, so that two nodes cannot keep starting each other's.
-    private static let quietTime = Duration.seconds(4)
+    private static let minJoinPause = Duration.seconds(4)
 
     init(at now: Instant) { deadline = now }
 
@@ -202,8 +210,8 @@ struct HolePunchSchedule: Sendable, Expiring {
 
     /// The peer searches now, so this node does, too.
     mutating func join(_ roundTrip: RoundTrip, _ now: Instant) {
-        let quietTime = max(Self.quietTime, (roundTrip.smoothed ?? .zero) * 2 * Self.maxRounds)
-        if round == 0, began.map({ now - $0 >= quietTime }) ?? true { deadline = now }
+        let joinPause = max(Self.minJoinPause, (roundTrip.smoothed ?? .zero) * 2 * Self.maxRounds)
+        if round == 0, began.map({ now - $0 >= joinPause }) ?? true { deadline = now }
     }
 
     mutating func delay(by span: Duration) { if round > 0 { deadline = deadline + span } }

@@ -18,8 +18,6 @@ struct PathJudge: Sendable {
         var direct: Path?
         /// Whether its release understands `PeerRequest.avoidPath`.
         var follows: Bool
-        /// Whether a metered uplink lies on the path.
-        var isMetered = false
         /// The run nonce of the peer's feltd.
         var instance: UInt64 = 0
     }
@@ -34,8 +32,8 @@ struct PathJudge: Sendable {
         case answered(Probe)
         /// The peer avoids its direct path for so long. Zero: no longer.
         case asked(by: NodeID, Duration)
-        /// Nobody waits for a quiet path, so a doubt about it stands until it wakes.
-        case quiet(NodeID, Bool)
+        /// A path has another policy, so a measurement that had to wait may begin.
+        case policyChanged
         /// This machine has another underlay, so its paths are other ones.
         case moved
         case tick
@@ -66,7 +64,7 @@ struct PathJudge: Sendable {
         /// Whether the direct path has to be measured once it is back in use.
         var isBackFromHoldDown = false
         /// No series begins earlier.
-        var restsUntil = Instant.zero
+        var nextMeasurement = Instant.zero
         /// Until then no path is given up, because all have failed alike.
         var backoffUntil = Instant.zero
         /// The avoided relays are not tried again earlier.
@@ -100,9 +98,8 @@ struct PathJudge: Sendable {
     private var peers: [NodeID: Peer] = [:]
     /// When each direct path was last avoided, until it is measured again. It outlasts a peer's outage.
     private var doubtedAt: [NodeID: Instant] = [:]
-    /// When each metered direct path last carried nothing, until it does again. It outlasts the idle times.
+    /// When each direct path on demand last carried nothing, until it does again. It outlasts the idle times.
     private var deadAt: [NodeID: Instant] = [:]
-    private var quiet: Set<NodeID> = []
     /// One at a time.
     private var series: Series?
     private var nextSeries = Instant.zero
@@ -112,8 +109,6 @@ struct PathJudge: Sendable {
     private static let deadMemory = Duration.seconds(7 * 86_400)
     /// Longer than two tests, so that the two nodes cannot keep starting each other's retries.
     private static let relayRetries = Backoff(first: .seconds(30), limit: flapDamping.first)
-    /// A metered pair then stops retrying, because that would keep a broken path from becoming idle.
-    private static let lastMeteredBackoff = Duration.seconds(60)
     /// The shortest time to find a relay and measure it.
     private static let trialTime = Duration.seconds(20)
     private static let maxAvoided = 3
@@ -129,28 +124,29 @@ struct PathJudge: Sendable {
 
     private(set) var nextDeadline: Instant?
 
-    mutating func handle(_ input: Input, at now: Instant, roundTrip: (NodeID) -> RoundTrip = { _ in RoundTrip() })
-        -> [Effect]
-    {
+    mutating func handle(
+        _ input: Input, at now: Instant, roundTrip: (NodeID) -> RoundTrip = { _ in RoundTrip() },
+        policy: (NodeID) -> PathPolicy = { _ in PathUse.steady.policy }
+    ) -> [Effect] {
         switch input {
         case .targets(let targets, let scope): follow(targets, among: scope, now)
         case .blocked(let node):
-            // The test may have begun on the former path.
-            if let peer = peers[node], now - peer.changedAt >= .seconds(3) { giveUp(node, loss: Self.length, now) }
+            // Ignores the verdict just after a change, because the test may have begun on the previous path.
+            guard let peer = peers[node], now - peer.changedAt >= .seconds(3) else { break }
+            giveUp(node, loss: Self.length, policy(node), now)
         case .missed(let node):
-            guard let peer = peers[node], series == nil, now >= max(peer.restsUntil, nextSeries) else { break }
+            guard let peer = peers[node], series == nil, now >= max(peer.nextMeasurement, nextSeries) else { break }
             if peer.target.path.relay == nil, peer.avoided.isEmpty, peer.asked == nil { measure(node, now) }
-        case .answered(let probe): accept(probe, now)
-        case .asked(let node, let span): obey(node, for: min(span, Self.flapDamping.limit), now)
-        case .quiet(let node, true): quiet.insert(node)
-        case .quiet(let node, false): quiet.remove(node)
+        case .answered(let probe): accept(probe, policy(probe.sender), now)
+        case .asked(let node, let span): obey(node, for: min(span, Self.flapDamping.limit), policy(node), now)
+        case .policyChanged: break
         case .moved:
-            for node in peers.keys.sorted() where peers[node]?.until != nil { release(node, restingFor: .zero, now) }
+            for node in peers.keys.sorted() where peers[node]?.until != nil { release(node, pausingFor: .zero, now) }
         case .tick:
             if let node = series?.node { series?.timeout = roundTrip(node).timeout }
-            advance(now)
+            advance(policy, now)
         }
-        if series == nil { measureWaiting(now) }
+        if series == nil { measureWaiting(policy, now) }
         let ends = peers.values.lazy.flatMap { [$0.until, $0.asked?.until] }.compactMap(\.self)
         nextDeadline = [ends.min(), series?.due].compactMap(\.self).min()
         defer { effects = [] }
@@ -175,18 +171,20 @@ struct PathJudge: Sendable {
                 updateAddress(of: node, to: direct, now)
             }
         }
-        // The series would mix two paths.
-        if let node = series?.node, peers[node]?.changedAt ?? now == now { series = nil }
+        // Abandons the series if its path has changed or gone, so that it does not mix two paths.
+        guard let node = series?.node else { return }
+        let isUnchanged = peers[node].map { $0.changedAt != now } == true
+        if !isUnchanged { series = nil }
     }
 
     /// The peer has forgotten what the two agreed on. It sends on the direct path, and WireGuard answers there.
     private mutating func noteRestart(of node: NodeID, _ now: Instant) {
-        if peers[node]?.asked != nil { obey(node, for: .zero, now) }
+        if peers[node]?.asked != nil { endRequest(of: node) }
         if peers[node]?.until != nil { startOver(with: node, now) }
     }
 
     private mutating func startOver(with node: NodeID, _ now: Instant) {
-        release(node, restingFor: .zero, now)
+        release(node, pausingFor: .zero, now)
         peers[node]?.isBackFromHoldDown = true
     }
 
@@ -201,21 +199,21 @@ struct PathJudge: Sendable {
         }
     }
 
-    private mutating func advance(_ now: Instant) {
+    private mutating func advance(_ policy: (NodeID) -> PathPolicy, _ now: Instant) {
         for (node, peer) in peers.sorted(by: { $0.key < $1.key }) {
-            if let asked = peer.asked, asked.until <= now { obey(node, for: .zero, now) }
+            if let asked = peer.asked, asked.until <= now { endRequest(of: node) }
             guard let until = peer.until, until <= now else { continue }
             // A trial that runs out has found no relay.
-            release(node, restingFor: peer.directLoss == nil ? .zero : .seconds(60), now)
+            release(node, pausingFor: peer.directLoss == nil ? .zero : .seconds(60), now)
             peers[node]?.isBackFromHoldDown = peer.directLoss == nil
         }
         guard let current = series, current.due <= now else { return }
         let isSilent = current.answers == 0 && current.sent >= Self.silentProbes
         if isSilent, peers[current.node]?.isBackFromHoldDown == true {
-            return judge(current.node, lost: Self.length, now)
+            return judge(current.node, lost: Self.length, policy(current.node), now)
         }
         guard current.sent < Self.length else {
-            return judge(current.node, lost: Self.length - current.answers.nonzeroBitCount, now)
+            return judge(current.node, lost: Self.length - current.answers.nonzeroBitCount, policy(current.node), now)
         }
         effects.append(.probe(current.node, number: current.firstNumber &+ UInt64(current.sent)))
         series?.sent += 1
@@ -232,16 +230,17 @@ struct PathJudge: Sendable {
 
     /// Measures a relay on trial, or a direct path that was avoided and is back in use. The prober's single probes may
     /// pass such a path for minutes.
-    private mutating func measureWaiting(_ now: Instant) {
+    private mutating func measureWaiting(_ policy: (NodeID) -> PathPolicy, _ now: Instant) {
         let waiting = peers.filter { node, peer in
             guard peer.target.path.relay == nil else { return peer.directLoss != nil }
-            let isDoubted = doubtedAt[node] != nil && peer.avoided.isEmpty && now >= peer.restsUntil
-            return peer.asked == nil && (peer.isBackFromHoldDown || isDoubted && !quiet.contains(node))
+            let isDoubted = doubtedAt[node] != nil && peer.avoided.isEmpty && now >= peer.nextMeasurement
+            let isWorthMeasuring = isDoubted && policy(node).measuresLoss
+            return peer.asked == nil && (peer.isBackFromHoldDown || isWorthMeasuring)
         }
         if let node = waiting.keys.min() { measure(node, now) }
     }
 
-    private mutating func accept(_ answer: Probe, _ now: Instant) {
+    private mutating func accept(_ answer: Probe, _ policy: PathPolicy, _ now: Instant) {
         guard let current = series, current.node == answer.sender else { return }
         let index = answer.number &- current.firstNumber
         guard index < current.sent else { return }
@@ -249,10 +248,10 @@ struct PathJudge: Sendable {
         series?.answers = answers
         // A relay is kept for long, so it gets the whole series.
         let isClean = answers & Self.cleanStart == Self.cleanStart && peers[current.node]?.directLoss == nil
-        if isClean { judge(current.node, lost: 0, now) }
+        if isClean { judge(current.node, lost: 0, policy, now) }
     }
 
-    private mutating func judge(_ node: NodeID, lost: Int, _ now: Instant) {
+    private mutating func judge(_ node: NodeID, lost: Int, _ policy: PathPolicy, _ now: Instant) {
         // One long gap is an outage, as while the peer learns a new address. It does not make a path lossy.
         let gap = series?.longestGap ?? 0
         // A series lasts five time-outs, and the first time-out of a new path is long.
@@ -268,47 +267,47 @@ struct PathJudge: Sendable {
             if !isBetter, !peer.isSecondSeries {
                 // The peer may have been slow to follow, or away for a moment. A wrong verdict would stand for long.
                 peers[node]?.isSecondSeries = true
-                return keepAvoiding(node, for: trialTime, now)
+                return keepAvoiding(node, for: trialTime, policy, now)
             }
             peers[node]?.directLoss = nil
-            guard isBetter else { return release(node, restingFor: lengthenHoldDown(of: node), now) }
+            guard isBetter else { return release(node, pausingFor: lengthenHoldDown(of: node), now) }
             effects.append(.gaveUp(node, loss: 100 * directLoss / Self.length))
-            keepAvoiding(node, for: lengthenHoldDown(of: node), now)
+            keepAvoiding(node, for: lengthenHoldDown(of: node), policy, now)
         } else if lost == Self.length {
-            // Otherwise WireGuard may only wait for a handshake, which the prober allows for.
-            if peer.isBackFromHoldDown { giveUp(node, loss: lost, now) }
+            // Gives up only a path that has failed before. Another may just wait for a handshake, which the prober allows.
+            if peer.isBackFromHoldDown { giveUp(node, loss: lost, policy, now) }
         } else if scattered > Self.tolerableLoss {
             peers[node]?.directLoss = lost
             peers[node]?.isSecondSeries = false
             peers[node]?.avoided = [peer.target.path]
-            keepAvoiding(node, for: trialTime, now)
+            keepAvoiding(node, for: trialTime, policy, now)
         } else {
-            peers[node]?.restsUntil = now + .seconds(lost == 0 ? 0 : 15)
+            peers[node]?.nextMeasurement = now + .seconds(lost == 0 ? 0 : 15)
         }
     }
 
     // MARK: Avoiding
 
-    private mutating func giveUp(_ node: NodeID, loss: Int, _ now: Instant) {
+    private mutating func giveUp(_ node: NodeID, loss: Int, _ policy: PathPolicy, _ now: Instant) {
         guard let peer = peers[node], now >= peer.backoffUntil else { return }
         guard !peer.avoided.contains(peer.target.path) else {
-            // No other path was found. The peer is told, so that both nodes try the relays at the same time.
-            guard !peer.target.isMetered || peer.relayBackoff <= Self.lastMeteredBackoff else { return }
-            if let until = peer.until, retryRelays(to: node, now) { keepAvoiding(node, for: until - now, now) }
+            // No other path was found, so the relays are tried again. The peer is told, and tries them at the same time.
+            if let limit = policy.maxRelayBackoff, peer.relayBackoff > limit { return }
+            if let until = peer.until, retryRelays(to: node, now) { keepAvoiding(node, for: until - now, policy, now) }
             return
         }
         // If no path carries anything, the fault lies at one of the ends.
         guard peer.avoided.count < Self.maxAvoided else {
             peers[node]?.backoffUntil = now + Self.flapDamping.first
-            return release(node, restingFor: Self.flapDamping.first, now)
+            return release(node, pausingFor: Self.flapDamping.first, now)
         }
         if series?.node == node { series = nil }
-        if peer.target.isMetered, peer.target.path.relay == nil { deadAt[node] = now }
+        if policy.isOnDemand, peer.target.path.relay == nil { deadAt[node] = now }
         peers[node]?.avoided.append(peer.target.path)
         peers[node]?.directLoss = nil
         effects.append(.gaveUp(node, loss: 100 * loss / Self.length))
         let remaining = peer.directLoss == nil ? peer.until.map { $0 - now } : nil
-        keepAvoiding(node, for: remaining ?? lengthenHoldDown(of: node), now)
+        keepAvoiding(node, for: remaining ?? lengthenHoldDown(of: node), policy, now)
     }
 
     /// Stops avoiding the relays, with a backoff.
@@ -330,9 +329,9 @@ struct PathJudge: Sendable {
         return holdDown
     }
 
-    private mutating func keepAvoiding(_ node: NodeID, for span: Duration, _ now: Instant) {
+    private mutating func keepAvoiding(_ node: NodeID, for span: Duration, _ policy: PathPolicy, _ now: Instant) {
         peers[node]?.until = now + span
-        doubt(node, now)
+        doubt(node, policy, now)
         announce(node)
         guard let peer = peers[node], peer.target.follows, peer.avoided.contains(where: { $0.relay == nil }) else {
             return
@@ -340,32 +339,38 @@ struct PathJudge: Sendable {
         effects.append(.tell(node, span))
     }
 
-    /// A metered path is measured only after a missed probe or a hold-down.
-    private mutating func doubt(_ node: NodeID, _ now: Instant) {
-        if peers[node]?.target.isMetered == false { doubtedAt[node] = now }
+    /// Has the direct path measured once it is back in use. A path on demand waits for a missed probe or a hold-down.
+    private mutating func doubt(_ node: NodeID, _ policy: PathPolicy, _ now: Instant) {
+        if !policy.isOnDemand { doubtedAt[node] = now }
     }
 
-    private mutating func release(_ node: NodeID, restingFor rest: Duration, _ now: Instant) {
+    private mutating func release(_ node: NodeID, pausingFor pause: Duration, _ now: Instant) {
         if series?.node == node { series = nil }
         peers[node]?.avoided = []
         peers[node]?.until = nil
         peers[node]?.directLoss = nil
-        peers[node]?.restsUntil = now + rest
+        peers[node]?.nextMeasurement = now + pause
         peers[node]?.relayBackoff = Self.relayRetries.first
         announce(node)
         if peers[node]?.target.follows == true { effects.append(.tell(node, .zero)) }
     }
 
-    private mutating func obey(_ node: NodeID, for span: Duration, _ now: Instant) {
+    private mutating func obey(_ node: NodeID, for span: Duration, _ policy: PathPolicy, _ now: Instant) {
+        guard span > .zero else { return endRequest(of: node) }
         guard let peer = peers[node] else { return }
-        peers[node]?.asked = span > .zero ? peer.target.direct.map { ($0, now + span) } : nil
+        peers[node]?.asked = peer.target.direct.map { ($0, now + span) }
         if series?.node == node, peer.directLoss == nil { series = nil }
-        if span > .zero {
-            doubt(node, now)
-            // The peer's answers may have taken the direct path until now, also those to the test that is under way.
-            if peer.target.path.relay != nil { peers[node]?.changedAt = now }
-            _ = retryRelays(to: node, now)
-        }
+        doubt(node, policy, now)
+        // Counts the relay as new: until now the peer's answers may have taken the direct path, also in a running test.
+        if peer.target.path.relay != nil { peers[node]?.changedAt = now }
+        _ = retryRelays(to: node, now)
+        announce(node)
+    }
+
+    /// The peer no longer avoids its direct path.
+    private mutating func endRequest(of node: NodeID) {
+        peers[node]?.asked = nil
+        if series?.node == node, peers[node]?.directLoss == nil { series = nil }
         announce(node)
     }
 

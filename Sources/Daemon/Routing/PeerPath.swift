@@ -43,10 +43,14 @@ struct PeerPath {
     /// The path of the containers' packets. Nil if they have none.
     var route: NetworkPlan.Path? { try? planned?.path.get() }
 
-    /// Whether a metered uplink lies on the path, and no container uses it. A neighbour on the link is never idle.
-    var isIdle: Bool { status?.isIdle == true && !hasLinkProof }
+    /// Gossip's view, except that the path to a neighbour on the link is never on demand.
+    var use: PathUse {
+        guard let status else { return .steady }
+        return status.isOnDemand && hasLinkProof ? .steady : status.use
+    }
 
-    var isOnDemand: Bool { status?.isOnDemand == true && !hasLinkProof }
+    var isIdle: Bool { use == .idle }
+    var isOnDemand: Bool { use.policy.isOnDemand }
 
     /// Whether the path passes NAT, and WireGuard's counters show whether containers use it.
     var mayBeQuiet: Bool {
@@ -63,12 +67,15 @@ struct PeerPath {
 
     var carrier: Carrier {
         guard let status else { return .published }
-        // Gossip may not know a neighbour whose feltd is stopped.
+        // A neighbour is reached at its address, although gossip may not know it while its feltd is stopped.
         if status.isOnDemand, hasLinkProof { return .published }
-        // feltd must see the first packet. While one of the two is stopped, a contact's direct path still works.
-        if isIdle, relay != nil || isLive && isAttended { return .framed }
+        // An idle path leads through feltd, which must see the first packet. The exception is a contact's direct path
+        // while one of the two is stopped: that still works.
+        let areBothRunning = isLive && isAttended
+        if isIdle, relay != nil || areBothRunning { return .framed }
         let canRoam = own.canRoam(with: peer)
-        let mayGuess = status.lastDirect == nil && relay == nil || status.evidence == .failed || status.isProven
+        let hasNoPath = status.lastDirect == nil && relay == nil
+        let mayGuess = hasNoPath || status.evidence == .failed || status.isProven
         if canRoam, mayGuess, let fallback = status.fallback { return .guessed(fallback) }
         if canRoam, relay != nil { return .framed }
         if let endpoint = status.lastDirect, isShared || !canRoam || peer.endpoints.contains(endpoint) {
@@ -84,11 +91,11 @@ struct PeerPath {
         guard let status else { return nil }
         if let relay { return status.path.endpoint.map { .detoured(by: relay, direct: $0) } ?? .relayed(by: relay) }
         let direct = status.lastDirect ?? (peer.isBehindNAT ? nil : peer.endpoints.first)
-        return direct.map { .direct($0, isShared: isShared && !status.isIdle) } ?? .unknown
+        return direct.map { .direct($0, isShared: isShared && status.use != .idle) } ?? .unknown
     }
 
     var frameMetering: FrameRouter.Metering {
-        FrameRouter.Metering(contact: peer.contact, isIdle: status?.isIdle == true)
+        FrameRouter.Metering(contact: peer.contact, isIdle: status?.use == .idle)
     }
 
     /// From this, the plan derives both where the peer's packets go and which of them may come in.
@@ -103,7 +110,8 @@ struct PeerPath {
             endpoint: Endpoint(address: address, port: peer.endpoint.port), published: peer.link?.hardwareAddress,
             subnet: peer.claim?.subnet)
         let isThere = status.path.endpoint?.address == address
-        candidate.isGossipThere = isThere && (status.isProven || isLive && status.evidence == .untested)
+        let isPresumed = isLive && status.evidence == .untested
+        candidate.isGossipThere = isThere && (status.isProven || isPresumed)
         candidate.isElsewhere = !isThere && status.isProven && status.path.relay == nil
         return candidate
     }
@@ -179,7 +187,6 @@ struct PeerPath {
         let endpoint = Endpoint(address: .v4(plan.probeAddress(in: subnet)), port: peer.endpoint.port)
         var target = Prober.Target(subnet: subnet, endpoint: endpoint, mtu: Int(route.endsMTU))
         target.mayLackAddress = plan.probesBridges
-        target.isMetered = isOnDemand
         target.isRelayed = route.address?.isLoopback == true
         if isOnDemand { target.uplinks = [plan.underlay.address, uplink, status?.lastDirect?.address] }
         target.underlay = [
@@ -196,7 +203,7 @@ struct PeerPath {
         }
         return PathJudge.Target(
             path: relay.map(Path.relayed) ?? status.path, direct: status.lastDirect.map(Path.direct),
-            follows: peer.link != nil, isMetered: isOnDemand, instance: peer.version.runNonce)
+            follows: peer.link != nil, instance: peer.version.runNonce)
     }
 
     /// Nil unless the pair has a choice of lanes.

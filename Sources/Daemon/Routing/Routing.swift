@@ -37,7 +37,6 @@ package struct Routing: Sendable {
     private var pathMemory: PathMemory
     private var names = PublicNames()
     private var traffic = TrafficWatch()
-    private var quiet = QuietWatch()
     private(set) var permits = TestPermits()
     /// The same routes as in the router that the frames pass, so that it gives each peer the same address.
     @Indirect private var frames: FrameRouter
@@ -126,12 +125,7 @@ package struct Routing: Sendable {
             framePort = port
             awaitsFrameSocket = false
         case .packet(let node): carryOut(traffic.notePacket(of: node, at: now), moment)
-        case .counters(let counters):
-            func countersOf(_ node: NodeID) -> TrafficCounters? {
-                gossip.ledger?.table[node]?.record.wireGuard.flatMap { counters[$0.publicKey] }
-            }
-            carryOut(quiet.follow(countersOf, at: now, isTesting: prober.isTesting, outcome: prober.outcome), moment)
-            carryOut(traffic.follow(countersOf, at: now, roundTrip: gossip.roundTrip, isHeld: gossip.holdsPath), moment)
+        case .counters(let counters): read(counters, moment)
         case .session(let session, let node):
             if handshakes.note(session, with: node, at: now), let key = wireGuardKey(of: node, moment) {
                 effects.append(.restartHandshake(key: key))
@@ -151,9 +145,10 @@ package struct Routing: Sendable {
             flannelLeasesChanged()
         case .testPaths:
             let metered = gossip.members.all.keys.sorted().filter { node in
-                peerPath(to: node, moment).map { $0.isOnDemand && $0.isLive } ?? false
+                guard let path = peerPath(to: node, moment) else { return false }
+                return path.isOnDemand && path.isLive
             }
-            // The budget may end before all have had their turn.
+            // Asks in random order, because the budget may end before all have had their turn.
             permits.want(metered.shuffled(using: &random), at: now)
             feedProber(.retest(nil), moment)
             feedLanes(.retest(nil), moment)
@@ -262,7 +257,8 @@ package struct Routing: Sendable {
     /// The test of a path that was idle begins a moment after its first packet.
     func isTestingPath(to node: NodeID, _ gossip: Gossip, at now: Instant) -> Bool {
         guard let path = peerPath(to: node, gossip, at: now), !path.isIdle else { return false }
-        return prober.isTesting(node) || path.status?.isOnDemand == true && path.isLive && path.outcome == nil
+        let awaitsFirstTest = path.status?.isOnDemand == true && path.isLive && path.outcome == nil
+        return awaitsFirstTest || prober.isTesting(node)
     }
 
     func peerPath(to node: NodeID, _ gossip: Gossip, at now: Instant) -> PeerPath? {
@@ -380,9 +376,10 @@ package struct Routing: Sendable {
             case .peersChanged(let nodes):
                 for node in nodes {
                     routeFrames(to: node, moment)
-                    // A peer that has restarted may have lost its session, and sends nothing while its path is idle.
-                    let status = moment.gossip.path(to: node, at: moment.now)
-                    if status?.isOnDemand == true, status?.isIdle == false { feedProber(.retest(node), moment) }
+                    // Tests an active path again: a peer that has restarted has lost its session, and sends nothing.
+                    if moment.gossip.path(to: node, at: moment.now)?.use == .active {
+                        feedProber(.retest(node), moment)
+                    }
                 }
                 feedProber(.targetsMayDiffer, moment)
             case .settled:
@@ -395,9 +392,7 @@ package struct Routing: Sendable {
                 feedProber(.targetsMayDiffer, moment)
                 if hasChoiceOfUnderlay { feedUnderlayTrial(.peersChanged, moment) }
             case .requested(.reportPathEnd, let number, let node):
-                if peerPath(to: node, moment)?.isIdle == true {
-                    carryOut(traffic.notePacket(of: node, at: moment.now), moment)
-                }
+                wakeIdlePath(to: node, moment)
                 feedProber(.asked(by: node), moment)
                 begin(PathEndQuery(node: node, purpose: .answer(number)), moment)
             case .requested(.avoidPath(let seconds), let number, let node):
@@ -426,15 +421,15 @@ package struct Routing: Sendable {
     private mutating func pathChanged(to node: NodeID, _ moment: Moment) {
         routeFrames(to: node, moment)
         reviewPath(to: node, moment)
-        if moment.gossip.path(to: node, at: moment.now)?.isResting != true {
-            carryOut(quiet.noteChange(of: node, at: moment.now), moment)
-        }
-        // A probe would wake a path that has just become idle.
-        if moment.gossip.path(to: node, at: moment.now)?.isOnDemand != true { feedProber(.retest(node), moment) }
-        // Another relay does not change the plan.
+        let status = moment.gossip.path(to: node, at: moment.now)
+        // Any change ends a path's quiet, except its move to the relay on which it rests.
+        if status?.use != .resting { carryOut(traffic.noteChange(of: node, at: moment.now), moment) }
+        // Tests the new path, unless the probe could wake a path that has just become idle.
+        if status?.isOnDemand != true { feedProber(.retest(node), moment) }
+        // Has the targets read again, because no reconciliation follows if only the relay has changed.
         feedProber(.targetsMayDiffer, moment)
         if hasChoiceOfUnderlay { feedUnderlayTrial(.peersChanged, moment) }
-        guard let status = moment.gossip.path(to: node, at: moment.now) else { return }
+        guard let status else { return }
         if !status.isProven, let endpoint = status.path.endpoint { effects.append(.forgetSource(for: endpoint)) }
         if status.isProven, let first = moment.gossip.members[node]?.endpoint,
             pathMemory.note(status.path, to: node, published: first, at: moment.now)
@@ -494,34 +489,41 @@ package struct Routing: Sendable {
         }
     }
 
-    // MARK: Quiet paths, and paths on demand
+    // MARK: Containers' traffic
 
-    private mutating func carryOut(_ wanted: [QuietWatch.Effect], _ moment: Moment) {
-        for effect in wanted {
-            switch effect {
-            case .quiet(let node, let isQuiet):
-                effects.append(.gossip(.quiet(node, isQuiet)))
-                feedProber(.quiet(node, isQuiet), moment)
-                feedJudge(.quiet(node, isQuiet), moment)
-            case .used(let node, let counters): traffic.noteUse(of: node, since: counters, at: moment.now)
-            }
+    private mutating func read(_ counters: [[UInt8]: TrafficCounters], _ moment: Moment) {
+        let gossip = moment.gossip
+        func countersOf(_ node: NodeID) -> TrafficCounters? {
+            gossip.ledger?.table[node]?.record.wireGuard.flatMap { counters[$0.publicKey] }
         }
+        let wanted = traffic.read(
+            countersOf, at: moment.now, isTesting: prober.isTesting, outcome: prober.outcome,
+            roundTrip: gossip.roundTrip, isHeld: gossip.holdsPath)
+        carryOut(wanted, moment)
+    }
+
+    private mutating func wakeIdlePath(to node: NodeID, _ moment: Moment) {
+        if peerPath(to: node, moment)?.isIdle == true { carryOut(traffic.notePacket(of: node, at: moment.now), moment) }
     }
 
     private mutating func carryOut(_ wanted: [TrafficWatch.Effect], _ moment: Moment) {
         for effect in wanted {
             switch effect {
             case .readCounters: effects.append(.readCounters)
-            case .began(let node): effects.append(.gossip(.traffic(with: node, isActive: true)))
-            case .ended(let node): effects.append(.gossip(.traffic(with: node, isActive: false)))
-            case .invalidate(let node):
+            case .activity(let activity, let node):
+                effects.append(.gossip(.activity(activity, of: node)))
+                if activity == .quiet { feedJudge(.policyChanged, moment) }
+            case .quietEnded(let node):
+                feedProber(.woke(node), moment)
+                feedJudge(.policyChanged, moment)
+            case .sign(.stalled, let node): effects.append(.gossip(.invalidatePath(node)))
+            case .sign(.unanswered, let node):
                 effects.append(.gossip(.invalidatePath(node)))
                 feedProber(.unanswered(node), moment)
-            case .stalled(let node): effects.append(.gossip(.invalidatePath(node)))
-            case .crossed(let node, let received):
+            case .sign(.crossed(let received), let node):
                 handshakes.noteBytesBeforeCrossing(received, from: node, at: moment.now)
                 readSession(with: node, moment)
-            case .test(let node):
+            case .sign(.busy, let node):
                 if moment.gossip.path(to: node, at: moment.now)?.isOnDemand == true { feedProber(.busy(node), moment) }
             }
         }
@@ -536,7 +538,7 @@ package struct Routing: Sendable {
     private mutating func permitEnded(_ number: UInt64, _ reply: PeerReply, _ moment: Moment) {
         let isGranted = reply == .answered(.permit(true))
         guard let node = permits.ended(number, isGranted: isGranted, at: moment.now) else { return }
-        if peerPath(to: node, moment)?.isIdle == true { carryOut(traffic.notePacket(of: node, at: moment.now), moment) }
+        wakeIdlePath(to: node, moment)
         feedProber(.remeasure(node), moment)
     }
 
@@ -546,7 +548,7 @@ package struct Routing: Sendable {
         let contact = moment.gossip.contact
         let due = names.takeDue(at: moment.now, isMetered: contact != nil) { node in
             guard let status = moment.gossip.path(to: node, at: moment.now) else { return true }
-            if node != contact, status.isIdle || status.isResting { return false }
+            if node != contact, status.use == .idle || status.use == .resting { return false }
             return !status.isProven || status.path.relay != nil
         }
         effects += due.map { .resolve($0.name, of: $0.node) }
@@ -589,7 +591,7 @@ package struct Routing: Sendable {
     private mutating func reconciled(
         _ outcome: Result<ReconcileReport, DataplaneError>, _ mayHaveMissed: Bool, _ moment: Moment
     ) {
-        // A tunnel's device may be new, or another program may have changed ip_forward.
+        // Has the interfaces checked: a tunnel's device may be new, or another program may have changed ip_forward.
         if options.forwardsContainers || options.firstRecord.hasIPv6, reconciler.isReadingKernel {
             effects.append(.checkInterfaces)
         }
@@ -637,7 +639,8 @@ package struct Routing: Sendable {
             let routes = endpoints.filter { $0.address.family == underlay.family }.compactMap { endpoint in
                 attachment.exits[endpoint.address].map { UnderlayTrial.Route(endpoint: endpoint, exit: $0) }
             }
-            let works = path?.path.endpoint != nil && (path?.isProven == true || path?.evidence == .untested)
+            let mayWork = path?.isProven == true || path?.evidence == .untested
+            let works = mayWork && path?.path.endpoint != nil
             peers.append(
                 UnderlayTrial.Peer(
                     nodeID: node, routes: routes, isReached: gossip.isLive(node) && works,
@@ -680,7 +683,8 @@ package struct Routing: Sendable {
 
     private mutating func feedProber(_ input: Prober.Input, _ moment: Moment) {
         guard !isStopping else { return }
-        for effect in prober.handle(input, at: moment.now, roundTrip: { moment.gossip.roundTrip(to: $0) }) {
+        let wanted = prober.handle(input, at: moment.now, roundTrip: moment.gossip.roundTrip, policy: traffic.policy)
+        for effect in wanted {
             switch effect {
             case .readTargets: readTargets(moment)
             case .send(let probe, let endpoint): send(probe, to: endpoint, moment)
@@ -692,8 +696,8 @@ package struct Routing: Sendable {
                 feedLanes(.retest(node), moment)
             case .changed(let node): reviewPath(to: node, moment)
             case .blocked(let node) where hasEncryptedStandby(node):
-                // The peer may not see the pair as one link, as with another netmask, or a firewall admits only
-                // gossip's port.
+                // Lets the pair take WireGuard. The peer may not see the pair as one link, as with another netmask, or
+                // a firewall admits only gossip's port.
                 feedLanes(.blocked(node), moment)
             case .blocked(let node):
                 feedLanes(.stranded(node), moment)
@@ -707,7 +711,7 @@ package struct Routing: Sendable {
 
     private mutating func send(_ probe: Probe, to endpoint: Endpoint, _ moment: Moment) {
         effects.append(.sendProbe(probe, to: endpoint))
-        quiet.noteProbe(to: endpoint.address, at: moment.now)
+        traffic.noteProbe(to: endpoint.address, at: moment.now)
     }
 
     /// Packets may be waiting for a handshake. On a LAN, two of them hardly ever cross.
@@ -736,10 +740,11 @@ package struct Routing: Sendable {
         let neighbours = paths.compactMapValues { $0.laneTarget(in: plan) }
         feedLanes(.targets(neighbours, initial: plan.configuration.firstPlainRouteState, among: scope), moment)
         let targets = paths.compactMapValues { $0.probeTarget(in: plan, uplink: address) }
-        let mayBeQuiet = targets.filter { paths[$0.key]?.mayBeQuiet == true }.mapValues(\.endpoint.address)
-        carryOut(quiet.watch(mayBeQuiet, among: scope, at: moment.now), moment)
-        traffic.keepReading(!quiet.isEmpty, at: moment.now)
-        traffic.noteIdle(Set(paths.filter(\.value.isIdle).keys), among: scope, at: moment.now)
+        var watched = paths.mapValues { TrafficWatch.Target(use: $0.use) }
+        for (node, target) in targets where paths[node]?.mayBeQuiet == true {
+            watched[node]?.probeAddress = target.endpoint.address
+        }
+        carryOut(traffic.watch(watched, among: scope, at: moment.now), moment)
         let routed = prober.routeMTUs.isEmpty ? [] : Set(plan.peers.map(\.subnet))
         feedProber(.targets(targets, routed: routed, among: scope), moment)
         feedJudge(.targets(paths.compactMapValues { $0.judgeTarget(in: plan) }, among: scope), moment)
@@ -754,7 +759,7 @@ package struct Routing: Sendable {
             let isInSubnet = record.claimants.contains { $0.claim.subnet.contains(address) }
             guard isInSubnet || record.publicIPs.contains(source.address) else { return }
         }
-        quiet.noteProbe(of: probe.sender, at: moment.now)
+        traffic.noteProbe(of: probe.sender, at: moment.now)
         guard probe.lane == nil else { return feedLanes(.received(probe, from: source), moment) }
         if probe.isAnswer {
             feedJudge(.answered(probe), moment)
@@ -814,7 +819,7 @@ package struct Routing: Sendable {
         else {
             return
         }
-        // A router between the two answers, too.
+        // Drops an answer from another machine: a router between the two answers, too.
         if let source = answer.source, peer.claim?.subnet.contains(source) != true,
             !peer.endpoints.contains(where: { $0.address == .v4(source) })
         {
@@ -822,7 +827,8 @@ package struct Routing: Sendable {
         }
         let lane: PlainRouteState? = answer.interfaceIndex.flatMap { index in
             if index == reconciler.underlay.interfaceIndex { return .works }
-            return index == devices[.wireGuard] ? .blocked : devices.values.contains(index) ? .unproven : nil
+            if index == devices[.wireGuard] { return .blocked }
+            return devices.values.contains(index) ? .unproven : nil
         }
         feedLanes(.answered(probe, lane: lane), moment)
     }
@@ -835,7 +841,8 @@ package struct Routing: Sendable {
 
     private mutating func feedJudge(_ input: PathJudge.Input, _ moment: Moment) {
         guard !isStopping else { return }
-        for effect in judge.handle(input, at: moment.now, roundTrip: { moment.gossip.roundTrip(to: $0) }) {
+        let wanted = judge.handle(input, at: moment.now, roundTrip: moment.gossip.roundTrip, policy: traffic.policy)
+        for effect in wanted {
             switch effect {
             case .probe(let node, let number):
                 guard let (probe, endpoint) = prober.probe(for: node, number: number) else { continue }
@@ -868,15 +875,17 @@ package struct Routing: Sendable {
         begin(PathEndQuery(node: node, purpose: .compare(there)), moment)
     }
 
-    /// A failed path on demand is tested rarely. Whether this cause has ended shows without a packet.
+    /// Asks the kernel whether the rules that have diverted paths on demand are gone. Such paths are tested rarely.
     private mutating func reviewDivertedPaths(_ moment: Moment) {
-        for node in prober.divertedMeteredPaths { begin(PathEndQuery(node: node, purpose: .review), moment) }
+        for node in prober.divertedPaths where traffic.policy(for: node).isOnDemand {
+            begin(PathEndQuery(node: node, purpose: .review), moment)
+        }
     }
 
     /// Asks the kernel, unless the answer is known without it.
     private mutating func begin(_ query: PathEndQuery, _ moment: Moment) {
         let (gossip, broken) = (moment.gossip, EndReport([.lacksRoute, .cannotProbe]))
-        // Otherwise the peer would blame a firewall between the machines.
+        // Reports this end as broken. Otherwise the peer would blame a firewall between the machines.
         if case .unenforced = reconciler.rulesProblem { return finish(query, with: broken, moment) }
         guard let plan = reconciler.report?.plan else {
             let hasFailed = reconciler.problem != nil || reconciler.report != nil

@@ -115,7 +115,7 @@ extension SimulatedCluster {
             running.compactMap { other -> String? in
                 guard one != other, let best = bestRanks(one, other, among: running) else { return nil }
                 let status = path(from: one, to: other)
-                if status?.isIdle == true, delivers(from: one, to: other) { return nil }
+                if status?.use == .idle, delivers(from: one, to: other) { return nil }
                 if let status, status.isProven, best.contains(status.rank), delivers(from: one, to: other) {
                     return nil
                 }

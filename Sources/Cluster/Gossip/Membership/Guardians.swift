@@ -1,7 +1,6 @@
 internal import LeaseLedger
 
-/// Decides who is probed in place of the *quiet* members: those behind NAT, or seen from behind NAT, with which no
-/// container exchanges packets.
+/// Decides who is probed in place of the members that the failure detector skips, because their paths are quiet.
 ///
 /// A node behind NAT has up to three *guardians*, the first of its fixed helpers that run this release. It probes them in
 /// turn, and each of them probes it when it has missed its turn. All other members take their word.
@@ -10,7 +9,6 @@ struct Guardians: Sendable {
 
     private let nodeID: NodeID
     private var isBehindNAT = false
-    private var quiet: Set<NodeID> = []
     /// As of the last turn. Without a guardian, a node behind NAT probes all members.
     private var hasGuardian = false
     private var turn = 0
@@ -30,9 +28,15 @@ struct Guardians: Sendable {
     init(nodeID: NodeID) { self.nodeID = nodeID }
 
     /// Whether this node is behind NAT, and leaves some members to their guardians.
-    var isGuarded: Bool { isBehindNAT && hasGuardian && !quiet.isEmpty }
+    func isGuarded(_ members: Members) -> Bool { isBehindNAT && hasGuardian && leavesAny(of: members) }
 
-    func spares(_ node: NodeID) -> Bool { quiet.contains(node) && (hasGuardian || !isBehindNAT) }
+    /// Whether the member's turn is skipped.
+    func spares(_ member: Member?) -> Bool {
+        let probesAll = isBehindNAT && !hasGuardian
+        return member?.isLeftToGuardians == true && !probesAll
+    }
+
+    private func leavesAny(of members: Members) -> Bool { members.all.values.contains(where: \.isLeftToGuardians) }
 
     mutating func setBehindNAT(_ new: Bool, _ now: Instant) {
         isBehindNAT = new
@@ -43,19 +47,15 @@ struct Guardians: Sendable {
         if record.isBehindNAT, record.allowsQuiet { nextDeadline = nextDeadline ?? now + Self.reviewInterval }
     }
 
-    mutating func setQuiet(_ isQuiet: Bool, _ node: NodeID, _ now: Instant) {
-        if isQuiet { quiet.insert(node) } else { quiet.remove(node) }
-        if isQuiet { nextDeadline = nextDeadline ?? now }
-    }
+    /// A member is left to its guardians from now on.
+    mutating func start(_ now: Instant) { nextDeadline = nextDeadline ?? now }
 
-    mutating func remove(_ node: NodeID) {
-        quiet.remove(node)
-        probedAt[node] = nil
-    }
+    mutating func remove(_ node: NodeID) { probedAt[node] = nil }
 
-    /// Packets do not arrive. If this node's router has a new address, a guardian's answer reveals that.
-    mutating func hurry(_ now: Instant) {
-        guard isGuarded else { return }
+    /// Brings the next turn forward, because packets do not arrive. If this node's router has a new address, a guardian's
+    /// answer reveals that.
+    mutating func hurry(_ members: Members, _ now: Instant) {
+        guard isGuarded(members) else { return }
         isHurried = true
         nextDeadline = max(now, turnedAt + Self.minPause)
     }
@@ -80,11 +80,11 @@ struct Guardians: Sendable {
 
     private mutating func takeTurn(_ members: Members, _ candidates: [NodeID], _ now: Instant) -> [NodeID] {
         defer { isHurried = false }
-        nextDeadline = quiet.isEmpty ? nil : now + Self.turnInterval
+        nextDeadline = leavesAny(of: members) ? now + Self.turnInterval : nil
         let ranked = candidates.map { (rank: FailureDetector.rank(of: $0, asHelperOf: nodeID), node: $0) }
         let guardians = ranked.sorted { $0.rank < $1.rank }.prefix(Self.count).map(\.node)
         hasGuardian = !guardians.isEmpty
-        guard isGuarded else { return [] }
+        guard isGuarded(members) else { return [] }
         turn = (turn + 1) % guardians.count
         turnedAt = now
         let wasHeard = members[guardians[turn]]?.lastHeard.map { now - $0 < Self.turnInterval / 2 } ?? false

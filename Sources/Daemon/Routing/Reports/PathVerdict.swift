@@ -76,7 +76,7 @@ struct PathVerdict {
         guard plan.canProbe(route) else { return found(.noOwnAddress) }
         switch path.outcome {
         case nil: return found(.testing)
-        case .passed: return status.isResting ? found(.idle) : proven
+        case .passed: return status.use == .resting ? found(.idle) : proven
         case .inconclusive: return lackOfPath ?? found(.testing)
         // Without a tunnel, gossip takes the same link.
         case .routed where route.port == nil && status.path.relay == nil: return verdictOfGossip

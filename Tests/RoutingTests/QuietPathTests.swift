@@ -5,8 +5,9 @@ import Testing
 
 @testable import Routing
 
-@Suite struct QuietWatchTests {
+@Suite struct QuietPathTests {
     private let node = NodeID(bits: 1)
+    private let target = TrafficWatch.Target(probeAddress: .unspecified)
 
     /// Reads the counters every two seconds for ten minutes.
     /// - Parameters:
@@ -20,8 +21,8 @@ import Testing
         test: Range<Int> = 0..<0,
         outcome: (_ second: Int) -> ProbeOutcome? = { _ in .passed(at: .zero) }
     ) -> [Int] {
-        var watch = QuietWatch()
-        _ = watch.watch([node: .unspecified], at: .zero)
+        var watch = TrafficWatch()
+        _ = watch.watch([node: target], at: .zero)
         var counters = TrafficCounters()
         return stride(from: 0, through: 600, by: 2).filter { second in
             let now = Instant.zero + .seconds(second)
@@ -29,10 +30,10 @@ import Testing
             if sent.contains(second) { watch.noteProbe(to: .unspecified, at: now) }
             counters.sent += bytes[second]?.sent ?? 0
             counters.received += bytes[second]?.received ?? 0
-            let effects = watch.follow(
+            let effects = watch.read(
                 { _ in counters }, at: now, isTesting: { _ in test.contains(second) },
                 outcome: { _ in outcome(second) })
-            return effects.contains { if case .quiet = $0 { true } else { false } }
+            return effects.contains { if case .activity = $0 { true } else { false } }
         }
     }
 
@@ -72,10 +73,29 @@ import Testing
     }
 
     @Test func `a quiet path that is no longer watched is no longer quiet`() {
-        var watch = QuietWatch()
-        _ = watch.watch([node: .unspecified], at: .zero)
+        var watch = TrafficWatch()
+        _ = watch.watch([node: target], at: .zero)
         let later = Instant.zero + .seconds(180)
-        #expect(watch.follow({ _ in nil }, at: later, outcome: { _ in .passed(at: later) }) == [.quiet(node, true)])
-        #expect(watch.watch([:], at: later) == [.quiet(node, false)])
+        let effects = watch.read({ _ in nil }, at: later, outcome: { _ in .passed(at: later) })
+        #expect(effects == [.activity(.quiet, of: node)])
+        #expect(watch.policy(for: node).isLeftToGuardians)
+        #expect(watch.watch([:], at: later) == [.activity(.ordinary, of: node), .quietEnded(node)])
+        #expect(!watch.policy(for: node).isLeftToGuardians)
+    }
+
+    @Test func `a crossing shows in the reading that ends a path's quiet`() {
+        var watch = TrafficWatch()
+        _ = watch.watch([node: target], at: .zero)
+        let later = Instant.zero + .seconds(180)
+        _ = watch.read(
+            { _ in TrafficCounters(sent: 5_000, received: 9_000) }, at: later, outcome: { _ in .passed(at: later) })
+        let effects = watch.read({ _ in TrafficCounters(sent: 5_240, received: 9_148) }, at: later + .seconds(2))
+        #expect(
+            effects == [.activity(.ordinary, of: node), .quietEnded(node), .sign(.crossed(received: 9_000), on: node)])
+    }
+
+    @Test func `the end of a flow leaves a quiet path quiet`() {
+        // The probe at second 100 keeps the flow going until the path is quiet.
+        #expect(changes([20: (96, 96), 100: (96, 96)], probes: [100]) == [200])
     }
 }

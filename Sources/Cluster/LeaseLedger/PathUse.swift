@@ -1,0 +1,134 @@
+/// What containers do with a peer's path, as far as feltd has seen.
+package enum PathActivity: Hashable, Sendable {
+    /// Neither of the others.
+    case ordinary
+    /// A packet has woken the path while it was idle, and packets have arrived ever since.
+    case woken
+    /// The path passes NAT and works. For minutes no container has used it, and nothing about it has changed.
+    case quiet
+}
+
+/// How a peer's path is used.
+package enum PathUse: Hashable, Sendable {
+    /// Kept up and tested all the time.
+    case steady
+    /// It passes NAT, and no container uses it.
+    case quiet
+    /// Quiet, and both nodes have agreed on a relay, so that their routers need no mapping for the pair.
+    case resting
+    /// It crosses a metered uplink, and containers use it.
+    case active
+    /// It crosses a metered uplink, and no container uses it. It leads through the metered node's contact.
+    case idle
+
+    /// - Parameter isOnDemand: whether the path crosses a metered uplink, and both nodes can let it be idle.
+    package init(_ activity: PathActivity, isOnDemand: Bool, isResting: Bool = false) {
+        if isOnDemand {
+            self = activity == .woken ? .active : .idle
+        } else if activity == .quiet {
+            self = isResting ? .resting : .quiet
+        } else {
+            self = .steady
+        }
+    }
+
+    /// All that follows from the use. Each case lists what differs from the case that it starts from.
+    package var policy: PathPolicy {
+        var policy = PathPolicy()
+        switch self {
+        case .steady: break
+        case .quiet:
+            policy.isLeftToGuardians = true
+            policy.proofExpires = false
+            policy.probesRivals = false
+            policy.searchPause = (working: .seconds(900), lost: .seconds(900))
+            // With the test itself, a fault shows within a quarter of an hour.
+            policy.testInterval = .seconds(860)
+            policy.testJitter = 0.95...1
+            policy.isTestedByOneEnd = true
+            policy.lostHandshakes = 4
+            policy.measuresLoss = false
+            policy.measurementFactor = 8
+        case .resting:
+            policy = PathUse.quiet.policy
+            policy.permittedPaths = .relayed
+        case .active:
+            policy.isOnDemand = true
+            policy.permittedPaths = .directOrContact
+            policy.proofExpires = false
+            policy.wakeUpTime = .seconds(3)
+            policy.searchPause.working = .seconds(3_600)
+            // Longer than the silence after which the path becomes idle, which the probes would otherwise prevent.
+            policy.testInterval = .seconds(600)
+            policy.maxTestRetries = 2
+            policy.maxRelayBackoff = .seconds(60)
+            policy.measurementLifetime = .seconds(6 * 3_600)
+        case .idle:
+            policy = PathUse.active.policy
+            policy.isKeptUp = false
+            policy.permittedPaths = .lan
+        }
+        return policy
+    }
+}
+
+/// How much a node does for a peer's path. The defaults are those of a steady path.
+package struct PathPolicy: Sendable {
+    package enum PermittedPaths: Sendable {
+        case any
+        case relayed
+        /// The only relay is the contact of the metered end.
+        case directOrContact
+        case lan
+    }
+
+    /// Whether the path begins without a session each time that it wakes, and any test keeps it from becoming idle.
+    /// So it is not tested after every change, and an operator's test needs a permit.
+    package var isOnDemand = false
+
+    // MARK: Pings and keepalives
+
+    /// Whether the path gets keepalives, checks and searches beyond the LAN.
+    package var isKeptUp = true
+    /// Whether the failure detector skips the peer's turn, and takes the word of its guardians.
+    package var isLeftToGuardians = false
+    /// Whether a proof ends unless the failure detector's pings renew it.
+    package var proofExpires = true
+    /// The shortest wait for an answer if no packet has just passed. A modem needs a second or two to wake up.
+    package var wakeUpTime = Duration.zero
+
+    // MARK: Searches
+
+    /// The paths that are probed, and that a proof may choose.
+    package var permittedPaths = PermittedPaths.any
+    /// Whether a check also probes another path on which the peer was heard. On a quiet path that datagram may be the
+    /// offer of a rest, which a probe would end at once.
+    package var probesRivals = true
+    /// The longest pause between two searches, while the path in use works and while it does not. It grows in a large
+    /// cluster.
+    package var searchPause = (working: Duration.seconds(60), lost: Duration.seconds(60))
+
+    // MARK: Tests
+
+    /// Between two tests of a working path. Nil if it follows from the number of peers.
+    package var testInterval: Duration?
+    /// The range of the random factor of that interval.
+    package var testJitter = 0.8...1.0
+    /// Whether the peer's test postpones this node's.
+    package var isTestedByOneEnd = false
+    /// How many lost handshakes a test outlasts.
+    package var lostHandshakes = 1
+    /// How often a test without an answer is repeated before it waits for a whole interval. Nil if there is no limit.
+    package var maxTestRetries: Int?
+    /// Failed relays are tried again until their backoff exceeds this. Nil if there is no limit.
+    package var maxRelayBackoff: Duration?
+
+    // MARK: Measurements
+
+    /// Whether a missed probe, or an earlier doubt, starts a measurement of the loss.
+    package var measuresLoss = true
+    /// How many times longer than usual the pause between two measurements of the MTU is.
+    package var measurementFactor = 1
+    /// How long a measured MTU holds, also across idle times. Nil if each change of the path ends it.
+    package var measurementLifetime: Duration?
+}

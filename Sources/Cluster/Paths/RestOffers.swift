@@ -1,0 +1,45 @@
+internal import Addressing
+internal import LeaseLedger
+
+/// Decides when a node offers a peer to let their quiet path *rest*: to lead it through a relay, so that the two routers
+/// need no mapping for the pair.
+///
+/// The offer is a probe through the relay. The peer answers only if it agrees, and makes the same offer.
+struct RestOffers: Sendable {
+    /// The offers to each peer since its path became quiet.
+    private var offers: [NodeID: (count: Int, sentAt: Instant)] = [:]
+
+    /// Up to so many machines behind NAT, a mapping to each costs little. It keeps their paths direct, also while feltd
+    /// is stopped.
+    static let maxMappings = 12
+    /// So that one relay's failure stops no new call.
+    static let minRelays = 2
+    private static let pauses = Backoff(first: .seconds(10), limit: .seconds(3_600))
+    private static let offersAtOnce = 16
+    /// An offer that arrives within this time after the own one may be the answer to that.
+    private static let crossingTime = RoundTrip.limit * 2
+
+    /// The peers whose turn it is for an offer. One that declines gets it ever less often.
+    func due(among quiet: [NodeID], at now: Instant, where mayRest: (NodeID) -> Bool) -> [NodeID] {
+        let due = quiet.filter { node in
+            guard let last = offers[node] else { return true }
+            return now - last.sentAt >= Self.pauses.delay(after: last.count - 1)
+        }
+        return Array(due.sorted().filter(mayRest).prefix(Self.offersAtOnce))
+    }
+
+    /// Whether the peer's offer calls for one in return.
+    func owesOffer(to node: NodeID, at now: Instant) -> Bool {
+        guard let last = offers[node] else { return true }
+        return now - last.sentAt >= Self.crossingTime
+    }
+
+    /// - Returns: how many offers came before this one.
+    mutating func countOffer(to node: NodeID, at now: Instant) -> Int {
+        let earlier = offers[node]?.count ?? 0
+        offers[node] = (count: earlier + 1, sentAt: now)
+        return earlier
+    }
+
+    mutating func remove(_ node: NodeID) { offers[node] = nil }
+}

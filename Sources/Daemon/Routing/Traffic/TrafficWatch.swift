@@ -1,0 +1,219 @@
+internal import Addressing
+internal import DataPath
+internal import LeaseLedger
+
+/// Reads WireGuard's counters, and decides each path's `PathActivity`.
+///
+/// A path through NAT becomes quiet when it has been unused and unchanged for three minutes, and any packet or change
+/// ends that. A path on demand is woken by its first packet, which passes through feltd. Later ones do not, so their
+/// end shows only in the counters. While containers use a path of either kind, a `Flow` looks for signs of trouble.
+struct TrafficWatch: Sendable {
+    /// What the watch is told of a path.
+    struct Target {
+        var use = PathUse.steady
+        /// Where the peer is probed. Nil unless its path may become quiet.
+        var probeAddress: AnyIPAddress?
+    }
+
+    enum Effect: Equatable {
+        case readCounters
+        /// A path has another activity, or another packet has woken it.
+        case activity(PathActivity, of: NodeID)
+        /// Follows `activity` if the path was quiet.
+        case quietEnded(NodeID)
+        case sign(Flow.Sign, on: NodeID)
+    }
+
+    private struct Peer {
+        var activity = PathActivity.ordinary
+        var isOnDemand = false
+        /// Nil unless the path may become quiet.
+        var filter: TrafficFilter?
+        /// When that path was last used or changed.
+        var activeAt = Instant.zero
+        /// Since when the path has been idle, and what had arrived at the last reading. Nil unless it is idle.
+        var idle: (since: Instant, received: UInt64?)?
+        /// Nil unless containers use the path.
+        var flow: Flow?
+
+        var isWatched: Bool { isOnDemand || filter != nil || flow != nil }
+
+        /// Whether packets may pass the idle path without passing through feltd. The kernel may still have the direct
+        /// endpoint, after a restart or because the peer has sent from there. That ends when the peer's path is idle too.
+        func mayBypassRelay(_ now: Instant) -> Bool {
+            guard let idle else { return false }
+            return now - idle.since < TrafficWatch.unusedTime
+        }
+    }
+
+    private var peers: [NodeID: Peer] = [:]
+    /// By the address at which they are probed.
+    private var owners: [AnyIPAddress: NodeID] = [:]
+    private var effects: [Effect] = []
+    private(set) var nextDeadline: Instant?
+
+    /// After so long without containers' packets, a path is quiet or idle.
+    private static let unusedTime = Duration.seconds(180)
+    /// While no path has a flow.
+    private static let readInterval = Duration.seconds(2)
+
+    /// The policy for the tests of a path. It becomes that of a path on demand only together with the tests' targets.
+    func policy(for node: NodeID) -> PathPolicy {
+        guard let peer = peers[node] else { return PathUse.steady.policy }
+        return PathUse(peer.activity, isOnDemand: peer.isOnDemand).policy
+    }
+
+    // MARK: Inputs
+
+    /// - Parameter targets: the peers in the scope. Those outside it stay.
+    mutating func watch(_ targets: [NodeID: Target], among scope: PeerScope = .all, at now: Instant) -> [Effect] {
+        for node in (scope.nodes ?? Set(peers.keys).union(targets.keys)).sorted() {
+            update(node, to: targets[node] ?? Target(), now)
+        }
+        owners = owners.filter { !scope.contains($0.value) }
+        owners.merge(
+            targets.compactMap { node, target in target.probeAddress.map { ($0, node) } }, uniquingKeysWith: min)
+        if peers.values.contains(where: { $0.filter != nil }) { nextDeadline = nextDeadline ?? now }
+        return takeEffects()
+    }
+
+    /// A packet has passed through feltd on an idle path, or a test is about to.
+    mutating func notePacket(of node: NodeID, at now: Instant) -> [Effect] {
+        wake(node, now)
+        return takeEffects()
+    }
+
+    mutating func noteChange(of node: NodeID, at now: Instant) -> [Effect] {
+        endQuiet(of: node, now)
+        return takeEffects()
+    }
+
+    mutating func noteProbe(of node: NodeID, at now: Instant) { peers[node]?.filter?.noteReceivedProbe(at: now) }
+
+    mutating func noteProbe(to address: AnyIPAddress, at now: Instant) {
+        if let node = owners[address] { peers[node]?.filter?.noteSentProbe(at: now) }
+    }
+
+    mutating func noteTest(by node: NodeID) { peers[node]?.flow?.notePeersTest() }
+
+    mutating func advance(_ now: Instant) -> [Effect] {
+        var interval = peers.values.compactMap { $0.flow?.readInterval(at: now) }.min()
+        if interval == nil, peers.values.contains(where: { $0.filter != nil || $0.mayBypassRelay(now) }) {
+            interval = Self.readInterval
+        }
+        nextDeadline = interval.map { now + $0 }
+        return interval == nil ? [] : [.readCounters]
+    }
+
+    /// Takes a reading of the counters.
+    /// - Parameters:
+    ///   - isTesting: whether a probe awaits its answer. It may still wait for a handshake, and is counted only then.
+    ///   - outcome: that of the path's last test.
+    ///   - isHeld: whether a path must not become idle, because nothing could wake it again.
+    mutating func read(
+        _ countersOf: (NodeID) -> TrafficCounters?, at now: Instant, isTesting: (NodeID) -> Bool = { _ in false },
+        outcome: (NodeID) -> ProbeOutcome? = { _ in nil }, roundTrip: (NodeID) -> RoundTrip = { _ in RoundTrip() },
+        isHeld: (NodeID) -> Bool = { _ in false }
+    ) -> [Effect] {
+        for node in nodes(where: { $0.filter != nil }) {
+            readQuiet(of: node, countersOf(node), isTesting: isTesting(node), outcome(node), now)
+        }
+        for node in nodes(where: { $0.flow == nil && $0.mayBypassRelay(now) }) {
+            if let counters = countersOf(node) { readIdle(node, received: counters.received, now) }
+        }
+        for node in nodes(where: { $0.flow != nil }) {
+            readFlow(of: node, countersOf(node) ?? TrafficCounters(), roundTrip(node), isHeld: isHeld(node), now)
+        }
+        return takeEffects()
+    }
+
+    // MARK: Each path
+
+    private func nodes(where isIncluded: (Peer) -> Bool) -> [NodeID] {
+        peers.compactMap { isIncluded($0.value) ? $0.key : nil }.sorted()
+    }
+
+    private mutating func takeEffects() -> [Effect] {
+        defer { effects = [] }
+        return effects
+    }
+
+    private mutating func update(_ node: NodeID, to target: Target, _ now: Instant) {
+        if target.probeAddress == nil { endQuiet(of: node, now) }
+        var peer = peers[node] ?? Peer()
+        peer.isOnDemand = target.use.policy.isOnDemand
+        if target.probeAddress == nil {
+            peer.filter = nil
+        } else if peer.filter == nil {
+            peer.filter = TrafficFilter()
+            peer.activeAt = now
+        }
+        if target.use != .idle {
+            peer.idle = nil
+        } else if peer.idle == nil {
+            peer.idle = (since: now, received: nil)
+            nextDeadline = nextDeadline ?? now
+        }
+        peers[node] = peer.isWatched ? peer : nil
+    }
+
+    private mutating func setActivity(_ activity: PathActivity, of node: NodeID) {
+        peers[node]?.activity = activity
+        effects.append(.activity(activity, of: node))
+    }
+
+    private mutating func endQuiet(of node: NodeID, _ now: Instant) {
+        peers[node]?.activeAt = now
+        guard peers[node]?.activity == .quiet else { return }
+        setActivity(.ordinary, of: node)
+        effects.append(.quietEnded(node))
+    }
+
+    private mutating func wake(_ node: NodeID, _ now: Instant) {
+        if peers[node]?.activity == .quiet { endQuiet(of: node, now) }
+        var flow = peers[node]?.flow ?? Flow(at: now)
+        flow.notePacket(at: now)
+        peers[node, default: Peer()].flow = flow
+        nextDeadline = nextDeadline ?? now + flow.readInterval(at: now)
+        setActivity(.woken, of: node)
+    }
+
+    private mutating func readQuiet(
+        of node: NodeID, _ counters: TrafficCounters?, isTesting: Bool, _ outcome: ProbeOutcome?, _ now: Instant
+    ) {
+        guard let peer = peers[node] else { return }
+        let wasUsed = peers[node]?.filter?.read(counters, at: now) == true
+        if wasUsed, !isTesting {
+            if peer.flow == nil { peers[node]?.flow = Flow(since: peer.filter?.counters, at: now) }
+            return endQuiet(of: node, now)
+        }
+        guard let outcome else { return }
+        if !outcome.hasPassed {
+            endQuiet(of: node, now)
+        } else if peer.activity != .quiet, now - peer.activeAt >= Self.unusedTime {
+            setActivity(.quiet, of: node)
+        }
+    }
+
+    private mutating func readIdle(_ node: NodeID, received: UInt64, _ now: Instant) {
+        if let previous = peers[node]?.idle?.received, received > previous &+ TrafficCounters.keepalive {
+            peers[node]?.idle = nil
+            wake(node, now)
+        } else {
+            peers[node]?.idle?.received = received
+        }
+    }
+
+    /// Only what arrives keeps a flow going. Otherwise the probes of a dead path would.
+    private mutating func readFlow(
+        of node: NodeID, _ counters: TrafficCounters, _ roundTrip: RoundTrip, isHeld: Bool, _ now: Instant
+    ) {
+        guard var flow = peers[node]?.flow else { return }
+        effects += flow.read(counters, roundTrip, at: now).map { Effect.sign($0, on: node) }
+        peers[node]?.flow = flow
+        guard now - flow.receivedAt >= Self.unusedTime, !isHeld else { return }
+        peers[node]?.flow = nil
+        if peers[node]?.activity == .woken { setActivity(.ordinary, of: node) }
+        if peers[node]?.isWatched == false { peers[node] = nil }
+    }
+}

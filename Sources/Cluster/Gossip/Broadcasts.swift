@@ -20,6 +20,9 @@ struct Broadcasts: Sendable {
         }
     }
 
+    /// The bodies of datagrams for one member.
+    typealias Delivery = (bodies: ArraySlice<ByteWriter>, target: NodeID)
+
     private let timing: GossipTiming
     private var queue = UpdateQueue()
     /// Counts records and revocations.
@@ -31,6 +34,8 @@ struct Broadcasts: Sendable {
     private static let piggybacked = 6
     private static let eagerBatch = 12
     private static let roundBatch = 20
+    /// The most datagrams that one member gets at once.
+    private static let maxDatagrams = 4
     /// The fewest members that each update of a flood is sent to.
     private static let floodFanout = 2
     /// With more updates waiting than this, liveness updates are sent fewer times, too.
@@ -86,7 +91,7 @@ struct Broadcasts: Sendable {
         }
     }
 
-    mutating func countSent(_ update: Update, members: Int) {
+    private mutating func countSent(_ update: Update, members: Int) {
         queue.countSent(update, limit: transmissions(of: update, members: members))
     }
 
@@ -96,29 +101,38 @@ struct Broadcasts: Sendable {
         return rate.isFlood && !isEmpty
     }
 
-    /// New updates, and the number of members to send them to. Nil if none is due.
-    mutating func nextNew(
-        _ now: Instant, members: Int, using random: inout SplitMix64
-    ) -> (updates: [Update], fanout: Int)? {
-        guard queue.hasFresh, nextEager <= now else { return nil }
-        nextEager = now + timing.eagerPace
-        let round = now + random.jittered(timing.firstRound)
-        nextRound = min(nextRound ?? round, round)
-        return (queue.removeFresh(Self.eagerBatch), rate.isFlood ? Self.floodFanout : eagerFanout(members))
+    /// What is due now: new updates, and the next round of the others.
+    mutating func takeDue(
+        members: Int, _ ledger: LeaseLedger?, _ detector: inout FailureDetector, _ now: Instant,
+        using random: inout SplitMix64
+    ) -> [Delivery] {
+        var deliveries: [Delivery] = []
+        if queue.hasFresh, nextEager <= now {
+            nextEager = now + timing.eagerPace
+            let round = now + random.jittered(timing.firstRound)
+            nextRound = min(nextRound ?? round, round)
+            let updates = queue.removeFresh(Self.eagerBatch)
+            let bodies = Self.pack(updates, ledger, detector)
+            for target in detector.randomLive(rate.isFlood ? Self.floodFanout : eagerFanout(members)) {
+                for update in updates { countSent(update, members: members) }
+                deliveries.append((bodies, target))
+            }
+        }
+        guard !isEmpty, let round = nextRound, round <= now else { return deliveries }
+        for target in detector.randomLive(members > 0 ? timing.fanout - 1 : 0) {
+            let updates = queue.leastSent(Self.roundBatch)
+            for update in updates { countSent(update, members: members) }
+            deliveries.append((Self.pack(updates, ledger, detector), target))
+        }
+        let isYoung = members > 0 && queue.fewestTimes <= 2 * timing.fanout
+        nextRound = now + random.jittered(isYoung ? timing.firstRound * 2 : timing.laterRound)
+        return deliveries
     }
 
-    func isRoundDue(_ now: Instant) -> Bool { !isEmpty && nextRound.map { $0 <= now } ?? false }
-
-    /// The updates for one member in a round.
-    mutating func nextForRound(members: Int) -> [Update] {
-        let batch = queue.leastSent(Self.roundBatch)
-        for update in batch { countSent(update, members: members) }
-        return batch
-    }
-
-    mutating func planRound(_ now: Instant, members: Int, using random: inout SplitMix64) {
-        let isYoung = queue.fewestTimes <= 2 * timing.fanout
-        nextRound = now + random.jittered(isYoung && members > 0 ? timing.firstRound * 2 : timing.laterRound)
+    private static func pack(_ updates: [Update], _ ledger: LeaseLedger?, _ detector: FailureDetector) -> ArraySlice<
+        ByteWriter
+    > {
+        DatagramWriter.pack(updates.compactMap { GossipMessage($0, ledger, detector) }).prefix(maxDatagrams)
     }
 
     /// How often this node sends an update. It grows with the logarithm of the cluster's size, but a small cluster

@@ -1,3 +1,4 @@
+internal import Access
 package import Addressing
 package import LeaseLedger
 
@@ -132,6 +133,25 @@ struct CommandRelay: Sendable {
         var signed = SignedCommand(command: command, dryRun: dryRun, number: number, instance: instance)
         signed.signature = signer.sign(signed.signedBytes(for: target.nodeID))
         return .signedCommand(signed)
+    }
+
+    /// The request in a message. Nil if it is meant for another instance of this node, or if it is a command in a managed
+    /// cluster that the admin has not signed.
+    static func request(
+        in message: GossipMessage, from sender: NodeID, to identity: LeaseLedger.Identity, _ access: AccessKeeper?
+    ) -> (request: PeerRequest, number: UInt64)? {
+        switch message {
+        case .request(let request, let number, let instance):
+            if case .command = request, access?.isManaged == true { return nil }
+            return instance == identity.runNonce ? (request, number) : nil
+        case .signedCommand(let signed):
+            let bytes = signed.signedBytes(for: identity.nodeID)
+            guard access?.isFromAdmin(bytes, signature: signed.signature, sender: sender) == true,
+                signed.instance == identity.runNonce
+            else { return nil }
+            return (PeerRequest.command(signed.command, dryRun: signed.dryRun), signed.number)
+        default: return nil
+        }
     }
 
     /// The peers whose requests `advance` is about to give up.

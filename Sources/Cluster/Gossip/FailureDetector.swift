@@ -84,7 +84,8 @@ struct FailureDetector: Sendable {
         /// Broadcast the liveness of this member or of the node itself.
         case spread(NodeID)
         case joined(NodeID, Liveness)
-        case changed(NodeID, from: Liveness, to: Liveness, wasAssumed: Bool)
+        /// `affectsLeases`: whether the member has become live or gone down, or an assumption about that has ended.
+        case changed(NodeID, from: Liveness, to: Liveness, affectsLeases: Bool)
         /// This node has a new incarnation.
         case raised(UInt64)
     }
@@ -605,7 +606,10 @@ struct FailureDetector: Sendable {
         if spreads { effects.append(.spread(subject)) }
         if liveness == .suspect { counters[.suspicions, default: 0] += 1 }
         guard previous != liveness || wasAssumed else { return }
-        effects.append(.changed(subject, from: previous, to: liveness, wasAssumed: wasAssumed))
+        // A member that was only assumed to be live and is now suspected stays live.
+        let endsAssumption = wasAssumed && liveness != .suspect
+        let affectsLeases = previous.isLive != liveness.isLive || endsAssumption
+        effects.append(.changed(subject, from: previous, to: liveness, affectsLeases: affectsLeases))
         if liveness.isLive, !previous.isLive, !wasAssumed { reprobeDownMembers(now) }
     }
 

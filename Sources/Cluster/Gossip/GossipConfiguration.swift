@@ -66,6 +66,8 @@ package struct GossipConfiguration: Sendable {
         self.joinTimeout = joinTimeout
         self.randomSeed = randomSeed
     }
+
+    func memberLimit(subnets: Int) -> Int { maxMembers ?? max(4_096, 2 * subnets) }
 }
 
 /// Whether a node without stored network settings may choose them.

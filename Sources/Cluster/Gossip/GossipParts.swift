@@ -3,10 +3,11 @@ internal import Addressing
 internal import LeaseLedger
 internal import Paths
 
-/// The state behind a `Gossip`. It only connects its parts, which own the state and make the decisions:
+/// The state behind a `Gossip`. It passes each input, message and effect to the parts that it concerns, and fixes their
+/// order. The parts own the state and the rules:
 ///
-/// - `Inbox` decodes datagrams and decides which count, `RecordVerifier` checks their records, and `DatagramWriter`
-///   encodes the datagrams that leave.
+/// - `Inbox` decodes datagrams and decides which count, `RecordVerifier` decides which records are merged, and
+///   `DatagramWriter` encodes the datagrams that leave.
 /// - `FailureDetector` knows the members, `PathTable` finds paths to them, and `Joiner` finds the cluster.
 /// - `LeaseLedger` decides who owns which subnet, `Broadcasts` spreads updates, and `TableSync` compares whole tables.
 /// - `CommandRelay` asks single peers, and `DocumentExchange` spreads signed documents.
@@ -154,7 +155,7 @@ struct GossipParts: ~Copyable, Sendable {
         case .invalidatePath(let node):
             feedPaths(.doubted(node), now)
             feedDetector(.doubted, now)
-            if !isWatched(node), node != contact { metered.needContact(isUrgent: true, now) }
+            metered.noteDoubt(about: node, detector, now)
         case .candidates(let endpoints, let node): feedPaths(.named(endpoints, node), now)
         case .avoidPaths(let paths, let node): feedPaths(.avoid(paths, node), now)
         case .activity(let activity, let node):
@@ -200,6 +201,7 @@ struct GossipParts: ~Copyable, Sendable {
         resendUnacknowledgedClaim(now)
         introduceNewcomers(now)
         broadcast(now)
+        checkForMissedUpdates(now)
         if let deadline = exchange.nextDeadline, deadline <= now { feedDocuments(.tick, now) }
         carryOut(metered.sendUpdates(detector, now, using: &random), now)
         sendReports(now)
@@ -301,7 +303,7 @@ struct GossipParts: ~Copyable, Sendable {
         isRunning = false
     }
 
-    /// Otherwise the metered nodes would wait for a contact that has stopped.
+    /// Sends the ban to the metered nodes first, so that they do not wait for a contact that has stopped.
     private mutating func stopAsBanned() {
         if let ban = message(of: .revocation(Revocation(banning: nodeID))) {
             for client in detector.clients { send([ban], to: client, piggyback: false) }
@@ -399,10 +401,9 @@ struct GossipParts: ~Copyable, Sendable {
             broadcasts.add(.liveness(node), now)
             metered.postLiveness(of: node, detector, now)
         case .joined(let node, let liveness): joined(node, liveness, now)
-        case .changed(let node, let former, let liveness, let wasAssumed):
+        case .changed(let node, let former, let liveness, let affectsLeases):
             feedPaths(.liveness(node, isLive: liveness.isLive), now)
-            // A node that was only assumed to be live and is now suspected stays live.
-            if former.isLive != liveness.isLive || wasAssumed && liveness != .suspect {
+            if affectsLeases {
                 feedLedger(.liveness(node, isLive: liveness.isLive), now)
                 effects.append(.peersChanged([node]))
                 resolveTunnelAddress(with: node, now)
@@ -452,7 +453,7 @@ struct GossipParts: ~Copyable, Sendable {
             switch effect {
             case .began(let peer): massStart.startedReading(from: peer)
             case .sendBuckets(let hashes, let peer):
-                // Peers answer members only, and a joiner's record may still be under way.
+                // A joiner adds its record, which may still be under way: peers answer members only.
                 let own = isSynchronised ? nil : ownRecord
                 sendForSync([own, .buckets(hashes)].compactMap(\.self), to: peer, now)
             case .request(let entries, let peer): sendForSync([.want(entries)], to: peer, now)
@@ -550,7 +551,7 @@ struct GossipParts: ~Copyable, Sendable {
             case .save(let state): effects.append(.saveAccess(state))
             case .refused(let reason, let endpoint):
                 effects.append(.refused(reason, by: endpoint))
-                // The metered nodes have no other way to hear of their contact's removal.
+                // Takes leave of the metered nodes, which have no other way to hear of their contact's removal.
                 for client in detector.clients { send([farewell], to: client, piggyback: false) }
             case .report(let reports, let admin): sendAll(reports.map { .knockReport($0) }, to: admin)
             case .waiting(let machine): effects.append(.event(.waiting(machine)))
@@ -558,12 +559,7 @@ struct GossipParts: ~Copyable, Sendable {
             case .move(let node, let subnet):
                 send(.command(.pin(subnet), dryRun: false), number: random.next(), to: node, now)
             case .show: if let shown = access?.shown { feedLedger(.access(shown), now) }
-            case .spread(let toAll):
-                let fanout = RosterOffers.fanout(members: liveCount)
-                for node in toAll ? detector.live : detector.randomLive(fanout) + metered.partners(detector) {
-                    guard let endpoint = paths.destination(of: node)?.endpoint else { continue }
-                    rosterOffers.add(node, at: endpoint, access, ledger, detector)
-                }
+            case .spread(let toAll): rosterOffers.spread(toAll: toAll, access, ledger, &detector, paths, metered)
             case .applied(let former, let source):
                 effects.append(.rosterChanged(former: former))
                 if let authority = access?.authority { feedLedger(.authority(authority), now) }
@@ -573,12 +569,11 @@ struct GossipParts: ~Copyable, Sendable {
     }
 
     private var accessSituation: AccessKeeper.Situation? {
-        ledger.map {
-            AccessKeeper.Situation(
-                table: $0.table, time: clusterTime,
-                isSynchronised: isSynchronised || $0.table.count == 1 && access?.roster?.machines.count == 1,
-                hasMajority: 2 * (detector.aliveCount + 1) > $0.table.count)
-        }
+        guard let table = ledger?.table else { return nil }
+        let isOnlyMachine = table.count == 1 && access?.roster?.machines.count == 1
+        return AccessKeeper.Situation(
+            table: table, time: clusterTime, isSynchronised: isSynchronised || isOnlyMachine,
+            hasMajority: 2 * (detector.aliveCount + 1) > table.count)
     }
 
     // MARK: Datagrams in
@@ -594,7 +589,8 @@ struct GossipParts: ~Copyable, Sendable {
         for (datagram, source) in batch.atDoor where isRunning { receiveAtDoor(datagram, from: source, now) }
     }
 
-    /// Gossip under the door key comes from a machine that has missed the start of the roster, or has an old token.
+    /// Handles a datagram under the door key. If it is plain gossip, its sender is offered the roster: that machine has
+    /// missed the start of the roster, or has an old token.
     private mutating func receiveAtDoor(_ datagram: Datagram, from source: Endpoint, _ now: Instant) {
         guard inbox.admitAtDoor(datagram.header, now) else { return }
         guard case .door(let message) = datagram.messages.first else { return rosterOffers.add(source) }
@@ -659,7 +655,9 @@ struct GossipParts: ~Copyable, Sendable {
             // Its latest record may not have arrived yet. If the datagram carries that, its signature proves it.
             for case .record(let record, let liveness, let incarnation, let lastHeard) in datagram.messages
             where record.nodeID == header.sender {
-                merge(record, liveness, incarnation, lastHeard: lastHeard, from: header.sender, now)
+                merge(
+                    ReceivedRecord(
+                        record, liveness, incarnation: incarnation, lastHeard: lastHeard, from: header.sender), now)
             }
             admission = self.admission(of: header, now)
         }
@@ -729,7 +727,7 @@ struct GossipParts: ~Copyable, Sendable {
         case .roll(let roll): carryOut(metered.receive(roll, from: sender, ledger, detector, now), now)
         case .liveness(let update): hear([update], now)
         case .record(let record, let liveness, let incarnation, let lastHeard):
-            merge(record, liveness, incarnation, lastHeard: lastHeard, from: sender, now)
+            merge(ReceivedRecord(record, liveness, incarnation: incarnation, lastHeard: lastHeard, from: sender), now)
         case .revocation(let revocation): merge(revocation, from: sender, now)
         case .buckets(let hashes):
             massStart.addReader(sender, now)
@@ -765,15 +763,12 @@ struct GossipParts: ~Copyable, Sendable {
             guard let message = message.pathMessage else { break }
             feedPaths(.message(message, by: sender, from: source, isSeed: joiner.isSeed(source.endpoint)), now)
         case .answer(.path(let endpoint), let number): feedPaths(.answered(endpoint, number: number, by: sender), now)
-        case .request(.command, _, _) where isManaged: break
-        case .signedCommand(let signed):
-            let bytes = signed.signedBytes(for: nodeID)
-            guard access?.isFromAdmin(bytes, signature: signed.signature, sender: sender) == true else { break }
-            let request = PeerRequest.command(signed.command, dryRun: signed.dryRun)
-            receive(request, number: signed.number, instance: signed.instance, from: sender, now)
+        case .request, .signedCommand:
+            guard let asked = CommandRelay.request(in: message, from: sender, to: configuration.identity, access) else {
+                break
+            }
+            receive(asked.request, number: asked.number, from: sender, now)
         case .knockReport(let report): feedAccess(.report(report, by: sender), now)
-        case .request(let request, let number, let instance):
-            receive(request, number: number, instance: instance, from: sender, now)
         case .answer(let answer, let number): carryOut(relay.receive(answer, number: number, from: sender), now)
         case .document(let message):
             guard !exchange.agrees(with: message), metered.admit(message, from: sender, detector, now) else { break }
@@ -799,10 +794,7 @@ struct GossipParts: ~Copyable, Sendable {
     }
 
     /// A member asks this node to do something.
-    private mutating func receive(
-        _ request: PeerRequest, number: UInt64, instance: UInt64, from sender: NodeID, _ now: Instant
-    ) {
-        guard instance == configuration.identity.runNonce else { return }
+    private mutating func receive(_ request: PeerRequest, number: UInt64, from sender: NodeID, _ now: Instant) {
         if let table = ledger?.table, let answer = budget.answer(request, number: number, from: sender, table, now) {
             return send([.answer(answer, number: number)], to: sender)
         }
@@ -839,7 +831,7 @@ struct GossipParts: ~Copyable, Sendable {
     private mutating func answerRollCall(_ datagram: Datagram, at source: Destination, _ now: Instant) {
         let sender = datagram.header.sender
         for case .record(let record, let liveness, _, _) in datagram.messages where record.nodeID == sender {
-            merge(record, liveness, 0, lastHeard: 0, from: sender, now)
+            merge(ReceivedRecord(record, liveness, incarnation: 0, lastHeard: 0, from: sender), now)
         }
         receive(.announcement, from: sender, at: source, now)
         feedPaths(.heard(sender, from: source), now)
@@ -916,7 +908,7 @@ struct GossipParts: ~Copyable, Sendable {
     /// In a mass start, tells the nodes that have read this node's table which nodes have joined since.
     private mutating func introduceNewcomers(_ now: Instant) {
         guard let introduction = massStart.nextIntroduction(now) else { return }
-        if massStart.hasJustStarted(now) { for node in introduction.newcomers { broadcasts.drop(.record(node)) } }
+        if introduction.replacesBroadcasts { for node in introduction.newcomers { broadcasts.drop(.record(node)) } }
         let bodies = DatagramWriter.pack(introduction.newcomers.compactMap { message(of: .record($0)) })
         for reader in introduction.readers { send(bodies, to: reader) }
         guard let source = introduction.source else { return }
@@ -925,59 +917,59 @@ struct GossipParts: ~Copyable, Sendable {
 
     // MARK: Records and revocations
 
-    /// Merges a record and the sender's view of its owner. The signature is verified only if the record is new.
-    private mutating func merge(
-        _ record: SignedRecord, _ liveness: Liveness, _ incarnation: UInt64, lastHeard: UInt32, from sender: NodeID,
-        _ now: Instant
-    ) {
-        let node = record.nodeID
-        let isRead = sync.arrived(.record(node, record.version), now)
-        let known = ledger?.table[node]?.version
-        guard ledger?.table.isBanned(node) != true else { return }
-        if known.map({ $0 < record.version }) ?? true {
-            let heard = lastHeard > 0 ? ClusterTime(seconds: lastHeard) : nil
-            let isWanted = ledger?.accepts(record, lastHeard: node == sender ? nil : heard, at: now) ?? false
-            guard isWanted, makeRoom(for: node, from: sender, now) else { return }
-            guard let record = verifier.newestGenuine(record, ledger) else { return }
-            if node != nodeID {
-                sync.noteChange(now)
-                if known == nil { massStart.arrived(record.record, from: sender, now) }
-                if massStart.spreadsWithoutThisNode(node, isNew: known == nil, members: liveCount, now) {
-                    sync.expectMissedUpdates()
-                } else if !isRead {
-                    broadcasts.add(.record(node), now)
-                }
-                feedPaths(.record(record.record), now)
-                feedDetector(.record(record.record, liveness, incarnation: incarnation), now)
-                if known == nil { showPath(to: node, now) }
-                if known == nil, massStart.isUnderWay(now) { feedDetector(.massStart, now) }
-                metered.noteRecord(record.record, after: ledger?.table[node]?.record, now)
-                metered.post(.update(.record(node)), from: sender, detector, now)
+    /// Merges a record and the sender's view of its owner.
+    private mutating func merge(_ received: ReceivedRecord, _ now: Instant) {
+        let node = received.record.nodeID
+        let isRead = sync.arrived(.record(node, received.record.version), now)
+        switch RecordVerifier.novelty(of: received, ledger, now) {
+        case .refused: return
+        case .newer:
+            guard makeRoom(for: received, now), let record = verifier.newestGenuine(received.record, ledger) else {
+                return
             }
-            feedLedger(.record(record, lastHeard: incarnation == 0 || !liveness.isLive ? heard : nil), now)
-        } else if known == record.version {
-            broadcasts.heardAgain(.record(node), members: audience)
+            if node != nodeID { notePeerRecord(record.record, received, isRead: isRead, now) }
+            feedLedger(.record(record, lastHeard: received.absentSince), now)
+        case .same: broadcasts.heardAgain(.record(node), members: audience)
+        case .older: break
         }
-        if incarnation > 0 {
-            hear([LivenessUpdate(nodeID: node, incarnation: incarnation, liveness: liveness, accuser: sender)], now)
+        if let rumour = received.rumour { hear([rumour], now) }
+    }
+
+    /// Tells the parts of a peer's new record, before the ledger has it.
+    /// - Parameter isRead: whether an exchange of tables has fetched it, so that the other members have it.
+    private mutating func notePeerRecord(_ record: NodeRecord, _ received: ReceivedRecord, isRead: Bool, _ now: Instant)
+    {
+        let node = record.nodeID
+        let previous = ledger?.table[node]?.record
+        let isNew = previous == nil
+        sync.noteChange(now)
+        if isNew { massStart.arrived(record, from: received.sender, now) }
+        if massStart.spreadsWithoutThisNode(node, isNew: isNew, members: liveCount, now) {
+            sync.expectMissedUpdates()
+        } else if !isRead {
+            broadcasts.add(.record(node), now)
         }
+        feedPaths(.record(record), now)
+        feedDetector(.record(record, received.liveness, incarnation: received.incarnation), now)
+        if isNew { showPath(to: node, now) }
+        if isNew, massStart.isUnderWay(now) { feedDetector(.massStart, now) }
+        metered.noteRecord(record, after: previous, now)
+        metered.post(.update(.record(node)), from: received.sender, detector, now)
     }
 
     private mutating func merge(_ revocation: SignedRevocation, from sender: NodeID, _ now: Instant) {
         let isRead = sync.arrived(.revocation(revocation.revocation), now)
-        guard ledger?.accepts(revocation, at: now) == true, verifier.isGenuine(revocation) else { return }
+        guard verifier.admits(revocation, ledger, now) else { return }
         sync.noteChange(now)
         if !isRead { broadcasts.add(.revocation(revocation.revocation), now) }
         metered.post(.update(.revocation(revocation.revocation)), from: sender, detector, now)
         feedLedger(.revocation(revocation), now)
     }
 
-    private var maxMembers: Int {
-        configuration.maxMembers ?? max(4_096, 2 * (ledger?.pool.count ?? 0))
-    }
-
-    private mutating func makeRoom(for node: NodeID, from sender: NodeID, _ now: Instant) -> Bool {
-        switch detector.room(for: node, isFirstHand: node == sender, limit: maxMembers, at: now) {
+    private mutating func makeRoom(for received: ReceivedRecord, _ now: Instant) -> Bool {
+        let node = received.record.nodeID
+        let limit = configuration.memberLimit(subnets: ledger?.pool.count ?? 0)
+        switch detector.room(for: node, isFirstHand: received.isFirstHand, limit: limit, at: now) {
         case .free: return true
         case .afterEvicting(let evicted):
             feedLedger(.evicted(evicted), now)
@@ -1051,25 +1043,14 @@ struct GossipParts: ~Copyable, Sendable {
 
     // MARK: Datagrams out
 
-    /// Sends new updates to a few members at once, or in batches during a flood. Repeats the others in rounds until
-    /// each was sent often enough.
     private mutating func broadcast(_ now: Instant) {
         if broadcasts.isFlooded(now) { sync.expectMissedUpdates() }
-        if let new = broadcasts.nextNew(now, members: audience, using: &random) {
-            let bodies = DatagramWriter.pack(new.updates.compactMap { message(of: $0) }).prefix(4)
-            for target in detector.randomLive(new.fanout) {
-                send(bodies, to: target)
-                for update in new.updates { broadcasts.countSent(update, members: audience) }
-            }
-        }
-        if broadcasts.isRoundDue(now) {
-            let targets = audience > 0 ? detector.randomLive(configuration.timing.fanout - 1) : []
-            for target in targets {
-                let updates = broadcasts.nextForRound(members: audience)
-                sendAll(updates.compactMap { message(of: $0) }, to: target, limit: 4)
-            }
-            broadcasts.planRound(now, members: audience, using: &random)
-        }
+        let deliveries = broadcasts.takeDue(members: audience, ledger, &detector, now, using: &random)
+        for (bodies, target) in deliveries { send(bodies, to: target) }
+    }
+
+    /// Compares the table with a random member's, once the broadcasts of a flood are over.
+    private mutating func checkForMissedUpdates(_ now: Instant) {
         guard broadcasts.isEmpty, let table = ledger?.table,
             sync.isCheckDue(massStartState(now), now, using: &random), let peer = detector.randomLive(1).first
         else { return }

@@ -35,7 +35,7 @@ struct MassStart: Sendable {
 
     mutating func start(_ now: Instant) { startedAt = now }
 
-    func hasJustStarted(_ now: Instant) -> Bool { now - startedAt < Self.startPhase }
+    private func hasJustStarted(_ now: Instant) -> Bool { now - startedAt < Self.startPhase }
 
     private var hasManyNewcomers: Bool { arrivals.level > Self.fewNewcomers }
 
@@ -59,7 +59,8 @@ struct MassStart: Sendable {
 
     /// Whether a record reaches the nodes that need it without being passed on by this one.
     func spreadsWithoutThisNode(_ node: NodeID, isNew: Bool, members: Int, _ now: Instant) -> Bool {
-        isUnderWay(now) && (isNew || newcomers.contains(node) && members <= LeaseLedger.maxAcknowledgers)
+        let announcesItself = newcomers.contains(node) && members <= LeaseLedger.maxAcknowledgers
+        return isUnderWay(now) && (isNew || announcesItself)
     }
 
     /// The record of an unknown node has arrived.
@@ -97,6 +98,8 @@ struct MassStart: Sendable {
         /// The peer whose table this node has read. It gets only the newcomers that it does not know.
         var source: NodeID?
         var forSource: [NodeID]
+        /// Whether the newcomers' records are no longer broadcast. A node that has been up for longer does both.
+        var replacesBroadcasts: Bool
     }
 
     /// The next introduction of newcomers, if one is due.
@@ -109,7 +112,7 @@ struct MassStart: Sendable {
         nextDeadline = pending.isEmpty ? nil : now + Self.pace
         return Introduction(
             newcomers: next.map(\.node), readers: readers.keys.filter { $0 != source }.sorted(), source: source,
-            forSource: next.filter { !$0.isFromSource }.map(\.node))
+            forSource: next.filter { !$0.isFromSource }.map(\.node), replacesBroadcasts: hasJustStarted(now))
     }
 
     /// Removes all state of a node.

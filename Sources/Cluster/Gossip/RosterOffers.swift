@@ -8,9 +8,6 @@ internal import Paths
 struct RosterOffers: Sendable {
     private var endpoints: [Endpoint] = []
 
-    /// How many members a new roster is offered to.
-    static func fanout(members: Int) -> Int { 4 + Int.bitWidth - members.leadingZeroBitCount }
-
     mutating func add(_ endpoint: Endpoint) { endpoints.append(endpoint) }
 
     /// Adds a member's endpoint, unless the member is alive and its record shows this node's roster.
@@ -20,6 +17,19 @@ struct RosterOffers: Sendable {
     ) {
         let isHeardAlive = detector.members[node].map { $0.liveness == .alive && !$0.isAssumed } ?? false
         if !isHeardAlive || ledger?.table[node]?.record.access?.stamp != access?.signed?.stamp { add(endpoint) }
+    }
+
+    /// Adds the members that are offered a new roster: all live ones, or a few and those across a metered uplink.
+    mutating func spread(
+        toAll: Bool, _ access: AccessKeeper?, _ ledger: LeaseLedger?, _ detector: inout FailureDetector,
+        _ paths: PathTable, _ metered: MeteredLinks
+    ) {
+        let fanout = 4 + Int.bitWidth - (ledger?.live.count ?? 0).leadingZeroBitCount
+        let nodes = toAll ? detector.live : detector.randomLive(fanout) + metered.partners(detector)
+        for node in nodes {
+            guard let endpoint = paths.destination(of: node)?.endpoint else { continue }
+            add(node, at: endpoint, access, ledger, detector)
+        }
     }
 
     /// A datagram that begins with this message is being sent.

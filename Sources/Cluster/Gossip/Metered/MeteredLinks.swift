@@ -53,7 +53,12 @@ struct MeteredLinks: Sendable {
     // MARK: The contact
 
     /// Containers or a search need the contact now.
-    mutating func needContact(isUrgent: Bool = false, _ now: Instant) { checkIns?.reschedule(isUrgent: isUrgent, now) }
+    mutating func needContact(_ now: Instant) { checkIns?.reschedule(isUrgent: false, now) }
+
+    /// Calls the contact soon if containers' packets do not arrive beyond the uplink. Its answer reveals a new address.
+    mutating func noteDoubt(about node: NodeID, _ detector: FailureDetector, _ now: Instant) {
+        if detector.members[node]?.isWatched == false, node != contact { checkIns?.reschedule(isUrgent: true, now) }
+    }
 
     /// A member's datagram has arrived, and the failure detector does not know that yet.
     mutating func heard(_ node: NodeID, _ detector: FailureDetector, _ now: Instant) {

@@ -1,5 +1,5 @@
-package import Addressing
-package import LeaseLedger
+internal import Addressing
+internal import LeaseLedger
 internal import Paths
 
 /// Knows the members and which of them are alive: SWIM's failure detector (Das, Gupta and Motivala, 2002) with
@@ -151,16 +151,7 @@ struct FailureDetector: Sendable {
     /// The other members, in no particular order.
     private var down: [NodeID] = []
     private var nextReconnect: Instant?
-    private var contacts: [NodeID] = []
-    private var nextContacts: Instant?
-    /// Members to contact from `reprobeDue` on.
-    private var unasked: [NodeID] = []
-    private var reprobeDue = Instant.zero
-    /// How many more times to contact the members from the store that were not heard yet.
-    private var reprobesLeft = 6
-    /// The same for all suspect and down members, after one came back, and the earliest time for the next series.
-    private var doubtReprobesLeft = 0
-    private var mayAskDoubtful = Instant.zero
+    private var contacts = ContactQueue()
 
     /// Collected while an input is handled.
     private var effects: [Effect] = []
@@ -170,21 +161,16 @@ struct FailureDetector: Sendable {
     /// The most pings on behalf of others or to check a rumour. The node's own probes are few.
     static let maxPings = 1_024
     private static let maxProbes = 16
-    static let maxContacts = 4_096
     /// Each update goes to each of them. Further ones find it with their next check-in.
     private static let maxClients = 512
     /// Routers remember a connection for at least 30 seconds.
     private static let keepaliveInterval = Duration.seconds(20)
-    private static let contactsAtOnce = 8
-    private static let contactInterval = Duration.milliseconds(20)
     /// A member that returns calls by itself. So a guarded node takes only one in so many turns to contact a member that
     /// has been down for long.
     private static let guardedContactShare = 12
     private static let longAbsence = Duration.seconds(180)
     private static let viewLength = 48
     private static let viewPause = Duration.seconds(2)
-    /// The pause between two series of re-probes, in case many members are gone for good and one flaps.
-    private static let reprobePause = Duration.seconds(30)
     /// An unhealthy node waits at most this many times longer before it declares a member unreachable: every suspicion
     /// must end.
     private static let longestSuspicionFactor = 3
@@ -259,7 +245,7 @@ struct FailureDetector: Sendable {
         case .tick: break
         }
         advance(now)
-        assert(pings.count <= Self.maxPings + Self.maxProbes && contacts.count <= Self.maxContacts)
+        assert(pings.count <= Self.maxPings + Self.maxProbes)
         defer { effects = [] }
         return effects
     }
@@ -279,9 +265,8 @@ struct FailureDetector: Sendable {
     /// The latest time for the next `handle(.tick)`. Nil if only another input can change anything.
     var nextDeadline: Instant? {
         [
-            nextProbe, probes.lazy.map(\.nextStep).min(), nextReconnect, nextContacts, nextKeepalive,
-            suspicions.earliestDeadline,
-            pings.earliestDeadline, nextReview, guardians.nextDeadline,
+            nextProbe, probes.lazy.map(\.nextStep).min(), nextReconnect, contacts.nextDeadline, nextKeepalive,
+            suspicions.earliestDeadline, pings.earliestDeadline, nextReview, guardians.nextDeadline,
         ].lazy.compactMap { $0 }.min()
     }
 
@@ -293,8 +278,7 @@ struct FailureDetector: Sendable {
         suspicions[subject] = nil
         accusers[subject] = nil
         guardians.remove(subject)
-        contacts.removeAll { $0 == subject }
-        unasked.removeAll { $0 == subject }
+        contacts.remove(subject)
         pings = pings.filter { $0.value.target != subject }
         probes.removeAll { $0.target == subject }
     }
@@ -317,7 +301,8 @@ struct FailureDetector: Sendable {
     /// For a `Roll`.
     func state(of subject: NodeID) -> Roll.State {
         guard let member = members[subject], !member.liveness.isLive else { return .live }
-        return member.isAssumed ? .unknown : member.liveness == .left ? .left : .unreachable
+        if member.isAssumed { return .unknown }
+        return member.liveness == .left ? .left : .unreachable
     }
 
     /// The number of live members that are not suspected.
@@ -417,7 +402,8 @@ struct FailureDetector: Sendable {
             return follow(record, now)
         }
         let incarnation = incarnation <= record.version.sequence + Rumour.farthest ? incarnation : 0
-        let first: Liveness = record.role == .departed ? .left : liveness == .suspect ? .alive : liveness
+        let reported: Liveness = liveness == .suspect ? .alive : liveness
+        let first: Liveness = record.role == .departed ? .left : reported
         members[subject] = Member(
             endpoint: record.endpoint, liveness: first, incarnation: incarnation, since: now,
             isAssumed: incarnation == 0)
@@ -523,7 +509,7 @@ struct FailureDetector: Sendable {
             if member.isOverridden(byLifeAt: update.incarnation) {
                 change(update.nodeID, to: .alive, update.incarnation, accuser: nil, now)
             } else if !member.liveness.isLive, update.incarnation == member.incarnation {
-                contactSoon(update.nodeID, now)
+                contacts.add(update.nodeID, now)
             }
         case .suspect: suspect(update, now)
         case .unreachable, .left:
@@ -648,7 +634,8 @@ struct FailureDetector: Sendable {
         for subject in unwatched { members[subject]?.excuse(span) }
     }
 
-    /// The seeds are the busiest, and may be suspected while this node knows only them. Such a suspicion is far too short.
+    /// Begins the caution of a mass start, and extends the running suspicions once. The seeds are the busiest, and may be
+    /// suspected while this node knows only them. Such a suspicion is far too short.
     private mutating func noteCrowd(_ now: Instant) {
         if !hasStartedInCrowd { suspicions.delayAll(by: Self.crowdedTime) }
         hasStartedInCrowd = true
@@ -759,7 +746,7 @@ struct FailureDetector: Sendable {
         Mixing.combine(UInt64(truncatingIfNeeded: subject.bits), UInt64(truncatingIfNeeded: helper.bits))
     }
 
-    /// The `PathTable` keeps a working path open by itself.
+    /// Pings the fixed helpers to which this node has no path. The `PathTable` keeps a working path open by itself.
     private mutating func pingFixedHelpers(_ now: Instant) {
         guard let due = nextKeepalive, due <= now else { return }
         nextKeepalive = now + Self.keepaliveInterval
@@ -788,7 +775,7 @@ struct FailureDetector: Sendable {
             if let running = probe {
                 adjustHealth(by: -1)
                 if sender != running.target, members[running.target]?.liveness == .suspect {
-                    contactSoon(running.target, now)
+                    contacts.add(running.target, now)
                 }
                 probes.removeAll { $0.sequence == sequence }
             }
@@ -838,18 +825,11 @@ struct FailureDetector: Sendable {
 
     // MARK: Members that do not answer
 
-    /// This member is probably back.
-    private mutating func contactSoon(_ subject: NodeID, _ now: Instant) {
-        guard contacts.count < Self.maxContacts, !contacts.contains(subject) else { return }
-        contacts.append(subject)
-        nextContacts = min(nextContacts ?? now, now)
-    }
-
     private mutating func search(_ now: Instant) {
         let unheard = down + live.filter { members[$0]?.isAssumed == true }
         var shuffled = unheard.shuffled(using: &random)
         _ = shuffled.partition { members[$0]?.isWatched != true }
-        for subject in shuffled.prefix(Self.contactsAtOnce) { contactSoon(subject, now) }
+        for subject in shuffled.prefix(ContactQueue.batch) { contacts.add(subject, now) }
     }
 
     private mutating func advanceContacts(_ now: Instant) {
@@ -859,17 +839,11 @@ struct FailureDetector: Sendable {
                 contact(subject, now)
             }
         }
-        guard let due = nextContacts, due <= now else { return }
-        if reprobeDue <= now { contactUnasked() }
-        for subject in contacts.prefix(Self.contactsAtOnce) { contact(subject, now) }
-        contacts.removeFirst(min(contacts.count, Self.contactsAtOnce))
-        // Leaves time for the answers to the last re-probes.
+        guard let due = contacts.nextDeadline, due <= now else { return }
+        for subject in contacts.takeBatch(members, now) { contact(subject, now) }
+        // The next series leaves time for the answers to this one.
         planReprobes(now + .seconds(1))
-        if !contacts.isEmpty || !unasked.isEmpty && reprobeDue <= now {
-            nextContacts = now + Self.contactInterval
-        } else {
-            nextContacts = unasked.isEmpty ? nil : reprobeDue
-        }
+        contacts.planNextBatch(now)
     }
 
     private mutating func isWorthContacting(_ subject: NodeID, _ now: Instant) -> Bool {
@@ -878,39 +852,21 @@ struct FailureDetector: Sendable {
         return Int.random(in: 0..<Self.guardedContactShare, using: &random) == 0
     }
 
-    private mutating func contactUnasked() {
-        while contacts.count < Self.contactsAtOnce, let subject = unasked.popLast() {
-            guard let member = members[subject], member.liveness != .alive, !contacts.contains(subject) else {
-                continue
-            }
-            contacts.append(subject)
-        }
-    }
-
-    /// A member has recovered, or peers had declared this node down. So this node may have been cut off from all
-    /// members that it suspects. The member that is back tells it of many others, but not of all.
+    /// Has all suspect and down members contacted. A member has recovered, or peers had declared this node down, so this
+    /// node may have been cut off. The member that is back tells it of many others, but not of all.
     private mutating func reprobeDownMembers(_ now: Instant) {
-        guard mayAskDoubtful <= now else { return }
-        mayAskDoubtful = now + Self.reprobePause
-        doubtReprobesLeft = 3
-        planReprobes(now)
+        if contacts.doubt(now) { planReprobes(now) }
     }
 
-    /// Plans to contact all members in doubt, or those from the store that were not heard yet. After a restart, peers
-    /// report some of the latter, and this node contacts the rest, up to six times in case answers are lost.
     private mutating func planReprobes(_ due: Instant) {
-        guard unasked.isEmpty else { return }
-        if doubtReprobesLeft > 0 {
-            doubtReprobesLeft -= 1
-            unasked = down + suspicions.keys.sorted()
-        } else if isSynchronised, reprobesLeft > 0, !down.isEmpty {
-            reprobesLeft -= 1
-            unasked = down.filter { members[$0]?.isAssumed == true }
-        }
-        guard !unasked.isEmpty else { return }
-        unasked.shuffle(using: &random)
-        reprobeDue = due
-        nextContacts = min(nextContacts ?? due, due)
+        guard let series = contacts.takeSeries(mayHaveUnheard: isSynchronised && !down.isEmpty) else { return }
+        var subjects: [NodeID] =
+            switch series {
+            case .doubted: down + suspicions.keys.sorted()
+            case .unheard: down.filter { members[$0]?.isAssumed == true }
+            }
+        subjects.shuffle(using: &random)
+        contacts.planSeries(subjects, at: due)
     }
 
     private mutating func contact(_ subject: NodeID, _ now: Instant) {
@@ -918,8 +874,9 @@ struct FailureDetector: Sendable {
         if let last = member.lastContact, now - last < .milliseconds(200) { return }
         member.lastContact = now
         members[subject] = member
-        // A metered member calls by itself, but it cannot know that its contact has restarted.
-        if member.isWatched || member.contact == nodeID && member.isAssumed {
+        // A metered member is pinged only after its contact has restarted, which it cannot know. Otherwise it calls.
+        let isStoredClient = member.contact == nodeID && member.isAssumed
+        if member.isWatched || isStoredClient {
             ping(subject, newSequence(), .contact, deadline: now + wait(for: subject, atLeast: .seconds(1)), now)
         } else {
             inquire(about: subject, now)
@@ -932,7 +889,8 @@ struct FailureDetector: Sendable {
     /// Begins or ends watching a member.
     private mutating func refile(_ subject: NodeID, _ now: Instant) {
         guard let member = members[subject] else { return }
-        let isWatched = member.isNear || !hasContact && member.contact == nil
+        let hasMeteredEnd = hasContact || member.contact != nil
+        let isWatched = member.isNear || !hasMeteredEnd
         guard isWatched != member.isWatched else { return }
         members[subject]?.isWatched = isWatched
         members[subject]?.vouchedAt = now
@@ -948,9 +906,8 @@ struct FailureDetector: Sendable {
         nextReview = metered.isEmpty ? nil : now + Self.reviewInterval
         guard !hasContact else { return }
         for (subject, member) in metered where !member.isWatched {
-            guard let contact = member.contact, member.liveness.isLive || member.isAssumed && contact == nodeID else {
-                continue
-            }
+            let isStoredClient = member.contact == nodeID && member.isAssumed
+            guard let contact = member.contact, member.liveness.isLive || isStoredClient else { continue }
             if members[contact]?.liveness.isLive == true {
                 members[subject]?.vouchedAt = now
             } else if now - member.vouchedAt >= Self.longestUnvouched {
@@ -961,8 +918,8 @@ struct FailureDetector: Sendable {
         if let subject = unwatched.randomElement(using: &random) { inquire(about: subject, now) }
     }
 
-    /// While a metered member's contact is down, the members without a path to it declare it down. One with a path knows
-    /// better.
+    /// Whether this node ignores reports that a metered member is down. While its contact is down, the members without a
+    /// path to it make such reports, and one with a path knows better.
     private func judgesItself(_ member: Member) -> Bool {
         guard !member.isWatched, member.hasPath, let contact = member.contact, contact != nodeID else { return false }
         return members[contact]?.liveness.isLive != true
@@ -1050,94 +1007,6 @@ struct FailureDetector: Sendable {
         self.order.remove(nodeID)
         nextProbe = now + timing.probeInterval * Double.random(in: 0..<1, using: &random)
         isSynchronised = true
-    }
-}
-
-/// A peer as this node's failure detector sees it.
-package struct Member: Sendable {
-    /// The first endpoint in the member's record.
-    package fileprivate(set) var endpoint: Endpoint
-    package fileprivate(set) var liveness: Liveness
-    package fileprivate(set) var incarnation: UInt64
-    /// When `liveness` took its present value.
-    package fileprivate(set) var since: Instant
-    package fileprivate(set) var lastHeard: Instant?
-
-    fileprivate(set) var hasPath = false
-    fileprivate(set) var isBehindNAT = false
-    /// Nil unless the member is metered and has a contact.
-    package fileprivate(set) var contact: NodeID?
-    /// False if a metered uplink lies between the two nodes.
-    package fileprivate(set) var isWatched = true
-    fileprivate var isNear = false
-    /// A copy of that in the path's policy.
-    private(set) var isLeftToGuardians = false
-    /// When that last ended.
-    private var guardedUntil: Instant?
-    fileprivate(set) var canGuard = false
-    fileprivate(set) var needsGuardians = false
-    /// When the member was last heard or its contact was last seen live. Matters only if it is metered.
-    fileprivate var vouchedAt = Instant.zero
-    /// Since when this metered member has left its contact's searches unanswered.
-    fileprivate var unansweredSince: Instant?
-
-    /// Whether the liveness is only assumed: the peer comes from the store and was not heard yet.
-    fileprivate(set) var isAssumed: Bool
-    /// A copy of the estimate in the `PathTable`.
-    fileprivate(set) var roundTrip = RoundTrip()
-    fileprivate(set) var window: ReplayWindow?
-    /// The instance of the member that has answered one of our pings.
-    fileprivate(set) var answeredInstance: UInt32?
-    fileprivate(set) var lastContact: Instant?
-    fileprivate(set) var lastView: Instant?
-    /// When the member was last told that its incarnation is outdated. A node that lost its state answers this node's
-    /// contacts, so these must not delay it.
-    fileprivate(set) var lastCorrection: Instant?
-
-    package var roundTripTime: Duration? { roundTrip.smoothed }
-
-    /// How long ago the member was last heard. While it is left to its guardians, their word counts as that.
-    package func silence(at now: Instant) -> Duration? {
-        isLeftToGuardians ? .zero : [lastHeard, guardedUntil].compactMap(\.self).max().map { now - $0 }
-    }
-
-    fileprivate mutating func follow(_ policy: PathPolicy, _ now: Instant) {
-        if isLeftToGuardians { guardedUntil = now }
-        isLeftToGuardians = policy.isLeftToGuardians
-    }
-
-    init(endpoint: Endpoint, liveness: Liveness, incarnation: UInt64, since: Instant, isAssumed: Bool = false) {
-        self.endpoint = endpoint
-        self.liveness = liveness
-        self.incarnation = incarnation
-        self.since = since
-        self.isAssumed = isAssumed
-    }
-
-    /// Whether the instance that sends datagrams now has answered a ping. Otherwise they may be a replay, which a node
-    /// that has just started cannot tell, because it has no replay window yet.
-    var hasAnswered: Bool { window != nil && answeredInstance == window?.runNonce }
-
-    fileprivate mutating func noteAnswer() { answeredInstance = window?.runNonce }
-
-    /// Whether the member's router, if it has one, admits datagrams from this node.
-    fileprivate var isReachable: Bool { !isBehindNAT || hasPath }
-
-    fileprivate mutating func follow(_ record: NodeRecord, _ now: Instant) {
-        endpoint = record.endpoint
-        isBehindNAT = record.isBehindNAT
-        contact = record.contact
-        canGuard = record.keepsBudget && !record.isBehindNAT
-        needsGuardians = record.allowsQuiet && record.isBehindNAT
-        vouchedAt = now
-    }
-
-    /// This node could not hear the member for so long.
-    fileprivate mutating func excuse(_ span: Duration) { vouchedAt = vouchedAt + span }
-
-    /// Whether an update that says the member is alive at `incarnation` replaces what this node knows.
-    func isOverridden(byLifeAt incarnation: UInt64) -> Bool {
-        incarnation > self.incarnation || (isAssumed && incarnation >= self.incarnation)
     }
 }
 

@@ -71,6 +71,8 @@ package struct PathTable: Sendable {
         case measured(NodeID, RoundTrip)
     }
 
+    typealias Rows = OverlayDictionary<NodeID, PathTableRow>
+
     /// Counts the changes of a `PathStatus` that are not worth a `changed`, such as the first proof of a plain address.
     package private(set) var minorChanges: UInt64 = 0
 
@@ -78,16 +80,14 @@ package struct PathTable: Sendable {
     private let verify: SignatureCheck
     private var random: SplitMix64
     private var surroundings = Surroundings()
-    private var peers = OverlayDictionary<NodeID, PathTableRow>()
+    private var peers = Rows()
     private var findings: [NodeID: PathTableRow.Findings] = [:]
-    /// The peers with a working direct path. Only these are asked to relay.
-    private var reached: Set<NodeID> = []
+    private var relays: Relays
     private var detoured: Set<NodeID> = []
     /// The value of `minorChanges` after each peer's last one.
     private var lastMinorChanges: [NodeID: UInt64] = [:]
     private var restOffers = RestOffers()
-    /// The metered peers whose contact this node is.
-    private var beacons: [Beacon: NodeID] = [:]
+    private var keepalives: Keepalives
     private var challenges = Challenges()
     private var pings = SentPings()
     /// When this process last stalled. The answers to earlier questions say nothing about the round trip.
@@ -97,7 +97,6 @@ package struct PathTable: Sendable {
     /// No search is due earlier.
     private var nextSearch: Instant?
     private var rounds = WorkBudget(burst: 16, interval: .microseconds(1_250))
-    private var nextKeepalive: Instant?
     private var nextReconnect: Instant?
     /// When all paths are tested, because this node has moved, and when that last happened.
     private var nextReview: Instant?
@@ -105,8 +104,6 @@ package struct PathTable: Sendable {
     /// Collected while an input is handled.
     private var effects: [Effect] = []
 
-    /// Routers remember a mapping for at least 30 seconds, so one keepalive may get lost.
-    private static let keepaliveInterval = Duration.seconds(14)
     private static let reconnectInterval = Duration.seconds(2)
     private static let reviewPause = Duration.seconds(1)
     private static let sourcePause = Duration.milliseconds(250)
@@ -121,6 +118,8 @@ package struct PathTable: Sendable {
         self.identity = identity
         self.verify = verify
         random = SplitMix64(seed: seed)
+        relays = Relays(nodeID: identity.nodeID)
+        keepalives = Keepalives(runNonce: identity.runNonce)
     }
 
     package mutating func handle(_ input: Input, at now: Instant) -> [Effect] {
@@ -142,7 +141,8 @@ package struct PathTable: Sendable {
         case .pinged(let node, let sequence): pinged(node, sequence, now)
         case .contacted(let node): contact(node, now)
         case .heard(let node, let source): heard(node, from: source, now)
-        case .beacon(let beacon, let source): if let node = beacons[beacon] { heardBeacon(of: node, at: source, now) }
+        case .beacon(let beacon, let source):
+            if let node = keepalives.sender(of: beacon) { heardBeacon(of: node, at: source, now) }
         case .acknowledged(let sequence, let node, let source): acknowledged(sequence, by: node, from: source, now)
         case .answered(let endpoint, let number, let node): answered(endpoint, number: number, by: node, now)
         case .message(let message, let node, let source, let isSeed):
@@ -175,15 +175,16 @@ package struct PathTable: Sendable {
         for (node, check) in checks.due(now) { advance(check, of: node, now) }
         if let due = nextSearch, due <= now { advanceSearches(now) }
         if let due = nextReconnect, due <= now { reconnect(now) }
-        if let due = nextKeepalive, due <= now {
-            sendKeepalives(now)
+        if let due = keepalives.nextDeadline, due <= now {
+            effects += keepalives.sendRound(to: peers, findings, surroundings, now)
             offerRests(now)
         }
     }
 
     /// The latest time for the next `handle(.tick)`. Nil if only another input can change anything.
     package var nextDeadline: Instant? {
-        [checks.earliestDeadline, nextSearch, nextKeepalive, nextReconnect, nextReview].lazy.compactMap { $0 }.min()
+        [checks.earliestDeadline, nextSearch, keepalives.nextDeadline, nextReconnect, nextReview].lazy.compactMap { $0 }
+            .min()
     }
 
     /// Removes all state of a peer. The paths through it are lost.
@@ -193,7 +194,7 @@ package struct PathTable: Sendable {
         detoured.remove(node)
         restOffers.remove(node)
         loseRelay(node, now)
-        forgetBeacon(of: node)
+        keepalives.forgetBeacon(of: node)
         defer { effects = [] }
         return effects
     }
@@ -353,8 +354,8 @@ package struct PathTable: Sendable {
 
     private mutating func follow(_ record: NodeRecord, stored: Endpoint?, _ now: Instant) {
         let node = record.nodeID
-        if peers[node]?.published.contact == identity.nodeID { forgetBeacon(of: node) }
-        if record.contact == identity.nodeID { beacons[Beacon(runNonce: record.version.runNonce)] = node }
+        if peers[node]?.published.contact == identity.nodeID { keepalives.forgetBeacon(of: node) }
+        if record.contact == identity.nodeID { keepalives.expectBeacon(of: record) }
         guard var peer = peers[node] else {
             peers[node] = PathTableRow(record, stored: stored)
             return reviewMetering(of: node, now)
@@ -377,7 +378,7 @@ package struct PathTable: Sendable {
         }
         peers[node] = peer
         if !peer.worksDirectly || previous.relaysPackets != published.relaysPackets { loseRelay(node, now) }
-        if peer.worksDirectly { reached.insert(node) }
+        if peer.worksDirectly { relays.add(node) }
         effects.append(.changed(node))
         reviewMetering(of: node, now)
         guard let peer = peers[node], peer.isLive else { return }
@@ -401,9 +402,9 @@ package struct PathTable: Sendable {
             surroundings.pausesPaths = record.pausesPaths
             reviewMetering(now)
         }
-        if record.contact != nil { nextKeepalive = nextKeepalive ?? now }
+        if record.contact != nil { keepalives.start(at: now) }
         guard record.isBehindNAT else { return }
-        nextKeepalive = nextKeepalive ?? now
+        keepalives.start(at: now)
         nextReconnect = nextReconnect ?? now + Self.reconnectInterval
     }
 
@@ -448,9 +449,7 @@ package struct PathTable: Sendable {
         surroundings.contact != nil || peer.published.contact != nil
     }
 
-    private mutating func forgetBeacon(of node: NodeID) { beacons = beacons.filter { $0.value != node } }
-
-    /// The peer's router may have another address, or its uplink may be back.
+    /// Probes the beacon's source. The peer's router may have another address, or its uplink may be back.
     private mutating func heardBeacon(of node: NodeID, at source: Endpoint, _ now: Instant) {
         guard let peer = peers[node], peer.metering == .contact, !peer.works || peer.path != .direct(source),
             findings[node]?.sourceTested.map({ now - $0 >= Self.beaconPause }) ?? true
@@ -542,42 +541,20 @@ package struct PathTable: Sendable {
         if peers[node]?.isResting == true { peers[node]?.isResting = false }
     }
 
-    /// The public members that relay packets, and that this node reaches directly.
-    private var publicRelays: [NodeID] {
-        reached.filter { peers[$0].map { $0.published.relaysPackets && !$0.published.isBehindNAT } == true }
-    }
-
-    /// The relays on which a path may rest. Empty if this node keeps a mapping to every peer.
-    private var restingPlaces: [NodeID] {
-        guard surroundings.isBehindNAT, surroundings.contact == nil,
-            peers.all.values.count(where: \.published.isBehindNAT) >= RestOffers.maxMappings
-        else { return [] }
-        let relays = publicRelays
-        return relays.count >= RestOffers.minRelays ? relays : []
-    }
-
-    /// False if the peer is on this node's private network, or relays this node's packets to another peer.
-    private func mayRest(_ node: NodeID) -> Bool {
-        guard let peer = peers[node], peer.activity == .quiet, peer.works, peer.published.isBehindNAT,
-            peer.metering == .off, peer.avoided.isEmpty
-        else { return false }
-        if let last = peer.lastDirect, rank(of: .direct(last), to: peer) <= .privateNetwork { return false }
-        return !peers.all.values.contains { $0.path.relay == node || $0.detour == node }
-    }
-
     private mutating func offerRests(_ now: Instant) {
-        let relays = restingPlaces
-        guard !relays.isEmpty else { return }
-        let quiet = peers.all.compactMap { $0.value.use == .quiet ? $0.key : nil }
-        for node in restOffers.due(among: quiet, at: now, where: mayRest) {
-            let ranked = relays.sorted { spread($0, for: node) < spread($1, for: node) }
-            let relay = ranked[restOffers.countOffer(to: node, at: now) % ranked.count]
-            probe(node, on: .relayed(by: relay), offersRest: true, now)
+        let places = RestOffers.places(relays, peers, surroundings)
+        guard !places.isEmpty else { return }
+        for node in restOffers.due(among: peers, surroundings, at: now) {
+            let turn = restOffers.countOffer(to: node, at: now) % places.count
+            probe(node, on: .relayed(by: relays.sorted(places, for: node)[turn]), offersRest: true, now)
         }
     }
 
     private func mayRest(_ node: NodeID, on path: Path) -> Bool {
-        path.relay.map(restingPlaces.contains) == true && mayRest(node)
+        guard let relay = path.relay, RestOffers.places(relays, peers, surroundings).contains(relay) else {
+            return false
+        }
+        return RestOffers.mayRest(node, peers, surroundings)
     }
 
     /// - Returns: whether this node agrees.
@@ -653,12 +630,12 @@ package struct PathTable: Sendable {
     }
 
     private mutating func loseRelay(_ relay: NodeID, _ now: Instant) {
-        let wasReached = reached.remove(relay) != nil
+        let wasReached = relays.remove(relay)
         // Loses the paths through this relay. Each has a search, which never ends for a relayed peer, or it rests.
         for node in searches.keys.filter({ peers[$0]?.path == .relayed(by: relay) }).sorted() { lose(node, now) }
         for node in detoured.sorted() where peers[node]?.detour == relay { setDetour(nil, to: node, now) }
         guard wasReached, peers[relay]?.published.isBehindNAT != true else { return }
-        let hasEnoughRelays = publicRelays.count >= RestOffers.minRelays
+        let hasEnoughRelays = relays.publicOnes(among: peers).count >= RestOffers.minRelays
         for node in peers.all.filter(\.value.isResting).keys.sorted() {
             if peers[node]?.path.relay == relay {
                 lose(node, now)
@@ -704,13 +681,13 @@ package struct PathTable: Sendable {
         guard path != previous.path || !previous.works else { return }
         if path != previous.path || previous.isLost || !isPlain(peer) { effects.append(.changed(node)) }
         if carriesPackets(peer) { findings[node]?.relayPort = nil }
-        if peer.mayPassFirewall { nextKeepalive = nextKeepalive ?? now + Self.keepaliveInterval }
+        if peer.mayPassFirewall { keepalives.start(at: now + Keepalives.interval) }
         if peer.isLive, !peer.isResting, searches[node] == nil, !isBest(peer) || peer.lacksDetour {
             search(for: node, now)
         }
         guard path.endpoint != nil else { return loseRelay(node, now) }
         // Restarts the searches that lack a relay, because this peer may be one.
-        guard reached.insert(node).inserted, previous.isLost || reached.count <= Self.relaysPerRound else { return }
+        guard relays.add(node), previous.isLost || relays.reached.count <= Self.relaysPerRound else { return }
         for (other, waiting) in searches where waiting.round == 0 && peers[other]?.needsRelay == true {
             search(for: other, now)
         }
@@ -816,7 +793,7 @@ package struct PathTable: Sendable {
         var longest = max(share, peer.works ? policy.searchPause.working : policy.searchPause.lost)
         if !carriesPackets(peer), peer.published.isBehindNAT || surroundings.isBehindNAT {
             // Asks again and again, because a member that was restarted opens its ports only when it is asked.
-            if let member = memberWithRelayPorts(for: node) {
+            if let member = relays.memberWithPorts(for: node, among: peers) {
                 ask(member, about: node, relayed: true, now)
                 longest = .seconds(30)
             } else if findings[node]?.relayPort.take() != nil {
@@ -826,37 +803,17 @@ package struct PathTable: Sendable {
         searches[node]?.finish(longestPause: longest, now, using: &random)
     }
 
-    /// The members to try in this round: first those that have worked for this pair, then those with a public address.
-    /// Later rounds and searches try all others.
+    /// The members to try in this round. Later rounds and searches try all others.
     private mutating func nextRelays(for node: NodeID, _ peer: PathTableRow) -> [NodeID] {
         guard !peer.policy.isOnDemand else { return peer.goBetween.map { [$0] } ?? [] }
         if let contact = surroundings.contact { return [contact] }
         let known = [peer.path.relay, findings[node]?.source?.relay, peer.published.contact]
         let tried = searches[node]?.triedRelays ?? []
-        let ranked = reached.compactMap { member -> (order: (Int, UInt64), member: NodeID)? in
-            guard member != node, !tried.contains(member), let published = peers[member]?.published,
-                published.contact == nil
-            else { return nil }
-            let flaws = [!known.contains(member), published.isBehindNAT, !published.relaysPackets]
-            return ((flaws.reduce(0) { 2 * $0 + ($1 ? 1 : 0) }, spread(member, for: node)), member)
-        }
+        let ranked = relays.ranked(for: node, known: known, except: tried, among: peers)
         let count = carriesPackets(peer) && tried.isEmpty ? 1 : Self.relaysPerRound
-        let chosen = ranked.sorted { $0.order < $1.order }.prefix(count).map(\.member)
+        let chosen = Array(ranked.prefix(count))
         searches[node]?.triedRelays = ranked.count > count ? tried.union(chosen) : []
         return chosen
-    }
-
-    /// Both nodes of a pair must choose the same member, in every release.
-    private func memberWithRelayPorts(for node: NodeID) -> NodeID? {
-        peers.all.lazy.filter { $0.key != node && $0.value.isLive && $0.value.published.hasRelayPorts }.map(\.key)
-            .min { spread($0, for: node) < spread($1, for: node) }
-    }
-
-    /// Spreads the pairs over the relays. Both nodes of a pair get the same number.
-    private func spread(_ relay: NodeID, for node: NodeID) -> UInt64 {
-        let bits = identity.nodeID.bits ^ node.bits ^ relay.bits
-        var mixed = SplitMix64(seed: UInt64(truncatingIfNeeded: bits) ^ UInt64(truncatingIfNeeded: bits >> 64))
-        return mixed.next()
     }
 
     private mutating func probe(_ node: NodeID, on path: Path, offersRest: Bool = false, _ now: Instant) {
@@ -1008,7 +965,7 @@ package struct PathTable: Sendable {
         findings[node, default: .init()].reported = usable
         if usable.first != previous.first, !carriesPackets(peer) { noteMinorChange(of: node) }
         findings[node]?.wasIntroduced = true
-        nextKeepalive = nextKeepalive ?? now + Self.keepaliveInterval
+        keepalives.start(at: now + Keepalives.interval)
         for endpoint in usable where !previous.contains(endpoint) && isBetter(.direct(endpoint), for: peer) {
             probe(node, on: .direct(endpoint), now)
         }
@@ -1027,7 +984,7 @@ package struct PathTable: Sendable {
         if surroundings.observe(endpoint, insteadOf: previous), isNewAddress || hasChangedForPeer { planReview(now) }
     }
 
-    // MARK: Routers
+    // MARK: Peers that are out of reach
 
     /// Probes the candidates of a member that is down, unless the failure detector's ping covers them.
     private mutating func contact(_ node: NodeID, _ now: Instant) {
@@ -1043,37 +1000,14 @@ package struct PathTable: Sendable {
     /// No peer can tell a node behind NAT that its uplink is back. So while it reaches no peer beyond its LAN, it keeps
     /// trying a few, above all those with a public address.
     private mutating func reconnect(_ now: Instant) {
-        let isConnected = reached.contains { node in peers[node].map { rank(of: $0.path, to: $0) != .lan } == true }
+        let isConnected = relays.reached.contains { node in
+            peers[node].map { rank(of: $0.path, to: $0) != .lan } == true
+        }
         let lost = isConnected ? [:] : peers.all.filter { !$0.value.works && !hasMeteredEnd($0.value) }
         let missing = lost.keys.sorted().shuffled(using: &random)
         nextReconnect = missing.isEmpty ? nil : now + Self.reconnectInterval
         let open = missing.filter { peers[$0]?.published.isBehindNAT == false }.prefix(2)
         let others = missing.filter { !open.contains($0) && peers[$0]?.lastDirect != nil }.prefix(3 - open.count)
         for node in open + others { contact(node, now) }
-    }
-
-    private func needsKeepalive(_ node: NodeID, _ peer: PathTableRow) -> Bool {
-        // A mobile network may filter a public address, too.
-        if peer.metering == .contact { return node == surroundings.contact }
-        guard peer.policy.isKeptUp else { return false }
-        return surroundings.isBehindNAT || peer.mayPassFirewall || findings[node]?.wasIntroduced == true
-    }
-
-    /// Keeps the routers' mappings, also for peers that are down: then a peer that returns needs no introduction.
-    private mutating func sendKeepalives(_ now: Instant) {
-        var endpoints: Set<Endpoint> = []
-        for (node, peer) in peers.all where needsKeepalive(node, peer) {
-            let isGuess = peer.lastDirect == nil && peer.published.isBehindNAT
-            if let endpoint = peer.path.endpoint, !isGuess, rank(of: peer.path, to: peer) != .lan {
-                endpoints.insert(endpoint)
-            }
-            // Without a relay the two nodes cannot search at the same time.
-            if peer.isLive, peer.isLost, let reported = findings[node]?.reported.first { endpoints.insert(reported) }
-        }
-        let contact = surroundings.contact.flatMap { peers[$0]?.path.endpoint }
-        effects += endpoints.filter(surroundings.mayBePeer).sorted().map {
-            .keepalive($0, $0 == contact ? Beacon(runNonce: identity.runNonce) : nil)
-        }
-        nextKeepalive = now + Self.keepaliveInterval
     }
 }

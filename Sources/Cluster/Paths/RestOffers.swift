@@ -11,7 +11,7 @@ struct RestOffers: Sendable {
 
     /// Up to so many machines behind NAT, a mapping to each costs little. It keeps their paths direct, also while feltd
     /// is stopped.
-    static let maxMappings = 12
+    private static let maxMappings = 12
     /// So that one relay's failure stops no new call.
     static let minRelays = 2
     private static let pauses = Backoff(first: .seconds(10), limit: .seconds(3_600))
@@ -19,13 +19,34 @@ struct RestOffers: Sendable {
     /// An offer that arrives within this time after the own one may be the answer to that.
     private static let crossingTime = RoundTrip.limit * 2
 
+    /// The relays on which a path may rest. Empty if this node keeps a mapping to every peer.
+    static func places(_ relays: Relays, _ peers: PathTable.Rows, _ surroundings: Surroundings) -> [NodeID] {
+        guard surroundings.isBehindNAT, surroundings.contact == nil,
+            peers.all.values.count(where: \.published.isBehindNAT) >= maxMappings
+        else { return [] }
+        let places = relays.publicOnes(among: peers)
+        return places.count >= minRelays ? places : []
+    }
+
+    /// False if the peer is on this node's private network, or relays this node's packets to another peer.
+    static func mayRest(_ node: NodeID, _ peers: PathTable.Rows, _ surroundings: Surroundings) -> Bool {
+        guard let peer = peers[node], peer.activity == .quiet, peer.works, peer.published.isBehindNAT,
+            peer.metering == .off, peer.avoided.isEmpty
+        else { return false }
+        if let last = peer.lastDirect, surroundings.rank(of: last, to: peer.published) <= .privateNetwork {
+            return false
+        }
+        return !peers.all.values.contains { $0.path.relay == node || $0.detour == node }
+    }
+
     /// The peers whose turn it is for an offer. One that declines gets it ever less often.
-    func due(among quiet: [NodeID], at now: Instant, where mayRest: (NodeID) -> Bool) -> [NodeID] {
-        let due = quiet.filter { node in
+    func due(among peers: PathTable.Rows, _ surroundings: Surroundings, at now: Instant) -> [NodeID] {
+        let due = peers.all.filter { node, peer in
+            guard peer.use == .quiet else { return false }
             guard let last = offers[node] else { return true }
             return now - last.sentAt >= Self.pauses.delay(after: last.count - 1)
         }
-        return Array(due.sorted().filter(mayRest).prefix(Self.offersAtOnce))
+        return Array(due.keys.sorted().filter { Self.mayRest($0, peers, surroundings) }.prefix(Self.offersAtOnce))
     }
 
     /// Whether the peer's offer calls for one in return.

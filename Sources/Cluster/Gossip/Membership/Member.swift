@@ -1,0 +1,90 @@
+package import Addressing
+package import LeaseLedger
+
+/// A peer as this node's failure detector sees it.
+package struct Member: Sendable {
+    /// The first endpoint in the member's record.
+    package internal(set) var endpoint: Endpoint
+    package internal(set) var liveness: Liveness
+    package internal(set) var incarnation: UInt64
+    /// When `liveness` took its present value.
+    package internal(set) var since: Instant
+    package internal(set) var lastHeard: Instant?
+
+    var hasPath = false
+    var isBehindNAT = false
+    /// Nil unless the member is metered and has a contact.
+    package internal(set) var contact: NodeID?
+    /// False if a metered uplink lies between the two nodes.
+    package internal(set) var isWatched = true
+    var isNear = false
+    /// A copy of that in the path's policy.
+    private(set) var isLeftToGuardians = false
+    /// When that last ended.
+    private var guardedUntil: Instant?
+    var canGuard = false
+    var needsGuardians = false
+    /// When the member was last heard or its contact was last seen live. Matters only if it is metered.
+    var vouchedAt = Instant.zero
+    /// Since when this metered member has left its contact's searches unanswered.
+    var unansweredSince: Instant?
+
+    /// Whether the liveness is only assumed: the peer comes from the store and was not heard yet.
+    var isAssumed: Bool
+    /// A copy of the estimate in the `PathTable`.
+    var roundTrip = RoundTrip()
+    var window: ReplayWindow?
+    /// The instance of the member that has answered one of our pings.
+    var answeredInstance: UInt32?
+    var lastContact: Instant?
+    var lastView: Instant?
+    /// When the member was last told that its incarnation is outdated. A node that lost its state answers this node's
+    /// contacts, so these must not delay it.
+    var lastCorrection: Instant?
+
+    package var roundTripTime: Duration? { roundTrip.smoothed }
+
+    /// How long ago the member was last heard. While it is left to its guardians, their word counts as that.
+    package func silence(at now: Instant) -> Duration? {
+        isLeftToGuardians ? .zero : [lastHeard, guardedUntil].compactMap(\.self).max().map { now - $0 }
+    }
+
+    mutating func follow(_ policy: PathPolicy, _ now: Instant) {
+        if isLeftToGuardians { guardedUntil = now }
+        isLeftToGuardians = policy.isLeftToGuardians
+    }
+
+    init(endpoint: Endpoint, liveness: Liveness, incarnation: UInt64, since: Instant, isAssumed: Bool = false) {
+        self.endpoint = endpoint
+        self.liveness = liveness
+        self.incarnation = incarnation
+        self.since = since
+        self.isAssumed = isAssumed
+    }
+
+    /// Whether the instance that sends datagrams now has answered a ping. Otherwise they may be a replay, which a node
+    /// that has just started cannot tell, because it has no replay window yet.
+    var hasAnswered: Bool { window != nil && answeredInstance == window?.runNonce }
+
+    mutating func noteAnswer() { answeredInstance = window?.runNonce }
+
+    /// Whether the member's router, if it has one, admits datagrams from this node.
+    var isReachable: Bool { !isBehindNAT || hasPath }
+
+    mutating func follow(_ record: NodeRecord, _ now: Instant) {
+        endpoint = record.endpoint
+        isBehindNAT = record.isBehindNAT
+        contact = record.contact
+        canGuard = record.keepsBudget && !record.isBehindNAT
+        needsGuardians = record.allowsQuiet && record.isBehindNAT
+        vouchedAt = now
+    }
+
+    /// This node could not hear the member for so long.
+    mutating func excuse(_ span: Duration) { vouchedAt = vouchedAt + span }
+
+    /// Whether an update that says the member is alive at `incarnation` replaces what this node knows.
+    func isOverridden(byLifeAt incarnation: UInt64) -> Bool {
+        incarnation > self.incarnation || (isAssumed && incarnation >= self.incarnation)
+    }
+}

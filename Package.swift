@@ -191,11 +191,12 @@ let package = Package(
                 "Agent", "Routing", "Gossip", "Access", "Paths", "LeaseLedger", "LeaseStore", "Dataplane", "Addressing",
                 "ControlAPI", "POSIX", "Simulation", logging, crypto,
             ]),
-        .testTarget(name: "DiagnosisTests", dependencies: ["Diagnosis", "Addressing", "ControlAPI", "POSIX"]),
+        .testTarget(
+            name: "DiagnosisTests", dependencies: ["Diagnosis", "Addressing", "ControlAPI", "POSIX", "TestSupport"]),
         .testTarget(
             name: "LeasectlTests",
             dependencies: [
-                "leasectl", "ControlAPI", "Documents", "LeaseStore", "LeaseLedger", "Addressing", "POSIX",
+                "leasectl", "ControlAPI", "Documents", "Inspection", "LeaseStore", "LeaseLedger", "Addressing", "POSIX",
                 "TestSupport",
                 argumentParser,
             ]),

@@ -22,8 +22,8 @@ enum StoreSeeds {
     /// The three formats in which users have flannel's keys in a file.
     private static func flannelForms(_ settings: NetworkSettings) throws -> [String] {
         let lease = LeaseInfo(
-            subnet: try IPv4Block(parsing: "10.244.9.0/24"), node: "a", nodeID: "x",
-            publicIP: .v4(try IPv4Address(parsing: "192.168.0.9")), backend: "vxlan",
+            subnet: try IPv4Block(parsing: "10.244.9.0/24"), node: "a", nodeID: .init(rawValue: "x"),
+            publicIP: .v4(try IPv4Address(parsing: "192.168.0.9")), backend: .vxlan,
             vtepMAC: MACAddress(locallyAdministered: 9), leaseClass: .confirmed, liveness: .alive, isSelf: true,
             seq: 1, claimEpoch: 1, tenure: 0)
         let entries = FlannelDocument.entries(settings, [lease])

@@ -65,7 +65,7 @@ extension Integration {
             }
             let first = try line("north")
             #expect(try !paste(first, on: machine).output.contains("member already"))
-            try await waitUntil("it is listed", machine.node.leasectl.roster().machines.last?.state) { $0 == "listed" }
+            try await waitUntil("it is listed", machine.node.leasectl.roster().machines.last?.state) { $0 == .listed }
             let repeated = try paste(first, on: machine)
             #expect(try starts(on: machine) == 1, "\(repeated)")
 

@@ -56,8 +56,8 @@ extension Integration {
                 try guardInput(of: $0.nodes[1], admitting: "udp dport 8473 accept")
             }
             #expect(try !transfers(from: node, to: peer))
-            try await waitPath(from: peer, to: node) { $0.cause == .blocked && $0.side == "here" }
-            try await waitPath(from: node, to: peer) { $0.cause == .blocked && $0.side == "there" }
+            try await waitPath(from: peer, to: node) { $0.cause == .blocked && $0.side == .here }
+            try await waitPath(from: node, to: peer) { $0.cause == .blocked && $0.side == .there }
             for words in [["status"], ["trace", "n2"]] {
                 let command = try node.leasectl.run(words)
                 #expect(command.status == .exited(5) && command.output.contains("do not arrive at n2"), "\(command)")
@@ -73,8 +73,8 @@ extension Integration {
         @Test func `a VXLAN machine behind NAT is told to use WireGuard`() async throws {
             let (lab, node, peer) = try await pair { try $0.putBehindNAT($0.nodes[1]) }
             #expect(try !transfers(from: peer, to: node))
-            try await waitPath(from: node, to: peer) { $0.cause == .nat && $0.side == "there" }
-            try await waitPath(from: peer, to: node) { $0.cause == .nat && $0.side == "here" }
+            try await waitPath(from: node, to: peer) { $0.cause == .nat && $0.side == .there }
+            try await waitPath(from: peer, to: node) { $0.cause == .nat && $0.side == .here }
             let finding = try lab.administrator.find("path-nat", of: "n2", isAlone: true)
             #expect(finding.fix.contains("--backend wireguard"))
         }
@@ -86,8 +86,8 @@ extension Integration {
                     "route add 10.0.0.0/8 dev vpn table 52", "rule add pref 5270 lookup 52")
             }
             #expect(try !transfers(from: node, to: peer))
-            try await waitPath(from: peer, to: node) { $0.cause == .diverted && $0.side == "here" }
-            try await waitPath(from: node, to: peer) { $0.cause == .diverted && $0.side == "there" }
+            try await waitPath(from: peer, to: node) { $0.cause == .diverted && $0.side == .here }
+            try await waitPath(from: node, to: peer) { $0.cause == .diverted && $0.side == .there }
             try await lab.administrator.cure("path-diverted", saying: ["on n2"], isAlone: true)
             #expect(try transfers(from: node, to: peer))
         }

@@ -1,3 +1,4 @@
+internal import Addressing
 internal import ControlAPI
 import Testing
 
@@ -303,7 +304,7 @@ extension Integration {
                 try writeText(whole, to: path)
                 try await shop.restart()
             }
-            #expect(try shop.devices().map(\.address) == addresses)
+            #expect(try shop.devices().map(\.address?.description) == addresses)
         }
     }
 }

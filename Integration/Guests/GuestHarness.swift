@@ -91,7 +91,7 @@ extension Node {
         let command = try leasectl.run(["-o", "json", "--timeout", "60", "device", "add", name, target] + more)
         guard command.succeeded else { throw LabError(command.report) }
         let device: DeviceInfo = try leasectl.decode(command)
-        return try #require(device.address)
+        return try #require(device.address).description
     }
 
     /// The findings of doctor, except that no dnsmasq runs in the lab.

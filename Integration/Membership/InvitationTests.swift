@@ -23,7 +23,7 @@ extension Integration {
             try await lab.nodes[0].bringUp()
             try await waitUntil("the admin has listed it", lab.nodes[1].leasectl.roster()) {
                 $0.invitations.isEmpty
-                    && $0.machines.contains { $0.node == "shop" && $0.state == "listed" && $0.groups == ["shops"] }
+                    && $0.machines.contains { $0.node == "shop" && $0.state == .listed && $0.groups == ["shops"] }
             }
             #expect(up.status == nil)
         }
@@ -64,7 +64,7 @@ extension Integration {
             let token = try admin.changeRoster("invite", "--uses", "9", "--expires", "never").token
             let (honest, stolen) = (try lab.addNode(token: token), try lab.addNode(token: token))
             try await [honest, stolen].bringUp()
-            try await waitUntil("both are listed", admin.roster().machines) { $0.count { $0.state == "listed" } == 2 }
+            try await waitUntil("both are listed", admin.roster().machines) { $0.count { $0.state == .listed } == 2 }
             #expect(try admin.changeRoster("node", "remove", "n3").notes.contains { $0.contains("n2") })
             try await lab.waitRoster([lab.nodes[0], honest])
             try stolen.stop()
@@ -102,7 +102,7 @@ extension Integration {
             let after = try admin.roster()
             #expect(
                 after.invitations.isEmpty && after.rules == before.rules
-                    && after.machines.map(\.state) == ["admin", "listed"])
+                    && after.machines.map(\.state) == [.admin, .listed])
             #expect(after.machines.allSatisfy { $0.groups.isEmpty })
         }
 

@@ -247,7 +247,7 @@ extension Lab {
         try await newer.bringUp()
         try newer.addPod()
         try await waitUntil("n4 is listed", member.leasectl.roster().machines) {
-            $0.contains { $0.node == "n4" && $0.state == "listed" }
+            $0.contains { $0.node == "n4" && $0.state == .listed }
         }
         try admin.stop()
         try restore()

@@ -60,7 +60,7 @@ extension Integration {
             try await waitUntil("the route is gone", admin.hasRoute(toward: subnet)) { !$0 }
             try admin.stop(SIGKILL)
             #expect(try admin.leasectl.list().map(\.node) == ["n1"])
-            #expect(try admin.leasectl.roster().machines.map(\.state) == ["admin", "removed"])
+            #expect(try admin.leasectl.roster().machines.map(\.state) == [.admin, .removed])
         }
 
         @Test func `a replacement inherits groups and rules, and a name that two machines have had removes neither`()

@@ -58,7 +58,7 @@ extension Integration {
                 try await victim.restart()
                 if victim === admin {
                     let roster = try admin.leasectl.roster()
-                    let hasHappened = isEnabling ? roster.managed : roster.machines.contains { $0.state == "removed" }
+                    let hasHappened = isEnabling ? roster.managed : roster.machines.contains { $0.state == .removed }
                     #expect(hasHappened == (operation == 5))
                     #expect(try hasHappened == (admin.leasectl.keys().sealing != oldKey))
                 }

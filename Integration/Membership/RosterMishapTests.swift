@@ -58,7 +58,7 @@ extension Integration {
             try await waitUntil("the admin has heard it", admin.members()) { $0.count == 2 }
             try admin.must("invite", "cancel", id)
             #expect(try admin.run("node", "remove", "n2", "--force").status == .exited(5))
-            #expect(try admin.roster().machines.map(\.state) == ["admin", "listed", "removed"])
+            #expect(try admin.roster().machines.map(\.state) == [.admin, .listed, .removed])
         }
 
         @Test func `an expired invitation stays expired after a restart`() async throws {

@@ -1,3 +1,4 @@
+internal import Addressing
 internal import ControlAPI
 internal import Glibc
 import Testing
@@ -33,12 +34,14 @@ extension Integration {
             try await shop.waitRefused("--replace \(former.nodeID.prefix(8))")
 
             let id = try shop.leasectl.status().nodeID
-            try await waitUntil("the admin shows it", admin.leasectl.roster().machines.last?.nodeID) { $0 == id }
+            try await waitUntil("the admin shows it", admin.leasectl.roster().machines.last?.nodeID.rawValue) {
+                $0 == id
+            }
             let waiting = try #require(try admin.leasectl.roster().machines.last)
-            #expect(waiting.state == "waiting" && waiting.address == "\(shop.address):8473")
+            #expect(waiting.state == .waiting && waiting.address?.description == "\(shop.address):8473")
             #expect(waiting.knock?.heardBy == "n2")
-            #expect(waiting.knock?.claimsToHaveBeen?.nodeID == former.nodeID)
-            #expect(try admin.leasectl.must("access").output.contains(waiting.nodeID))
+            #expect(waiting.knock?.claimsToHaveBeen?.nodeID.rawValue == former.nodeID)
+            #expect(try admin.leasectl.must("access").output.contains(waiting.nodeID.rawValue))
             try admin.namespace.run("nft", "delete table ip cut")
             // The lab's board still has the former instance's routes, until this one holds a subnet.
             try await waitUntil("the shop has its subnet again", shop.leasectl.status()) {
@@ -53,7 +56,8 @@ extension Integration {
             try await lab.expectMail(to: admin, from: [member, shop], arrives: [member, shop])
             try await lab.expectMail(to: shop, from: [admin, member], arrives: [member])
             #expect(try shop.leasectl.status().lease == former.lease)
-            #expect(try !admin.leasectl.changeRoster("node", "approve", waiting.nodeID, "--replace", "n3").changed)
+            #expect(
+                try !admin.leasectl.changeRoster("node", "approve", waiting.nodeID.rawValue, "--replace", "n3").changed)
         }
 
         @Test func `a spare whose invitation was closed long ago is approved, and moves to its predecessor's subnet`()
@@ -68,7 +72,7 @@ extension Integration {
             try spare.start()
             let waiting = try await lab.nodes[0].waitForKnock(of: "n3")
             #expect(waiting.knock?.reason == "unknown-invitation")
-            try admin.must("node", "approve", String(waiting.nodeID.prefix(8)))
+            try admin.must("node", "approve", waiting.nodeID.short)
             try await spare.waitReady()
 
             #expect(try admin.run("node", "approve", "n3", "--replace", "n2").status == .exited(5), "n2 is alive")
@@ -91,7 +95,7 @@ extension Integration {
             let notes = try admin.leasectl.changeRoster("node", "remove", "n3", "--force").notes
             #expect(notes.last == "to take this back: leasectl node approve \(id) --undo-removal")
             try shop.start()
-            #expect(try await admin.waitForKnock(of: "n3").state == "removed")
+            #expect(try await admin.waitForKnock(of: "n3").state == .removed)
             #expect(try admin.leasectl.run("node", "approve", id).status == .exited(5))
             try await lab.expectMail(to: admin, from: [member, shop], arrives: [member])
 

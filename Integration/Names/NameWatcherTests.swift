@@ -36,7 +36,7 @@ extension Integration {
             func expectResolving() async throws {
                 let address = try await runtime.address(of: "web")
                 try await waitUntil("web is \(address)", peer.names()) {
-                    $0.filter { $0.name == "web" }.map(\.address) == [address]
+                    $0.filter { $0.name == "web" }.map(\.address.description) == [address]
                 }
                 try await resolvers.expect("db.felt.internal", [db]) { try runtime.mustRun(["exec", "web"] + $0) }
             }

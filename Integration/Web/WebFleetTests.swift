@@ -1,3 +1,4 @@
+internal import Addressing
 internal import ControlAPI
 import Testing
 
@@ -104,7 +105,7 @@ extension Integration {
             let status: StatusInfo = try lab.nodes[1].leasectl.decode(["status"])
             try await web.waitForPage(
                 with: "All 2 machines are working", "<dt>Backend</dt><dd><b>auto</b>",
-                try #require(status.lease), try #require(status.pool.ipv6Subnet))
+                try #require(status.lease).description, try #require(status.pool.ipv6Subnet).description)
             #expect(try web.get("/metrics").body.contains(#"backend="auto""#))
 
             try lab.nodes[1].stop()

@@ -1,3 +1,4 @@
+import Addressing
 import ControlAPI
 import TestSupport
 import Testing
@@ -15,7 +16,7 @@ import Testing
         return report
     }
 
-    private func fault(to member: MemberInfo, _ message: String, side: String? = nil) -> PathSummary.Entry {
+    private func fault(to member: MemberInfo, _ message: String, side: PathInfo.Side? = nil) -> PathSummary.Entry {
         var path = PathInfo(.missing, cause: .blocked, message: message)
         path.fault = true
         path.side = side
@@ -71,7 +72,7 @@ import Testing
         var members = cluster.members
         members[1].node = members[2].node
         members[1].liveness = .unreachable
-        #expect(fleet(members, nil).faults.map(\.subject) == ["shop3 (\(members[1].nodeID.prefix(8)))"])
+        #expect(fleet(members, nil).faults.map(\.subject) == ["shop3 (\(members[1].nodeID.short))"])
     }
 
     @Test func `a machine without an answer is never shown as free of problems`() {

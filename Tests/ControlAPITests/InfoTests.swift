@@ -1,11 +1,12 @@
 import Addressing
+import TestSupport
 import Testing
 
 @testable import ControlAPI
 
 @Suite struct InfoTests {
     static let lease = try? LeaseInfo(
-        subnet: IPv4Block(parsing: "10.244.1.0/24"), node: "alpha", nodeID: String(repeating: "a", count: 32),
+        subnet: IPv4Block(parsing: "10.244.1.0/24"), node: "alpha", nodeID: "\(String(repeating: "a", count: 32))",
         publicIP: AnyIPAddress(parsing: "192.0.2.1"), backend: "vxlan",
         vtepMAC: MACAddress(parsing: "62:77:9a:41:db:05"), leaseClass: .confirmed, liveness: .alive, isSelf: true,
         seq: 7, claimEpoch: 3, tenure: 5)
@@ -79,7 +80,7 @@ import Testing
         }
         let rows = LeaseInfo.rows(of: claims, precedes: { $0.1 < $1.1 }) { source in
             var lease = template
-            (lease.subnet, lease.node) = (source.0, "\(source.1)")
+            (lease.subnet, lease.node) = ("\(source.0)", "\(source.1)")
             return lease
         }
         #expect(rows.map(\.node) == ["3", "1", "2"])

@@ -1,3 +1,5 @@
+import Addressing
+import TestSupport
 import Testing
 
 @testable import ControlAPI
@@ -7,7 +9,7 @@ import Testing
         var leases = Array(repeating: try #require(InfoTests.lease), count: 4)
         for (index, node) in ["alpha", "beta", "twin", "twin"].enumerated() {
             leases[index].node = node
-            leases[index].nodeID = "\(index)bcdef01" + String(repeating: "0", count: 24)
+            leases[index].nodeID = "\(index)bcdef01\(String(repeating: "0", count: 24))"
             leases[index].subnet = "10.244.\(index == 3 ? 2 : index).0/24"
             leases[index].publicIP = "192.0.2.\(index)"
         }

@@ -2,6 +2,7 @@ import Addressing
 import ControlAPI
 import Glibc
 import POSIX
+import TestSupport
 import Testing
 
 @testable import Diagnosis
@@ -33,7 +34,7 @@ import Testing
         path.cure = .run("ip rule add pref 1 to 10.244.0.0/16 lookup main")
         let members = ["2", "3"].map { id in
             var member = MemberInfo(
-                node: "n\(id)", nodeID: id, address: "192.0.2.\(id):8473", liveness: .alive, incarnation: 1,
+                node: "n\(id)", nodeID: "\(id)", address: "192.0.2.\(id):8473", liveness: .alive, incarnation: 1,
                 version: "1")
             member.path = path
             return member
@@ -119,7 +120,7 @@ import Testing
                     store: .init(path: "", writes: 0))
                 facts.members = (0..<members).map {
                     MemberInfo(
-                        node: "n\($0)", nodeID: "\($0)", address: "", liveness: .alive, incarnation: 1, version: "1")
+                        node: "n\($0)", nodeID: "\($0)", address: nil, liveness: .alive, incarnation: 1, version: "1")
                 }
             }
         }
@@ -168,7 +169,7 @@ import Testing
                 skipped: [.init(subject: hostile, message: hostile)]), store: .init(path: "", writes: 0))
         facts.members = (0..<3).map { number in
             MemberInfo(
-                node: hostile, nodeID: "\(number)", address: "\(hostile):1", liveness: .alive, incarnation: 1,
+                node: hostile, nodeID: "\(number)", address: "192.0.2.2:1", liveness: .alive, incarnation: 1,
                 version: "0.\(number)")
         }
         facts.machines = (0..<3).map { .init(node: hostile, nodeID: "\($0)", fingerprint: 1) }

@@ -1,5 +1,6 @@
 import Addressing
 import ControlAPI
+import TestSupport
 import Testing
 
 @testable import Diagnosis

@@ -1,5 +1,6 @@
 import Addressing
 import ControlAPI
+import TestSupport
 import Testing
 
 @testable import Diagnosis
@@ -18,11 +19,11 @@ import Testing
         _ kind: PathInfo.Kind, _ cause: PathInfo.Cause? = nil, hop: AnyIPAddress, encrypted: Bool = true
     ) -> PathInfo {
         var path = PathInfo(kind, cause: cause)
-        (path.nextHop, path.encrypted) = ("\(hop)", encrypted)
+        (path.nextHop, path.encrypted) = (hop, encrypted)
         return path
     }
 
-    private func lease(_ nodeID: String, _ path: PathInfo?, isHeard: Bool = true) throws -> LeaseInfo {
+    private func lease(_ nodeID: NodeIdentifier, _ path: PathInfo?, isHeard: Bool = true) throws -> LeaseInfo {
         var lease = LeaseInfo(
             subnet: try IPv4Block(parsing: "10.244.\(nodeID).0/24"), node: "beta", nodeID: nodeID, publicIP: published,
             backend: "vxlan", leaseClass: .confirmed, liveness: .unreachable, isSelf: false, seq: 1, claimEpoch: 1,
@@ -57,7 +58,7 @@ import Testing
         var site = try site([], isBehindNAT: false)
         var member = MemberInfo(
             node: "beta", nodeID: "2", address: "192.168.1.2:8473", liveness: .alive, incarnation: 1, version: "1")
-        (member.lastSeenSeconds, member.sshAddress) = (1, sshAddress)
+        (member.lastSeenSeconds, member.sshAddress) = (1, try sshAddress.map { try AnyIPAddress(parsing: $0) })
         site.learn(from: [member])
         let found = site.address(of: "2", published: published, path: path(.unproven, .testing, hop: published))
         #expect(found == (sshAddress == "192.168.1.2" ? published : nil))
@@ -113,10 +114,10 @@ import Testing
         facts.site = try site([try lease("2", verdict)], lastPath: router)
         facts.members = [("1", "192.168.1.9", Liveness.alive), ("2", "192.168.1.2", liveness)].map {
             MemberInfo(
-                node: "beta", nodeID: $0, address: "\($1):8473", liveness: $2, incarnation: 1,
+                node: "beta", nodeID: "\($0)", address: "\($1):8473", liveness: $2, incarnation: 1,
                 version: $0 == "1" ? "2" : "1")
         }
-        facts.machines = ["1", "2"].map { .init(node: "beta", nodeID: $0, fingerprint: 1) }
+        facts.machines = ["1", "2"].map { .init(node: "beta", nodeID: "\($0)", fingerprint: 1) }
         var report = PingResults(
             node: "beta", nodeID: "2", address: published, liveness: liveness, heardSeconds: 100,
             gossipAddress: published)
@@ -138,7 +139,8 @@ import Testing
         var facts = Facts()
         facts.site = try site([], lastPath: router)
         facts.members = [("1", Liveness.alive), ("2", .unreachable)].map {
-            MemberInfo(node: "pi", nodeID: $0, address: "192.168.1.2:8473", liveness: $1, incarnation: 1, version: "1")
+            MemberInfo(
+                node: "pi", nodeID: "\($0)", address: "192.168.1.2:8473", liveness: $1, incarnation: 1, version: "1")
         }
         #expect(Diagnosis.findings(of: facts).map { $0.fix.hasPrefix("leasectl members") } == [true])
     }
@@ -162,7 +164,7 @@ import Testing
         report.isIndirect = true
         (facts.members, facts.paths) = ([member], [report])
         #expect(Cure.run("true").on(facts.login(to: report)).text(for: facts.shell) == "# on beta: true")
-        facts.members[0].sshAddress = member.machineAddress
+        facts.members[0].sshAddress = "10.244.2.0"
         #expect(Cure.run("true").on(facts.login(to: report)).text(for: facts.shell) == "ssh 10.244.2.0 true")
         facts.suspect = try AnyIPAddress(parsing: "10.244.2.0")
         #expect(facts.suspectAddress == router)

@@ -5,7 +5,7 @@ import Testing
 @Suite struct AnswerDelayTests {
     private func member(_ name: String, _ roundTrip: Double?, _ liveness: Liveness = .alive) -> MemberInfo {
         MemberInfo(
-            node: name, nodeID: name, address: "192.0.2.1:8473", liveness: liveness, incarnation: 1,
+            node: name, nodeID: .init(rawValue: name), address: nil, liveness: liveness, incarnation: 1,
             rttMilliseconds: roundTrip, version: "1")
     }
 
@@ -13,10 +13,10 @@ import Testing
         let members = [
             member("near", nil), member("far", 700), member("stuck", 1e30), member("off", 700, .unreachable),
         ]
-        #expect(members.answerDelay(of: "near") == .zero)
-        #expect(members.answerDelay(of: "far") == .milliseconds(1_400))
-        #expect(members.answerDelay(of: "stuck") == .seconds(6))
-        #expect(members.answerDelay(of: "off") == .zero)
+        #expect(members.answerDelay(of: .init(rawValue: "near")) == .zero)
+        #expect(members.answerDelay(of: .init(rawValue: "far")) == .milliseconds(1_400))
+        #expect(members.answerDelay(of: .init(rawValue: "stuck")) == .seconds(6))
+        #expect(members.answerDelay(of: .init(rawValue: "off")) == .zero)
         #expect(members.answerDelay == .seconds(6))
     }
 }

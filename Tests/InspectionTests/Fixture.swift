@@ -38,15 +38,15 @@ struct Fixture {
                     offers: configuration.settings.tunnels(vtepMAC: mac)))
             leases.append(
                 LeaseInfo(
-                    subnet: block, node: name, nodeID: "\(nodeID)", publicIP: address, backend: backend.label,
+                    subnet: block, node: name, nodeID: nodeID.identifier, publicIP: address, backend: backend.name,
                     vtepMAC: backend == .vxlan ? mac : nil, leaseClass: .confirmed, liveness: .alive, isSelf: false,
                     seq: 1, claimEpoch: 1, tenure: 3))
         }
         leases.append(
             LeaseInfo(
-                subnet: own, node: "me", nodeID: "\(NodeID(bits: 9))",
+                subnet: own, node: "me", nodeID: NodeID(bits: 9).identifier,
                 publicIP: try AnyIPAddress(parsing: "192.168.50.1"),
-                backend: backend.label, leaseClass: .confirmed, liveness: .alive, isSelf: true, seq: 1, claimEpoch: 1,
+                backend: backend.name, leaseClass: .confirmed, liveness: .alive, isSelf: true, seq: 1, claimEpoch: 1,
                 tenure: 3))
         (self.peers, self.leases) = (peers, leases)
         var socket = try NetlinkSocket()

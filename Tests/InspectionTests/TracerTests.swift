@@ -11,7 +11,9 @@ import Testing
     @Test func `a tunnel has four steps, shown as iproute2 shows them`() throws {
         try inPrivateNamespace {
             let trace = try Fixture(.vxlan).trace("10.244.94.7")
-            #expect(trace.owner == "far" && trace.subnet == "10.244.94.0/24" && trace.kind == "peer" && trace.isOK)
+            #expect(
+                trace.owner == "far" && trace.subnet?.description == "10.244.94.0/24" && trace.kind == "peer"
+                    && trace.isOK)
             #expect(trace.steps.map(\.name) == ["route", "neighbour", "fdb", "underlay"])
             #expect(
                 trace.steps.map(\.actual) == [

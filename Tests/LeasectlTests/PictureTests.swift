@@ -1,3 +1,4 @@
+import Addressing
 import Documents
 import Glibc
 import TestSupport

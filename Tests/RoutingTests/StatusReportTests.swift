@@ -14,7 +14,8 @@ import Testing
 
     private static var status: StatusInfo {
         StatusInfo(
-            cluster: "c", node: "n", nodeID: "1", ready: true, lease: "10.244.1.0/24", backend: "vxlan", state: "used",
+            cluster: "c", node: "n", nodeID: .init(rawValue: "1"), ready: true, lease: nil, backend: .vxlan,
+            state: .observer,
             peers: .init(), pool: .init(total: 255, used: 1), dataplane: .init(inSync: true, desired: 1),
             store: .init(path: "/", writes: 1, problem: "the disk is full"))
     }

@@ -42,7 +42,7 @@ package struct FakeCluster: Sendable {
     private var names: [NameInfo] {
         containers.enumerated().map { number, container in
             let index = number % size
-            let ipv4 = "\(subnet(index).base.advanced(by: UInt32(2 + number / size)))"
+            let ipv4 = AnyIPAddress.v4(subnet(index).base.advanced(by: UInt32(2 + number / size)))
             return NameInfo(
                 name: container, fullName: "\(container).shop\(index + 1).felt.internal",
                 address: hasIPv6 && number == 1 ? "fdca:b6b1:fb7d:10d0:a216:3eff:fe12:3456" : ipv4, node: name(index),
@@ -196,9 +196,9 @@ package struct FakeCluster: Sendable {
         index == 0 || isHealthy ? .alive : index % 25 == 7 ? .unreachable : index % 20 == 3 ? .suspect : .alive
     }
 
-    private func id(_ index: Int) -> String {
+    private func id(_ index: Int) -> NodeIdentifier {
         let digits = String(UInt64(index + 1) &* 0x9E37_79B9_7F4A_7C15, radix: 16)
-        return String(repeating: "0", count: 32 - digits.utf8.count) + digits
+        return NodeIdentifier(rawValue: String(repeating: "0", count: 32 - digits.utf8.count) + digits)
     }
 
     /// Spreads the subnets over the network, as Felt does.

@@ -1,4 +1,5 @@
 import TestSeed
+import TestSupport
 import Testing
 
 @testable import Addressing
@@ -52,10 +53,13 @@ import Testing
         -> PoolLayout?
     {
         var status = Sample.snapshot(size: 1).status
-        status?.pool = StatusInfo.Pool(total: total, used: subnets.count, network: network, first: first, last: last)
+        func block(_ text: String) -> IPv4Block { "\(text)" }
+        status?.pool = StatusInfo.Pool(
+            total: total, used: subnets.count, network: network.map(block), first: first.map(block),
+            last: last.map(block))
         let rows = subnets.map { subnet in
             var row = Sample.snapshot(size: 1).fleet().rows[0]
-            row.lease?.subnet = subnet
+            row.lease?.subnet = block(subnet)
             return row
         }
         return status.flatMap { PoolLayout(status: $0, rows: rows) }
@@ -93,7 +97,7 @@ import Testing
         #expect(layout.cells.reduce(0) { $0 + $1.claims.count } == 2)
     }
 
-    @Test(arguments: ["x", "10.0.0.0/33", ""]) func `an invalid network is not drawn`(text: String) {
-        #expect(pool(5, [], network: text, first: text, last: text) == nil)
+    @Test func `a network that does not contain its subnets is not drawn`() {
+        #expect(pool(5, [], network: "10.0.0.0/16", first: "10.1.0.0/24", last: "10.1.4.0/24") == nil)
     }
 }

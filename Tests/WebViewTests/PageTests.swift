@@ -1,3 +1,4 @@
+import Addressing
 import TestSupport
 import Testing
 
@@ -20,14 +21,14 @@ import Testing
         snapshot.access?.rules = [.init(from: Self.hostile, to: Self.hostile, services: [Self.hostile])]
         snapshot.status?.access?.refusal = Self.hostile
         snapshot.leases[1].path?.fix = Self.hostile
-        snapshot.status?.backend = Self.hostile
-        snapshot.status?.state = Self.hostile
+        snapshot.status?.backend = .init(rawValue: Self.hostile)
+        snapshot.status?.state = .init(rawValue: Self.hostile)
         snapshot.status?.cluster = Self.hostile
         snapshot.status?.dataplane.failures = [.init(subject: Self.hostile, message: Self.hostile)]
         snapshot.status?.dataplane.skipped = [.init(subject: Self.hostile, message: Self.hostile)]
         snapshot.status?.store.problem = Self.hostile
         var guests = GuestsInfo()
-        guests.devices = [DeviceInfo(name: Self.hostile, address: Self.hostile, target: "", interface: Self.hostile)]
+        guests.devices = [DeviceInfo(name: Self.hostile, address: nil, target: "192.0.2.5", interface: Self.hostile)]
         guests.problem = Self.hostile
         snapshot.status?.guests = guests
         snapshot.status?.uplink = UplinkInfo(usage: nil)
@@ -35,12 +36,9 @@ import Testing
         snapshot.problem = Self.hostile
         snapshot.version = VersionInfo(version: Self.hostile, methods: [])
         for index in snapshot.leases.indices {
-            snapshot.leases[index].publicIP = Self.hostile
             snapshot.leases[index].leaseClass = LeaseClass(rawValue: Self.hostile)
-            snapshot.leases[index].vtepMAC = Self.hostile
         }
-        snapshot.leases[0].nodeID = Self.hostile
-        snapshot.leases[1].subnet = Self.hostile
+        snapshot.leases[0].nodeID = .init(rawValue: Self.hostile)
         snapshot.leases[2].liveness = Liveness(rawValue: Self.hostile)
         for index in snapshot.members.indices { snapshot.members[index].version = Self.hostile }
         let event = EventInfo(kind: EventKind(rawValue: Self.hostile), message: Self.hostile, ageSeconds: 1)

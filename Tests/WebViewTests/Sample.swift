@@ -1,3 +1,4 @@
+import Addressing
 import TestSupport
 
 @testable import ControlAPI
@@ -27,7 +28,8 @@ enum Sample {
     static func member(_ number: Int, roundTrip: Double?, name: String? = nil) -> MemberInfo {
         let digits = String(number, radix: 16)
         return MemberInfo(
-            node: name ?? "n\(number)", nodeID: String(repeating: "0", count: 32 - digits.count) + digits,
+            node: name ?? "n\(number)",
+            nodeID: .init(rawValue: String(repeating: "0", count: 32 - digits.count) + digits),
             address: "192.0.2.1:8473", liveness: .alive, incarnation: 1, rttMilliseconds: roundTrip, version: "0.1.0")
     }
 }

@@ -1,3 +1,4 @@
+import Addressing
 import TestSupport
 import Testing
 
@@ -21,7 +22,7 @@ import Testing
         let snapshot = Sample.snapshot(size: 9)
         let owner = try #require(try trace("10.244.98.7").owner)
         let names = [(Liveness.unreachable, "10.244.3.3"), (.alive, "10.244.98.7")].map {
-            NameInfo(name: "db", fullName: "db.x.felt.internal", address: $1, node: "x", nodeID: "", liveness: $0)
+            NameInfo(name: "db", fullName: "db.x.felt.internal", address: "\($1)", node: "x", nodeID: "", liveness: $0)
         }
         #expect(try TraceResult(owner.node, in: snapshot, names: names).address == "10.244.98.1")
         for name in ["db", "DB.x", "db.felt.internal"] {

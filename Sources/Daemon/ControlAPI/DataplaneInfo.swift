@@ -6,13 +6,13 @@ package struct DataplaneInfo: Codable, Hashable, Sendable {
     package struct Underlay: Codable, Hashable, Sendable {
         package var name: String
         package var index: Int32
-        package var address: String
+        package var address: AnyIPAddress
         /// Nil from an older release.
         package var prefixLength: Int?
         package var mtu: UInt32
 
         package init(name: String, index: Int32, address: AnyIPAddress, prefixLength: Int, mtu: UInt32) {
-            (self.name, self.index, self.address) = (name, index, address.description)
+            (self.name, self.index, self.address) = (name, index, address)
             (self.prefixLength, self.mtu) = (prefixLength, mtu)
         }
     }
@@ -22,7 +22,7 @@ package struct DataplaneInfo: Codable, Hashable, Sendable {
         package var name: String
         package var vni: UInt32
         package var port: UInt16
-        package var mac: String
+        package var mac: MACAddress
         package var mtu: UInt32
         package var learning: Bool
         package var gbp: Bool
@@ -32,7 +32,7 @@ package struct DataplaneInfo: Codable, Hashable, Sendable {
             name: String, vni: UInt32, port: UInt16, mac: MACAddress, mtu: UInt32, learning: Bool, gbp: Bool,
             udpChecksum: Bool
         ) {
-            (self.name, self.vni, self.port, self.mac, self.mtu) = (name, vni, port, mac.description, mtu)
+            (self.name, self.vni, self.port, self.mac, self.mtu) = (name, vni, port, mac, mtu)
             (self.learning, self.gbp, self.udpChecksum) = (learning, gbp, udpChecksum)
         }
     }
@@ -51,16 +51,16 @@ package struct DataplaneInfo: Codable, Hashable, Sendable {
     }
 
     package struct Route: Codable, Hashable, Sendable {
-        package var subnet: String
+        package var subnet: AnyIPBlock
         /// Nil for a blackhole, and with WireGuard.
-        package var via: String?
+        package var via: AnyIPAddress?
         /// Nil for a blackhole.
         package var device: String?
         package var metric: UInt32
         /// Nil unless the path is narrower than its tunnel.
         package var mtu: UInt32?
         /// The address on the underlay to which the packets go. Nil if unknown.
-        package var nextHop: String?
+        package var nextHop: AnyIPAddress?
         /// The type of service of the probes for which the route exists. Nil for other routes.
         package var tos: UInt8?
         /// True for the route that delivers the answers to probes to this machine. Nil for other routes.
@@ -69,7 +69,8 @@ package struct DataplaneInfo: Codable, Hashable, Sendable {
         package var unreachable: Bool?
 
         package init(
-            subnet: String, via: String?, device: String?, metric: UInt32, mtu: UInt32? = nil, nextHop: String? = nil,
+            subnet: AnyIPBlock, via: AnyIPAddress?, device: String?, metric: UInt32, mtu: UInt32? = nil,
+            nextHop: AnyIPAddress? = nil,
             tos: UInt8? = nil, local: Bool? = nil
         ) {
             (self.subnet, self.via, self.device, self.metric) = (subnet, via, device, metric)
@@ -81,7 +82,7 @@ package struct DataplaneInfo: Codable, Hashable, Sendable {
     /// One way in which this node carries containers' packets.
     package struct Tunnel: Codable, Hashable, Sendable {
         /// The backend's name.
-        package var kind: String
+        package var kind: BackendName
         /// The name in messages.
         package var title: String
         /// Nil for plain routes.
@@ -95,7 +96,8 @@ package struct DataplaneInfo: Codable, Hashable, Sendable {
         package var steps: [String]
 
         package init(
-            kind: String, title: String, device: String?, port: UInt16?, mtu: UInt32, overhead: UInt32, encrypted: Bool,
+            kind: BackendName, title: String, device: String?, port: UInt16?, mtu: UInt32, overhead: UInt32,
+            encrypted: Bool,
             steps: [String]
         ) {
             (self.kind, self.title, self.device, self.port) = (kind, title, device, port)
@@ -107,22 +109,22 @@ package struct DataplaneInfo: Codable, Hashable, Sendable {
     }
 
     package struct Neighbour: Codable, Hashable, Sendable {
-        package var address: String
-        package var mac: String
+        package var address: AnyIPAddress
+        package var mac: MACAddress
 
         package init(address: AnyIPAddress, mac: MACAddress) {
-            (self.address, self.mac) = (address.description, mac.description)
+            (self.address, self.mac) = (address, mac)
         }
 
         package var text: String { "\(address) lladdr \(mac) PERMANENT" }
     }
 
     package struct Forwarding: Codable, Hashable, Sendable {
-        package var mac: String
-        package var destination: String
+        package var mac: MACAddress
+        package var destination: AnyIPAddress
 
         package init(mac: MACAddress, destination: AnyIPAddress) {
-            (self.mac, self.destination) = (mac.description, destination.description)
+            (self.mac, self.destination) = (mac, destination)
         }
 
         package var text: String { "\(mac) dst \(destination) self permanent" }
@@ -130,18 +132,18 @@ package struct DataplaneInfo: Codable, Hashable, Sendable {
 
     /// A subnet without entries, and why.
     package struct Skipped: Codable, Hashable, Sendable {
-        package var subnet: String
-        package var nodeID: String
+        package var subnet: IPv4Block
+        package var nodeID: NodeIdentifier
         package var reason: String
 
-        package init(subnet: IPv4Block, nodeID: String, reason: String) {
-            (self.subnet, self.nodeID, self.reason) = (subnet.description, nodeID, reason)
+        package init(subnet: IPv4Block, nodeID: NodeIdentifier, reason: String) {
+            (self.subnet, self.nodeID, self.reason) = (subnet, nodeID, reason)
         }
     }
 
-    package var network: String
-    package var backend: String
-    @ExplicitNull package var ownSubnet: String?
+    package var network: IPv4Block
+    package var backend: BackendName
+    @ExplicitNull package var ownSubnet: IPv4Block?
     package var underlay: Underlay
     /// Nil from an older release; see `allTunnels`.
     package var tunnels: [Tunnel]?
@@ -150,10 +152,10 @@ package struct DataplaneInfo: Codable, Hashable, Sendable {
     /// Nil if this node does not offer WireGuard.
     package var wireGuard: WireGuard?
     /// The devices' address.
-    package var address: String?
+    package var address: AnyIPAddress?
     /// Nil without --ipv6.
-    package var ipv6Network: String?
-    package var ipv6Address: String?
+    package var ipv6Network: AnyIPBlock?
+    package var ipv6Address: AnyIPAddress?
     package var routes: [Route] = []
     package var neighbours: [Neighbour] = []
     package var forwarding: [Forwarding] = []
@@ -161,10 +163,10 @@ package struct DataplaneInfo: Codable, Hashable, Sendable {
     /// What this node may send to the holder of each subnet. Nil in an open cluster.
     package var access: [String: AccessVerdict]?
 
-    package init(network: IPv4Block, backend: String, ownSubnet: IPv4Block?, underlay: Underlay) {
-        self.network = network.description
+    package init(network: IPv4Block, backend: BackendName, ownSubnet: IPv4Block?, underlay: Underlay) {
+        self.network = network
         self.backend = backend
-        self.ownSubnet = ownSubnet?.description
+        self.ownSubnet = ownSubnet
         self.underlay = underlay
     }
 
@@ -173,33 +175,36 @@ package struct DataplaneInfo: Codable, Hashable, Sendable {
         if let tunnels { return tunnels }
         let vxlan = device.map {
             Tunnel(
-                kind: "vxlan", title: "VXLAN", device: $0.name, port: $0.port, mtu: $0.mtu, overhead: 50,
+                kind: .vxlan, title: "VXLAN", device: $0.name, port: $0.port, mtu: $0.mtu, overhead: 50,
                 encrypted: false, steps: ["neighbour", "fdb"])
         }
         let plain = Tunnel(
-            kind: "host-gw", title: "plain routes", device: nil, port: nil, mtu: underlay.mtu, overhead: 0,
+            kind: .hostGW, title: "plain routes", device: nil, port: nil, mtu: underlay.mtu, overhead: 0,
             encrypted: false, steps: ["arp"])
         let encrypted = wireGuard.map {
             Tunnel(
-                kind: "wireguard", title: "WireGuard", device: $0.name, port: $0.port, mtu: $0.mtu, overhead: 60,
+                kind: .wireGuard, title: "WireGuard", device: $0.name, port: $0.port, mtu: $0.mtu, overhead: 60,
                 encrypted: true, steps: ["handshake"])
         }
-        return backend == "alloc" ? [] : [vxlan, plain, encrypted].compactMap(\.self)
+        return backend == .alloc ? [] : [vxlan, plain, encrypted].compactMap(\.self)
     }
+
+    /// What this node may send to the holder of a lease. Nil in an open cluster.
+    package func access(to owner: LeaseInfo) -> AccessVerdict? { access?["\(owner.subnet)"] }
 
     /// Nil for a blackhole.
     package func tunnel(of route: Route) -> Tunnel? { allTunnels.first { $0.device ?? underlay.name == route.device } }
 
     /// The route to a subnet, and its tunnel. Nil if there is no path.
-    package func path(to subnet: String) -> (route: Route, tunnel: Tunnel)? {
+    package func path(to subnet: AnyIPBlock) -> (route: Route, tunnel: Tunnel)? {
         let route = routes.first { $0.subnet == subnet && $0.device != nil }
         return route.flatMap { route in tunnel(of: route).map { (route, $0) } }
     }
 
     /// Where a route's packets go on the underlay. A tunnel with handshakes follows the peer's packets.
-    package func nextHop(of route: Route, to owner: LeaseInfo) -> String {
-        owner.path?.nextHop == nil && owner.wireGuard?.handshakeSeconds == nil
-            ? route.nextHop ?? owner.nextHop : owner.nextHop
+    package func nextHop(of route: Route, to owner: LeaseInfo) -> AnyIPAddress {
+        let isLearned = owner.path?.nextHop != nil || owner.wireGuard?.handshakeSeconds != nil
+        return isLearned ? owner.nextHop : route.nextHop ?? owner.nextHop
     }
 
     package func text(_ route: Route) -> String {
@@ -209,16 +214,16 @@ package struct DataplaneInfo: Codable, Hashable, Sendable {
         }
         let mark = route.tos.map { " tos 0x\($0.hexadecimal)" } ?? ""
         let type = route.local == true ? "local " : ""
-        let text = type + route.subnet + mark + (route.via.map { " via \($0)" } ?? "") + " dev \(device)"
+        let text = "\(type)\(route.subnet)\(mark)" + (route.via.map { " via \($0)" } ?? "") + " dev \(device)"
         let limit = route.mtu.map { " mtu \($0)" } ?? ""
-        let isOnLink = route.via?.contains(":") == false && device != underlay.name
+        let isOnLink = route.via?.family == .v4 && device != underlay.name
         return text + (route.metric != 0 ? " metric \(route.metric)" : "") + (isOnLink ? " onlink" : "") + limit
     }
 
     /// The step of a trace in which the packet is encrypted for its peer.
     /// - Parameter namesEndpoint: false if the endpoint may be a stranger's.
     package func handshakeStep(to owner: LeaseInfo, namesEndpoint: Bool = true) -> TraceStep {
-        let peer = wireGuard?.peers.first { $0.subnets.contains(owner.subnet) }
+        let peer = wireGuard?.peers.first { $0.subnets.contains(AnyIPBlock(owner.subnet)) }
         let endpoint = namesEndpoint ? peer?.endpoint : nil
         let expected = "\(owner.node) answers WireGuard" + (endpoint.map { " at \($0)" } ?? "")
         let handshake = peer?.handshakeSeconds.map { "last handshake \($0) s ago" }
@@ -234,7 +239,7 @@ package struct DataplaneInfo: Codable, Hashable, Sendable {
 
     /// The step of a trace to a subnet that gets no route.
     package func skippedStep(to owner: LeaseInfo, actual: String?, cure: Cure? = nil) -> TraceStep {
-        if path(to: owner.subnet) != nil {
+        if path(to: AnyIPBlock(owner.subnet)) != nil {
             let reason =
                 ipv6Network == nil
                 ? "this machine runs without --ipv6" : "the link between them has no IPv6, or a LAN overlaps the subnet"
@@ -245,7 +250,7 @@ package struct DataplaneInfo: Codable, Hashable, Sendable {
         }
         let reason =
             skipped.first { $0.subnet == owner.subnet }?.reason
-            ?? (backend == "alloc" ? "the backend is alloc, which changes no route" : "its entries are not wanted yet")
+            ?? (backend == .alloc ? "the backend is alloc, which changes no route" : "its entries are not wanted yet")
         return TraceStep(
             "route", expected: "none: \(reason)", actual: actual,
             problem: "this node installs no route to \(owner.node): \(reason)", cure: cure)
@@ -271,16 +276,16 @@ package struct AccessVerdict: Codable, Hashable, Sendable {
 package struct WireGuardPeerInfo: Codable, Hashable, Sendable {
     /// In base64, as wg(8) shows it.
     package var publicKey: String
-    /// Where the peer's packets go now, ADDRESS:PORT.
-    @ExplicitNull package var endpoint: String?
-    package var subnets: [String]
+    /// Where the peer's packets go now.
+    @ExplicitNull package var endpoint: Endpoint?
+    package var subnets: [AnyIPBlock]
     /// Seconds since the last handshake. Null if there was none.
     @ExplicitNull package var handshakeSeconds: Int?
     package var receivedBytes: UInt64
     package var sentBytes: UInt64
 
     package init(
-        publicKey: String, endpoint: String?, subnets: [String], handshakeSeconds: Int?, receivedBytes: UInt64,
+        publicKey: String, endpoint: Endpoint?, subnets: [AnyIPBlock], handshakeSeconds: Int?, receivedBytes: UInt64,
         sentBytes: UInt64
     ) {
         self.publicKey = publicKey

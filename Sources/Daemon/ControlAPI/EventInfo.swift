@@ -1,10 +1,12 @@
+package import Addressing
+
 /// Something that happened to a lease, a member or this node.
 package struct EventInfo: Codable, Hashable, Sendable {
     package struct Party: Codable, Hashable, Sendable {
         package var node: String
-        package var nodeID: String
+        package var nodeID: NodeIdentifier
 
-        package init(node: String, nodeID: String) {
+        package init(node: String, nodeID: NodeIdentifier) {
             (self.node, self.nodeID) = (node, nodeID)
         }
     }
@@ -12,9 +14,9 @@ package struct EventInfo: Codable, Hashable, Sendable {
     package var kind: EventKind
     /// The code of the problem that begins with it.
     package private(set) var code: String?
-    package var subnet: String?
+    package var subnet: IPv4Block?
     package var node: String?
-    package var nodeID: String?
+    package var nodeID: NodeIdentifier?
     /// One human-readable sentence.
     package var message: String
     /// Nil for an event that has just happened, and for one from before the last boot.
@@ -25,7 +27,7 @@ package struct EventInfo: Codable, Hashable, Sendable {
     package var by: String?
 
     package init(
-        kind: EventKind, subnet: String? = nil, node: String? = nil, nodeID: String? = nil, message: String,
+        kind: EventKind, subnet: IPv4Block? = nil, node: String? = nil, nodeID: NodeIdentifier? = nil, message: String,
         ageSeconds: Double? = nil, other: Party? = nil, by: String? = nil
     ) {
         (self.kind, self.subnet, self.node, self.nodeID) = (kind, subnet, node, nodeID)

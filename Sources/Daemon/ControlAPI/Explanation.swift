@@ -1,8 +1,10 @@
+package import Addressing
+
 /// Why a node holds its subnet.
 package struct Explanation: Codable, Hashable, Sendable {
     package struct Claim: Codable, Hashable, Sendable {
         package var node: String
-        package var nodeID: String
+        package var nodeID: NodeIdentifier
         package var leaseClass: LeaseClass
         package var tenure: UInt8
         package var claimEpoch: UInt64
@@ -13,7 +15,7 @@ package struct Explanation: Codable, Hashable, Sendable {
         package var revoked: Bool
 
         package init(
-            node: String, nodeID: String, leaseClass: LeaseClass, tenure: UInt8, claimEpoch: UInt64,
+            node: String, nodeID: NodeIdentifier, leaseClass: LeaseClass, tenure: UInt8, claimEpoch: UInt64,
             liveness: Liveness, owns: Bool, lostBy: String?, revoked: Bool
         ) {
             (self.node, self.nodeID, self.leaseClass) = (node, nodeID, leaseClass)
@@ -30,21 +32,21 @@ package struct Explanation: Codable, Hashable, Sendable {
 
     /// A subnet that the node prefers to its own.
     package struct Preferred: Codable, Hashable, Sendable {
-        package var subnet: String
+        package var subnet: IPv4Block
         /// The node that claims it now. Nil if it is free.
         package var heldBy: EventInfo.Party?
 
-        package init(subnet: String, heldBy: EventInfo.Party?) {
+        package init(subnet: IPv4Block, heldBy: EventInfo.Party?) {
             (self.subnet, self.heldBy) = (subnet, heldBy)
         }
     }
 
-    package var subnet: String?
+    package var subnet: IPv4Block?
     /// The node whose preferences these are: the subnet's owner, or the node of the request.
     package var node: String?
-    package var nodeID: String?
+    package var nodeID: NodeIdentifier?
     /// The subnet that an operator reserved for the node.
-    package var pin: String?
+    package var pin: IPv4Block?
     /// The claims on the subnet, the owner's first.
     package var claims: [Claim]
     /// The subnet's rank among the node's preferences: 1 to `preferenceCount`.
@@ -56,7 +58,7 @@ package struct Explanation: Codable, Hashable, Sendable {
     package var message: String
 
     package init(
-        subnet: String?, node: String?, nodeID: String?, pin: String?, claims: [Claim], preference: Int?,
+        subnet: IPv4Block?, node: String?, nodeID: NodeIdentifier?, pin: IPv4Block?, claims: [Claim], preference: Int?,
         preferenceCount: Int, preferred: [Preferred], message: String
     ) {
         (self.subnet, self.node, self.nodeID) = (subnet, node, nodeID)

@@ -1,7 +1,9 @@
+package import Addressing
+
 /// This machine's devices and clients: the answer to `guests`, and `guests` in `leasectl status -o json`.
 package struct GuestsInfo: Codable, Hashable, Sendable {
     /// The part of the subnet that containers leave to them. Nil without guests or a subnet.
-    package var block: String?
+    package var block: IPv4Block?
     package var devices: [DeviceInfo] = []
     package var clients: [ClientInfo] = []
     /// Whether the kernel has followed the last change.
@@ -14,6 +16,9 @@ package struct GuestsInfo: Codable, Hashable, Sendable {
     package var isEmpty: Bool { devices.isEmpty && clients.isEmpty }
     package var outdatedClients: [String] { clients.filter(\.outdated).map(\.name) }
     package func devices(in state: DeviceReach) -> [String] { devices.filter { $0.state == state }.map(\.name) }
+    package func device(at address: AnyIPAddress) -> DeviceInfo? {
+        devices.first { $0.address.map(AnyIPAddress.v4) == address }
+    }
     /// The names of the suspended devices and clients.
     package var suspended: [String] {
         devices.filter(\.suspended).map(\.name) + clients.filter(\.suspended).map(\.name)
@@ -43,14 +48,14 @@ package struct DeviceReach: OpenName {
 package struct DeviceInfo: Codable, Hashable, Sendable {
     package var name: String
     /// Its address in the cluster. Null while the machine holds no subnet.
-    @ExplicitNull package var address: String?
+    @ExplicitNull package var address: IPv4Address?
     /// Its address on the LAN.
-    package var target: String
+    package var target: IPv4Address
     package var interface: String
     /// The other interface on which its MAC address has answered last. Nil if there is none.
     package var followedInterface: String?
     /// The router before it. Nil if it is on the interface's link.
-    package var gateway: String?
+    package var gateway: IPv4Address?
     /// Empty for all traffic.
     package var services: [String] = []
     /// Whether it may open connections to containers.
@@ -60,7 +65,7 @@ package struct DeviceInfo: Codable, Hashable, Sendable {
     /// Nil from an older daemon, and in the answer to a change.
     package var state: DeviceReach?
 
-    package init(name: String, address: String?, target: String, interface: String) {
+    package init(name: String, address: IPv4Address?, target: IPv4Address, interface: String) {
         self.name = name
         self.address = address
         self.target = target
@@ -86,10 +91,10 @@ package struct DeviceInfo: Codable, Hashable, Sendable {
 package struct ClientInfo: Codable, Hashable, Sendable {
     package var name: String
     /// The address in its configuration.
-    package var address: String
+    package var address: IPv4Address
     package var publicKey: String
     /// The DNS server that answers its queries.
-    package var dns: String?
+    package var dns: IPv4Address?
     /// Seconds since its last handshake. Null if there was none, and in `status`.
     @ExplicitNull package var handshakeSeconds: Int? = nil
     /// Whether the machine's subnet, key or port is no longer that of its configuration, so that it cannot connect.
@@ -97,7 +102,7 @@ package struct ClientInfo: Codable, Hashable, Sendable {
     /// As for a device.
     package var suspended = false
 
-    package init(name: String, address: String, publicKey: String) {
+    package init(name: String, address: IPv4Address, publicKey: String) {
         self.name = name
         self.address = address
         self.publicKey = publicKey
@@ -147,8 +152,19 @@ package struct GuestChoice: Codable, Hashable, Sendable {
 
 /// What all changes of guests report.
 package struct GuestChange: Codable, Hashable, Sendable {
-    /// added, changed, resumed, unchanged or removed.
-    package var state: String
+    /// What has become of the guest.
+    package struct State: OpenName {
+        package let rawValue: String
+        package init(rawValue: String) { self.rawValue = rawValue }
+
+        package static let added = State(rawValue: "added")
+        package static let changed = State(rawValue: "changed")
+        package static let resumed = State(rawValue: "resumed")
+        package static let unchanged = State(rawValue: "unchanged")
+        package static let removed = State(rawValue: "removed")
+    }
+
+    package var state: State
     package var dryRun: Bool
     package var node: String
     /// Such as felt.internal. Nil with --no-names.
@@ -156,9 +172,9 @@ package struct GuestChange: Codable, Hashable, Sendable {
     /// Such as printer.shop2.felt.internal. Nil with --no-names.
     package var fullName: String?
     /// The block that the first guest takes from the containers. Nil for later guests.
-    package var reserved: String?
+    package var reserved: IPv4Block?
 
-    package init(state: String, dryRun: Bool, node: String) {
+    package init(state: State, dryRun: Bool, node: String) {
         self.state = state
         self.dryRun = dryRun
         self.node = node

@@ -2,18 +2,18 @@ package import Addressing
 
 /// A claim on a subnet, as a node sees it. The keys are those of `leasectl list -o json`.
 package struct LeaseInfo: Codable, Hashable, Sendable {
-    package var subnet: String
+    package var subnet: IPv4Block
     /// Nil unless the node's containers have IPv6.
-    package var ipv6Subnet: String?
+    package var ipv6Subnet: AnyIPBlock?
     package var node: String
-    package var nodeID: String
-    package var publicIP: String
+    package var nodeID: NodeIdentifier
+    package var publicIP: AnyIPAddress
     /// vxlan, host-gw or alloc.
-    package var backend: String
+    package var backend: BackendName
     /// True if the node chooses a tunnel for each peer (--backend auto). `backend` is only its last resort then.
     package var automatic: Bool?
     /// Nil unless the backend is vxlan.
-    package var vtepMAC: String?
+    package var vtepMAC: MACAddress?
     /// Nil unless both this node and the owner offer WireGuard.
     package var wireGuard: WireGuardPeerInfo?
     /// Nil if no containers' packets travel to the node, or if feltd does not say.
@@ -41,15 +41,15 @@ package struct LeaseInfo: Codable, Hashable, Sendable {
     ///   - tenure: as in the record, ⌊log2 of the seconds held⌋.
     ///   - heldSeconds: more exact than `tenure`. Nil if unknown.
     package init(
-        subnet: IPv4Block, node: String, nodeID: String, publicIP: AnyIPAddress, backend: String,
+        subnet: IPv4Block, node: String, nodeID: NodeIdentifier, publicIP: AnyIPAddress, backend: BackendName,
         vtepMAC: MACAddress? = nil, leaseClass: LeaseClass, liveness: Liveness, isSelf: Bool, seq: UInt64,
         claimEpoch: UInt64, tenure: UInt8, heldSeconds: Int? = nil, lastSeenSeconds: Double? = nil
     ) {
-        self.subnet = subnet.description
+        self.subnet = subnet
         (self.node, self.nodeID) = (node, nodeID)
-        self.publicIP = publicIP.description
+        self.publicIP = publicIP
         self.backend = backend
-        self.vtepMAC = vtepMAC?.description
+        self.vtepMAC = vtepMAC
         (self.leaseClass, self.liveness, self.isSelf) = (leaseClass, liveness, isSelf)
         (self.seq, self.claimEpoch) = (seq, claimEpoch)
         tenureSeconds = heldSeconds ?? (tenure == 0 ? 0 : 1 << min(Int(tenure), 62))
@@ -57,22 +57,17 @@ package struct LeaseInfo: Codable, Hashable, Sendable {
     }
 
     /// The backend as the operator chose it.
-    package var chosenBackend: String { automatic == true ? "auto" : backend }
-
-    /// The subnet as a value. Nil if it is not an IPv4 block.
-    package var block: IPv4Block? { try? IPv4Block(parsing: subnet) }
+    package var chosenBackend: BackendName { automatic == true ? .automatic : backend }
 
     /// The machine to which packets for the subnet leave: behind NAT a router, or a relay.
-    package var nextHop: String {
+    package var nextHop: AnyIPAddress {
         let endpoint = wireGuard?.handshakeSeconds == nil ? nil : wireGuard?.endpoint
-        return endpoint.flatMap { try? HostPort(parsing: $0).host } ?? path?.nextHop ?? publicIP
+        return endpoint?.address ?? path?.nextHop ?? publicIP
     }
 
     package func contains(_ address: AnyIPAddress) -> Bool { block(in: address.family)?.contains(address) == true }
 
-    package func block(in family: IPFamily) -> AnyIPBlock? {
-        (family == .v4 ? subnet : ipv6Subnet).flatMap { try? AnyIPBlock(parsing: $0) }
-    }
+    package func block(in family: IPFamily) -> AnyIPBlock? { family == .v4 ? AnyIPBlock(subnet) : ipv6Subnet }
 
     /// The rows of `list`, sorted by subnet. Of overlapping claims the winner comes first.
     /// - Parameters:
@@ -93,7 +88,7 @@ package struct LeaseInfo: Codable, Hashable, Sendable {
 /// A node that a name or nodeID may refer to. A reinstalled host leaves behind a node of the same name.
 package struct NodeChoice: Hashable, Sendable {
     package var name: String
-    package var nodeID: String
+    package var nodeID: NodeIdentifier
     /// Nil if unknown because the daemon is down.
     package var isLive: Bool?
     /// What tells it from another node of that name.
@@ -102,7 +97,7 @@ package struct NodeChoice: Hashable, Sendable {
     /// The word for the node on which a command runs.
     package static let own = "self"
 
-    package init(name: String, nodeID: String, isLive: Bool?) {
+    package init(name: String, nodeID: NodeIdentifier, isLive: Bool?) {
         (self.name, self.nodeID, self.isLive) = (name, nodeID, isLive)
     }
 
@@ -116,9 +111,9 @@ package struct NodeChoice: Hashable, Sendable {
     ) throws(ControlError) -> NodeChoice? {
         let wanted = text.trimmed.lowercased()
         let nodes = Array(nodes)
-        var found = nodes.filter { $0.name == text || $0.nodeID == wanted }
+        var found = nodes.filter { $0.name == text || $0.nodeID.rawValue == wanted }
         if found.isEmpty { found = nodes.filter { $0.name.lowercased() == wanted } }
-        if found.isEmpty, wanted.utf8.count >= 8 { found = nodes.filter { $0.nodeID.hasPrefix(wanted) } }
+        if found.isEmpty, wanted.utf8.count >= 8 { found = nodes.filter { $0.nodeID.rawValue.hasPrefix(wanted) } }
         if found.count > 1, let prefersLive {
             let fitting = found.filter { $0.isLive == prefersLive }
             if fitting.count == 1 { found = fitting }
@@ -127,7 +122,7 @@ package struct NodeChoice: Hashable, Sendable {
         let identities = found.sorted { $0.nodeID < $1.nodeID }.map { node -> String in
             var details = node.details
             if let isLive = node.isLive { details.insert(isLive ? "alive" : "absent", at: 0) }
-            return details.isEmpty ? node.nodeID : "\(node.nodeID) (\(details.joined(separator: ", ")))"
+            return details.isEmpty ? "\(node.nodeID)" : "\(node.nodeID) (\(details.joined(separator: ", ")))"
         }
         throw ControlError(
             .conflict,
@@ -148,6 +143,8 @@ package struct LeaseSelection: Codable, Hashable, Sendable {
     package init(subnet: String? = nil, node: String? = nil, address: String? = nil) {
         (self.subnet, self.node, self.address) = (subnet, node, address)
     }
+
+    package init(_ subnet: IPv4Block) { self.init(subnet: subnet.description) }
 
     /// Tells whether a person wrote a subnet, an address or a node. "10.244.1.0-24" is a subnet as flannel writes it.
     package init(parsing text: String) throws(ControlError) {
@@ -176,7 +173,7 @@ package struct LeaseSelection: Codable, Hashable, Sendable {
         let problem: String
         switch (subnet, node, address) {
         case (let subnet?, nil, nil):
-            found = leases.first { $0.subnet == subnet || $0.ipv6Subnet == subnet }
+            found = leases.first { "\($0.subnet)" == subnet || $0.ipv6Subnet?.description == subnet }
             problem = "nobody holds \(quoted(subnet))"
         case (nil, NodeChoice.own?, nil):
             found = leases.first(where: \.isSelf)
@@ -188,7 +185,7 @@ package struct LeaseSelection: Codable, Hashable, Sendable {
             problem = "no node \(quoted(name)) holds a lease"
         case (nil, nil, let text?):
             let holder = (try? AnyIPAddress(parsing: text)).flatMap { address in leases.first { $0.contains(address) } }
-            found = holder ?? leases.first { $0.publicIP == text }
+            found = holder ?? leases.first { "\($0.publicIP)" == text }
             problem = "no lease contains \(quoted(text))"
         default: throw ControlError(.badRequest, "give exactly one of subnet, node and address")
         }
@@ -235,12 +232,12 @@ package struct LeaseChange: Codable, Hashable, Sendable {
     package var operation: String
     /// The node whose lease changes.
     package var node: String
-    package var nodeID: String
+    package var nodeID: NodeIdentifier
     package var state: State
     /// The subnet that the node gets. Nil if it gets none, or chooses one itself.
-    package var subnet: String?
+    package var subnet: IPv4Block?
     /// The subnet that it held before.
-    package var formerSubnet: String?
+    package var formerSubnet: IPv4Block?
     /// The epoch of the claim on `formerSubnet`.
     package var formerEpoch: UInt64?
     /// The node that holds `subnet` while the state is `waiting`.
@@ -256,8 +253,8 @@ package struct LeaseChange: Codable, Hashable, Sendable {
     package var notes: [String]?
 
     package init(
-        operation: String, node: String, nodeID: String, state: State, subnet: String? = nil,
-        formerSubnet: String? = nil, formerEpoch: UInt64? = nil, heldBy: EventInfo.Party? = nil, dryRun: Bool,
+        operation: String, node: String, nodeID: NodeIdentifier, state: State, subnet: IPv4Block? = nil,
+        formerSubnet: IPv4Block? = nil, formerEpoch: UInt64? = nil, heldBy: EventInfo.Party? = nil, dryRun: Bool,
         message: String
     ) {
         (self.operation, self.node, self.nodeID, self.state) = (operation, node, nodeID, state)

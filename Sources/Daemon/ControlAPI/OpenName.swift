@@ -8,6 +8,49 @@ extension OpenName {
     package var description: String { rawValue }
 }
 
+/// A node's ID in hexadecimal. Clients only compare and print it.
+package struct NodeIdentifier: OpenName, Comparable {
+    package let rawValue: String
+    package init(rawValue: String) { self.rawValue = rawValue }
+
+    /// The first eight digits, which commands accept in place of all.
+    package var short: String { String(rawValue.prefix(8)) }
+
+    package static func < (left: Self, right: Self) -> Bool { left.rawValue < right.rawValue }
+}
+
+/// What a node is doing. While it claims or holds a subnet, that is the class of its claim.
+package struct NodeState: OpenName {
+    package let rawValue: String
+    package init(rawValue: String) { self.rawValue = rawValue }
+
+    package static let joining = NodeState(rawValue: "joining")
+    package static let listening = NodeState(rawValue: "listening")
+    package static let claiming = NodeState(rawValue: "claiming")
+    package static let exhausted = NodeState(rawValue: "exhausted")
+    package static let observer = NodeState(rawValue: "observer")
+    package static let released = NodeState(rawValue: "released")
+    package static let departed = NodeState(rawValue: "departed")
+    package static let banned = NodeState(rawValue: "banned")
+    package static let refused = NodeState(rawValue: "refused")
+
+    package init(_ leaseClass: LeaseClass) { rawValue = leaseClass.rawValue }
+}
+
+/// A backend, or the tunnel that carries one peer's packets.
+package struct BackendName: OpenName {
+    package let rawValue: String
+    package init(rawValue: String) { self.rawValue = rawValue }
+
+    package static let vxlan = BackendName(rawValue: "vxlan")
+    package static let hostGW = BackendName(rawValue: "host-gw")
+    package static let wireGuard = BackendName(rawValue: "wireguard")
+    package static let alloc = BackendName(rawValue: "alloc")
+    package static let automatic = BackendName(rawValue: "auto")
+    /// The node does not know its cluster's settings yet.
+    package static let unsettled = BackendName(rawValue: "unsettled")
+}
+
 /// The class of a claim.
 package struct LeaseClass: OpenName {
     package let rawValue: String

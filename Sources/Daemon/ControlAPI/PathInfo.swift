@@ -1,3 +1,5 @@
+package import Addressing
+
 /// Whether and how containers' packets reach a peer. feltd derives it, and every tool shows it as it is.
 package struct PathInfo: Codable, Hashable, Sendable {
     package struct Kind: OpenName {
@@ -37,6 +39,15 @@ package struct PathInfo: Codable, Hashable, Sendable {
         package static let blocked = Cause(rawValue: "blocked")
     }
 
+    /// An end of the path.
+    package struct Side: OpenName {
+        package let rawValue: String
+        package init(rawValue: String) { self.rawValue = rawValue }
+
+        package static let here = Side(rawValue: "here")
+        package static let there = Side(rawValue: "there")
+    }
+
     package var kind: Kind
     /// Whether the peer is alive and should have a path, and the search for one has failed.
     package var fault = false
@@ -47,7 +58,7 @@ package struct PathInfo: Codable, Hashable, Sendable {
     /// The name of the node that relays gossip, if the containers' packets need none.
     package var gossipVia: String?
     /// The address to which the packets leave: the peer's, its router's or the relay's.
-    package var nextHop: String?
+    package var nextHop: AnyIPAddress?
     /// The age of the proof.
     package var provenSeconds: Double?
     /// The largest packet of a container, in bytes.
@@ -55,15 +66,15 @@ package struct PathInfo: Codable, Hashable, Sendable {
     /// True if the network between the two carries smaller packets than their own links do.
     package var narrow: Bool?
     /// What carries the packets: vxlan, wireguard, or host-gw for a plain route.
-    package var tunnel: String?
+    package var tunnel: BackendName?
     package var encrypted: Bool?
     /// True if a metered uplink lies between the two, so that they do not ping each other.
     package var metered: Bool?
     /// True if doctor's latest test has left the path out, because a metered uplink's budget did not allow it.
     package var spared: Bool?
     package var cause: Cause?
-    /// The machine at fault: here or there. Nil if unknown.
-    package var side: String?
+    /// The machine at fault. Nil if unknown.
+    package var side: Side?
     /// The cause in words.
     package var message: String?
     /// `cure` as root would paste it on the answering machine.
@@ -86,7 +97,9 @@ package struct PathInfo: Codable, Hashable, Sendable {
     /// How packets travel, such as "through WireGuard via hq, encrypted". Nil if the peer has no route.
     package var route: String? {
         guard let tunnel else { return nil }
-        let carrier = ["vxlan": "through VXLAN", "wireguard": "through WireGuard", "host-gw": "by a plain route"]
+        let carrier: [BackendName: String] = [
+            .vxlan: "through VXLAN", .wireGuard: "through WireGuard", .hostGW: "by a plain route",
+        ]
         let place = kind == .lan ? " on the LAN" : kind == .relayed ? " \(words)" : kind == .direct ? ", direct" : ""
         return "\(carrier[tunnel] ?? "through \(tunnel)")\(place), \(encrypted == true ? "encrypted" : "unencrypted")"
     }
@@ -105,10 +118,10 @@ package struct PathSummary: Codable, Hashable, Sendable {
     package struct Entry: Codable, Hashable, Sendable {
         package var node: String
         /// Nil from an older daemon.
-        package var nodeID: String?
+        package var nodeID: NodeIdentifier?
         package var path: PathInfo
 
-        package init(node: String, nodeID: String? = nil, path: PathInfo) {
+        package init(node: String, nodeID: NodeIdentifier? = nil, path: PathInfo) {
             (self.node, self.nodeID, self.path) = (node, nodeID, path)
         }
     }

@@ -3,23 +3,23 @@ extension StatusInfo {
     package var stateWords: String {
         let what =
             switch state {
-            case LeaseClass.pinned.rawValue: "its subnet is reserved for it"
-            case LeaseClass.used.rawValue: "containers have used its subnet"
-            case LeaseClass.confirmed.rawValue: "no container has used its subnet yet"
-            case LeaseClass.isolated.rawValue: "no peer has confirmed its subnet"
-            case LeaseClass.tentative.rawValue, "claiming": "claiming a subnet"
-            case "joining", "listening": "looking for its cluster"
-            case "exhausted": "no subnet is free"
-            case "observer": "an observer: it reaches the others, and holds no subnet"
-            case "released": "it has given its subnet back"
-            case "departed": "it has left the cluster"
-            default: state
+            case NodeState(.pinned): "its subnet is reserved for it"
+            case NodeState(.used): "containers have used its subnet"
+            case NodeState(.confirmed): "no container has used its subnet yet"
+            case NodeState(.isolated): "no peer has confirmed its subnet"
+            case NodeState(.tentative), .claiming: "claiming a subnet"
+            case .joining, .listening: "looking for its cluster"
+            case .exhausted: "no subnet is free"
+            case .observer: "an observer: it reaches the others, and holds no subnet"
+            case .released: "it has given its subnet back"
+            case .departed: "it has left the cluster"
+            default: state.rawValue
             }
-        return state == "departed" ? what : "\(ready ? "ready" : "not ready"); \(what)"
+        return state == .departed ? what : "\(ready ? "ready" : "not ready"); \(what)"
     }
 
     /// The backend as the operator chose it. `backend` is vxlan in a cluster that was made with auto or WireGuard.
-    package var chosenBackend: String { dataplane.automatic == true ? "auto" : backend }
+    package var chosenBackend: BackendName { dataplane.automatic == true ? .automatic : backend }
 }
 
 extension StatusInfo.Peers {

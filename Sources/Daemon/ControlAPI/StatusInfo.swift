@@ -1,3 +1,5 @@
+package import Addressing
+
 /// The state of a node. The keys are those of `leasectl status -o json`.
 package struct StatusInfo: Codable, Hashable, Sendable {
     package struct Peers: Codable, Hashable, Sendable {
@@ -17,16 +19,16 @@ package struct StatusInfo: Codable, Hashable, Sendable {
         package var used: Int
         package var free: Int
         /// The network, and the first and the last subnet that may be leased. Nil until the settings are known.
-        package var network: String?
-        package var first: String?
-        package var last: String?
+        package var network: IPv4Block?
+        package var first: IPv4Block?
+        package var last: IPv4Block?
         /// Nil unless this node's containers have IPv6.
-        package var ipv6Network: String?
-        package var ipv6Subnet: String?
+        package var ipv6Network: AnyIPBlock?
+        package var ipv6Subnet: AnyIPBlock?
 
         package init(
-            total: Int, used: Int, network: String? = nil, first: String? = nil, last: String? = nil,
-            ipv6Network: String? = nil, ipv6Subnet: String? = nil
+            total: Int, used: Int, network: IPv4Block? = nil, first: IPv4Block? = nil, last: IPv4Block? = nil,
+            ipv6Network: AnyIPBlock? = nil, ipv6Subnet: AnyIPBlock? = nil
         ) {
             (self.ipv6Network, self.ipv6Subnet) = (ipv6Network, ipv6Subnet)
             (self.total, self.used) = (total, used)
@@ -37,8 +39,27 @@ package struct StatusInfo: Codable, Hashable, Sendable {
 
     /// Something that the data plane did not do, and why.
     package struct Note: Codable, Hashable, Sendable {
-        /// The kernel entry or the peer.
-        package var subject: String
+        /// A part of the data plane, or the name of a kernel entry, a peer or a setting.
+        package struct Subject: OpenName {
+            package let rawValue: String
+            package init(rawValue: String) { self.rawValue = rawValue }
+
+            /// The allow rules.
+            package static let access = Subject(rawValue: "access")
+            /// The filter that keeps strangers out.
+            package static let filter = Subject(rawValue: "filter")
+            /// The other rules.
+            package static let firewall = Subject(rawValue: "firewall")
+            /// The devices and routes as a whole.
+            package static let dataplane = Subject(rawValue: "dataplane")
+            /// A rule of another program that feltd cannot copy.
+            package static let iptables = Subject(rawValue: "iptables")
+            package static let clients = Subject(rawValue: "clients")
+            package static let ipv6 = Subject(rawValue: "--ipv6")
+            package static let publicIP = Subject(rawValue: "--public-ip")
+        }
+
+        package var subject: Subject
         package var message: String
         /// The package whose absence is the cause.
         package var missingPackage: String?
@@ -47,9 +68,11 @@ package struct StatusInfo: Codable, Hashable, Sendable {
         /// True if a peer gets no plain route because it is not on the link.
         package var isBeyondLink: Bool?
 
-        package init(subject: String, message: String) {
+        package init(_ subject: Subject, message: String) {
             (self.subject, self.message) = (subject, message)
         }
+
+        package init(subject: String, message: String) { self.init(Subject(rawValue: subject), message: message) }
     }
 
     package struct Dataplane: Codable, Hashable, Sendable {
@@ -101,23 +124,23 @@ package struct StatusInfo: Codable, Hashable, Sendable {
 
     /// A machine that has recently sent gossip of a version that this node cannot read.
     package struct IncompatiblePeer: Codable, Hashable, Sendable {
-        package var address: String
+        package var address: AnyIPAddress
         package var gossipVersion: Int
         package var ownGossipVersion: Int
 
-        package init(address: String, gossipVersion: Int, ownGossipVersion: Int) {
+        package init(address: AnyIPAddress, gossipVersion: Int, ownGossipVersion: Int) {
             (self.address, self.gossipVersion, self.ownGossipVersion) = (address, gossipVersion, ownGossipVersion)
         }
     }
 
     package var cluster: String
     package var node: String
-    package var nodeID: String
+    package var nodeID: NodeIdentifier
     package var ready: Bool
     /// The subnet of this node. Null if it holds none.
-    @ExplicitNull package var lease: String?
-    package var backend: String
-    package var state: String
+    @ExplicitNull package var lease: IPv4Block?
+    package var backend: BackendName
+    package var state: NodeState
     package var peers: Peers
     /// Nil from an older daemon.
     package var paths: PathSummary?
@@ -126,8 +149,8 @@ package struct StatusInfo: Codable, Hashable, Sendable {
     package var store: Store
     /// Nil in an insecure cluster.
     package var keys: KeyRingInfo?
-    /// The machines of --join, as HOST:PORT or HOST. Nil from an older daemon.
-    package var seeds: [String]?
+    /// The machines of --join. Nil from an older daemon.
+    package var seeds: [HostPort]?
     /// Banned nodes, by name or nodeID.
     package var banned: [String]?
     /// Nil if there are none.
@@ -150,16 +173,18 @@ package struct StatusInfo: Codable, Hashable, Sendable {
     package var gossip: [String: UInt64]
 
     package init(
-        cluster: String, node: String, nodeID: String, ready: Bool, lease: String?, backend: String, state: String,
+        cluster: String, node: String, nodeID: NodeIdentifier, ready: Bool, lease: IPv4Block?, backend: BackendName,
+        state: NodeState,
         peers: Peers, paths: PathSummary? = nil, pool: Pool, dataplane: Dataplane, store: Store,
         gossip: [String: UInt64] = [:],
-        keys: KeyRingInfo? = nil, seeds: [String]? = nil, banned: [String]? = nil,
+        keys: KeyRingInfo? = nil, seeds: [HostPort]? = nil, banned: [String]? = nil,
         incompatiblePeers: [IncompatiblePeer]? = nil, settingWarnings: [Note] = [], names: NamesStatus? = nil
     ) {
         self.settingWarnings = settingWarnings.isEmpty ? nil : settingWarnings
         self.names = names
         (self.cluster, self.node, self.nodeID, self.ready) = (cluster, node, nodeID, ready)
-        (self.lease, self.paths) = (lease, paths)
+        self.lease = lease
+        self.paths = paths
         (self.backend, self.state, self.peers, self.pool, self.dataplane) = (backend, state, peers, pool, dataplane)
         (self.store, self.gossip, self.keys, self.seeds, self.banned) = (store, gossip, keys, seeds, banned)
         self.incompatiblePeers = incompatiblePeers
@@ -169,9 +194,9 @@ package struct StatusInfo: Codable, Hashable, Sendable {
 /// A node of the cluster, as another one sees it. The keys are those of `leasectl members -o json`.
 package struct MemberInfo: Codable, Hashable, Sendable {
     package var node: String
-    package var nodeID: String
-    /// The node's gossip endpoint, ADDRESS:PORT.
-    package var address: String
+    package var nodeID: NodeIdentifier
+    /// The node's gossip endpoint. Nil for a banned node.
+    @DashIfNil package var address: Endpoint?
     package var liveness: Liveness
     package var incarnation: UInt64
     /// The smoothed round trip. Nil if none was measured.
@@ -181,23 +206,24 @@ package struct MemberInfo: Codable, Hashable, Sendable {
     /// Nil if no containers' packets travel to the node, or if feltd does not say.
     package var path: PathInfo?
     /// Why the node holds no subnet: observer, exhausted, released or departed. Nil for an ordinary member.
-    package var role: String?
+    package var role: NodeState?
     /// Seconds since the node was last heard. Nil if that is unknown.
     package var lastSeenSeconds: Double?
     /// The machine's own address in the cluster, to which its name leads. Nil without a subnet.
-    package var machineAddress: String?
+    package var machineAddress: IPv4Address?
     /// An address at which the answering node reaches the machine itself. Nil if none is known to work.
-    package var sshAddress: String?
+    package var sshAddress: AnyIPAddress?
     /// The machine's --instance for this network. Nil without one, and if its release does not say.
     package var instance: String?
     /// The age of the last report that feltd has of the machine. Nil unless a metered uplink lies between the two.
     package var reportAgeSeconds: Int?
 
     package init(
-        node: String, nodeID: String, address: String, liveness: Liveness, incarnation: UInt64,
+        node: String, nodeID: NodeIdentifier, address: Endpoint?, liveness: Liveness, incarnation: UInt64,
         rttMilliseconds: Double? = nil, version: String
     ) {
-        (self.node, self.nodeID, self.address, self.liveness) = (node, nodeID, address, liveness)
+        (self.node, self.nodeID, self.liveness) = (node, nodeID, liveness)
+        self.address = address
         (self.incarnation, self.rttMilliseconds, self.version) = (incarnation, rttMilliseconds, version)
     }
 }
@@ -221,12 +247,12 @@ package struct KeyRingInfo: Codable, Hashable, Sendable {
 
     package struct Node: Codable, Hashable, Sendable {
         package var node: String
-        package var nodeID: String
+        package var nodeID: NodeIdentifier
         package var liveness: Liveness
         /// The ids of its keys, the sealing one first. Empty for a release without key rotation.
         package var keys: [String]
 
-        package init(node: String, nodeID: String, liveness: Liveness, keys: [String]) {
+        package init(node: String, nodeID: NodeIdentifier, liveness: Liveness, keys: [String]) {
             (self.node, self.nodeID, self.liveness, self.keys) = (node, nodeID, liveness, keys)
         }
     }
@@ -275,9 +301,9 @@ package struct KeyChoice: Codable, Hashable, Sendable {
 /// The effect of a ban.
 package struct BanInfo: Codable, Hashable, Sendable {
     package var node: String
-    package var nodeID: String
+    package var nodeID: NodeIdentifier
     /// The subnet that the node loses. Null if it holds none.
-    @ExplicitNull package var subnet: String?
+    @ExplicitNull package var subnet: IPv4Block?
     package var liveness: Liveness
     package var alreadyBanned: Bool
     package var dryRun: Bool
@@ -285,7 +311,7 @@ package struct BanInfo: Codable, Hashable, Sendable {
     package var advice: String
 
     package init(
-        node: String, nodeID: String, subnet: String?, liveness: Liveness, alreadyBanned: Bool, dryRun: Bool,
+        node: String, nodeID: NodeIdentifier, subnet: IPv4Block?, liveness: Liveness, alreadyBanned: Bool, dryRun: Bool,
         advice: String
     ) {
         (self.node, self.nodeID) = (node, nodeID)

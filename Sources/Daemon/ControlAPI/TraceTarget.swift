@@ -56,7 +56,7 @@ package struct TraceTarget: Sendable {
             guard error.code != .conflict, let containers = containers(text) else { throw error }
             guard !containers.isEmpty else {
                 if let machine = machine(called: text, among: leases) {
-                    return try destination(of: machine.nodeID, among: leases, ipv6: ipv6) { _ in nil }
+                    return try destination(of: "\(machine.nodeID)", among: leases, ipv6: ipv6) { _ in nil }
                 }
                 throw error.code == .notFound
                     ? ControlError(.notFound, "\(error), and for containers `leasectl names`") : error
@@ -66,7 +66,7 @@ package struct TraceTarget: Sendable {
             }
             return (address, leases.first { $0.contains(address) })
         }
-        guard let subnet = lease.block(in: ipv6 || text == lease.ipv6Subnet ? .v6 : .v4) else {
+        guard let subnet = lease.block(in: ipv6 || text == lease.ipv6Subnet?.description ? .v6 : .v4) else {
             throw ControlError(.conflict, "\(lease.node) has no IPv6 subnet; run `feltd up --ipv6` there")
         }
         return (subnet.base.advanced(by: 1), lease)
@@ -81,7 +81,7 @@ package struct TraceTarget: Sendable {
     /// Prefers a container on a live machine.
     private static func address(of containers: [NameInfo], ipv6: Bool) -> AnyIPAddress? {
         let ranked = containers.filter { $0.liveness.isLive == true } + containers.filter { $0.liveness.isLive != true }
-        let addresses = ranked.compactMap { try? AnyIPAddress(parsing: $0.address) }
+        let addresses = ranked.map(\.address)
         return addresses.first { $0.family == (ipv6 ? .v6 : .v4) } ?? (ipv6 ? nil : addresses.first)
     }
 }
@@ -134,8 +134,8 @@ package struct PortVerdict: Codable, Hashable, Sendable {
 extension DataplaneInfo {
     /// Nil if rules apply and feltd has no verdict on this peer.
     package func verdict(on port: TracedPort, of owner: LeaseInfo) -> PortVerdict? {
-        guard let access, !owner.isSelf else { return port.verdict(nil) }
-        return access[owner.subnet].map(port.verdict)
+        guard access != nil, !owner.isSelf else { return port.verdict(nil) }
+        return access(to: owner).map(port.verdict)
     }
 }
 

@@ -18,5 +18,7 @@ extension [MemberInfo] {
     package var answerDelay: Duration { map(\.answerDelay).max() ?? .zero }
 
     /// Zero if the node is not among the members.
-    package func answerDelay(of nodeID: String) -> Duration { first { $0.nodeID == nodeID }?.answerDelay ?? .zero }
+    package func answerDelay(of nodeID: NodeIdentifier) -> Duration {
+        first { $0.nodeID == nodeID }?.answerDelay ?? .zero
+    }
 }

@@ -10,6 +10,14 @@ package import Netlink
 
 // What the ledger and the data plane know, as the control socket describes it.
 
+extension NodeID {
+    package var identifier: NodeIdentifier { NodeIdentifier(rawValue: description) }
+}
+
+extension BackendKind {
+    package var name: BackendName { BackendName(rawValue: label) }
+}
+
 extension DataplaneInfo {
     /// - Parameters:
     ///   - subnet: leaves out the entries for other subnets.
@@ -17,14 +25,14 @@ extension DataplaneInfo {
     package init(_ plan: NetworkPlan, subnet: IPv4Block? = nil, peers: [WireGuardPeer] = []) {
         let (configuration, underlay, desired) = (plan.configuration, plan.underlay, DesiredState(plan))
         self.init(
-            network: configuration.settings.pool.network, backend: configuration.settings.backend.label,
+            network: configuration.settings.pool.network, backend: configuration.settings.backend.name,
             ownSubnet: configuration.ownSubnet,
             underlay: Underlay(
                 name: underlay.name, index: underlay.interfaceIndex, address: underlay.address,
                 prefixLength: underlay.prefixLength, mtu: underlay.mtu))
         tunnels = plan.tunnels.map {
             Tunnel(
-                kind: $0.kind.tunnelLabel, title: $0.title, device: $0.device, port: $0.port,
+                kind: BackendName(rawValue: $0.kind.tunnelLabel), title: $0.title, device: $0.device, port: $0.port,
                 mtu: plan.mtu(of: $0.kind),
                 overhead: $0.overhead + ($0.overhead > 0 ? underlay.address.family.extraHeader : 0),
                 encrypted: $0.isEncrypted, steps: $0.steps.map(\.rawValue))
@@ -32,9 +40,9 @@ extension DataplaneInfo {
         let companion = subnet.flatMap { configuration.ipv6Pool?.subnet(beside: $0) }
         let isAsked = { (block: AnyIPBlock) in subnet == nil || subnet == block.v4 || companion == block }
         describeDevices(of: plan, peers: peers.filter { subnet == nil || $0.subnets.contains(where: isAsked) })
-        address = desired.addresses.first?.description
-        ipv6Address = desired.addresses.first { $0.family == .v6 }?.description
-        ipv6Network = configuration.networks[.v6]?.description
+        address = desired.addresses.first
+        ipv6Address = desired.addresses.first { $0.family == .v6 }
+        ipv6Network = configuration.networks[.v6]
         var paths: [AnyIPBlock: NetworkPlan.Path] = [:]
         for peer in plan.peers {
             guard case .success = peer.path else { continue }
@@ -52,16 +60,16 @@ extension DataplaneInfo {
             let path = paths[route.destination]
             let isForTrials = ownTrials.contains { $0?.contains(route.destination) == true }
             return Route(
-                subnet: "\(route.destination)", via: route.gateway?.description,
+                subnet: route.destination, via: route.gateway,
                 device: path.map { path in plan.tunnels.first { $0.kind == path.tunnel }?.device ?? underlay.name }
                     ?? (isForTrials ? configuration.deviceName : nil),
                 metric: route.metric, mtu: route.mtu,
-                nextHop: path?.address?.v4?.isLoopback == true ? nil : path?.address?.description,
+                nextHop: path?.address?.v4?.isLoopback == true ? nil : path?.address,
                 tos: route.typeOfService == 0 ? nil : route.typeOfService,
                 local: route.type == Netlink.Route.local ? true : nil)
         }
         let asked = desired.neighbours.filter { entry in
-            subnet?.contains(entry.address) != false || routes.contains { $0.via == "\(entry.address)" }
+            subnet?.contains(entry.address) != false || routes.contains { $0.via == entry.address }
         }
         neighbours = asked.compactMap { entry in entry.mac.map { Neighbour(address: entry.address, mac: $0) } }
         let macs = Set(asked.compactMap(\.mac))
@@ -78,7 +86,7 @@ extension DataplaneInfo {
             }
         }
         skipped = plan.skipped.filter { isAsked(AnyIPBlock($0.subnet)) }.map {
-            Skipped(subnet: $0.subnet, nodeID: $0.nodeID.description, reason: "\($0.reason)")
+            Skipped(subnet: $0.subnet, nodeID: $0.nodeID.identifier, reason: "\($0.reason)")
         }
     }
 
@@ -86,9 +94,9 @@ extension DataplaneInfo {
     func summary(of tunnel: Tunnel) -> String {
         guard let device, device.name == tunnel.device else { return "\(tunnel.kind) mtu \(tunnel.mtu) up" }
         return VXLANParameters(
-            vni: device.vni, link: underlay.index, local: try? AnyIPAddress(parsing: underlay.address),
+            vni: device.vni, link: underlay.index, local: underlay.address,
             port: device.port, learning: device.learning, gbp: device.gbp, udpChecksum: device.udpChecksum
-        ).summary(over: underlay.name, mac: device.mac, mtu: device.mtu, isUp: true)
+        ).summary(over: underlay.name, mac: "\(device.mac)", mtu: device.mtu, isUp: true)
     }
 
     /// Fills the keys that only one kind of tunnel has.
@@ -113,7 +121,7 @@ extension DataplaneInfo.Route {
     fileprivate init?(ofGuests route: Route, in plan: NetworkPlan) {
         guard let guests = plan.guests else { return nil }
         let address = route.destination.base.v4
-        self.init(subnet: "\(route.destination)", via: nil, device: nil, metric: route.metric)
+        self.init(subnet: route.destination, via: nil, device: nil, metric: route.metric)
         if route.destination.v4 == guests.block {
             unreachable = true
         } else if guests.devices.contains(where: { guests.address(of: $0) == address }) {
@@ -131,22 +139,23 @@ extension WireGuardPeerInfo {
         self.init(
             publicKey: Data(peer.publicKey).base64EncodedString(),
             // A relayed peer's endpoint is a socket of feltd.
-            endpoint: peer.endpoint?.address.v4?.isLoopback == true ? nil : peer.endpoint?.description,
-            subnets: peer.subnets.sorted().map(\.description),
+            endpoint: peer.endpoint?.address.v4?.isLoopback == true ? nil : peer.endpoint,
+            subnets: peer.subnets.sorted(),
             handshakeSeconds: peer.lastHandshake.map { max(0, time(nil) - Int($0)) },
             receivedBytes: peer.receivedBytes, sentBytes: peer.sentBytes)
     }
 }
 
 extension LeaseInfo {
-    package var carriesPackets: Bool { BackendKind(named: backend)?.carriesPackets != false }
-    package var lacksDevice: Bool { BackendKind(named: backend)?.lacksDevice == true }
+    package var carriesPackets: Bool { BackendKind(named: backend.rawValue)?.carriesPackets != false }
+    package var lacksDevice: Bool { BackendKind(named: backend.rawValue)?.lacksDevice == true }
 
     /// The lease of a machine that still runs flannel. Felt does not know its name, so its address stands in.
     package init(_ lease: FlannelLease, backend: BackendKind) {
         self.init(
-            subnet: lease.subnet, node: "\(lease.publicIP)", nodeID: "\(lease.nodeID)", publicIP: .v4(lease.publicIP),
-            backend: backend.label, vtepMAC: lease.vtepMAC, leaseClass: .flannel, liveness: .unknown, isSelf: false,
+            subnet: lease.subnet, node: "\(lease.publicIP)", nodeID: lease.nodeID.identifier,
+            publicIP: .v4(lease.publicIP),
+            backend: backend.name, vtepMAC: lease.vtepMAC, leaseClass: .flannel, liveness: .unknown, isSelf: false,
             seq: 0, claimEpoch: 0, tenure: 0)
     }
 }
@@ -159,10 +168,10 @@ extension RecordTable {
     ) throws(ControlError) -> NodeID {
         let nodes = all.filter { !isForgotten($0.nodeID) }.map { record in
             NodeChoice(
-                name: record.record.name, nodeID: record.nodeID.description, isLive: isLive.map { $0(record.nodeID) })
+                name: record.record.name, nodeID: record.nodeID.identifier, isLive: isLive.map { $0(record.nodeID) })
         }
         let found = try NodeChoice.pick(text, from: nodes, prefersLive: prefersLive)
-        guard let nodeID = found.flatMap({ NodeID(hexadecimal: $0.nodeID) }) else {
+        guard let nodeID = found.flatMap({ NodeID(hexadecimal: $0.nodeID.rawValue) }) else {
             throw ControlError(.notFound, "there is no node \(quoted(text)); see `leasectl members`")
         }
         return nodeID
@@ -204,7 +213,7 @@ extension Explanation {
         let owner = found.subject.map(party)
         let pin = found.subject.flatMap { table[$0]?.record.pin }
         self.init(
-            subnet: found.subnet?.description, node: owner?.node, nodeID: owner?.nodeID, pin: pin?.description,
+            subnet: found.subnet, node: owner?.node, nodeID: owner?.nodeID, pin: pin,
             claims: found.claims.map { compared in
                 let (claimant, who) = (compared.claimant, party(compared.claimant.nodeID))
                 return Claim(
@@ -215,7 +224,7 @@ extension Explanation {
             },
             preference: found.preference, preferenceCount: pool.count,
             preferred: found.preferred.map {
-                Preferred(subnet: $0.subnet.description, heldBy: $0.holder.map(party))
+                Preferred(subnet: $0.subnet, heldBy: $0.holder.map(party))
             },
             message: Self.message(found, owner, pin))
     }

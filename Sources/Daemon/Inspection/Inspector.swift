@@ -11,7 +11,7 @@ package struct Inspector {
     private let isRunning: Bool
     private let networks: [AnyIPBlock]
     /// The nodeIDs of the peers whose published address may be a stranger's here. No step examines that address.
-    package var peersElsewhere: Set<String> = []
+    package var peersElsewhere: Set<NodeIdentifier> = []
     /// Node names, by subnet, first address and MAC address.
     private let nodes: [String: String]
 
@@ -22,15 +22,17 @@ package struct Inspector {
     package init(wanted: DataplaneInfo, leases: [LeaseInfo], isRunning: Bool) throws(NetlinkError) {
         kernel = try KernelReader()
         (self.wanted, self.leases, self.isRunning) = (wanted, leases, isRunning)
-        networks = [wanted.network, wanted.ipv6Network ?? ""].compactMap { try? AnyIPBlock(parsing: $0) }
+        networks = [AnyIPBlock(wanted.network), wanted.ipv6Network].compactMap(\.self)
         var nodes: [String: String] = [:]
         for lease in leases.reversed() {
-            nodes[lease.subnet] = lease.node
-            if let subnet = lease.ipv6Subnet { nodes[subnet] = lease.node }
-            if let base = lease.block?.base { nodes["\(base)"] = lease.node }
+            nodes["\(lease.subnet)"] = lease.node
+            if let subnet = lease.ipv6Subnet { nodes["\(subnet)"] = lease.node }
+            nodes["\(lease.subnet.base)"] = lease.node
         }
-        for route in wanted.routes { if let via = route.via, nodes[via] == nil { nodes[via] = nodes[route.subnet] } }
-        for neighbour in wanted.neighbours { nodes[neighbour.mac] = nodes[neighbour.address] }
+        for route in wanted.routes {
+            if let via = route.via?.description, nodes[via] == nil { nodes[via] = nodes["\(route.subnet)"] }
+        }
+        for neighbour in wanted.neighbours { nodes["\(neighbour.mac)"] = nodes["\(neighbour.address)"] }
         self.nodes = nodes
     }
 
@@ -43,7 +45,7 @@ package struct Inspector {
         let network = networks[address.family]
         guard network?.contains(address) == true || leases.contains(where: { $0.contains(address) }) else {
             let step = TraceStep(
-                "route", expected: "outside \(network?.description ?? wanted.network): as this machine routes it",
+                "route", expected: "outside \(network ?? AnyIPBlock(wanted.network)): as this machine routes it",
                 actual: actual,
                 problem: found == nil ? "this machine has no route to \(address)" : nil,
                 cure: .byHand("add one, such as a default route"))
@@ -59,7 +61,7 @@ package struct Inspector {
         if owner.isSelf { return TraceInfo(address, kind: "own", owner: owner, steps: [localStep(found, subnet)]) }
         var trace = TraceInfo(
             address, kind: "peer", owner: owner, steps: try peerSteps(to: address, found, subnet, owner))
-        trace.access = wanted.access?[owner.subnet]
+        trace.access = wanted.access(to: owner)
         return trace
     }
 
@@ -81,7 +83,7 @@ package struct Inspector {
     private func peerSteps(
         to address: AnyIPAddress, _ found: Route?, _ subnet: AnyIPBlock, _ owner: LeaseInfo
     ) throws(NetlinkError) -> [TraceStep] {
-        guard let (route, tunnel) = wanted.path(to: "\(subnet)") else {
+        guard let (route, tunnel) = wanted.path(to: subnet) else {
             let cure = Cure.run(
                 "\(.leasectl) status", note: "the backends, networks and addresses of both machines must fit")
             return [wanted.skippedStep(to: owner, actual: found.map(kernel.text), cure: cure)]
@@ -102,19 +104,17 @@ package struct Inspector {
     private func check(
         _ step: TunnelTraits.Step, _ route: DataplaneInfo.Route, _ device: Link?, _ owner: LeaseInfo
     ) throws(NetlinkError) -> TraceStep {
-        let family: IPFamily = route.via?.contains(":") == true ? .v6 : .v4
+        let family = route.via?.family ?? .v4
         let question = family == .v4 ? "ARP" : "neighbour discovery"
         func neighbour() throws(NetlinkError) -> Neighbour? {
             guard let device else { return nil }
-            return try kernel.socket.neighbours(of: device.index, family: family).first {
-                $0.address.description == route.via
-            }
+            return try kernel.socket.neighbours(of: device.index, family: family).first { $0.address == route.via }
         }
         let expected = wanted.neighbours.first { $0.address == route.via }
         switch step {
         case .handshake: return wanted.handshakeStep(to: owner, namesEndpoint: !peersElsewhere.contains(owner.nodeID))
         case .arp:
-            let (gateway, found) = (route.via ?? "", try neighbour())
+            let (gateway, found) = (route.via?.description ?? "", try neighbour())
             // The kernel sends no ARP request before the first packet.
             let isFailed = found.map { $0.mac == nil } ?? false
             return TraceStep(
@@ -128,7 +128,7 @@ package struct Inspector {
                 missing: "the owner's inner MAC address is not known", different: "packets carry another MAC address")
         case .fdb:
             let entries = try device.map { device throws(NetlinkError) in
-                try kernel.socket.forwardingEntries(of: device.index).filter { $0.mac.description == expected?.mac }
+                try kernel.socket.forwardingEntries(of: device.index).filter { $0.mac == expected?.mac }
             }
             return entryStep(
                 "fdb", expected: wanted.forwarding.first { $0.mac == expected?.mac }?.text,
@@ -153,7 +153,7 @@ package struct Inspector {
         _ found: Route?, _ route: DataplaneInfo.Route, _ device: Link?
     ) throws(NetlinkError) -> TraceStep {
         let isRight = { (other: Route) in
-            other.destination.description == route.subnet && other.gateway?.description == route.via
+            other.destination == route.subnet && other.gateway == route.via
                 && other.interfaceIndex == device?.index && other.type == Route.unicast
         }
         var problem: String?
@@ -184,18 +184,17 @@ package struct Inspector {
     /// The way over the underlay: of the packet itself, or of a tunnel's outer packet.
     /// - Parameter needed: the MTU that the packet needs.
     private func underlayStep(
-        to host: String, isTunnel: Bool, needed: UInt32, _ device: Link?
+        to target: AnyIPAddress, isTunnel: Bool, needed: UInt32, _ device: Link?
     ) throws(NetlinkError) -> TraceStep {
         let underlay = wanted.underlay
-        let isOtherFamily = host.contains(":") != underlay.address.contains(":")
+        let isOtherFamily = target.family != underlay.address.family
         let way =
             isTunnel && isOtherFamily
             ? "from the other family's address" : isTunnel ? "src \(underlay.address)" : "without a gateway"
-        let expected = "\(host) dev \(underlay.name) \(way), MTU at least \(needed)"
+        let expected = "\(target) dev \(underlay.name) \(way), MTU at least \(needed)"
         func step(_ actual: String?, _ problem: String?, _ cure: Cure? = nil) -> TraceStep {
             TraceStep("underlay", expected: expected, actual: actual, problem: problem, cure: cure)
         }
-        guard let target = try? AnyIPAddress(parsing: host) else { return step(nil, "\(host) is not an address") }
         guard let link = try link(underlay.name) else {
             return step(
                 nil, "there is no device \(underlay.name)", .byHand("bring it back, or name another with --iface"))
@@ -223,7 +222,7 @@ package struct Inspector {
                 actual, "\(target) is not on-link: it is behind a gateway",
                 .byHand("check the address and the routes of \(link.name)"))
         }
-        if let local = device?.tunnelBinding?.source, local.description != underlay.address {
+        if let local = device?.tunnelBinding?.source, local != underlay.address {
             return step(actual, "the tunnel's source address is \(local)", repair)
         }
         if link.mtu < needed {
@@ -264,7 +263,7 @@ package struct Inspector {
 
     package func routeRows() throws(NetlinkError) -> [RouteRow] {
         let actual = try kernel.routes(into: networks).map { ($0.destination.description, kernel.text($0)) }
-        return rows("route", expected: wanted.routes.map { ($0.subnet, wanted.text($0)) }, actual: actual)
+        return rows("route", expected: wanted.routes.map { ($0.subnet.description, wanted.text($0)) }, actual: actual)
     }
 
     /// The devices whose neighbours and forwarding entries Felt keeps.
@@ -306,12 +305,12 @@ package struct Inspector {
         let foreignMACs = Set(neighbours.filter { ObservedState.isForeign($0, to: networks) }.compactMap(\.mac))
         let wantedMACs = Set(wanted.forwarding.map(\.mac))
         neighbours.removeAll { ObservedState.isForeign($0, to: networks) }
-        forwarding.removeAll { foreignMACs.contains($0.mac) && !wantedMACs.contains($0.mac.description) }
+        forwarding.removeAll { foreignMACs.contains($0.mac) && !wantedMACs.contains($0.mac) }
         return rows(
-            "neighbour", expected: wanted.neighbours.map { ($0.address, $0.text) },
+            "neighbour", expected: wanted.neighbours.map { ($0.address.description, $0.text) },
             actual: neighbours.map { ($0.address.description, $0.text) })
             + rows(
-                "fdb", expected: wanted.forwarding.map { ($0.mac, $0.text) },
+                "fdb", expected: wanted.forwarding.map { ($0.mac.description, $0.text) },
                 actual: forwarding.map { ($0.mac.description, $0.text) })
     }
 
@@ -348,12 +347,12 @@ package struct Inspector {
 
 /// A packet's way to an address. The keys are those of `leasectl trace -o json`.
 package struct TraceInfo: Codable, Hashable, Sendable {
-    package var address: String
+    package var address: AnyIPAddress
     /// The name of the node that holds the subnet. Null if there is none.
     @ExplicitNull package var owner: String?
-    package var ownerID: String?
-    package var subnet: String?
-    package var publicIP: String?
+    package var ownerID: NodeIdentifier?
+    package var subnet: AnyIPBlock?
+    package var publicIP: AnyIPAddress?
     /// own, peer, outside or unowned.
     package var kind: String
     package var steps: [TraceStep]
@@ -370,11 +369,11 @@ package struct TraceInfo: Codable, Hashable, Sendable {
     package var device: DeviceInfo?
 
     init(_ address: AnyIPAddress, kind: String, owner: LeaseInfo? = nil, steps: [TraceStep]) {
-        self.address = address.description
+        self.address = address
         self.kind = kind
         self.owner = owner?.node
         ownerID = owner?.nodeID
-        subnet = owner?.block(in: address.family)?.description
+        subnet = owner?.block(in: address.family)
         publicIP = owner?.publicIP
         path = owner?.path
         self.steps = steps

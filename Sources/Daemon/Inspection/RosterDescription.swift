@@ -16,20 +16,20 @@ extension AccessInfo {
             let name = [listed?.name, record?.name].compactMap(\.self).first { !$0.isEmpty } ?? node.short
             if node == roster.admin { admin = name }
             var row = Machine(
-                node: name, nodeID: "\(node)",
-                state: node == roster.admin ? "admin" : listed == nil ? "invited" : "listed")
+                node: name, nodeID: node.identifier,
+                state: node == roster.admin ? .admin : listed == nil ? .invited : .listed)
             if record?.name != name { row.presentName = record?.name }
             if listed?.formerNames.isEmpty == false { row.formerNames = listed?.formerNames }
             row.groups = policy.groups[node] ?? []
-            row.subnet = (table.standingClaim(of: node)?.claim.subnet ?? listed?.subnet)?.description
+            row.subnet = table.standingClaim(of: node)?.claim.subnet ?? listed?.subnet
             row.invitation = (listed?.invitation ?? record?.access?.voucher?.invitation)?.hexadecimal
-            (row.address, row.liveness) = (record?.endpoint.description, liveness(node))
+            (row.address, row.liveness) = (record?.endpoint, liveness(node))
             if let stamp = record?.access?.stamp, isKnown(stamp) { row.version = stamp.version }
             machines.append(row)
         }
         machines.sort { ($0.node, $0.nodeID) < ($1.node, $1.nodeID) }
         machines += roster.standingRemovals.map {
-            Machine(node: $0.name.isEmpty ? $0.nodeID.short : $0.name, nodeID: "\($0.nodeID)", state: "removed")
+            Machine(node: $0.name.isEmpty ? $0.nodeID.short : $0.name, nodeID: $0.nodeID.identifier, state: .removed)
         }
         invitations = roster.invitations.filter { $0.state == .open }.map { invitation in
             Invitation(

@@ -40,13 +40,13 @@ package struct StoredCluster {
         let isSelf = claimant.nodeID == state.own?.nodeID
         var info = LeaseInfo(
             subnet: claimant.claim.subnet, node: record?.name ?? claimant.nodeID.short,
-            nodeID: claimant.nodeID.description, publicIP: record?.publicIP ?? .unspecified,
-            backend: record?.backend.kind.label ?? "", vtepMAC: vtepMAC,
+            nodeID: claimant.nodeID.identifier, publicIP: record?.publicIP ?? .unspecified,
+            backend: record?.backend.kind.name ?? .unsettled, vtepMAC: vtepMAC,
             leaseClass: LeaseClass(rawValue: claimant.claim.claimClass.label), liveness: .unreachable, isSelf: isSelf,
             seq: record?.version.sequence ?? 0, claimEpoch: claimant.claim.epoch, tenure: claimant.claim.tenure,
             heldSeconds: isSelf ? state.own.map { Int(clamping: $0.tenureSeconds) } : nil)
         if record?.tunnels.contains(where: { $0.kind == .automatic }) == true { info.automatic = true }
-        if record?.hasIPv6 == true { info.ipv6Subnet = ipv6Pool?.subnet(beside: claimant.claim.subnet)?.description }
+        if record?.hasIPv6 == true { info.ipv6Subnet = ipv6Pool?.subnet(beside: claimant.claim.subnet) }
         return info
     }
 
@@ -60,7 +60,7 @@ package struct StoredCluster {
         let records = state.peers.map(\.record.record) + [state.own?.record?.record].compactMap(\.self)
         return records.sorted { ($0.name, $0.nodeID) < ($1.name, $1.nodeID) }.map { record in
             var member = MemberInfo(
-                node: record.name, nodeID: record.nodeID.description, address: record.endpoint.description,
+                node: record.name, nodeID: record.nodeID.identifier, address: record.endpoint,
                 liveness: banned.contains(record.nodeID) ? .banned : .unreachable,
                 incarnation: incarnations[record.nodeID] ?? 0, version: record.software)
             member.instance = record.instance.name
@@ -74,7 +74,7 @@ package struct StoredCluster {
             table, time: state.own?.clusterTime ?? .zero, liveness: { _ in .unreachable },
             isKnown: { $0.generation == generation })
         // The node's own record is not written for each version.
-        if let own = info.machines.firstIndex(where: { $0.nodeID == state.own?.nodeID.description }) {
+        if let own = info.machines.firstIndex(where: { $0.nodeID == state.own?.nodeID.identifier }) {
             info.machines[own].version = info.version
         }
         return info
@@ -91,7 +91,7 @@ package struct StoredCluster {
                 if text == "self", let own = state.own { return own.nodeID }
                 return try table.node(called: text)
             },
-            party: { EventInfo.Party(node: table[$0]?.record.name ?? $0.short, nodeID: $0.description) },
+            party: { EventInfo.Party(node: table[$0]?.record.name ?? $0.short, nodeID: $0.identifier) },
             liveness: { _ in .unreachable })
     }
 

@@ -60,7 +60,7 @@ struct Invitation {
     /// Why the token in --join has led to no peer. Nil if there is none, or if the cause may lie elsewhere.
     func problem(joining joins: [FeltdConfiguration.JoinTarget], _ status: StatusInfo) -> String? {
         for case .token(let given) in joins {
-            if status.state == "joining" {
+            if status.state == .joining {
                 if joins.count == 1, let own = token?.seeds.first?.address.family,
                     token?.seeds.allSatisfy({ $0.address.family == own }) == true,
                     !given.seeds.contains(where: { $0.address.family == own })
@@ -68,7 +68,8 @@ struct Invitation {
                     return
                         "this machine has only \(own), and the token has no such address; use a token of a member that has \(own)."
                 }
-                return "no machine of the cluster answers at \((status.seeds ?? []).joined(separator: ", ")); "
+                return
+                    "no machine of the cluster answers at \((status.seeds ?? []).map(\.description).joined(separator: ", ")); "
                     + "open that UDP port, or add a member's address with --join ADDRESS."
             }
             // Machines in different networks may share some addresses.
@@ -89,7 +90,7 @@ struct Invitation {
         return """
             this machine was a member already, so the invitation has not put it into \(missing.joined(separator: ",")). \
             To do that, run on \((roster.admin ?? "the admin").shown):
-              sudo leasectl node groups \(status.nodeID.prefix(8)) \((own.groups + missing).joined(separator: ","))
+              sudo leasectl node groups \(status.nodeID.short) \((own.groups + missing).joined(separator: ","))
             """
     }
 

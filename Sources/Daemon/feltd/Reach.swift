@@ -54,7 +54,7 @@ struct Reach {
     /// A machine without containers answers only at its tunnel's address, and with host-gw only at its own.
     private static func answersPing(_ peer: LeaseInfo, delay: Duration) -> Bool {
         guard let subnet = peer.block(in: .v4) else { return false }
-        let own = peer.lacksDevice ? try? AnyIPAddress(parsing: peer.publicIP) : nil
+        let own = peer.lacksDevice ? peer.publicIP : nil
         let limit = 0.5 + delay / .seconds(1)
         return [own ?? subnet.base, subnet.base.advanced(by: 1)].contains { EchoProbe.run(to: $0, limit: limit).ok }
     }

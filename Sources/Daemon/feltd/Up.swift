@@ -33,7 +33,7 @@ struct Up: AsyncParsableCommand {
         let newcomer = Newcomer(settings, given: given)
         // A machine that is alone, or has left, may follow --join into a cluster with other settings.
         if given[.join] == nil || newcomer.isMember, let fatal = newcomer.fatalSetting {
-            throw ConfigurationError(fatal.subject, "\(fatal.message); feltd was not restarted")
+            throw ConfigurationError(fatal.subject.rawValue, "\(fatal.message); feltd was not restarted")
         }
         // A join that was refused leaves state behind, but no machine whose settings have to be kept.
         if let objection = ServiceVariables(path: ServiceFiles.environment).objections.first,
@@ -205,11 +205,11 @@ struct Newcomer {
 
     /// Whether a managed cluster's roster lists the machine, and it has not left.
     var isListed: Bool {
-        guard let status, status.state != "departed", let info = try? connect().call(ControlMethods.access) else {
+        guard let status, status.state != .departed, let info = try? connect().call(ControlMethods.access) else {
             return false
         }
         return info.refusal == nil
-            && info.machines.contains { $0.nodeID == status.nodeID && ["listed", "admin"].contains($0.state) }
+            && info.machines.contains { $0.nodeID == status.nodeID && [.listed, .admin].contains($0.state) }
     }
 
     /// Whether the machine holds a subnet in a cluster with others, so that its settings are worth going back to.
@@ -222,13 +222,13 @@ struct Newcomer {
     func rejoin() {
         let deadline = ContinuousClock.now + Self.startTimeout
         while ContinuousClock.now < deadline {
-            if let status, !["joining", "listening"].contains(status.state) { return rejoin(status) }
+            if let status, ![.joining, .listening].contains(status.state) { return rejoin(status) }
             usleep(100_000)
         }
     }
 
     private func rejoin(_ status: StatusInfo) {
-        guard isJoining, status.state == "departed" else { return }
+        guard isJoining, status.state == .departed else { return }
         _ = try? connect().call(ControlMethods.reserve, LeaseRequest(subnet: "any"))
     }
 
@@ -297,7 +297,7 @@ struct Newcomer {
     /// What keeps this machine's containers from reaching others. Nil if nothing does.
     private func missing(_ status: StatusInfo, _ peers: [LeaseInfo]) -> String? {
         guard status.ready else { return "this machine has no subnet yet (\(status.state))." }
-        if let failure = status.dataplane.failures.first(where: { ["access", "filter"].contains($0.subject) }) {
+        if let failure = status.dataplane.failures.first(where: { [.access, .filter].contains($0.subject) }) {
             return "\(failure.message)."
         }
         guard !settings.joins.isEmpty || !peers.isEmpty else { return nil }
@@ -310,12 +310,14 @@ struct Newcomer {
     private func greeting(_ status: StatusInfo, _ reach: Reach, _ invitation: Invitation, warning: String?) -> String {
         let reported = (status.settingWarnings ?? []) + (status.dataplane.notes ?? [])
         // A file may have changed since feltd started.
-        let unreported = settings.warnings.filter { warning in !reported.contains { $0.subject == warning.input } }
+        let unreported = settings.warnings.filter { warning in
+            !reported.contains { $0.subject.rawValue == warning.input }
+        }
         let sentences = reported.map { "\($0.subject) \($0.message)" } + unreported.map { "\($0.input) \($0.problem)" }
         let notes = sentences.map { "\nNote: \($0)" }.joined()
         let failures = status.dataplane.failures.map { "\($0.subject): \($0.message)" }
         let warnings = (failures + [warning].compactMap(\.self)).map { "\nWarning: \($0)" }.joined()
-        let lease = (status.lease ?? "none") + (status.pool.ipv6Subnet.map { " (IPv6: \($0))" } ?? "")
+        let lease = (status.lease?.description ?? "none") + (status.pool.ipv6Subnet.map { " (IPv6: \($0))" } ?? "")
         let encryption = status.dataplane.encryption.map { "\nEncryption: \($0)." } ?? ""
         let dnsmasq = (status.names == nil ? nil : Dnsmasq.problem).map {
             "\nNote: \($0), so containers' names do not resolve here; \(Dnsmasq.advice), then run `feltd up` again"

@@ -24,8 +24,7 @@ extension Facts {
         let command: Wording = "\(.leasectl) \(arguments)"
         let isAllowedHere = status?.access == nil || adminID != nil && adminID == status?.nodeID
         if isAllowedHere { return (command.text(for: shell), "") }
-        let name = members.first { $0.nodeID == adminID }?.instance
-        let instance = name.flatMap { try? Instance(parsing: $0) } ?? .unnamed
+        let instance = Instance(ofPeer: members.first { $0.nodeID == adminID }?.instance)
         return (command.text(for: OperatorShell(instance: instance, usesSudo: shell.usesSudo)), " on the admin")
     }
 

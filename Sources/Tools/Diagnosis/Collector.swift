@@ -47,8 +47,8 @@ package struct Collector {
         try askDaemon(&facts)
         if DaemonChecks.outside(facts) != nil { return facts }
         if facts.members.contains(where: { $0.path != nil }) { testPaths(&facts, progress) }
-        facts.ownSubnet = facts.leases.first(where: \.isSelf)?.block
-        facts.network = facts.status?.pool.network.flatMap { try? IPv4Block(parsing: $0) }
+        facts.ownSubnet = facts.leases.first(where: \.isSelf)?.subnet
+        facts.network = facts.status?.pool.network
         facts.backend = facts.status?.backend
         facts.daemonsHere = Files.entries(of: "/proc").count { name in
             Int32(name) != nil && HostFiles().text("/proc/\(name)/comm") == "feltd\n"
@@ -57,7 +57,7 @@ package struct Collector {
         do {
             let plan = try dataplane(facts)
             wanted = plan
-            facts.network = (try? IPv4Block(parsing: plan.network)) ?? facts.network
+            facts.network = plan.network
             facts.backend = plan.backend
             facts.hasAllowRules = plan.access != nil
             facts.wireGuardPort = plan.wireGuard?.port
@@ -65,7 +65,7 @@ package struct Collector {
             facts.underlay = .init(name: plan.underlay.name, mtu: plan.underlay.mtu)
             facts.underlayAddress = plan.underlay.address
             facts.usesPlainRoutes = plan.routes.contains {
-                $0.device == plan.underlay.name && $0.tos == nil && !$0.subnet.contains(":")
+                $0.device == plan.underlay.name && $0.tos == nil && $0.subnet.family == .v4
             }
         } catch {
             facts.unknown.append(.init(what: "kernel entries", reason: "\(error)"))
@@ -88,7 +88,7 @@ package struct Collector {
             leases: facts.leases, database: facts.store.isReadable && !isWriting ? facts.store.path : nil,
             wireGuard: wanted?.wireGuard?.peers ?? [], isRunning: facts.isRunning)
         facts.site.learn(from: facts.members)
-        if let fixed = files.fixedPublicAddress, "\(fixed)" == facts.ownAddress,
+        if let fixed = files.fixedPublicAddress, fixed == facts.ownAddress,
             !facts.site.ownAddresses.contains(fixed)
         {
             facts.forwardedAddress = fixed
@@ -137,7 +137,7 @@ package struct Collector {
             facts.members = try client.call(ControlMethods.members)
             if status.access != nil {
                 facts.adminID =
-                    (try? client.call(ControlMethods.access))?.machines.first { $0.state == "admin" }?.nodeID
+                    (try? client.call(ControlMethods.access))?.machines.first { $0.state == .admin }?.nodeID
             }
             facts.status = status
             facts.store.path = status.store.path
@@ -200,7 +200,7 @@ package struct Collector {
         func first(of tunnels: [DataplaneInfo.Tunnel], _ source: (String, _ kind: String) -> String?) -> Facts.Managed?
         {
             for tunnel in tunnels {
-                if let name = tunnel.device, let source = source(name, tunnel.kind) {
+                if let name = tunnel.device, let source = source(name, tunnel.kind.rawValue) {
                     return .init(device: name, source: source)
                 }
             }
@@ -276,7 +276,7 @@ package struct Collector {
             let subnet = facts.ownSubnet
             let containers = attached.filter { subnet?.contains($0.address) == true }
             facts.unroutedContainers = try containers.unrouted(links, &socket)
-            if let ipv6 = facts.status?.pool.ipv6Subnet.flatMap({ try? AnyIPBlock(parsing: $0) }) {
+            if let ipv6 = facts.status?.pool.ipv6Subnet {
                 facts.lostGateways = containers.lostGateways(in: ipv6, links, try socket.allAddresses(), &socket)
             }
             var way: Set<String> = Set(containers.map(\.device))
@@ -304,13 +304,13 @@ package struct Collector {
                     containers: isContainer ? 1 : 0))
         }
         let addresses = try socket.allAddresses()
-        if let subnet = facts.status?.pool.ipv6Subnet.flatMap({ try? AnyIPBlock(parsing: $0) }),
+        if let subnet = facts.status?.pool.ipv6Subnet,
             let own = facts.ownSubnet, !facts.tunnels.isEmpty
         {
             facts.ipv6 = IPv6Facts(subnet: subnet, beside: own, links: links, addresses: addresses)
         }
-        if let underlay, !addresses.contains(where: { "\($0.address)" == underlay.address }) {
-            facts.lostAddress = underlay.address + (underlay.prefixLength.map { "/\($0)" } ?? "")
+        if let underlay, !addresses.contains(where: { $0.address == underlay.address }) {
+            facts.lostAddress = "\(underlay.address)" + (underlay.prefixLength.map { "/\($0)" } ?? "")
         }
         let addressed = Set(addresses.filter { $0.prefixLength < 32 }.map(\.interfaceIndex))
         facts.idleBridges = links.filter { bridge in
@@ -371,7 +371,7 @@ package struct Collector {
             facts.store.problems += state.skipped.map { "not understood: \($0)" }
             let records = state.peers.map(\.record.record) + [state.own?.record?.record].compactMap(\.self)
             facts.machines = records.map {
-                .init(node: $0.name, nodeID: $0.nodeID.description, fingerprint: $0.fingerprint)
+                .init(node: $0.name, nodeID: $0.nodeID.identifier, fingerprint: $0.fingerprint)
             }
         } catch {
             facts.store.exists = error.kind != .missing
@@ -427,11 +427,10 @@ package struct Collector {
         guard !facts.silentSeeds.isEmpty else { return }
         progress("probing the machines of --join")
         let reports = facts.silentSeeds.prefix(8).compactMap { seed -> PingResults? in
-            guard let place = try? HostPort(parsing: seed), let address = Self.resolve(place.host), !address.isPrivate
-            else { return nil }
+            guard let address = Self.resolve(seed.host), !address.isPrivate else { return nil }
             var report = PingResults(
-                node: seed, nodeID: "", address: address, liveness: .unreachable, gossipAddress: address,
-                gossipPort: place.port ?? facts.gossipPort ?? 0)
+                node: "\(seed)", nodeID: NodeIdentifier(rawValue: ""), address: address, liveness: .unreachable, gossipAddress: address,
+                gossipPort: seed.port ?? facts.gossipPort ?? 0)
             report.isBeyondLAN = !facts.site.isOnLink(address)
             return report
         }
@@ -460,9 +459,11 @@ package struct Collector {
         // A machine that was installed again is a new node. If several have one address, the one heard last runs there.
         let current = facts.members.filter {
             $0.nodeID != own && $0.liveness != .left && $0.liveness != .banned && $0.path?.cause != .nat
-                && ($0.role != "departed" || $0.liveness == .alive)
+                && ($0.role != .departed || $0.liveness == .alive)
         }
-        func machine(of node: MemberInfo) -> [String] { [facts.remote(node).host ?? node.nodeID, node.address] }
+        func machine(of node: MemberInfo) -> [String?] {
+            [facts.host(of: node)?.description ?? "\(node.nodeID)", node.address?.description]
+        }
         var machines = Dictionary(grouping: current, by: machine)
         // This machine would answer the probes for its own former installations.
         if let here = facts.members.first(where: { $0.nodeID == own }) {
@@ -473,20 +474,18 @@ package struct Collector {
         }.sorted { $0.nodeID < $1.nodeID }
         var netlink = try? NetlinkSocket()
         return peers.compactMap { member in
-            guard let place = try? HostPort(parsing: member.address), let port = place.port,
-                let gossip = try? AnyIPAddress(parsing: place.host)
-            else { return nil }
+            guard let gossip = member.address else { return nil }
             let lease = leases[member.nodeID]
             var report = PingResults(
                 node: member.node, nodeID: member.nodeID,
-                address: lease.flatMap { try? AnyIPAddress(parsing: $0.publicIP) } ?? gossip,
-                liveness: member.liveness, heardSeconds: lease?.lastSeenSeconds, gossipAddress: gossip,
-                gossipPort: port, largeBytes: Int(wanted?.underlay.mtu ?? 1_500))
+                address: lease?.publicIP ?? gossip.address,
+                liveness: member.liveness, heardSeconds: lease?.lastSeenSeconds, gossipAddress: gossip.address,
+                gossipPort: gossip.port, largeBytes: Int(wanted?.underlay.mtu ?? 1_500))
             report.verdict = member.path
             report.locate(in: facts.site)
             report.isBeyondLAN = report.isIndirect || !facts.site.isOnLink(report.address)
             if netlink != nil { report.isRouted = (try? netlink?.lookup(report.address)) != nil }
-            let route = lease.flatMap { routes[$0.subnet] }
+            let route = lease.flatMap { routes[AnyIPBlock($0.subnet)] }
             if let mtu = route?.mtu { report.largeBytes = Int(mtu) }
             let peer = lease?.wireGuard
             let used = route.flatMap { wanted?.tunnel(of: $0) }
@@ -499,13 +498,13 @@ package struct Collector {
             guard let tunnel = used?.device == nil ? fallback : used else { return report }
             if tunnel == used || route?.mtu == nil { report.largeBytes = Int(tunnel.outerSize(route)) }
             (report.tunnelKind, report.tunnelTitle) = (tunnel.kind, tunnel.title)
-            if tunnel == used { report.tunnelAddress = lease?.block?.base }
+            if tunnel == used { report.tunnelAddress = lease?.subnet.base }
             if facts.ipv6 != nil, let ipv4 = lease?.block(in: .v4), let ipv6 = lease?.block(in: .v6) {
                 report.gateways = (ipv4.base, ipv6.base.advanced(by: 1))
             }
             report.bypassesTunnel = tunnel == used && !tunnel.encrypted && facts.ownSubnet == nil
             if let port = tunnel.port {
-                let learned = tunnel.encrypted ? peer?.endpoint.flatMap { try? HostPort(parsing: $0) }?.port : nil
+                let learned = tunnel.encrypted ? peer?.endpoint?.port : nil
                 (report.vxlan, report.vxlanPort, report.ownTunnelPort) = (.silent, learned ?? port, port)
             }
             return report
@@ -513,7 +512,7 @@ package struct Collector {
     }
 
     /// Seconds since a node was heard.
-    private func silence(of member: MemberInfo, _ leases: [String: LeaseInfo]) -> Double {
+    private func silence(of member: MemberInfo, _ leases: [NodeIdentifier: LeaseInfo]) -> Double {
         member.liveness == .alive ? 0 : leases[member.nodeID]?.lastSeenSeconds ?? .infinity
     }
 
@@ -546,10 +545,10 @@ package struct Collector {
         let far = own.contains(network.base) ? network.last.advanced(by: .max) : network.base.advanced(by: 2)
         var families: [ContainerSurvey.Family] = []
         if facts.carriesPackets, !own.contains(far) {
-            let peer = facts.leases.first { !$0.isSelf }?.block?.base.advanced(by: 2) ?? far
+            let peer = facts.leases.first { !$0.isSelf }?.subnet.base.advanced(by: 2) ?? far
             families.append(.init(network: AnyIPBlock(network), ownSubnet: AnyIPBlock(own), peer: .v4(peer)))
         }
-        if let own = facts.ipv6?.subnet, let network = try? AnyIPBlock(parsing: facts.status?.pool.ipv6Network ?? ""),
+        if let own = facts.ipv6?.subnet, let network = facts.status?.pool.ipv6Network,
             let peer = facts.leases.lazy.filter({ !$0.isSelf }).compactMap({ $0.block(in: .v6) }).first
         {
             families.append(.init(network: network, ownSubnet: own, peer: peer.base.advanced(by: 2)))
@@ -619,11 +618,11 @@ package struct Collector {
                 probe?.send()
                 // A firewall here may drop what goes into the tunnel, or what comes out of it.
                 for address in blocked.compactMap(\.tunnelAddress) { TestPacket.send(to: address) }
-                for subnet in routed.compactMap(\.block) { TestPacket.send(to: subnet.base, from: gateway) }
+                for subnet in routed.map(\.subnet) { TestPacket.send(to: subnet.base, from: gateway) }
                 guard let target else { return }
                 for peer in senders {
                     _ = try? connect().call(
-                        ControlMethods.testPackets, TestPacketRequest(node: peer, addresses: ["\(target)"]))
+                        ControlMethods.testPackets, TestPacketRequest(node: "\(peer)", addresses: ["\(target)"]))
                 }
             }
             // Without a bridge, a test packet for this machine's subnet has nowhere to go.
@@ -648,7 +647,7 @@ package struct Collector {
         let spared = Set(facts.members.filter { $0.path?.spared == true }.map(\.nodeID))
         let closed = facts.closedNetworks + facts.containersAtGuestAddresses
         guard facts.hasFirewall, let own = facts.ownSubnet,
-            let target = facts.leases.first(where: { spared.contains($0.nodeID) })?.block?.base.advanced(by: 2),
+            let target = facts.leases.first(where: { spared.contains($0.nodeID) })?.subnet.base.advanced(by: 2),
             let sender = Container.all(in: own, besides: closed).first?.enter({ _ in Socket.open(AF_INET, SOCK_DGRAM) })
         else { return }
         defer { close(sender) }
@@ -709,7 +708,7 @@ package struct Collector {
         guard hasPeers || container != nil else { return }
         progress("sending packets to the devices")
         do {
-            let peers = testPeers(facts).map(\.lease.nodeID)
+            let peers = testPeers(facts).map(\.nodeID)
             let delay = peers.map(facts.members.answerDelay).max() ?? .zero
             let trace = DeviceTrace(subnet: subnet, container: container, peers: peers, delay: delay) {
                 (try? connect().call(ControlMethods.testPackets, $0))?.sent ?? 0 > 0
@@ -718,7 +717,7 @@ package struct Collector {
             facts.deviceObstacles = outcome.obstacles
             if hasPeers, peers.isEmpty { throw DoctorFailure("no peer is reachable that could send a test packet") }
             guard LegacyCounters.read().isEmpty else {
-                let match = FirewallDrop.iptablesMatch(forDevicesIn: facts.status?.guests?.block ?? "BLOCK")
+                let match = FirewallDrop.iptablesMatch(forDevicesIn: facts.status?.guests?.block?.description ?? "BLOCK")
                 throw DoctorFailure("the kernel does not trace iptables-legacy, whose FORWARD must accept `\(match)`")
             }
             guard outcome.unreached.isEmpty || !hasPeers else {
@@ -731,12 +730,10 @@ package struct Collector {
 
     /// The peers that are asked for a test packet. Those behind plain routes come first: a firewall on the way sees
     /// their containers' packets, and treats them differently from feltd's probes.
-    private func testPeers(_ facts: Facts) -> [(lease: LeaseInfo, subnet: IPv4Block)] {
+    private func testPeers(_ facts: Facts) -> [LeaseInfo] {
         let usable = facts.paths.filter { $0.isLive && $0.answersTunnel != false && $0.verdict?.fault != true }
         let ordered = usable.filter(\.usesPlainRoute) + usable.filter { !$0.usesPlainRoute }
-        let peers = ordered.compactMap { path in
-            facts.leases.first { $0.nodeID == path.nodeID }.flatMap { lease in lease.block.map { (lease, $0) } }
-        }
+        let peers = ordered.compactMap { path in facts.leases.first { $0.nodeID == path.nodeID } }
         return Array(peers.prefix(Self.maxTestPeers))
     }
 
@@ -744,12 +741,12 @@ package struct Collector {
         let peers = testPeers(facts)
         guard let own = facts.ownSubnet, let spare = facts.spareAddress, let first = peers.first else { return nil }
         let closed = facts.closedNetworks + facts.containersAtGuestAddresses
-        func makeProbe(with peer: (lease: LeaseInfo, subnet: IPv4Block)) throws(DoctorFailure) -> ContainerProbe {
+        func makeProbe(with peer: LeaseInfo) throws(DoctorFailure) -> ContainerProbe {
             try ContainerProbe(
-                subnet: own, besides: closed, spare: spare, peer: peer.lease.nodeID, peerSubnet: peer.subnet
+                subnet: own, besides: closed, spare: spare, peer: peer.nodeID, peerSubnet: peer.subnet
             ) {
                 node, addresses, isTCP in
-                var request = TestPacketRequest(node: node, addresses: addresses.map(\.description))
+                var request = TestPacketRequest(node: "\(node)", addresses: addresses.map(\.description))
                 if isTCP { request.ports = addresses.map { _ in "tcp/\(TestPacket.port)" } }
                 return (try? connect().call(ControlMethods.testPackets, request))?.sent ?? 0
             }
@@ -759,21 +756,21 @@ package struct Collector {
             // Otherwise a routing rule diverts their packets.
             if !facts.idleBridges.isEmpty { facts.cutContainers = watcher.unrouted() }
             guard facts.cutContainers.isEmpty else { return nil }
-            var reached: [(lease: LeaseInfo, subnet: IPv4Block)] = []
+            var reached: [LeaseInfo] = []
             for peer in peers {
                 let others = peers.map(\.subnet).filter { $0 != peer.subnet }
-                let delay = facts.members.answerDelay(of: peer.lease.nodeID)
-                switch watcher.arrival(from: peer.lease.nodeID, ignoring: others, delay: delay) {
+                let delay = facts.members.answerDelay(of: peer.nodeID)
+                switch watcher.arrival(from: peer.nodeID, ignoring: others, delay: delay) {
                 case .arrived: reached.append(peer)
-                case .missing: facts.missingTestPackets.insert(peer.lease.nodeID)
+                case .missing: facts.missingTestPackets.insert(peer.nodeID)
                 case .unsent:
                     let reason = "its feltd was asked for one, and did not answer or could not send it"
-                    facts.unknown.append(.init(what: "a test packet from \(peer.lease.node)", reason: reason))
+                    facts.unknown.append(.init(what: "a test packet from \(peer.node)", reason: reason))
                 }
             }
             guard let partner = reached.first else { throw DoctorFailure("no peer's test packet came") }
             let probe = partner.subnet == first.subnet ? watcher : try makeProbe(with: partner)
-            facts.lost = probe.lost(delay: facts.members.answerDelay(of: partner.lease.nodeID))
+            facts.lost = probe.lost(delay: facts.members.answerDelay(of: partner.nodeID))
             if !facts.lost.isEmpty, let run = try? ChildProcess.run(["ip", "rule"], limit: .seconds(5)),
                 run.end == .exited(status: 0)
             {

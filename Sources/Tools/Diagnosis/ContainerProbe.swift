@@ -1,5 +1,6 @@
 internal import Addressing
 internal import CLinux
+internal import ControlAPI
 internal import Glibc
 internal import Inspection
 internal import Netlink
@@ -12,7 +13,7 @@ internal import POSIX
 /// so both take the way of real packets.
 final class ContainerProbe {
     /// Asks a peer, by its nodeID, to send a packet to each address. Returns how many it says it has sent.
-    typealias Request = (_ peer: String, _ targets: [IPv4Address], _ isTCP: Bool) -> Int
+    typealias Request = (_ peer: NodeIdentifier, _ targets: [IPv4Address], _ isTCP: Bool) -> Int
 
     /// What became of the packets that a peer was asked for.
     enum Arrival {
@@ -29,7 +30,7 @@ final class ContainerProbe {
     private static let maxCalls = 4
 
     private let subnet: IPv4Block
-    private let peer: String
+    private let peer: NodeIdentifier
     private let request: Request
     private let watch: Descriptor
     /// The addresses to which the peer sends.
@@ -53,7 +54,8 @@ final class ContainerProbe {
     ///   - spare: the target if no container runs here.
     /// - Throws: if there is nothing to send to.
     init(
-        subnet: IPv4Block, besides closed: [AnyIPBlock], spare: IPv4Address, peer: String, peerSubnet: IPv4Block,
+        subnet: IPv4Block, besides closed: [AnyIPBlock], spare: IPv4Address, peer: NodeIdentifier,
+        peerSubnet: IPv4Block,
         request: @escaping Request
     ) throws(DoctorFailure) {
         (self.subnet, self.peer, self.request) = (subnet, peer, request)
@@ -88,7 +90,7 @@ final class ContainerProbe {
     ///   - others: the subnets of the other peers, whose packets may still be on their way. The packet's own source is
     ///     not known, since the peer may masquerade it.
     ///   - delay: the peer's `answerDelay`. The tries share it, because a late packet counts, too.
-    func arrival(from peer: String, ignoring others: [IPv4Block], delay: Duration) -> Arrival {
+    func arrival(from peer: NodeIdentifier, ignoring others: [IPv4Block], delay: Duration) -> Arrival {
         sources = []
         var hasArrived: Bool { sources.contains { source in !others.contains { $0.contains(source) } } }
         for _ in 0..<Self.tries {

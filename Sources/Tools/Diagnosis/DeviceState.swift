@@ -19,7 +19,7 @@ enum DeviceState: Equatable, Sendable {
 
     /// - Returns: the state of each device, by its name.
     static func survey(_ devices: [DeviceInfo], outside network: IPv4Block) -> [String: DeviceState] {
-        let links = Set(devices.compactMap(\.link))
+        let links = Set(devices.map(\.link))
         var states: [String: DeviceState] = [:]
         var failure: String?
         let sightings: [DeviceLink: DeviceSighting]
@@ -31,7 +31,8 @@ enum DeviceState: Equatable, Sendable {
         }
         var pings = 0
         for device in devices {
-            guard let link = device.link, let sighting = sightings[link] else { continue }
+            let link = device.link
+            guard let sighting = sightings[link] else { continue }
             guard let interface = sighting.interface,
                 [device.interface, device.followedInterface].contains(interface)
             else {
@@ -66,9 +67,5 @@ enum DeviceState: Equatable, Sendable {
 }
 
 extension DeviceInfo {
-    fileprivate var link: DeviceLink? {
-        guard let address = try? IPv4Address(parsing: target) else { return nil }
-        return DeviceLink(
-            target: address, interface: interface, gateway: try? gateway.map { try IPv4Address(parsing: $0) })
-    }
+    fileprivate var link: DeviceLink { DeviceLink(target: target, interface: interface, gateway: gateway) }
 }

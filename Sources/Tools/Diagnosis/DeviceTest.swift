@@ -39,9 +39,7 @@ struct DeviceTest {
     ///   - named: the ports that the machine's rules name. They stand for the rest of a range.
     ///   - limit: the most calls, besides an echo.
     init?(_ device: DeviceInfo, named: [Call], limit: Int) {
-        guard let address = device.address.flatMap({ try? IPv4Address(parsing: $0) }),
-            let target = try? IPv4Address(parsing: device.target)
-        else { return nil }
+        guard let address = device.address else { return nil }
         let services = device.services.compactMap(AllowRule.Service.init(parsing:))
         let listed = services.compactMap(\.firstCall)
         let others = named.filter { call in services.isEmpty || services.contains { $0.covers(call) } }
@@ -51,7 +49,7 @@ struct DeviceTest {
         let needsEcho = services.contains(.icmp) || !calls.contains { $0.transport == .tcp }
         self.name = device.name
         self.address = address
-        self.target = target
+        self.target = device.target
         self.services = services
         self.calls = calls.prefix(limit) + (needsEcho ? [.echo] : [])
     }

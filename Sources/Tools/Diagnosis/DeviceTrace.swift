@@ -17,7 +17,7 @@ struct DeviceTrace {
     /// Nil if none runs here.
     let container: Container?
     /// The nodeIDs of the peers. They take turns, since the allow rules may admit only some of them.
-    let peers: [String]
+    let peers: [NodeIdentifier]
     /// The `answerDelay` of the slowest.
     let delay: Duration
     /// Asks a peer for packets. Returns false if it has sent none, as an earlier release does.
@@ -91,9 +91,9 @@ struct DeviceTrace {
     }
 
     /// feltd cannot send an echo.
-    private func ask(_ peer: String, for test: DeviceTest) -> Bool {
+    private func ask(_ peer: NodeIdentifier, for test: DeviceTest) -> Bool {
         let ports = test.calls.filter { $0 != .echo }.map(\.description)
-        var packets = TestPacketRequest(node: peer, addresses: ports.map { _ in "\(test.address)" })
+        var packets = TestPacketRequest(node: "\(peer)", addresses: ports.map { _ in "\(test.address)" })
         packets.ports = ports
         return ports.isEmpty || request(packets)
     }

@@ -113,7 +113,7 @@ package struct Facts: Sendable {
     /// The machine on which a node made its identity.
     struct Machine {
         var node: String
-        var nodeID: String
+        var nodeID: NodeIdentifier
         var fingerprint: UInt64
     }
 
@@ -173,7 +173,7 @@ package struct Facts: Sendable {
     var environmentProblems: [ServiceEnvironment.Problem] = []
     var status: StatusInfo?
     /// The nodeID of a managed cluster's admin.
-    var adminID: String?
+    var adminID: NodeIdentifier?
     var names: NameFacts?
     var packages = PackageManager.unknown
     /// The programs that this node uses, as far as they name a version.
@@ -192,15 +192,15 @@ package struct Facts: Sendable {
     /// What is weaker than planned on this machine, or stops some of its traffic, and is no fault.
     package var weaknesses: [String] {
         let notes = status?.dataplane.notes ?? []
-        return notes.filter { $0.subject == "filter" }.map { "the filter \($0.message)" }
-            + notes.filter { $0.subject == "--public-ip" }.map { "--public-ip: \($0.message)" }
-            + notes.filter { $0.subject == "iptables" }.map(\.message) + [wayOut].compactMap(\.self)
+        return notes.filter { $0.subject == .filter }.map { "the filter \($0.message)" }
+            + notes.filter { $0.subject == .publicIP }.map { "--public-ip: \($0.message)" }
+            + notes.filter { $0.subject == .iptables }.map(\.message) + [wayOut].compactMap(\.self)
     }
 
     /// Why the allow rules are not in force.
-    var accessProblem: String? { status?.dataplane.failures.first { $0.subject == "access" }?.message }
-    var backend: String?
-    var carriesPackets: Bool { backend.flatMap(BackendKind.init(named:))?.carriesPackets != false }
+    var accessProblem: String? { status?.dataplane.failures.first { $0.subject == .access }?.message }
+    var backend: BackendName?
+    var carriesPackets: Bool { backend.flatMap { BackendKind(named: $0.rawValue) }?.carriesPackets != false }
     /// The UDP port of this node's WireGuard device.
     var wireGuardPort: UInt16?
     /// The tunnels as they should be.
@@ -209,7 +209,7 @@ package struct Facts: Sendable {
     var devicesFound: [Device] = []
     var underlay: Device?
     /// The underlay's address as it should be.
-    var underlayAddress: String?
+    var underlayAddress: AnyIPAddress?
     /// The address of --public-ip, if it is literal and belongs to a router.
     var forwardedAddress: AnyIPAddress?
     var leases: [LeaseInfo] = []
@@ -268,7 +268,7 @@ package struct Facts: Sendable {
     /// The effective rp_filter of each device.
     var reversePath: [String: Int] = [:]
     /// The nodeIDs of the peers that have sent test packets, of which none arrived here.
-    var missingTestPackets: Set<String> = []
+    var missingTestPackets: Set<NodeIdentifier> = []
     /// The test packets that arrived here and were not forwarded.
     var lost: Set<Traffic> = []
     /// The kernel's routing rules besides its own three. Read if packets are lost.
@@ -288,37 +288,34 @@ package struct Facts: Sendable {
     package internal(set) var dropped: [DroppedPackets] = []
     package internal(set) var unknown: [Unknown] = []
 
-    private var ownPlace: HostPort? {
-        members.first { $0.nodeID == status?.nodeID }.flatMap { try? HostPort(parsing: $0.address) }
-    }
+    private var ownPlace: Endpoint? { members.first { $0.nodeID == status?.nodeID }?.address }
 
     /// The port at which this node receives gossip.
     var gossipPort: UInt16? { ownPlace?.port }
 
     /// The address at which peers reach this machine, for commands that run there.
-    var ownAddress: String { ownPlace?.host ?? underlayAddress ?? "ADDRESS" }
+    var ownAddress: AnyIPAddress? { ownPlace?.address ?? underlayAddress }
 
     /// The machines of --join, if this node has never heard another one.
-    var silentSeeds: [String] {
+    var silentSeeds: [HostPort] {
         guard isRunning, members.count <= 1, leases.count <= 1, let seeds = status?.seeds else { return [] }
-        return seeds.filter { $0 != ownAddress && !$0.hasPrefix("\(ownAddress):") }
+        return seeds.filter { $0.host != ownAddress?.description }
     }
 
     /// Packets for these addresses reach a guest instead of the container.
     var containersAtGuestAddresses: [AnyIPBlock] {
         guard let guests = status?.guests else { return [] }
         let addresses = guests.devices.map(\.address) + guests.clients.map(\.address)
-        return containers.filter { addresses.contains("\($0.address)") }.map { AnyIPBlock(only: .v4($0.address)) }
+        return containers.filter { addresses.contains($0.address) }.map { AnyIPBlock(only: .v4($0.address)) }
     }
 
     /// An address of the subnet that a container is unlikely to have, and no guest has.
     var spareAddress: IPv4Address? {
-        let guests = status?.guests?.block.flatMap { try? IPv4Block(parsing: $0) }
-        return (guests?.base ?? ownSubnet?.last)?.advanced(by: .max)
+        (status?.guests?.block?.base ?? ownSubnet?.last)?.advanced(by: .max)
     }
 
     /// The prefix length of the nodes' subnets.
-    var subnetLength: Int { ownSubnet?.prefixLength ?? leases.lazy.compactMap(\.block?.prefixLength).first ?? 24 }
+    var subnetLength: Int { ownSubnet?.prefixLength ?? leases.first?.subnet.prefixLength ?? 24 }
 
     /// The name of the VXLAN device, even if it does not exist.
     var deviceName: String { tunnels.compactMap(\.device).first ?? "flannel.1" }
@@ -370,7 +367,7 @@ struct PingResults {
     }
 
     var node: String
-    var nodeID: String
+    var nodeID: NodeIdentifier
     /// Where the peer's packets go on the underlay.
     var address: AnyIPAddress
     /// Whether that address may be another machine's: its router's, a relay's or a stranger's. Then it gets no probe.
@@ -398,12 +395,12 @@ struct PingResults {
     /// Whether the peer's replies bypass the tunnel, because this node has no subnet.
     var bypassesTunnel = false
     /// The names of the tunnel in identifiers and in messages.
-    var tunnelKind = "vxlan"
+    var tunnelKind = BackendName.vxlan
     var tunnelTitle = "VXLAN"
     /// The UDP port of this node's end of the tunnel.
     var ownTunnelPort: UInt16 = 0
     /// Where the peer should answer WireGuard, but has not yet. The old tunnel is used until then.
-    var silentWireGuard: String?
+    var silentWireGuard: Endpoint?
     /// Whether the machine answers a ping.
     var answers = false
     /// Whether it rejects pings just as it rejects datagrams, which only a firewall does.

@@ -116,7 +116,7 @@ struct FirewallDrop: Equatable {
         // Felt's own table keeps all but diverted queries from that port.
         if traffic == .queries { return [Match(sources: facts.network.map { ["\($0)"] } ?? [], port: port)] }
         guard traffic.isForwarded else { return [portMatch(facts)] }
-        let network = (isIPv6 ? facts.status?.pool.ipv6Network : facts.network?.description) ?? "NETWORK"
+        let network = (isIPv6 ? facts.status?.pool.ipv6Network?.description : facts.network?.description) ?? "NETWORK"
         let underlay = facts.underlay?.name
         // Only these chains know the interfaces at which containers' packets enter and leave the machine.
         let knowsInterfaces = ["ip", "ip6", "inet"].contains(family) && name.lowercased() != "postrouting"

@@ -61,9 +61,9 @@ extension NameFacts {
 
     /// A real name with its IPv4 addresses.
     static func sample(of names: [NameInfo]) -> (name: String, addresses: [IPv4Address])? {
-        let usable = names.filter { !$0.address.contains(":") }
+        let usable = names.filter { $0.address.family == .v4 }
         guard let name = (usable.first { $0.liveness.isLive == true } ?? usable.first)?.fullName else { return nil }
-        return (name, usable.filter { $0.fullName == name }.compactMap { try? IPv4Address(parsing: $0.address) })
+        return (name, usable.filter { $0.fullName == name }.compactMap(\.address.v4))
     }
 
     /// Whether this machine's part works, so that a failure inside a container is that container's.

@@ -27,15 +27,15 @@ struct PathAdvice {
     /// The remedy for a path that feltd reports as failed. Where feltd advises doctor, doctor must know better.
     func remedy(for path: PathInfo, to member: MemberInfo) -> Cure {
         let peer = facts.login(to: member.node, nodeID: member.nodeID)
-        let host = facts.remote(member).host.flatMap { try? AnyIPAddress(parsing: $0) }
+        let host = facts.host(of: member)
         switch path.cause {
         case .blocked?:
             let report = facts.paths.first { $0.nodeID == member.nodeID && !$0.usesPlainRoute && $0.vxlanPort != 0 }
             let cure = report.map(openTunnel) ?? openPlainRoute(to: member.node)
             return search(on: peer, at: host, isTraced: facts.isTraced, otherwise: cure)
-        case .noRoute? where path.side == "here": return .run(.restart, note: "it sets its routes anew")
+        case .noRoute? where path.side == .here: return .run(.restart, note: "it sets its routes anew")
         case .noRoute?:
-            let unit = (peer.instance.flatMap { try? Instance(parsing: $0) } ?? .unnamed).unit
+            let unit = Instance(ofPeer: peer.instance).unit
             return search(on: peer, at: host, isTraced: false, otherwise: "run there: \(.systemctl) restart \(unit)")
         default: return path.anyCure ?? .run("\(.leasectl) status")
         }
@@ -45,7 +45,7 @@ struct PathAdvice {
     var forSilentSeeds: Cure {
         let drops = facts.drops.filter { $0.traffic == .gossip }
         guard drops.isEmpty else { return FirewallDrop.remedy(for: drops, facts) }
-        let places = facts.silentSeeds.compactMap { try? HostPort(parsing: $0) }
+        let places = facts.silentSeeds
         let literal = places.compactMap { try? AnyIPAddress(parsing: $0.host) }
         // A token lists private addresses, too, which may be those of another site.
         let address = facts.seedPaths.first(where: \.answers)?.address ?? literal.first(where: facts.site.isOnLink)
@@ -78,9 +78,9 @@ struct PathAdvice {
 
     private func openTunnel(_ path: PingResults) -> Wording {
         if let endpoint = path.silentWireGuard, !path.lacksTunnel {
-            return open((try? HostPort(parsing: endpoint))?.port ?? facts.wireGuardPort ?? 0, to: path.node)
+            return open(endpoint.port, to: path.node)
         }
-        let mayChange = path.tunnelKind == "vxlan" && facts.status?.dataplane.automatic != true
+        let mayChange = path.tunnelKind == .vxlan && facts.status?.dataplane.automatic != true
         let opening = open(path.vxlanPort, to: path.node)
         guard mayChange else { return opening }
         return "\(opening), or run on both: \(facts.upOnAll) --backend auto"

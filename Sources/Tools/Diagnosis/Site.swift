@@ -1,6 +1,7 @@
 package import Addressing
 package import ControlAPI
 internal import Dataplane
+internal import Inspection
 internal import LeaseLedger
 internal import LeaseStore
 internal import Netlink
@@ -20,23 +21,23 @@ package struct Site: Sendable {
     }
 
     /// By nodeID. Empty if the database cannot be read.
-    var records: [String: Record] = [:]
+    var records: [NodeIdentifier: Record] = [:]
     /// Whether a router translates this machine's address.
     var isBehindNAT = false
     /// The networks on this machine's links.
     var lans: [AnyIPBlock] = []
     var ownAddresses: Set<AnyIPAddress> = []
     /// The gateway of each of Felt's routes in the kernel, by subnet.
-    var gateways: [String: AnyIPAddress] = [:]
+    var gateways: [AnyIPBlock: AnyIPAddress] = [:]
     /// Where the WireGuard device sends each subnet's packets, if it has had a handshake with the owner.
-    var handshakes: [String: AnyIPAddress] = [:]
+    var handshakes: [AnyIPBlock: AnyIPAddress] = [:]
     /// Whether feltd runs here.
     var isRunning = true
     /// Where feltd says that ssh reaches each live peer, by nodeID. The database learns of NAT only some time later.
-    private var logins: [String: String?] = [:]
+    private var logins: [NodeIdentifier: AnyIPAddress?] = [:]
     /// The owner of each address at which a live peer is proven to be, by nodeID.
-    private var occupants: [AnyIPAddress: String] = [:]
-    private var leases: [String: LeaseInfo] = [:]
+    private var occupants: [AnyIPAddress: NodeIdentifier] = [:]
+    private var leases: [NodeIdentifier: LeaseInfo] = [:]
 
     init(leases: [LeaseInfo] = []) {
         for lease in leases.reversed() {
@@ -50,22 +51,21 @@ package struct Site: Sendable {
         self.init(leases: leases)
         self.isRunning = isRunning
         for peer in wireGuard where peer.handshakeSeconds != nil {
-            let host = peer.endpoint.flatMap { try? AnyIPAddress(parsing: HostPort(parsing: $0).host) }
-            for subnet in peer.subnets { handshakes[subnet] = host }
+            for subnet in peer.subnets { handshakes[subnet] = peer.endpoint?.address }
         }
         if var netlink = try? NetlinkSocket() {
             let addresses = (try? netlink.allAddresses()) ?? []
             lans = addresses.map(\.block)
             ownAddresses = Set(addresses.map(\.address))
             for route in (try? netlink.routes()) ?? [] where route.routeProtocol == DesiredState.routeProtocol {
-                gateways["\(route.destination)"] = route.gateway
+                gateways[route.destination] = route.gateway
             }
         }
         guard let database, let state = try? LeaseStoreReader(database: database).read().state else { return }
         isBehindNAT = state.own?.record?.record.isBehindNAT == true
         let paths = PathsFile(besideDatabase: database).read()
         for record in state.peers.map(\.record.record) {
-            records["\(record.nodeID)"] = Record(
+            records[record.nodeID.identifier] = Record(
                 addresses: record.publicIPs + record.endpoints.map(\.address), isBehindNAT: record.isBehindNAT,
                 lastPath: paths[record.nodeID]?.address)
         }
@@ -80,35 +80,34 @@ package struct Site: Sendable {
 
     /// The address in a lease, unless it takes the database to tell whose it is.
     package static func certainAddress(of lease: LeaseInfo) -> AnyIPAddress? {
-        guard let published = try? AnyIPAddress(parsing: lease.publicIP) else { return nil }
-        return !published.isPrivate || lease.isSelf || lease.path?.provenHop == published ? published : nil
+        let isCertain = !lease.publicIP.isPrivate || lease.isSelf || lease.path?.provenHop == lease.publicIP
+        return isCertain ? lease.publicIP : nil
     }
 
     /// The address of the machine that holds a lease. Nil if none is known to lead there from here.
     package static func address(
         of lease: LeaseInfo, among leases: [LeaseInfo], database: String, isRunning: Bool
     ) -> AnyIPAddress? {
-        guard let published = try? AnyIPAddress(parsing: lease.publicIP) else { return nil }
         let site = Site(
             leases: leases, database: database, wireGuard: [lease.wireGuard].compactMap(\.self), isRunning: isRunning)
-        return site.address(of: lease.nodeID, published: published, path: lease.path)
+        return site.address(of: lease.nodeID, published: lease.publicIP, path: lease.path)
     }
 
     func isOnLink(_ address: AnyIPAddress) -> Bool { lans.contains { $0.contains(address) } }
 
     /// The peer's own address, never its router's or a relay's. Nil if none is known to lead there from here.
     /// - Parameter published: the first address in its record.
-    func address(of nodeID: String, published: AnyIPAddress, path: PathInfo?) -> AnyIPAddress? {
+    func address(of nodeID: NodeIdentifier, published: AnyIPAddress, path: PathInfo?) -> AnyIPAddress? {
         let record = records[nodeID] ?? Record(addresses: [published])
         if let hop = path?.provenHop, path?.kind == .lan || record.addresses.contains(hop) { return hop }
-        let hop = path?.kind == .relayed ? nil : path?.hop
+        let hop = path?.kind == .relayed ? nil : path?.nextHop
         let candidates = [hop, record.lastPath].compactMap(\.self).filter(record.addresses.contains) + [published]
         let isHeardAtRouter = record.lastPath.map { !record.addresses.contains($0) } ?? false
         // Without the record, only a next hop that is not the peer hints at NAT.
-        let isHinted = records[nodeID] == nil && path?.hop.map { $0 != published } == true
+        let isHinted = records[nodeID] == nil && path?.nextHop.map { $0 != published } == true
         let isTranslated = isHeardAtRouter || path?.cause == .nat
         return candidates.first { address in
-            if address.isPrivate, let login = logins[nodeID], login != "\(address)" { return false }
+            if address.isPrivate, let login = logins[nodeID], login != address { return false }
             guard address.isPrivate, record.isBehindNAT || isTranslated || isHinted else { return true }
             guard !isTranslated, !ownAddresses.contains(address), path?.isProven != true else { return false }
             if address == record.lastPath { return true }
@@ -118,22 +117,20 @@ package struct Site: Sendable {
     }
 
     /// Whether feltd or the kernel shows that a peer without a proven path was at this address.
-    private func hasAnswered(_ nodeID: String, at address: AnyIPAddress, _ path: PathInfo?) -> Bool {
+    private func hasAnswered(_ nodeID: NodeIdentifier, at address: AnyIPAddress, _ path: PathInfo?) -> Bool {
         guard let lease = leases[nodeID], path?.cause != .noPath, path?.cause != .noRelay else { return false }
-        if gateways[lease.subnet] == address { return true }
-        let hasHandshake = handshakes[lease.subnet] == address
+        if gateways[AnyIPBlock(lease.subnet)] == address { return true }
+        let hasHandshake = handshakes[AnyIPBlock(lease.subnet)] == address
         guard isRunning else { return hasHandshake }
         // Until feltd has heard a peer, it only guesses the first address, also in the WireGuard device.
-        guard let path, lease.lastSeenSeconds != nil, path.hop == address else { return false }
+        guard let path, lease.lastSeenSeconds != nil, path.nextHop == address else { return false }
         return path.encrypted == true ? hasHandshake || path.cause == .blocked : isOnLink(address)
     }
 }
 
 extension PathInfo {
-    var hop: AnyIPAddress? { nextHop.flatMap { try? AnyIPAddress(parsing: $0) } }
-
     /// Where the peer has answered feltd's probes: at its own address, or at its router's.
-    fileprivate var provenHop: AnyIPAddress? { kind == .lan || kind == .direct ? hop : nil }
+    fileprivate var provenHop: AnyIPAddress? { kind == .lan || kind == .direct ? nextHop : nil }
 }
 
 extension Cure.Peer {
@@ -142,20 +139,18 @@ extension Cure.Peer {
 }
 
 extension Facts {
-    func remote(_ member: MemberInfo) -> Cure.Peer {
-        let host = (try? HostPort(parsing: member.address))?.host
-        guard member.nodeID != status?.nodeID, let published = host.flatMap({ try? AnyIPAddress(parsing: $0) }) else {
-            return Cure.Peer(node: member.node, host: host)
-        }
-        let address = site.address(of: member.nodeID, published: published, path: member.path)
-        return Cure.Peer(node: member.node, host: address?.description)
+    /// A member's own address. Nil if none is known to lead there.
+    func host(of member: MemberInfo) -> AnyIPAddress? {
+        guard let published = member.address?.address else { return nil }
+        let isSelf = member.nodeID == status?.nodeID
+        return isSelf ? published : site.address(of: member.nodeID, published: published, path: member.path)
     }
 
     /// A peer and its address for ssh: feltd's choice, or an address at which the peer has just answered doctor.
-    func login(to node: String, nodeID: String) -> Cure.Peer {
+    func login(to node: String, nodeID: NodeIdentifier) -> Cure.Peer {
         let member = members.first { $0.nodeID == nodeID }
-        let host = member?.sshAddress ?? paths.first { $0.nodeID == nodeID }?.answeringHost?.description
-        return Cure.Peer(node: node, host: host, instance: member?.instance)
+        let host = member?.sshAddress ?? paths.first { $0.nodeID == nodeID }?.answeringHost
+        return Cure.Peer(node: node, host: host?.description, instance: member?.instance)
     }
 
     func login(to path: PingResults) -> Cure.Peer { login(to: path.node, nodeID: path.nodeID) }
@@ -163,9 +158,11 @@ extension Facts {
     /// The command with which another machine looks for rules that drop this one's packets. Beyond a router these do
     /// not come from this machine's private address, so its address in the cluster names it.
     func doctorCommand(at host: AnyIPAddress?) -> Wording {
-        let isPrivate = (try? AnyIPAddress(parsing: ownAddress))?.isPrivate == true
+        let isPrivate = ownAddress?.isPrivate == true
         let isBeyondRouter = host.map { !site.isOnLink($0) && (site.isBehindNAT || !$0.isPrivate) } ?? true
-        guard isPrivate, isBeyondRouter else { return "\(.leasectl) doctor --from \(ownAddress)" }
+        guard isPrivate, isBeyondRouter else {
+            return "\(.leasectl) doctor --from \(ownAddress?.description ?? "ADDRESS")"
+        }
         let inCluster = members.count > 1 ? members.first { $0.nodeID == status?.nodeID }?.machineAddress : nil
         guard let inCluster else { return "\(.leasectl) doctor" }
         return "\(.leasectl) doctor --from \(inCluster)"
@@ -173,7 +170,7 @@ extension Facts {
 
     /// The address from which the packets of the machine of --from arrive here.
     var suspectAddress: AnyIPAddress? {
-        guard let suspect, let member = members.first(where: { $0.machineAddress == "\(suspect)" }) else {
+        guard let address = suspect?.v4, let member = members.first(where: { $0.machineAddress == address }) else {
             return suspect
         }
         return paths.first { $0.nodeID == member.nodeID }?.address

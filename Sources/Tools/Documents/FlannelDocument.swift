@@ -33,17 +33,18 @@ package struct FlannelDocument {
             "Network": .string("\(pool.network)"), "SubnetLen": .number(pool.subnetLength),
             "SubnetMin": .string("\(pool.subnetMin)"), "SubnetMax": .string("\(pool.subnetMax)"), "Backend": backend,
         ])
-        var seen: Set<String> = []
+        var seen: Set<IPv4Block> = []
         // Of several claims on a subnet the first is the owner's. Flannel has one lease for each subnet.
         // The export is of the IPv4 network, which a machine with IPv6 alone cannot be a part of.
-        let rows = leases.filter { seen.insert($0.subnet).inserted && !$0.publicIP.contains(":") }.map { lease in
+        let rows = leases.filter { seen.insert($0.subnet).inserted && $0.publicIP.family == .v4 }.map { lease in
             var value = JSONValue.object([
-                "PublicIP": .string(lease.publicIP), "PublicIPv6": .null, "BackendType": .string(lease.backend),
+                "PublicIP": .string("\(lease.publicIP)"), "PublicIPv6": .null,
+                "BackendType": .string(lease.backend.rawValue),
             ])
             if let address = lease.vtepMAC {
-                value["BackendData"] = .object(["VNI": .number(settings.vni), "VtepMAC": .string(address)])
+                value["BackendData"] = .object(["VNI": .number(settings.vni), "VtepMAC": .string("\(address)")])
             }
-            let name = lease.subnet.replacing("/", with: "-")
+            let name = lease.subnet.description.replacing("/", with: "-")
             return (key: "\(prefix)/subnets/\(name)", value: value)
         }
         return [(key: "\(prefix)/config", value: config)] + rows.sorted { $0.key < $1.key }

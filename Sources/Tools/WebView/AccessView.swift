@@ -18,9 +18,10 @@ enum AccessView {
         guard let access = snapshot.access, let admin = access.admin else {
             return refusal + note("This machine has not received the groups and rules yet.")
         }
-        let adminID = access.machines.first { $0.state == "admin" }?.nodeID
-        let there = snapshot.members.first { $0.nodeID == adminID }?.instance.flatMap { try? Instance(parsing: $0) }
-        let shell = OperatorShell(instance: adminID == status.nodeID ? instance : there ?? .unnamed, usesSudo: true)
+        let adminID = access.machines.first { $0.state == .admin }?.nodeID
+        let there = snapshot.members.first { $0.nodeID == adminID }?.instance
+        let shell = OperatorShell(
+            instance: adminID == status.nodeID ? instance : Instance(ofPeer: there), usesSudo: true)
         let approve = Cure.run("\(.leasectl) node approve ID").text(for: shell)
         return """
             \(refusal)<p class="hint">Managed by <b>\(admin.cut(64).html)</b>, where changes are made. \
@@ -68,10 +69,10 @@ enum AccessView {
         let items = access.machines.compactMap { machine in
             machine.knock.map { knock in
                 let previous = knock.claimsToHaveBeen.map { " It claims to have been \($0.node.cut(64))." } ?? ""
-                let text = "at \(machine.address ?? "an unknown address") \(words(of: knock)).\(previous)"
+                let text = "at \(machine.address?.description ?? "an unknown address") \(words(of: knock)).\(previous)"
                 return "A machine that calls itself <b>\(machine.node.cut(64).html)</b> \(text.html)"
                     + aside("heard \(shortAge(knock.ageSeconds)) ago")
-                    + "<br>ID <code>\(machine.nodeID.cut(64).html)</code>"
+                    + "<br>ID <code>\(machine.nodeID.rawValue.cut(64).html)</code>"
             }
         }
         let hasRemoved = access.machines.contains { $0.knock?.reason == "removed" }

@@ -169,17 +169,17 @@ actor DataplaneFeed {
     private static let period = Duration.milliseconds(100)
     private static let maxAge = Duration.seconds(1)
 
-    private let ask: @Sendable (_ subnet: String) async -> Answer
-    private var known: [String: (answer: Answer, at: ContinuousClock.Instant)] = [:]
-    private var ongoing: [String: Task<Answer, Never>] = [:]
+    private let ask: @Sendable (_ subnet: IPv4Block) async -> Answer
+    private var known: [IPv4Block: (answer: Answer, at: ContinuousClock.Instant)] = [:]
+    private var ongoing: [IPv4Block: Task<Answer, Never>] = [:]
     private var last: Task<Answer, Never>?
     private var asked: ContinuousClock.Instant?
 
-    init(ask: @escaping @Sendable (_ subnet: String) async -> Answer) {
+    init(ask: @escaping @Sendable (_ subnet: IPv4Block) async -> Answer) {
         self.ask = ask
     }
 
-    func answer(for subnet: String) async -> Answer {
+    func answer(for subnet: IPv4Block) async -> Answer {
         if let known = known[subnet], ContinuousClock.now - known.at < Self.maxAge { return known.answer }
         if let task = ongoing[subnet] { return await task.value }
         guard ongoing.count < Self.maxWaiting else {
@@ -195,7 +195,7 @@ actor DataplaneFeed {
         return await task.value
     }
 
-    private func askNow(_ subnet: String) async -> Answer {
+    private func askNow(_ subnet: IPv4Block) async -> Answer {
         let wait = asked.map { $0 + Self.period - ContinuousClock.now } ?? .zero
         if wait > .zero { try? await Task.sleep(for: wait) }
         asked = .now

@@ -19,7 +19,7 @@ enum MachineTable {
 
     private static func line(_ row: MachineRow, hasGroups: Bool) -> String {
         let name = row.health.icon(isSelf: row.isSelf) + row.label.cut(75).html + (row.isAdmin ? aside("admin") : "")
-        let subnets = row.lease.map { $0.subnet.html + ($0.ipv6Subnet.map(aside) ?? "") }
+        let subnets = row.lease.map { "\($0.subnet)" + ($0.ipv6Subnet.map { aside("\($0)") } ?? "") }
         let claim = row.lease.map { "\($0.leaseClass.words), held for \(shortAge($0.tenureSeconds))" }
         let cells = [
             cell("node", name, title: row.address),
@@ -32,7 +32,8 @@ enum MachineTable {
             cell("subnet", subnets ?? "-", title: claim),
             cell("problems", row.problemWords.cut(400).html),
         ]
-        return "<tr class=\"\(row.classes)\" data-node=\"\(row.nodeID.html)\" data-address=\"\(row.address.html)\">"
+        return
+            "<tr class=\"\(row.classes)\" data-node=\"\(row.nodeID.rawValue.html)\" data-address=\"\(row.address.html)\">"
             + cells.joined(separator: " ") + "</tr>"
     }
 

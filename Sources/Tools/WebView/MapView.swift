@@ -50,7 +50,7 @@ enum MapView {
     }
 
     /// The IDs of the machines with a label. If too many have a problem, only the first one of each fault.
-    private static func labelled(_ peers: [MachineRow], _ faults: [FleetFault]) -> Set<String> {
+    private static func labelled(_ peers: [MachineRow], _ faults: [FleetFault]) -> Set<NodeIdentifier> {
         let choices = [peers.map(\.nodeID), peers.filter { !$0.problems.isEmpty }.map(\.nodeID)]
         let fitting = choices.first { $0.count <= maxNames }
         return Set(fitting ?? faults.prefix(maxNames).compactMap(\.nodeIDs.first))
@@ -61,12 +61,13 @@ enum MapView {
         let isMissing = peer.liveness.isLive == true && peer.path?.kind == .missing
         let isProven = peer.liveness.isLive == true && peer.path?.isProven == true
         let style = isMissing ? "missing" : isProven ? "proven" : "unproven"
-        return "<line class=\"link \(style)\" data-node=\"\(peer.nodeID.html)\" x1=\"\(n(MapLayout.centre.x))\" "
+        return
+            "<line class=\"link \(style)\" data-node=\"\(peer.nodeID.rawValue.html)\" x1=\"\(n(MapLayout.centre.x))\" "
             + "y1=\"\(n(MapLayout.centre.y))\" x2=\"\(n(place.x))\" y2=\"\(n(place.y))\"/>"
     }
 
     /// Each is bent, so that it does not run through this machine.
-    private static func missingPaths(_ faults: [FleetFault], _ places: [String: MapLayout.Place]) -> String {
+    private static func missingPaths(_ faults: [FleetFault], _ places: [NodeIdentifier: MapLayout.Place]) -> String {
         let pairs = faults.filter { $0.id == .noPath }.flatMap { fault -> [(MapLayout.Place, MapLayout.Place)] in
             guard let hub = fault.nodeIDs.first.flatMap({ places[$0] }) else { return [] }
             return fault.nodeIDs.dropFirst().compactMap { places[$0] }.map { (hub, $0) }
@@ -112,7 +113,7 @@ enum MapView {
     }
 
     private static func group(_ row: MachineRow, _ x: Double, _ y: Double, _ size: Double) -> String {
-        "<g class=\"node \(row.classes)\" data-node=\"\(row.nodeID.html)\"><title>\(row.title.html)</title>"
+        "<g class=\"node \(row.classes)\" data-node=\"\(row.nodeID.rawValue.html)\"><title>\(row.title.html)</title>"
             + "<g transform=\"translate(\(n(x)) \(n(y)))\">"
             + (row.has(.conflict) ? "<circle class=\"halo\" r=\"\(n(size * 2.1))\"/>" : "")
             + "\(row.health.mark(size, isSelf: row.isSelf))</g>"

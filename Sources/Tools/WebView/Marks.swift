@@ -1,3 +1,4 @@
+internal import Addressing
 internal import ControlAPI
 
 /// A machine's health as a shape: some people cannot distinguish the colours. Its raw value is the CSS class.
@@ -35,7 +36,7 @@ extension MachineRow {
 
     /// The tooltip.
     var title: String {
-        var parts = [node, health.rawValue, lease?.subnet ?? "no subnet", address]
+        var parts = [node, health.rawValue, lease?.subnet.description ?? "no subnet", address]
         if let path { parts.append("path: \(path.words)") }
         parts += problems.map(\.words)
         if isSelf { parts.append("this machine") }
@@ -46,7 +47,7 @@ extension MachineRow {
 extension [MachineRow] {
     /// One row for each machine. A machine that moves to another subnet has two.
     var distinct: [MachineRow] {
-        var seen: Set<String> = []
+        var seen: Set<NodeIdentifier> = []
         return filter { seen.insert($0.nodeID).inserted }
     }
 

@@ -1,3 +1,4 @@
+internal import Addressing
 internal import ControlAPI
 
 /// The metrics of a snapshot.
@@ -38,13 +39,13 @@ enum ClusterMetrics {
         metrics.add(
             "felt_node_info", "This node.",
             info: [
-                ("cluster", status.cluster), ("node", status.node), ("node_id", status.nodeID),
-                ("backend", status.chosenBackend), ("state", status.state),
+                ("cluster", status.cluster), ("node", status.node), ("node_id", status.nodeID.rawValue),
+                ("backend", status.chosenBackend.rawValue), ("state", status.state.rawValue),
             ])
         metrics.add(
             "felt_ready", "Whether the lease is held, the data plane stands and subnet.env is written.", status.ready)
         metrics.add("felt_lease_held", "Whether this node holds a subnet.", status.lease != nil)
-        guard let subnet = status.lease else { return }
+        guard let subnet = status.lease?.description else { return }
         let own = snapshot.leases.first { $0.isSelf }
         metrics.add(
             "felt_lease_info", "This node's subnet and the class of its claim.",
@@ -69,7 +70,9 @@ enum ClusterMetrics {
             "felt_machines", .gauge, "All machines, by their health as this node sees it.",
             all.countsByHealth.map { ([("health", $0.health.rawValue)], "\($0.count)") })
         let rows = all.prefix(maxPeers)
-        func identity(_ row: MachineRow) -> [(String, String)] { [("peer", row.node), ("peer_id", row.nodeID)] }
+        func identity(_ row: MachineRow) -> [(String, String)] {
+            [("peer", row.node), ("peer_id", row.nodeID.rawValue)]
+        }
         metrics.add(
             "felt_machine_info", .gauge, "A machine as this node sees it.",
             rows.map { row in
@@ -77,7 +80,7 @@ enum ClusterMetrics {
                     ("health", row.health.rawValue), ("liveness", row.liveness.rawValue),
                     ("path", row.path?.kind.rawValue ?? ""), ("encrypted", row.path?.encrypted?.description ?? ""),
                     ("groups", row.groups?.joined(separator: ",") ?? ""), ("release", row.release ?? ""),
-                    ("subnet", row.lease?.subnet ?? ""),
+                    ("subnet", row.lease?.subnet.description ?? ""),
                 ]
                 return (identity(row) + labels, "1")
             })
@@ -172,7 +175,7 @@ enum ClusterMetrics {
         metrics.add("felt_path_faults", .gauge, "Live peers to which no path was found.", paths.faults.count)
         let all = snapshot.members.compactMap { member in member.path.map { (member: member, path: $0) } }
         let peers = (all.filter(\.path.fault) + all.filter { !$0.path.fault }).prefix(maxPeers).map { member, path in
-            (labels: [("peer", member.node), ("peer_id", member.nodeID)], path: path)
+            (labels: [("peer", member.node), ("peer_id", member.nodeID.rawValue)], path: path)
         }
         metrics.add(
             "felt_peer_path_info", .gauge, "The path to a peer, or why there is none.",
@@ -209,7 +212,9 @@ enum ClusterMetrics {
             metrics.add(
                 name, kind, help,
                 peers.compactMap { lease, peer in
-                    let labels = [("peer", lease.node), ("peer_id", lease.nodeID), ("subnet", lease.subnet)]
+                    let labels = [
+                        ("peer", lease.node), ("peer_id", lease.nodeID.rawValue), ("subnet", lease.subnet.description),
+                    ]
                     return value(peer).map { (labels, $0) }
                 })
         }
@@ -221,14 +226,17 @@ enum ClusterMetrics {
     }
 
     private static func roundTrips(_ snapshot: ClusterSnapshot, _ metrics: inout MetricsText) {
-        var seen: Set<String> = []
+        var seen: Set<NodeIdentifier> = []
         let measured = snapshot.members.sorted { $0.nodeID < $1.nodeID }.filter {
             $0.rttMilliseconds?.isFinite == true && seen.insert($0.nodeID).inserted
         }
         metrics.add(
             "felt_peer_round_trip_seconds", .gauge, "Smoothed round trip to a peer.",
             measured.prefix(maxPeers).map { member in
-                ([("peer", member.node), ("peer_id", member.nodeID)], "\((member.rttMilliseconds ?? 0) / 1_000)")
+                (
+                    [("peer", member.node), ("peer_id", member.nodeID.rawValue)],
+                    "\((member.rttMilliseconds ?? 0) / 1_000)"
+                )
             })
         metrics.add(
             "felt_peer_round_trips_omitted", .gauge,

@@ -25,7 +25,7 @@ actor NameFeed {
             guard !words.isEmpty else { return name }
             let state = "\(name.liveness) \(name.liveness.words)"
             let text =
-                "\(name.name).\(status.suffix) \(name.fullName) \(name.address) \(name.node) \(state) \(name.guest ?? "")"
+                "\(name.name).\(status.suffix) \(name.fullName) \(name.address) \(name.node) \(state) \(name.guest?.rawValue ?? "")"
                 .lowercased()
             return words.allSatisfy { text.contains($0) } ? name : nil
         }
@@ -58,7 +58,7 @@ enum NameView {
         }
         let rows = names.prefix(maxRows).map { name in
             """
-            <tr><td>\(name.fullName.html)\(name.guest.map { " (\($0.cut(16).html))" } ?? "")</td><td class="subnet">\(name.address.html)</td>\
+            <tr><td>\(name.fullName.html)\(name.guest.map { " (\($0.rawValue.cut(16).html))" } ?? "")</td><td class="subnet">\(name.address)</td>\
             <td class="wide node">\(name.node.cut(64).html)</td><td>\(name.liveness.words.html)</td></tr>
             """
         }

@@ -57,7 +57,7 @@ enum Page {
             allow it? Give a machine, a container or an address, with or without a port.</p>
             <form action="trace" method="get" role="search"><input name="address" aria-label="Name or address" \
             autocapitalize="none" placeholder="db:5432" maxlength="\(longestTarget)" \
-            autocomplete="off" value="\((trace?.address ?? "").html)"><button>Trace\
+            autocomplete="off" value="\((trace?.address.description ?? "").html)"><button>Trace\
             </button></form><div id="trace" aria-live="polite">\(trace?.answer ?? "")</div></section>
             <section class="card"><h2>Events</h2><p class="hint">The newest first.</p>\(part(.events))</section>\(names)</div>
             <section class="card full"><h2>Subnets</h2>\(part(.pool))\(poolLegend)</section>
@@ -110,9 +110,9 @@ enum OwnMachineView {
         let repair = dataplane.lastRepairSeconds.map { "repaired \(shortAge($0)) ago" } ?? "never repaired"
         var figures = [
             figure(
-                "Subnet", status.lease ?? "none",
-                own.map { "\($0.leaseClass.words), held for \(shortAge($0.tenureSeconds))" } ?? status.state),
-            figure("Backend", status.chosenBackend, dataplane.encryption ?? ""),
+                "Subnet", status.lease?.description ?? "none",
+                own.map { "\($0.leaseClass.words), held for \(shortAge($0.tenureSeconds))" } ?? status.state.rawValue),
+            figure("Backend", status.chosenBackend.rawValue, dataplane.encryption ?? ""),
             figure("Release", snapshot.version?.version.cut(24) ?? "unknown", "cluster \(status.cluster.cut(64))"),
             figure(
                 "Routes", dataplane.inSync ? "as planned" : "not as planned", "\(dataplane.desired) entries, \(repair)"),
@@ -133,9 +133,9 @@ enum OwnMachineView {
     }
 
     private static func guests(_ guests: GuestsInfo) -> String {
-        let devices = guests.devices.map { ($0.name, $0.address ?? "none", "the device \($0.words)") }
+        let devices = guests.devices.map { ($0.name, $0.address?.description ?? "none", "the device \($0.words)") }
         let clients = guests.clients.map {
-            ($0.name, $0.address, $0.outdated ? "a client that needs a new configuration" : "a client")
+            ($0.name, "\($0.address)", $0.outdated ? "a client that needs a new configuration" : "a client")
         }
         let suspended = Set(guests.suspended)
         let rows = (devices + clients).map { name, address, target in
@@ -156,7 +156,7 @@ enum OwnMachineView {
     private static func notes(_ status: StatusInfo) -> String {
         var notes = status.store.problem.map { ["store \(status.store.path): \($0)"] } ?? []
         notes += status.dataplane.failures.map { "\($0.subject): \($0.message)" }
-        notes += (status.dataplane.notes ?? []).filter { $0.subject == "filter" }.map { "The filter \($0.message)" }
+        notes += (status.dataplane.notes ?? []).filter { $0.subject == .filter }.map { "The filter \($0.message)" }
         notes += status.dataplane.skipped.map { "\($0.subject) is left out: \($0.message)" }
         guard !notes.isEmpty else { return "" }
         let rest = "\(notes.count - maxNotes) more: <code>leasectl status</code> shows them."

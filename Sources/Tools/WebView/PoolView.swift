@@ -56,7 +56,7 @@ enum PoolView {
             ? names : "\(cell.block): \(claims.count) of \(layout.subnetsPerCell) held\n\(names)"
         var svg =
             "<g class=\"cell \(health.rawValue)\(isSelf ? " self" : "")\(isConflicted ? " conflict" : "")\" "
-            + "data-node=\"\(first.nodeID.html)\" transform=\"translate(\(n(x)) \(n(y)))\"><title>\(title.html)</title>"
+            + "data-node=\"\(first.nodeID.rawValue.html)\" transform=\"translate(\(n(x)) \(n(y)))\"><title>\(title.html)</title>"
         let round = min(side / 6, 4)
         svg += "<rect width=\"\(n(side))\" height=\"\(n(side))\" rx=\"\(n(round))\"/>"
         if layout.subnetsPerCell > 1 {
@@ -89,7 +89,7 @@ enum PoolView {
         if !layout.cells.allSatisfy(\.isLeasable) { text += "; dotted ones are not leased" }
         text += "."
         if !layout.outside.isEmpty {
-            let names = layout.outside.prefix(4).map { "\(rows[$0].node) \(rows[$0].lease?.subnet ?? "")" }
+            let names = layout.outside.prefix(4).map { "\(rows[$0].node) \(rows[$0].lease?.subnet.description ?? "")" }
             text += " Outside of it: \(names.joined(separator: ", ").html)."
         }
         return note(text)
@@ -157,9 +157,9 @@ struct PoolLayout {
 
     /// An older feltd reports only the number of subnets. The network is derived from that and from one of the subnets.
     private static func span(_ pool: StatusInfo.Pool, _ blocks: [IPv4Block]) -> Span? {
-        if let network = pool.network.flatMap({ try? IPv4Block(parsing: $0) }),
-            let first = pool.first.flatMap({ try? IPv4Block(parsing: $0) }),
-            let last = pool.last.flatMap({ try? IPv4Block(parsing: $0) }), network.contains(first),
+        if let network = pool.network,
+            let first = pool.first,
+            let last = pool.last, network.contains(first),
             network.contains(last), first.prefixLength == last.prefixLength
         {
             return (network, first.prefixLength, first.base, last.last)

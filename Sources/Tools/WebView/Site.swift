@@ -67,7 +67,7 @@ package struct Site: Sendable {
         let request = FleetRequest(timeoutSeconds: ReportFeed.timeoutSeconds)
         self.init(
             feed: Feed { await reader.read() },
-            dataplane: DataplaneFeed { await reader.call(ControlMethods.dataplane, LeaseSelection(subnet: $0)) },
+            dataplane: DataplaneFeed { await reader.call(ControlMethods.dataplane, LeaseSelection($0)) },
             names: NameFeed { await reader.names() },
             reports: ReportFeed { await patient.call(ControlMethods.fleet, request) }, instance: instance,
             isLocal: isLocal)

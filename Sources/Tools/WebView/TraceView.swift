@@ -9,9 +9,11 @@ enum TraceView {
         }
         let row = snapshot.fleet().rows.first { $0.nodeID == owner.nodeID }
         let roundTrip = row?.roundTripMilliseconds
-        var facts = [("Subnet", trace.prefix ?? owner.subnet), ("Machine's address", owner.publicIP)]
+        var facts = [
+            ("Subnet", "\(trace.prefix ?? AnyIPBlock(owner.subnet))"), ("Machine's address", "\(owner.publicIP)"),
+        ]
         if let guest = trace.guest?.guestWords { facts.append(("Guest", guest)) }
-        if let tunnel = owner.path?.tunnel { facts.append(("Tunnel", tunnel)) }
+        if let tunnel = owner.path?.tunnel { facts.append(("Tunnel", tunnel.rawValue)) }
         if let path = owner.path { facts.append(("Path", path.isProven ? path.details : path.words)) }
         if let roundTrip { facts.append(("Round trip", milliseconds(roundTrip))) }
         if let peer = owner.wireGuard {
@@ -26,7 +28,7 @@ enum TraceView {
             owner.isSelf
             ? "It is on this machine."
             : owner.path?.kind == .missing ? "There is no path to it." : "A packet leaves to \(owner.nextHop)."
-        return "<div class=\"result\"><p><b>\(trace.address.html)</b> belongs to <b>\(owner.node.cut(64).html)</b>, "
+        return "<div class=\"result\"><p><b>\(trace.address)</b> belongs to <b>\(owner.node.cut(64).html)</b>, "
             + "which is \(owner.liveness.words.html). \(way.html)</p>"
             + "\(port ?? "")<dl>\(list)</dl>\(cause ?? "")\(access)\(steps(trace))</div>"
     }
@@ -56,14 +58,14 @@ enum TraceView {
         }
         return "<ol class=\"steps\">\(items.joined())</ol>"
             + note(
-                "From feltd. <code>leasectl trace \(trace.address.html) --probe</code> checks the kernel and sends a "
+                "From feltd. <code>leasectl trace \(trace.address) --probe</code> checks the kernel and sends a "
                     + "packet.")
     }
 }
 
 /// A packet's way to an address, as far as feltd knows it.
 struct TraceResult: Codable, Sendable {
-    var address: String
+    var address: AnyIPAddress
     /// The lease that contains the address. Nil if none does.
     var owner: LeaseInfo?
     /// Empty if the packet does not go through the overlay, or feltd did not answer.
@@ -79,8 +81,8 @@ struct TraceResult: Codable, Sendable {
     /// - Parameter names: the containers' names. A machine counts before a container of the same name.
     init(_ text: String, in snapshot: ClusterSnapshot, names: [NameInfo] = []) throws(ControlError) {
         let address = try Self.address(of: text, in: snapshot, names)
-        self.address = address.description
-        guest = names.first { $0.guest != nil && $0.address == address.description }
+        self.address = address
+        guest = names.first { $0.guest != nil && $0.address == address }
         do {
             owner = try LeaseSelection(address: address.description).pick(from: snapshot.leases)
         } catch {
@@ -108,13 +110,10 @@ struct TraceResult: Codable, Sendable {
     }
 
     /// The owner's subnet if the address is in it. Its machine's public address is reached without the overlay.
-    var subnet: String? { prefix == nil ? nil : owner?.subnet }
+    var subnet: IPv4Block? { prefix == nil ? nil : owner?.subnet }
 
     /// The same in the address's family.
-    var prefix: String? {
-        guard let owner, let target = try? AnyIPAddress(parsing: address), owner.contains(target) else { return nil }
-        return owner.block(in: target.family)?.description
-    }
+    var prefix: AnyIPBlock? { owner?.contains(address) == true ? owner?.block(in: address.family) : nil }
 
     /// - Parameter wanted: what the kernel should hold for the subnet.
     mutating func addSteps(
@@ -123,15 +122,15 @@ struct TraceResult: Codable, Sendable {
         guard let owner, let status = snapshot.status else { return }
         switch wanted {
         case .success(let wanted):
-            access = wanted.access?[owner.subnet]
+            access = wanted.access(to: owner)
             self.port = port.flatMap { wanted.verdict(on: $0, of: owner) }
-            if let port, let device = status.guests?.devices.first(where: { $0.address == address }) {
+            if let port, let device = status.guests?.device(at: address) {
                 self.port = port.verdict(on: device)
             }
             let member = snapshot.members.first { $0.nodeID == owner.nodeID }
             steps =
                 TraceSteps(
-                    owner: owner, subnet: prefix ?? owner.subnet, member: member, wanted: wanted,
+                    owner: owner, subnet: prefix ?? AnyIPBlock(owner.subnet), member: member, wanted: wanted,
                     kernel: status.dataplane
                 ).all
         case .failure(let error): problem = "feltd does not tell the steps: \(error.message)"
@@ -143,7 +142,7 @@ struct TraceResult: Codable, Sendable {
 /// refused it.
 private struct TraceSteps {
     let owner: LeaseInfo
-    let subnet: String
+    let subnet: AnyIPBlock
     let member: MemberInfo?
     let wanted: DataplaneInfo
     let kernel: StatusInfo.Dataplane
@@ -174,7 +173,7 @@ private struct TraceSteps {
     /// - Parameter subjects: how the status begins the names of refused entries.
     private func step(_ name: String, _ expected: String, _ subjects: [String]) -> TraceStep {
         let refusal = kernel.failures.first { note in
-            subjects.contains { note.subject == $0 || note.subject.hasPrefix($0 + " ") }
+            subjects.contains { note.subject.rawValue == $0 || note.subject.rawValue.hasPrefix($0 + " ") }
         }
         if let refusal {
             return .init(name, expected: expected, actual: nil, problem: "the kernel refused it: \(refusal.message)")
@@ -188,10 +187,12 @@ private struct TraceSteps {
 
     /// The kernel sends no ARP request before the first packet.
     private func onLink(_ route: DataplaneInfo.Route) -> TraceStep {
-        .init("neighbour", expected: "\(route.via ?? "") answers ARP on \(wanted.underlay.name)", actual: nil)
+        .init(
+            "neighbour", expected: "\(route.via?.description ?? "") answers ARP on \(wanted.underlay.name)", actual: nil
+        )
     }
 
-    private func underlay(to host: String, needed: UInt32) -> TraceStep {
+    private func underlay(to host: AnyIPAddress, needed: UInt32) -> TraceStep {
         let device = wanted.underlay
         let place = "\(host) dev \(device.name) src \(device.address), MTU"
         var actual = "\(place) \(device.mtu)"

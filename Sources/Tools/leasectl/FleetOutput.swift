@@ -1,3 +1,4 @@
+internal import Addressing
 import ArgumentParser
 internal import ControlAPI
 internal import Diagnosis
@@ -123,8 +124,8 @@ struct FleetStatus {
         columns.append(MachineColumn("PATHS", \.pathCountWords))
         if isWide {
             columns += [
-                MachineColumn("ADDRESS") { $0.member?.machineAddress ?? "-" },
-                MachineColumn("ROLE") { $0.member?.role ?? ($0.isAdmin ? "admin" : "-") },
+                MachineColumn("ADDRESS") { $0.member?.machineAddress?.description ?? "-" },
+                MachineColumn("ROLE") { $0.member?.role?.rawValue ?? ($0.isAdmin ? "admin" : "-") },
                 MachineColumn("UPTIME") { $0.report?.uptimeSeconds.map(shortAge) ?? "?" }, .traffic,
             ]
             columns += MachineColumn.groups(of: rows)
@@ -154,7 +155,7 @@ struct FleetStatus {
         let rows = entries.map { entry in
             let path = entry.path
             let note = path.message ?? (path.narrow == true ? "the network between them takes only small packets" : "-")
-            return [entry.node, path.words, path.tunnel ?? "-", path.mtu.map { "\($0)" } ?? "-", note]
+            return [entry.node, path.words, path.tunnel?.rawValue ?? "-", path.mtu.map { "\($0)" } ?? "-", note]
         }
         let table = Table(columns: [.init("TO", longest: 24), .state("PATH"), "TUNNEL", "MTU", "NOTE"], rows: rows)
         let omitted = report.omittedPaths ?? 0

@@ -1,3 +1,4 @@
+internal import Addressing
 import ArgumentParser
 internal import ControlAPI
 internal import Glibc
@@ -50,13 +51,13 @@ struct ClusterGraph {
                 case .broken: ", color=red"
                 case .absent: ", color=red, style=\"rounded,dashed\""
                 }
-            text += "  \"\(escaped(node.nodeID))\" [label=\"\(label)\"\(style)];\n"
+            text += "  \"\(escaped(node.nodeID.rawValue))\" [label=\"\(label)\"\(style)];\n"
         }
         for node in others {
             let style = node.isConnected ? "" : "style=dashed"
             let label = [node.edgeLabel.map { "label=\"\(escaped($0))\"" } ?? "", style].filter { !$0.isEmpty }
                 .joined(separator: ", ")
-            text += "  \"\(escaped(nodes[0].nodeID))\" -- \"\(escaped(node.nodeID))\" [\(label)];\n"
+            text += "  \"\(escaped(nodes[0].nodeID.rawValue))\" -- \"\(escaped(node.nodeID.rawValue))\" [\(label)];\n"
         }
         return text + "}\n"
     }
@@ -146,7 +147,7 @@ extension MachineRow {
     fileprivate var lines: [String] {
         let state = liveness == .alive || isStored ? "" : " (\(liveness.words))"
         let details = [release, groups?.joined(separator: ",")].compactMap(\.self).filter { !$0.isEmpty }
-        let lines = [node + state, lease?.subnet ?? "no subnet", address, details.joined(separator: "; ")]
+        let lines = [node + state, lease?.subnet.description ?? "no subnet", address, details.joined(separator: "; ")]
         return lines.filter { !$0.isEmpty } + problems.map(\.words)
     }
 

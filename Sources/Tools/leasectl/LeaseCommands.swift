@@ -1,3 +1,4 @@
+internal import Addressing
 import ArgumentParser
 internal import ControlAPI
 internal import Glibc
@@ -26,7 +27,7 @@ struct OperationOptions: ParsableArguments {
             }
             change.state = .done
         }
-        try options.print(change, names: [change.subnet ?? change.node]) { _ in
+        try options.print(change, names: [change.subnet?.description ?? change.node]) { _ in
             let prefix = change.dryRun ? "would: " : change.state == .waiting ? "waiting: " : ""
             var lines = [prefix + change.message]
             lines += GlobalOptions.section("changes", change.effects)
@@ -272,8 +273,8 @@ struct NodeBan: ParsableCommand {
     func run() throws {
         let request = LeaseRequest(node: node, dryRun: dryRun, force: consent.force)
         let ban = try options.connect().call(ControlMethods.nodeBan, request)
-        try options.print(ban, names: [ban.nodeID]) { _ in
-            let who = "\(ban.node) (\(ban.nodeID.prefix(8)), \(ban.liveness))".shown
+        try options.print(ban, names: [ban.nodeID.rawValue]) { _ in
+            let who = "\(ban.node) (\(ban.nodeID.short), \(ban.liveness))".shown
             if ban.alreadyBanned { return "\(who) is banned already\n" }
             let subnet = ban.subnet.map { "; it loses \($0)" } ?? ""
             return "\(ban.dryRun ? "would ban" : "banned") \(who)\(subnet)\n\(ban.advice)\n"

@@ -221,10 +221,10 @@ extension GlobalOptions {
 /// Completes words in a shell from the running daemon's answers. Offers nothing while it is down or slow.
 enum Completion {
     static let nodes = kind { ["self"] + Set((ask(ControlMethods.members, $0) ?? []).map(\.node)).sorted() }
-    static let subnets = kind { ["any"] + (ask(ControlMethods.list, $0) ?? []).map(\.subnet) }
+    static let subnets = kind { ["any"] + (ask(ControlMethods.list, $0) ?? []).map(\.subnet.description) }
     static let leases = kind { arguments in
         let leases = ask(ControlMethods.list, arguments) ?? []
-        return Set(leases.map(\.node)).sorted() + leases.map(\.subnet)
+        return Set(leases.map(\.node)).sorted() + leases.map(\.subnet.description)
     }
     static let keys = kind { (ask(ControlMethods.keyList, $0)?.keys ?? []).map(\.id) }
 

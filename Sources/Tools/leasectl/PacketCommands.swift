@@ -14,7 +14,8 @@ extension GlobalOptions {
             return try Inspector(wanted: stored.dataplane(of: instance), leases: leases, isRunning: false)
         }
         // An address that nobody holds still needs the cluster's network.
-        let subnet = address.map { address in leases.first { $0.contains(address) }?.subnet ?? "0.0.0.0/32" }
+        let subnet = address.map { address in leases.first { $0.contains(address) }?.subnet.description ?? "0.0.0.0/32"
+        }
         let wanted = try connect().call(ControlMethods.dataplane, LeaseSelection(subnet: subnet))
         return try Inspector(wanted: wanted, leases: leases, isRunning: true)
     }
@@ -80,9 +81,7 @@ struct Trace: ParsableCommand {
         if let port = asked.port, let owner { trace.port = inspector.wanted.verdict(on: port, of: owner) }
         trace.guest = options.guest(at: target)
         if owner?.isSelf == true {
-            trace.device = (try? options.connect().call(ControlMethods.guests))?.devices.first {
-                $0.address == "\(target)"
-            }
+            trace.device = (try? options.connect().call(ControlMethods.guests))?.device(at: target)
         }
         if let port = asked.port, let device = trace.device { trace.port = port.verdict(on: device) }
         if probe {
@@ -99,7 +98,7 @@ struct Trace: ParsableCommand {
     /// only its VXLAN device answers, at the subnet's base.
     private func probe(_ trace: TraceInfo, _ target: AnyIPAddress, limit: Double) -> ProbeResult? {
         guard trace.guest == nil, trace.device == nil else { return EchoProbe.run(to: target, limit: limit) }
-        guard let subnet = trace.subnet.flatMap({ try? AnyIPBlock(parsing: $0) }) else {
+        guard let subnet = trace.subnet else {
             return trace.kind == "outside" ? EchoProbe.run(to: target, limit: limit) : nil
         }
         var result = EchoProbe.run(to: subnet.base.advanced(by: 1), limit: limit)
@@ -120,10 +119,10 @@ struct Trace: ParsableCommand {
             let place = machine.map { "at \($0)" } ?? "behind NAT"
             owner = "\(name), \(subnet), \(place)" + (trace.kind == "own" ? ", this node" : "")
         }
-        var facts: [Table.Fact] = [("Address", trace.address, .plain), ("Owner", owner, .plain)]
+        var facts: [Table.Fact] = [("Address", "\(trace.address)", .plain), ("Owner", owner, .plain)]
         if let guest = trace.guest?.guestWords ?? trace.device?.name {
             let remote =
-                trace.guest?.guest == "client"
+                trace.guest?.guest == .client
                 ? "takes no calls" : "has the services that `leasectl device` shows there"
             facts.append(("Guest", "\(guest), which \(trace.device.map { "is \($0.words)" } ?? remote)", .plain))
             if trace.device?.suspended == true {
@@ -192,8 +191,8 @@ struct Ping: ParsableCommand {
         guard let lease = holder else {
             throw ControlError(.notFound, "nobody holds \(address); see `leasectl list`")
         }
-        let dataplane = try? options.connect().call(ControlMethods.dataplane, LeaseSelection(subnet: lease.subnet))
-        let access = lease.isSelf ? nil : dataplane?.access?[lease.subnet]
+        let dataplane = try? options.connect().call(ControlMethods.dataplane, LeaseSelection(lease.subnet))
+        let access = lease.isSelf ? nil : dataplane?.access(to: lease)
         let guest = options.guest(at: address)
         let limit = options.pingLimit(for: lease)
         var isAnswered = false
@@ -201,7 +200,7 @@ struct Ping: ParsableCommand {
             if number > 0 { sleep(1) }
             var result = ping(address, lease, limit: limit)
             // The path may have changed since the last packet.
-            result.path = (try? options.connect().call(ControlMethods.get, LeaseSelection(subnet: lease.subnet)))?.path
+            result.path = (try? options.connect().call(ControlMethods.get, LeaseSelection(lease.subnet)))?.path
             result.access = access
             isAnswered = result.ok
             try options.print(result, names: [result.target]) { _ in
@@ -218,7 +217,7 @@ struct Ping: ParsableCommand {
     private func notes(on result: ProbeResult, _ guest: NameInfo?) -> String {
         var lines: [String] = []
         if !result.ok, let guest, result.path?.fault != true {
-            let command = guest.guest == "client" ? "client" : "doctor"
+            let command = guest.guest == .client ? "client" : "doctor"
             lines.append(
                 "It may be off, ignore pings, or be behind a firewall. Run `leasectl \(command)` on \(guest.node).")
         }

@@ -1,3 +1,4 @@
+internal import Addressing
 import ArgumentParser
 internal import ControlAPI
 internal import Diagnosis
@@ -66,7 +67,9 @@ struct List: ParsableCommand {
     func run() throws {
         let (all, stored) = try options.leases()
         let shown = try lease.map { [try LeaseSelection(parsing: $0).pick(from: all)] } ?? all
-        try options.print(shown, name: \.subnet) { Self.table(shown, among: all, stored, options, isWide: $0) }
+        try options.print(shown, name: \.subnet.description) {
+            Self.table(shown, among: all, stored, options, isWide: $0)
+        }
     }
 
     static func table(
@@ -76,11 +79,12 @@ struct List: ParsableCommand {
         let fleet = isWide ? options.fleet(leases: all, stored: stored) : Fleet(status: nil, leases: shown, members: [])
         let wanted = Set(shown)
         let rows = fleet.rows.filter { $0.lease.map(wanted.contains) == true }
-        let ipv6 = shown.contains { $0.ipv6Subnet != nil } ? [column("IPV6", \.ipv6Subnet)] : []
+        let ipv6 = shown.contains { $0.ipv6Subnet != nil } ? [column("IPV6", \.ipv6Subnet?.description)] : []
         guard isWide else {
             let columns = [
                 column(.init("SUBNET", longest: 20), subnet), .node(longest: 20),
-                column(.state("STATE", longest: 12), state), column(.init("ENDPOINT", longest: 39), \.publicIP),
+                column(.state("STATE", longest: 12), state),
+                column(.init("ENDPOINT", longest: 39), \.publicIP.description),
                 column(.init("AGE", longest: 5)) { shortAge($0.tenureSeconds) },
             ]
             return Table(rows, columns + ipv6 + (shown.contains { $0.path != nil } ? [.path] : []))
@@ -88,9 +92,10 @@ struct List: ParsableCommand {
         var columns = [
             column("SUBNET", subnet), .node(longest: nil), column(.state("STATE"), state),
             column(.state("CLASS"), \.leaseClass.rawValue), column(.state("LIVENESS"), \.liveness.rawValue),
-            column("ENDPOINT", \.publicIP), column("BACKEND", \.chosenBackend), column("VTEPMAC", \.vtepMAC),
+            column("ENDPOINT", \.publicIP.description), column("BACKEND", \.chosenBackend.rawValue),
+            column("VTEPMAC", \.vtepMAC?.description),
             column("AGE") { shortAge($0.tenureSeconds) }, column("SEEN") { $0.lastSeenSeconds.map(shortAge) },
-            column("EPOCH") { "\($0.claimEpoch)" }, column("NODEID", \.nodeID),
+            column("EPOCH") { "\($0.claimEpoch)" }, column("NODEID", \.nodeID.rawValue),
         ]
         if shown.contains(where: { $0.wireGuard != nil }) { columns += wireGuardColumns }
         if shown.contains(where: { $0.path != nil }) { columns += pathColumns }
@@ -104,7 +109,7 @@ extension List {
         MachineColumn(column) { $0.lease.flatMap(cell) ?? "-" }
     }
 
-    private static func subnet(_ lease: LeaseInfo) -> String { lease.subnet + (lease.isSelf ? "*" : "") }
+    private static func subnet(_ lease: LeaseInfo) -> String { "\(lease.subnet)" + (lease.isSelf ? "*" : "") }
 
     /// The state of an owner that does not answer matters more than the class of its claim.
     private static func state(_ lease: LeaseInfo) -> String {
@@ -113,7 +118,7 @@ extension List {
 
     private static var pathColumns: [MachineColumn] {
         [
-            column("TUNNEL", \.path?.tunnel), .traffic, column("MTU") { $0.path?.mtu.map { "\($0)" } },
+            column("TUNNEL", \.path?.tunnel?.rawValue), .traffic, column("MTU") { $0.path?.mtu.map { "\($0)" } },
             column("PROVEN") { $0.path?.provenSeconds.map(shortAge) },
             MachineColumn(.state("PATH")) { $0.pathWords + ($0.path?.cause.map { " (\($0))" } ?? "") },
         ]
@@ -121,7 +126,7 @@ extension List {
 
     private static var wireGuardColumns: [MachineColumn] {
         [
-            column("WIREGUARD", \.wireGuard?.endpoint),
+            column("WIREGUARD", \.wireGuard?.endpoint?.description),
             column("HANDSHAKE") { $0.wireGuard?.handshakeSeconds.map(shortAge) },
             column("RECEIVED") { $0.wireGuard.map { "\($0.receivedBytes)" } },
             column("SENT") { $0.wireGuard.map { "\($0.sentBytes)" } },
@@ -145,7 +150,7 @@ struct Get: ParsableCommand {
     func run() throws {
         let (all, stored) = try options.leases()
         let found = try LeaseSelection(parsing: lease).pick(from: all)
-        try options.print(found, names: [found.subnet]) {
+        try options.print(found, names: ["\(found.subnet)"]) {
             options.text(List.table([found], among: all, stored, options, isWide: $0))
         }
     }
@@ -177,13 +182,14 @@ struct Members: ParsableCommand {
                 .sorted { ($0.node, $0.nodeID) < ($1.node, $1.nodeID) }
             var columns: [MachineColumn] = [
                 .node(longest: isWide ? nil : 24), .state,
-                MachineColumn(.init("ADDRESS", longest: isWide ? nil : 21)) { $0.member?.address ?? "-" },
+                MachineColumn(.init("ADDRESS", longest: isWide ? nil : 21)) { $0.member?.address?.description ?? "-" },
                 MachineColumn("RTT") { $0.roundTripMilliseconds.map { $0.decimal(2) + "ms" } ?? "-" },
                 MachineColumn("VERSION") { $0.release ?? "-" },
             ]
             if isWide {
                 columns += [
-                    MachineColumn("INCARNATION") { "\($0.member?.incarnation ?? 0)" }, .init("NODEID", \.nodeID),
+                    MachineColumn("INCARNATION") { "\($0.member?.incarnation ?? 0)" },
+                    .init("NODEID", \.nodeID.rawValue),
                 ]
             }
             if rows.contains(where: { $0.path != nil }) { columns += isWide ? [.path, .traffic] : [.path] }
@@ -290,7 +296,7 @@ struct Events: ParsableCommand {
         var options = options
         // One event on each line.
         if isStream, options.format == .json { options.format = .jsonl }
-        let names = events.map { $0.subnet ?? $0.node ?? $0.kind.rawValue }
+        let names = events.map { $0.subnet?.description ?? $0.node ?? $0.kind.rawValue }
         try options.print(events, lines: events, names: names) { isWide in
             // The columns of a stream have a fixed width, since each line is printed alone.
             let width = isStream ? 17 : 0
@@ -336,12 +342,12 @@ struct Explain: ParsableCommand {
     func run() throws {
         let selection = try LeaseSelection(parsing: lease)
         let explanation = try options.read(ControlMethods.explain, selection) { try $0.explanation(of: selection) }
-        try options.print(explanation, names: [explanation.subnet ?? ""]) { _ in
+        try options.print(explanation, names: [explanation.subnet?.description ?? ""]) { _ in
             let claims = explanation.claims.map { claim in
                 let result =
                     claim.owns ? "owner" : claim.revoked ? "revoked" : claim.lostBy.map { "loses by \($0)" } ?? "-"
                 return [
-                    claim.node, String(claim.nodeID.prefix(8)), claim.leaseClass.rawValue, "\(claim.tenure)",
+                    claim.node, claim.nodeID.short, claim.leaseClass.rawValue, "\(claim.tenure)",
                     "\(claim.claimEpoch)", claim.liveness.rawValue, result,
                 ]
             }
@@ -352,7 +358,7 @@ struct Explain: ParsableCommand {
                     ], rows: claims),
                 Table(
                     columns: ["PREFERRED", "CLAIMED NOW BY"],
-                    rows: explanation.preferred.map { [$0.subnet, $0.heldBy?.node ?? "nobody"] }),
+                    rows: explanation.preferred.map { ["\($0.subnet)", $0.heldBy?.node ?? "nobody"] }),
             ]
             return explanation.message.shown + "\n"
                 + tables.filter { !$0.rows.isEmpty }.map { "\n" + options.text($0) }.joined()

@@ -1,3 +1,4 @@
+internal import Addressing
 internal import ControlAPI
 
 /// The facts that `leasectl status` prints below its verdict, which has the problems.
@@ -17,15 +18,15 @@ struct StatusDetails {
     private var machineFacts: [Table.Fact] {
         let (peers, pool) = (status.peers, status.pool)
         let isMember = !status.ownProblems.contains(.departed)
-        let subnets = (status.lease ?? "none") + (pool.ipv6Subnet.map { ", \($0)" } ?? "")
+        let subnets = (status.lease?.description ?? "none") + (pool.ipv6Subnet.map { ", \($0)" } ?? "")
         let isFull = pool.free == 0 && pool.total > 0
         return [
-            ("Machine", "\(status.node) (\(status.nodeID.prefix(8)))", .plain),
+            ("Machine", "\(status.node) (\(status.nodeID.short))", .plain),
             ("Cluster", status.cluster, .plain),
-            ("State", status.stateWords, status.ready && isMember ? Tone(state: status.state) : .bad),
+            ("State", status.stateWords, status.ready && isMember ? Tone(state: status.state.rawValue) : .bad),
             ("Subnet", subnets, .plain),
             ("Pool", "\(pool.used) of \(pool.total) subnets used, \(pool.free) free", isFull ? .doubtful : .plain),
-            ("Backend", status.chosenBackend, .plain),
+            ("Backend", status.chosenBackend.rawValue, .plain),
             ("Peers", peers.words, peers.unreachable > 0 ? .bad : peers.suspect > 0 ? .doubtful : .good),
         ]
     }
@@ -80,7 +81,7 @@ struct StatusDetails {
             let text = access.refusal == nil ? managed ?? "waiting for the roster" : "refused"
             facts.append(("Access", text, access.refusal == nil ? .plain : .bad))
             if let waiting = access.waiting {
-                let shown = waiting.compactMap(\.address).prefix(3)
+                let shown = waiting.compactMap(\.address?.description).prefix(3)
                 let rest = (access.waitingCount ?? waiting.count) - shown.count
                 let places = shown.joined(separator: ", ") + (rest > 0 ? " and \(rest) more" : "")
                 facts.append(("Waiting", "refused machines knock from \(places); see `leasectl access`", .doubtful))
@@ -117,7 +118,7 @@ struct StatusDetails {
         let plane = status.dataplane
         let skipped: [Table.Fact] = plane.skipped.map { ("No route", "\($0.subject): \($0.message)", .doubtful) }
         // The verdict has the clients' problems.
-        let hints = (plane.notes ?? []).filter { $0.subject != "clients" }
+        let hints = (plane.notes ?? []).filter { $0.subject != .clients }
         return skipped + hints.map { ("Note", "\($0.subject): \($0.message)", .doubtful) }
     }
 }

@@ -89,8 +89,8 @@ struct StatusVerdict {
             switch problem {
             case .store: [status.store.problem]
             case .refused: [status.access?.refusal]
-            case .unenforced: failures.filter { $0.subject == "access" }.map(\.message)
-            case .dataplane: failures.filter { $0.subject != "access" }.map { "\($0.subject): \($0.message)" }
+            case .unenforced: failures.filter { $0.subject == .access }.map(\.message)
+            case .dataplane: failures.filter { $0.subject != .access }.map { "\($0.subject): \($0.message)" }
             case .overBudget: [status.uplink?.excess?.words]
             case .guestsUnserved: [guests?.problem]
             case .guestSuspended: [guests.map { "suspended after a restore: \($0.suspended.listed(8))" }]

@@ -1,3 +1,4 @@
+internal import Addressing
 import ArgumentParser
 internal import ControlAPI
 internal import Diagnosis
@@ -122,7 +123,7 @@ struct TopSample {
         }
         return [
             (
-                "felt \(status.cluster)   \(status.node)   \(status.lease ?? "no lease")   \(status.chosenBackend)   "
+                "felt \(status.cluster)   \(status.node)   \(status.lease?.description ?? "no lease")   \(status.chosenBackend)   "
                     + (problem?.text ?? "ready"), problem != nil
             ),
             (
@@ -141,8 +142,10 @@ struct TopSample {
     private func table(_ rows: [MachineRow]) -> Table {
         let columns: [MachineColumn] = [
             .node(longest: 18), .state,
-            MachineColumn(.init("SUBNET", longest: 19)) { ($0.lease?.subnet ?? "-") + ($0.isSelf ? "*" : "") },
-            MachineColumn(.init("ADDRESS", longest: 21)) { $0.member?.address ?? $0.address },
+            MachineColumn(.init("SUBNET", longest: 19)) {
+                ($0.lease?.subnet.description ?? "-") + ($0.isSelf ? "*" : "")
+            },
+            MachineColumn(.init("ADDRESS", longest: 21)) { $0.member?.address?.description ?? $0.address },
             MachineColumn(.init("RTT", longest: 10)) { $0.roundTripMilliseconds.map { $0.decimal(2) + " ms" } ?? "-" },
             MachineColumn(.init("SEEN", longest: 5)) { $0.lastSeenSeconds.map(shortAge) ?? "-" }, .path, .traffic,
         ]

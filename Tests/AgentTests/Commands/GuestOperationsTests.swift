@@ -19,7 +19,7 @@ import Testing
 
     @Test func `a device keeps its address when it is added again or changed`() throws {
         let changes = try [addDevice("printer"), addDevice("printer"), addDevice("printer", at: "192.168.1.51")]
-        #expect(changes.map(\.change.state) == ["added", "unchanged", "changed"])
+        #expect(changes.map(\.change.state) == [.added, .unchanged, .changed])
         #expect(Set(changes.map(\.device.address)).count == 1)
         #expect(changes.map { $0.change.reserved != nil } == [true, false, false])
     }
@@ -28,7 +28,7 @@ import Testing
         #expect(throws: ControlError.self) { try addDevice("Shop1") }
         let first = try #require(try addDevice("printer").device.address)
         cluster.guests = Guests()
-        cluster.takenAddresses = [try IPv4Address(parsing: first)]
+        cluster.takenAddresses = [first]
         #expect(try addDevice("printer").device.address != first)
     }
 
@@ -46,8 +46,8 @@ import Testing
         _ = try addDevice("printer")
         cluster.guests.suspended = ["printer"]
         let choice = GuestChoice(name: "Printer", dryRun: nil)
-        #expect(try cluster.run { try GuestOperations(view: $0).resume(choice) }.state == "resumed")
-        #expect(try cluster.run { try GuestOperations(view: $0).resume(choice) }.state == "unchanged")
+        #expect(try cluster.run { try GuestOperations(view: $0).resume(choice) }.state == .resumed)
+        #expect(try cluster.run { try GuestOperations(view: $0).resume(choice) }.state == .unchanged)
         #expect(try cluster.refusal { try GuestOperations(view: $0).removeClient(choice) }.code == .notFound)
         try cluster.run { try GuestOperations(view: $0).removeDevice(choice) }
         #expect(cluster.guests.isEmpty)

@@ -29,7 +29,7 @@ import Testing
         }
         cluster.wait()
         #expect(cluster.subnet(index) != before)
-        #expect(cluster.subnet(index)?.description == change.subnet)
+        #expect(cluster.subnet(index) == change.subnet)
     }
 
     @Test func `reserving the subnet in use disturbs no container`() throws {

@@ -354,7 +354,7 @@ extension OperatedCluster {
         try cluster.recover(on: 2) { $0.local = true }
         cluster.start(1)
         cluster.wait(20)
-        #expect(try cluster.view(1).accessStatus?.restored == ["\(cluster.id(3))"])
+        #expect(try cluster.view(1).accessStatus?.restored?.map(\.rawValue) == ["\(cluster.id(3))"])
     }
 
     @Test func `a week after the restore, the backup's roster is gone, and the recovery says so`() throws {

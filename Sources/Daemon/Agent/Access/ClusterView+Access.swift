@@ -30,12 +30,14 @@ extension ClusterView {
             admin: roster.map { name(of: $0.admin) }, version: gossip.access?.savedStamp?.version, refusal: refusal)
         if refusal != nil { status.cure = cureOfRefusal }
         if let rival = gossip.access?.rival(at: now), !gossip.isLive(rival) { status.rival = name(of: rival) }
-        if let nodes = gossip.access?.restored, !nodes.isEmpty { status.restored = nodes.sorted().map(\.description) }
+        if let nodes = gossip.access?.restored, !nodes.isEmpty { status.restored = nodes.sorted().map(\.identifier) }
         guard gossip.access?.isAdmin == true else { return status }
-        let waiting = waitingMachines.reversed().filter { $0.state != "removed" && $0.knock?.ageSeconds ?? 0 < 600 }
+        let waiting = waitingMachines.reversed().filter { $0.state != .removed && $0.knock?.ageSeconds ?? 0 < 600 }
         // A disk that was moved again has left an identity behind that no longer runs.
         var seen: Set<[String?]> = []
-        let latest = waiting.filter { seen.insert([$0.address, $0.node, $0.knock?.claimsToHaveBeen?.nodeID]).inserted }
+        let latest = waiting.filter {
+            seen.insert([$0.address?.description, $0.node, $0.knock?.claimsToHaveBeen?.nodeID.rawValue]).inserted
+        }
         if !latest.isEmpty { (status.waiting, status.waitingCount) = (Array(latest.prefix(8)), latest.count) }
         if roster?.isRecoveryLineShown == false { status.lacksRecoveryLine = true }
         if case let older = membersWithoutRecovery, !older.isEmpty, older.count + 1 == gossip.ledger?.table.count {
@@ -49,13 +51,15 @@ extension ClusterView {
         (gossip.access?.waiting ?? []).filter { gossip.ledger?.table[$0.nodeID] == nil }.map { machine in
             let isRemoved = roster?.hasRemoved(machine.nodeID) == true
             var row = AccessInfo.Machine(
-                node: isRemoved ? name(of: machine.nodeID) : machine.name, nodeID: "\(machine.nodeID)",
-                state: isRemoved ? "removed" : machine.invitation == nil ? "waiting" : "pending")
-            (row.invitation, row.address) = (machine.invitation?.hexadecimal, "\(machine.endpoint)")
+                node: isRemoved ? name(of: machine.nodeID) : machine.name, nodeID: machine.nodeID.identifier,
+                state: isRemoved ? .removed : machine.invitation == nil ? .waiting : .pending)
+            (row.invitation, row.address) = (machine.invitation?.hexadecimal, machine.endpoint)
             row.knock = AccessInfo.Knock(
                 reason: "\(isRemoved ? .removed : machine.reason)", heardBy: name(of: machine.witness),
                 ageSeconds: Int((now - machine.heardAt).components.seconds))
-            row.knock?.claimsToHaveBeen = machine.former.map { EventInfo.Party(node: name(of: $0), nodeID: "\($0)") }
+            row.knock?.claimsToHaveBeen = machine.former.map {
+                EventInfo.Party(node: name(of: $0), nodeID: $0.identifier)
+            }
             return row
         }
     }

@@ -2,6 +2,7 @@ internal import Access
 internal import Addressing
 internal import ControlAPI
 internal import Gossip
+internal import Inspection
 internal import LeaseLedger
 
 /// Which machine or group an operator's word means.
@@ -93,14 +94,14 @@ extension ClusterView {
 
     private func pick(_ word: String, from nodes: Set<NodeID>, prefersLive: Bool?) throws(ControlError) -> NodeID {
         let choices = nodes.map { node -> NodeChoice in
-            var choice = NodeChoice(name: word, nodeID: "\(node)", isLive: gossip.isLive(node))
+            var choice = NodeChoice(name: word, nodeID: node.identifier, isLive: gossip.isLive(node))
             if let record = gossip.ledger?.table[node]?.record {
                 choice.details = ["calls itself \(quoted(record.name))", "at \(record.publicIP)"]
             }
             return choice
         }
         guard let found = try NodeChoice.pick(word, from: choices, prefersLive: prefersLive),
-            let node = NodeID(hexadecimal: found.nodeID)
+            let node = NodeID(hexadecimal: found.nodeID.rawValue)
         else { throw ControlError(.notFound, "there is no machine \(quoted(word)); see: leasectl access") }
         return node
     }

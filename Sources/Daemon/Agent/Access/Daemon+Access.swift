@@ -2,6 +2,7 @@ internal import Access
 internal import Addressing
 internal import ControlAPI
 internal import Gossip
+internal import Inspection
 internal import LeaseLedger
 internal import LeaseStore
 internal import Logging
@@ -55,11 +56,11 @@ extension Daemon {
         let message = view.describeRosterChange(from: previous, to: roster)
         let isNewAdmin = previous?.appointment != roster.appointment
         log.log(isNewAdmin ? .notice : .info, message, id: "roster-changed", [:])
-        store(EventInfo(kind: .rosterChanged, node: admin, nodeID: "\(roster.admin)", message: message))
+        store(EventInfo(kind: .rosterChanged, node: admin, nodeID: roster.admin.identifier, message: message))
         guard let previous else { return }
         if previous.keyDigests != roster.keyDigests { publish(.keysChanged, message: message) }
         for removal in roster.standingRemovals where !previous.hasRemoved(removal.nodeID) {
-            let (node, nodeID) = (name(of: removal.nodeID), removal.nodeID.description)
+            let (node, nodeID) = (name(of: removal.nodeID), removal.nodeID.identifier)
             let message = "\(node) is removed by \(admin): it gets no key and no route"
             record(
                 EventInfo(kind: .memberRemoved, node: node, nodeID: nodeID, message: message), level: .notice,
@@ -87,7 +88,7 @@ extension Daemon {
             "a machine at \(machine.endpoint) that calls itself \(quoted(machine.name)) was refused (\(machine.reason)); "
             + "see `leasectl access`"
         record(
-            EventInfo(kind: .machineWaiting, nodeID: "\(machine.nodeID)", message: message), level: .notice,
+            EventInfo(kind: .machineWaiting, nodeID: machine.nodeID.identifier, message: message), level: .notice,
             isLeaseHistory: false)
     }
 }

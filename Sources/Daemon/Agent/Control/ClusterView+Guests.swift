@@ -15,7 +15,7 @@ extension ClusterView {
         let (plan, subnet) = (routing.guestPlan(gossip), gossip.ledger?.heldClaim?.subnet)
         let reconciler = routing.reconciler
         var info = GuestsInfo()
-        info.block = plan?.block.description
+        info.block = plan?.block
         info.devices = routing.guests.devices.map { device in
             var row = DeviceInfo(device, in: subnet)
             row.suspended = routing.guests.suspended.contains(device.name)
@@ -55,7 +55,7 @@ extension ClusterView {
         }
     }
 
-    func change(of name: String, _ state: String, dryRun: Bool?) -> GuestChange {
+    func change(of name: String, _ state: GuestChange.State, dryRun: Bool?) -> GuestChange {
         var change = GuestChange(state: state, dryRun: dryRun == true, node: self.name(of: gossip.nodeID))
         change.suffix = readings.names?.suffix
         let labels = [name, NameLabel(machine: change.node)?.description].compactMap(\.self)
@@ -108,9 +108,9 @@ extension DeviceReach {
 extension DeviceInfo {
     init(_ device: Guests.Device, in subnet: IPv4Block?) {
         self.init(
-            name: device.name, address: subnet?.base.advanced(by: device.host).description,
-            target: "\(device.link.target)", interface: device.link.interface)
-        gateway = device.link.gateway?.description
+            name: device.name, address: subnet?.base.advanced(by: device.host),
+            target: device.link.target, interface: device.link.interface)
+        gateway = device.link.gateway
         services = device.services.map(\.description)
         calls = device.calls
     }
@@ -119,8 +119,8 @@ extension DeviceInfo {
 extension ClientInfo {
     init(_ client: Guests.Client) {
         self.init(
-            name: client.name, address: "\(client.subnet.base.advanced(by: client.host))",
+            name: client.name, address: client.subnet.base.advanced(by: client.host),
             publicKey: ClientKey.text(ofPublic: client.publicKey))
-        dns = client.resolver?.description
+        dns = client.resolver
     }
 }

@@ -79,7 +79,7 @@ struct ClusterView: Sendable {
         let paths = paths
         let entries = gossip.ledger?.table.all.compactMap { peer in
             paths.path(to: peer.nodeID).map {
-                PathSummary.Entry(node: peer.record.name, nodeID: "\(peer.nodeID)", path: $0)
+                PathSummary.Entry(node: peer.record.name, nodeID: peer.nodeID.identifier, path: $0)
             }
         }
         return PathSummary(entries ?? [])
@@ -113,7 +113,7 @@ struct ClusterView: Sendable {
     func label(of nodeID: NodeID) -> String { "\(quoted(name(of: nodeID))) (\(nodeID.short))" }
 
     private func party(_ nodeID: NodeID) -> EventInfo.Party {
-        EventInfo.Party(node: name(of: nodeID), nodeID: nodeID.description)
+        EventInfo.Party(node: name(of: nodeID), nodeID: nodeID.identifier)
     }
 
     /// Finds a node by "self", its name, its nodeID or the beginning of that.
@@ -135,7 +135,7 @@ struct ClusterView: Sendable {
         if text.trimmed == NodeChoice.own { return gossip.nodeID }
         let nodes = members.map { NodeChoice(name: $0.node, nodeID: $0.nodeID, isLive: $0.liveness.isLive) }
         let found = try NodeChoice.pick(text, from: nodes, prefersLive: nil)
-        if let nodeID = NodeID(hexadecimal: found?.nodeID ?? text.lowercased()) { return nodeID }
+        if let nodeID = NodeID(hexadecimal: found?.nodeID.rawValue ?? text.lowercased()) { return nodeID }
         throw ControlError(.notFound, "there is no node \(quoted(text)); see: leasectl members")
     }
 
@@ -146,7 +146,7 @@ struct ClusterView: Sendable {
         guard let table = gossip.ledger?.table else { return [] }
         let banned = table.banned.keys.map { nodeID in
             MemberInfo(
-                node: name(of: nodeID), nodeID: nodeID.description, address: "-", liveness: .banned,
+                node: name(of: nodeID), nodeID: nodeID.identifier, address: nil, liveness: .banned,
                 incarnation: 0, version: "-")
         }
         let (own, known) = (gossip.nodeID, gossip.members)
@@ -155,18 +155,18 @@ struct ClusterView: Sendable {
             let isSelf = record.nodeID == own
             let member = known[record.nodeID]
             var info = MemberInfo(
-                node: record.record.name, nodeID: record.nodeID.description,
-                address: record.record.endpoint.description, liveness: isSelf ? .alive : Self.liveness(member),
+                node: record.record.name, nodeID: record.nodeID.identifier,
+                address: record.record.endpoint, liveness: isSelf ? .alive : Self.liveness(member),
                 incarnation: isSelf ? gossip.incarnation : member?.incarnation ?? 0,
                 rttMilliseconds: isSelf ? nil : member?.roundTripTime?.inMilliseconds, version: record.record.software)
             guard withPaths else { return info }
             info.path = paths.path(to: record.nodeID)
-            if record.record.role != .member { info.role = "\(record.record.role)" }
+            if record.record.role != .member { info.role = NodeState(rawValue: "\(record.record.role)") }
             // Only the ledger knows of a node that went down before this instance started.
             let silence = member?.silence(at: now) ?? gossip.ledger?.absence(of: record.nodeID, at: now)
             info.lastSeenSeconds = isSelf ? 0 : silence?.inSeconds
-            info.machineAddress = gossip.machineAddress(of: record.nodeID)?.description
-            info.sshAddress = paths.sshAddress(of: record.nodeID)?.description
+            info.machineAddress = gossip.machineAddress(of: record.nodeID)
+            info.sshAddress = paths.sshAddress(of: record.nodeID)
             info.reportAgeSeconds = gossip.reportAge(of: record.nodeID, at: now).map { Int($0.components.seconds) }
             info.instance = record.record.instance.name
             return info
@@ -200,7 +200,7 @@ struct ClusterView: Sendable {
                 info.wireGuard = record.wireGuard.flatMap { tunnels[$0.publicKey] }
                 info.path = paths.path(to: claimant.nodeID)
                 if record.tunnels.contains(where: { $0.kind == .automatic }) { info.automatic = true }
-                if record.hasIPv6 { info.ipv6Subnet = ipv6Pool?.subnet(beside: claimant.claim.subnet)?.description }
+                if record.hasIPv6 { info.ipv6Subnet = ipv6Pool?.subnet(beside: claimant.claim.subnet) }
                 return info
             },
             others: flannel.leases.map { ($0.subnet, LeaseInfo($0, backend: gossip.settings?.backend ?? .vxlan)) })
@@ -209,8 +209,8 @@ struct ClusterView: Sendable {
     private func lease(_ claimant: Claimant, _ record: NodeRecord, _ member: Member?) -> LeaseInfo {
         let isSelf = claimant.nodeID == gossip.nodeID
         return LeaseInfo(
-            subnet: claimant.claim.subnet, node: record.name, nodeID: claimant.nodeID.description,
-            publicIP: record.publicIP, backend: record.backend.kind.label, vtepMAC: record.backend.vtepMAC,
+            subnet: claimant.claim.subnet, node: record.name, nodeID: claimant.nodeID.identifier,
+            publicIP: record.publicIP, backend: record.backend.kind.name, vtepMAC: record.backend.vtepMAC,
             leaseClass: LeaseClass(rawValue: claimant.claim.claimClass.label),
             liveness: isSelf ? .alive : Self.liveness(member), isSelf: isSelf, seq: record.version.sequence,
             claimEpoch: claimant.claim.epoch, tenure: claimant.claim.tenure,
@@ -250,7 +250,7 @@ struct ClusterView: Sendable {
     var keyRing: KeyRingInfo? {
         guard let state = keysInUse else { return nil }
         let nodes = members.filter { $0.liveness != .banned }.map { member in
-            let nodeID = NodeID(hexadecimal: member.nodeID)
+            let nodeID = NodeID(hexadecimal: member.nodeID.rawValue)
             let shown = nodeID.flatMap { gossip.ledger?.table[$0]?.record.security?.keyIDs } ?? []
             return KeyRingInfo.Node(
                 node: member.node, nodeID: member.nodeID, liveness: member.liveness,
@@ -293,22 +293,22 @@ struct ClusterView: Sendable {
         counters.merge(readings.counters) { $1 }
         counters["datagramsOutdatedStranger"] = keyKeeper.outdatedUnknown
         var status = StatusInfo(
-            cluster: setup.clusterID.hexadecimal, node: name(of: gossip.nodeID), nodeID: gossip.nodeID.description,
+            cluster: setup.clusterID.hexadecimal, node: name(of: gossip.nodeID), nodeID: gossip.nodeID.identifier,
             ready: routing.isReady(gossip) && ledger?.isBanned != true,
-            lease: ledger?.heldClaim?.subnet.description,
-            backend: gossip.settings?.backend.label ?? "unsettled", state: state, peers: peers,
+            lease: ledger?.heldClaim?.subnet,
+            backend: gossip.settings?.backend.name ?? .unsettled, state: state, peers: peers,
             paths: pathSummary,
             pool: StatusInfo.Pool(
-                total: ledger?.pool.count ?? 0, used: used ?? 0, network: ledger?.pool.network.description,
-                first: ledger?.pool.subnet(at: 0)?.description,
-                last: ledger.flatMap { $0.pool.subnet(at: $0.pool.count - 1)?.description },
-                ipv6Network: usableIPv6Pool?.network.description,
-                ipv6Subnet: ledger?.heldClaim.flatMap { usableIPv6Pool?.subnet(beside: $0.subnet)?.description }),
+                total: ledger?.pool.count ?? 0, used: used ?? 0, network: ledger?.pool.network,
+                first: ledger?.pool.subnet(at: 0),
+                last: ledger.flatMap { $0.pool.subnet(at: $0.pool.count - 1) },
+                ipv6Network: usableIPv6Pool?.network,
+                ipv6Subnet: ledger?.heldClaim.flatMap { usableIPv6Pool?.subnet(beside: $0.subnet) }),
             dataplane: dataplane,
             store: StatusInfo.Store(
                 path: setup.storePath, writes: readings.storeWrites, problem: storeKeeper.problem,
                 writingSeconds: readings.storeWritingSeconds),
-            gossip: counters, keys: keyRing, seeds: setup.seeds.map { "\($0)" },
+            gossip: counters, keys: keyRing, seeds: setup.seeds,
             banned: ledger?.table.banned.keys.map { name(of: $0) }.sorted(),
             incompatiblePeers: readings.incompatiblePeers,
             settingWarnings: setup.configuration.warnings.map { .init(subject: $0.input, message: $0.problem) },
@@ -317,7 +317,7 @@ struct ClusterView: Sendable {
         status.uplink = UplinkInfo(readings.uplink, gossip, name: name)
         if case let guests = guests(), !guests.isEmpty || guests.problem != nil { status.guests = guests }
         if isAlone { status.alone = true }
-        if status.access?.refusal != nil { (status.ready, status.state) = (false, "refused") }
+        if status.access?.refusal != nil { (status.ready, status.state) = (false, .refused) }
         return status
     }
 
@@ -344,19 +344,19 @@ struct ClusterView: Sendable {
             StatusInfo.Note(subject: "\($0.change.object)", message: $0.reason)
         }
         if let problem = reconciler.rulesProblem {
-            let subject =
+            let subject: StatusInfo.Note.Subject =
                 switch problem {
-                case .unenforced: "access"
-                case .unfiltered: "filter"
-                default: "firewall"
+                case .unenforced: .access
+                case .unfiltered: .filter
+                default: .firewall
                 }
-            var note = StatusInfo.Note(subject: subject, message: "\(problem)")
+            var note = StatusInfo.Note(subject, message: "\(problem)")
             note.missingPackage = problem.missingPackage
             note.crashedPackage = problem.crashedPackage
             failures.append(note)
         }
         if let problem = reconciler.problem {
-            failures.append(StatusInfo.Note(subject: "dataplane", message: problem))
+            failures.append(StatusInfo.Note(.dataplane, message: problem))
         }
         var info = StatusInfo.Dataplane(
             inSync: report != nil && failures.isEmpty && !reconciler.isOutdated, desired: report?.desiredCount ?? 0,
@@ -371,28 +371,28 @@ struct ClusterView: Sendable {
             unencrypted: report?.plan?.unencryptedCount)
         info.waitingSeconds = routing.outdatedSince.map { (now - $0).inSeconds }
         if let note = reconciler.firewall?.note {
-            info.notes?.append(StatusInfo.Note(subject: "filter", message: note))
+            info.notes?.append(StatusInfo.Note(.filter, message: note))
         }
         if let rule = reconciler.firewall?.skippedRule {
-            info.notes?.append(StatusInfo.Note(subject: "iptables", message: rule))
+            info.notes?.append(StatusInfo.Note(.iptables, message: rule))
         }
         if routing.isNameUnresolved, let name = setup.configuration.publicName {
-            info.notes = (info.notes ?? []) + [StatusInfo.Note(subject: "--public-ip", message: Self.unresolved(name))]
+            info.notes = (info.notes ?? []) + [StatusInfo.Note(.publicIP, message: Self.unresolved(name))]
         }
         (info.encryption, info.automatic) = (report?.plan?.encryption, report?.plan?.configuration.isAutomatic)
         return info
     }
 
     /// One word for what the node is doing.
-    private var state: String {
-        guard let ledger = gossip.ledger else { return "joining" }
-        if ledger.isBanned { return "banned" }
+    private var state: NodeState {
+        guard let ledger = gossip.ledger else { return .joining }
+        if ledger.isBanned { return .banned }
         switch ledger.phase {
-        case .stopped, .listening: return "listening"
-        case .claiming: return ledger.own.claim?.claimClass.label ?? "claiming"
-        case .holding: return ledger.own.claim?.claimClass.label ?? "holding"
-        case .exhausted: return "exhausted"
-        case .idle: return "\(ledger.own.role)"
+        case .stopped, .listening: return .listening
+        case .claiming: return NodeState(rawValue: ledger.own.claim?.claimClass.label ?? "claiming")
+        case .holding: return NodeState(rawValue: ledger.own.claim?.claimClass.label ?? "holding")
+        case .exhausted: return .exhausted
+        case .idle: return NodeState(rawValue: "\(ledger.own.role)")
         }
     }
 }
@@ -412,20 +412,20 @@ extension ClusterView {
             change.subnet = change.formerSubnet
             change.message = "nothing to do for \(node)"
         case .pins(let subnet):
-            change.subnet = subnet.description
+            change.subnet = subnet
             change.message = "\(node) keeps \(subnet), which is now reserved for it"
         case .claims(let subnet):
-            change.state = change.formerSubnet == subnet.description ? .done : .pending
-            change.subnet = subnet.description
+            change.state = change.formerSubnet == subnet ? .done : .pending
+            change.subnet = subnet
             change.message = change.state == .done ? "\(node) keeps \(subnet)" : "\(node) claims \(subnet)"
         case .moves(let subnet):
             change.state = .pending
-            change.subnet = subnet.description
-            let previous = change.formerSubnet ?? "its subnet"
+            change.subnet = subnet
+            let previous = change.formerSubnet?.description ?? "its subnet"
             change.message = "\(node) claims \(subnet), and gives \(previous) back once that is confirmed"
         case .waits(let subnet, let holder):
             change.state = .waiting
-            change.subnet = subnet.description
+            change.subnet = subnet
             change.heldBy = party(holder)
             change.message =
                 "\(label(of: holder)) holds \(subnet): \(node) keeps its present subnet, and moves once this one is "
@@ -445,7 +445,7 @@ extension ClusterView {
         case .isPinned(let subnet):
             throw ControlError(
                 .conflict,
-                "\(node) is pinned to \(subnet); `leasectl reserve \(change.nodeID.prefix(8)) any` ends that"
+                "\(node) is pinned to \(subnet); `leasectl reserve \(change.nodeID.short) any` ends that"
             )
         case .notReady: throw ControlError(.conflict, "\(node) has not settled yet; try again in a few seconds")
         }
@@ -474,7 +474,7 @@ extension ClusterView {
                 + "\(setup.configuration.stateDirectory)/identity and start again with a token: it returns as a new node"
             : "\(name(of: nodeID)) is banned\(by): its identity is refused and its claim revoked"
         return EventInfo(
-            kind: .memberBanned, node: name(of: nodeID), nodeID: nodeID.description, message: message,
+            kind: .memberBanned, node: name(of: nodeID), nodeID: nodeID.identifier, message: message,
             other: issuer.map(party))
     }
 
@@ -485,7 +485,7 @@ extension ClusterView {
             other: EventInfo.Party? = nil, by: Claimant.Component? = nil
         ) -> EventInfo {
             EventInfo(
-                kind: kind, subnet: subnet?.description, node: name(of: nodeID), nodeID: nodeID.description,
+                kind: kind, subnet: subnet, node: name(of: nodeID), nodeID: nodeID.identifier,
                 message: message, other: other, by: by?.rawValue)
         }
         func mine(
@@ -543,7 +543,7 @@ extension ClusterView {
         case .nameConflict(let name, let first, let second):
             let message =
                 "\(first.short) and \(second.short) are both called \(quoted(name)); rename one of them with --name"
-            let other = EventInfo.Party(node: name, nodeID: second.description)
+            let other = EventInfo.Party(node: name, nodeID: second.identifier)
             return (theirs(.nameConflict, first, nil, message, other: other), .warning)
         }
     }

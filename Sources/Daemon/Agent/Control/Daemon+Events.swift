@@ -69,7 +69,7 @@ extension Daemon {
             case .left: (.memberLeft, "\(node) has stopped; its lease stays")
             }
         record(
-            EventInfo(kind: kind, node: node, nodeID: nodeID.description, message: message),
+            EventInfo(kind: kind, node: node, nodeID: nodeID.identifier, message: message),
             level: liveness == .unreachable ? .warning : .info, isLeaseHistory: false)
     }
 
@@ -80,7 +80,7 @@ extension Daemon {
 
     func record(_ info: EventInfo, level: Logger.Level, isLeaseHistory: Bool) {
         var details: [String: String] = [:]
-        if let subnet = info.subnet { details["subnet"] = subnet }
+        if let subnet = info.subnet { details["subnet"] = subnet.description }
         if let node = info.node { details["node"] = node }
         if let other = info.other { details["other"] = "\(other.node) \(other.nodeID)" }
         log.log(level, info.message, id: info.kind.rawValue, details)
@@ -100,7 +100,7 @@ extension Daemon {
     func publish(_ kind: EventKind, message: String) {
         let node = name(of: gossip.nodeID)
         context.publish(
-            EventInfo(kind: kind, node: node, nodeID: gossip.nodeID.description, message: message))
+            EventInfo(kind: kind, node: node, nodeID: gossip.nodeID.identifier, message: message))
     }
 
     private func notifyBanned(_ nodeID: NodeID) {

@@ -97,7 +97,9 @@ extension ClusterView {
         guard let table = gossip.ledger?.table else { return [] }
         let (nodes, paths) = (NodesByPrefix(table.all.map(\.nodeID)), paths)
         return members.compactMap { member in
-            guard let node = NodeID(hexadecimal: member.nodeID), only == nil || node == only else { return nil }
+            guard let node = NodeID(hexadecimal: member.nodeID.rawValue), only == nil || node == only else {
+                return nil
+            }
             var row = MachineReport(member, canReport: table[node]?.record.reportsStatus == true)
             if node == gossip.nodeID {
                 paths.add(own, by: node, to: &row)

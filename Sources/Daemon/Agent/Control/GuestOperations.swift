@@ -56,10 +56,10 @@ struct GuestOperations: Sendable {
         } then: { before, after, view in
             let (previous, device) = (try? before.device(name), try after.device(name))
             let wasSuspended = before.suspended.contains(name)
-            let state =
-                previous == nil ? "added" : previous != device ? "changed" : wasSuspended ? "resumed" : "unchanged"
+            let state: GuestChange.State =
+                previous == nil ? .added : previous != device ? .changed : wasSuspended ? .resumed : .unchanged
             var change = view.change(of: name, state, dryRun: request.dryRun)
-            if before.isEmpty { change.reserved = place.subnet.guestBlock?.description }
+            if before.isEmpty { change.reserved = place.subnet.guestBlock }
             let reply = DeviceChange(
                 device: DeviceInfo(device, in: place.subnet), change: change,
                 former: previous.flatMap { $0 == device ? nil : DeviceInfo($0, in: place.subnet) })
@@ -81,7 +81,7 @@ struct GuestOperations: Sendable {
             guests.devices.removeAll { $0.name == device.name }
         } then: { before, _, view in
             let device = try before.device(choice.name)
-            let change = view.change(of: device.name, "removed", dryRun: choice.dryRun)
+            let change = view.change(of: device.name, .removed, dryRun: choice.dryRun)
             let info = DeviceInfo(device, in: view.gossip.ledger?.heldClaim?.subnet)
             return Decision(
                 DeviceChange(device: info, change: change), effects: Self.log(change, of: "device \(device.name)"))
@@ -124,8 +124,8 @@ struct GuestOperations: Sendable {
                 port: endpoint.port == gateway.port ? gateway.port : nil)
             guests.clients.append(client)
         } then: { before, after, view in
-            var change = view.change(of: name, "added", dryRun: request.dryRun)
-            if before.isEmpty { change.reserved = place.subnet.guestBlock?.description }
+            var change = view.change(of: name, .added, dryRun: request.dryRun)
+            if before.isEmpty { change.reserved = place.subnet.guestBlock }
             // The subnet is a part of the client's configuration.
             let claim = view.gossip.ledger?.heldClaim
             let needsPin = !change.dryRun && claim?.subnet == place.subnet && claim?.claimClass != .pinned
@@ -150,7 +150,7 @@ struct GuestOperations: Sendable {
             guests.clients.removeAll { $0.name == client.name }
         } then: { before, _, view in
             let client = try before.client(choice.name)
-            let change = view.change(of: client.name, "removed", dryRun: choice.dryRun)
+            let change = view.change(of: client.name, .removed, dryRun: choice.dryRun)
             return Decision(
                 ClientChange(client: ClientInfo(client), change: change),
                 effects: Self.log(change, of: "client \(client.name)"))
@@ -169,7 +169,7 @@ struct GuestOperations: Sendable {
             }
             guests.suspended.remove(name)
         } then: { before, _, view in
-            let state = before.suspended.contains(name) ? "resumed" : "unchanged"
+            let state: GuestChange.State = before.suspended.contains(name) ? .resumed : .unchanged
             let change = view.change(of: name, state, dryRun: choice.dryRun)
             return Decision(change, effects: Self.log(change, of: "guest \(name)"))
         }
@@ -186,7 +186,7 @@ struct GuestOperations: Sendable {
     }
 
     private static func log(_ change: GuestChange, of guest: String) -> [CommandEffect] {
-        change.dryRun || change.state == "unchanged" ? [] : [.log("the \(guest) is \(change.state)")]
+        change.dryRun || change.state == .unchanged ? [] : [.log("the \(guest) is \(change.state)")]
     }
 
     private func place() throws -> Place {

@@ -1,6 +1,7 @@
 internal import Addressing
 internal import ControlAPI
 internal import Gossip
+internal import Inspection
 internal import LeaseLedger
 internal import LeaseStore
 
@@ -113,11 +114,11 @@ extension ClusterView {
         guard nodeID != gossip.nodeID else {
             throw ControlError(.conflict, "this is \(name(of: nodeID)) itself: ban it from another node")
         }
-        let member = members.first { $0.nodeID == nodeID.description }
+        let member = members.first { $0.nodeID == nodeID.identifier }
         let wasBanned = gossip.ledger?.table.isBanned(nodeID) == true
         let claim = wasBanned ? nil : gossip.ledger?.table.standingClaim(of: nodeID)?.claim
         let info = BanInfo(
-            node: member?.node ?? nodeID.short, nodeID: nodeID.description, subnet: claim?.subnet.description,
+            node: member?.node ?? nodeID.short, nodeID: nodeID.identifier, subnet: claim?.subnet,
             liveness: member?.liveness ?? .unreachable, alreadyBanned: wasBanned, dryRun: dryRun == true,
             advice: keyKeeper.state == nil
                 ? "the cluster has no key: the machine can come back under a new identity"

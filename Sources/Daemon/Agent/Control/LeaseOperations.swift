@@ -2,6 +2,7 @@ internal import Access
 internal import Addressing
 internal import ControlAPI
 internal import Gossip
+internal import Inspection
 internal import LeaseLedger
 internal import LeaseStore
 internal import Routing
@@ -45,8 +46,8 @@ struct LeaseOperations: Sendable {
         let dryRun = consent == .dryRun
         return try give(command, to: target, dryRun: dryRun).map { [loss] outcome, view in
             var change = LeaseChange(
-                operation: command.name, node: view.name(of: target), nodeID: target.description, state: .done,
-                formerSubnet: previous?.subnet.description, formerEpoch: previous?.epoch, dryRun: dryRun, message: "")
+                operation: command.name, node: view.name(of: target), nodeID: target.identifier, state: .done,
+                formerSubnet: previous?.subnet, formerEpoch: previous?.epoch, dryRun: dryRun, message: "")
             try view.describe(outcome, of: command, in: &change)
             change.loss = loss
             if let loss { change.message += "; \(loss)" }
@@ -86,8 +87,8 @@ struct LeaseOperations: Sendable {
         let dryRun = request.dryRun ?? false
         let isLive = view.gossip.isLive(nodeID)
         let change = LeaseChange(
-            operation: "revoke", node: view.name(of: nodeID), nodeID: nodeID.description, state: .done,
-            formerSubnet: claim.subnet.description, formerEpoch: claim.epoch, dryRun: dryRun,
+            operation: "revoke", node: view.name(of: nodeID), nodeID: nodeID.identifier, state: .done,
+            formerSubnet: claim.subnet, formerEpoch: claim.epoch, dryRun: dryRun,
             message: "takes \(claim.subnet) back from \(view.label(of: nodeID)), which "
                 + (isLive ? "claims another and whose containers keep the old addresses" : "finds out when it is back")
                 + (loss.map { "; \($0)" } ?? (isLive ? "" : "; containers that still run there lose their network")))
@@ -98,8 +99,8 @@ struct LeaseOperations: Sendable {
         let (word, dryRun) = (request.node ?? "", request.dryRun ?? false)
         if let lease = view.flannel.lease(of: word) {
             let change = LeaseChange(
-                operation: "forget", node: "\(lease.publicIP)", nodeID: "\(lease.nodeID)", state: .done,
-                formerSubnet: "\(lease.subnet)", dryRun: dryRun,
+                operation: "forget", node: "\(lease.publicIP)", nodeID: lease.nodeID.identifier, state: .done,
+                formerSubnet: lease.subnet, dryRun: dryRun,
                 message: "forgets flannel's machine \(lease.publicIP) with \(lease.subnet); run this on each node that "
                     + "has imported its lease")
             return Decision(change, effects: dryRun ? [] : [.endFlannelLease(lease)])
@@ -125,7 +126,7 @@ struct LeaseOperations: Sendable {
     private func forgetAddresses(of removed: NodeID, dryRun: Bool) throws -> Decision<LeaseChange> {
         let edition = try view.draft(.forgetAddresses(removed))
         let change = LeaseChange(
-            operation: "forget", node: view.name(of: removed), nodeID: "\(removed)",
+            operation: "forget", node: view.name(of: removed), nodeID: removed.identifier,
             state: edition == nil ? .unchanged : .done, dryRun: dryRun,
             message: "forgets the last addresses of \(view.label(of: removed)), so --allow-from admits them like any "
                 + "other; it stays removed")
@@ -156,7 +157,7 @@ struct LeaseOperations: Sendable {
             change.message =
                 "\(view.label(of: new)) takes \(subnet) over from \(view.label(of: old)), which is forgotten"
             var moves: [String] = []
-            if let held = change.formerSubnet, held != subnet.description {
+            if let held = change.formerSubnet, held != subnet {
                 let loss = change.loss.map { "; \($0)" } ?? ""
                 moves.append("\(change.node) (\(new.short)) moves from \(held) to \(subnet)\(loss)")
             }
@@ -273,8 +274,8 @@ extension ClusterView {
         }
         let previous = try claim(of: target)
         let change = LeaseChange(
-            operation: "forget", node: name(of: target), nodeID: target.description, state: .done,
-            formerSubnet: previous?.subnet.description, formerEpoch: previous?.epoch, dryRun: request.dryRun ?? false,
+            operation: "forget", node: name(of: target), nodeID: target.identifier, state: .done,
+            formerSubnet: previous?.subnet, formerEpoch: previous?.epoch, dryRun: request.dryRun ?? false,
             message: "forgets \(label(of: target))" + (previous.map { " and takes \($0.subnet) back" } ?? "")
                 + "; if it comes back it is a member again")
         return (target, change)

@@ -1,6 +1,7 @@
 internal import Addressing
 internal import ControlAPI
 internal import Gossip
+internal import Inspection
 internal import LeaseLedger
 internal import Names
 internal import Routing
@@ -22,9 +23,8 @@ struct NameOperations: Sendable {
         let (members, wanted) = (await daemon.gossip.members, selection.name.map { NameLabel($0) })
         var page = NamePage()
         for (node, listing) in listings where node >= first ?? node {
-            let nodeID = node.description
             guard page.names.count < Self.pageLength else {
-                page.next = nodeID
+                page.next = node.description
                 break
             }
             let domain = listing.label.map { "\($0).\(suffix)" } ?? suffix
@@ -32,8 +32,9 @@ struct NameOperations: Sendable {
             let entries = listing.entries.filter { wanted == nil || wanted == $0.label }
             page.names += entries.filter { selection.address == nil || selection.address == "\($0.address)" }.map {
                 NameInfo(
-                    name: "\($0.label)", fullName: "\($0.label).\(domain)", address: "\($0.address)",
-                    node: listing.machine.name, nodeID: nodeID, liveness: liveness, guest: $0.guest?.rawValue)
+                    name: "\($0.label)", fullName: "\($0.label).\(domain)", address: $0.address,
+                    node: listing.machine.name, nodeID: node.identifier, liveness: liveness,
+                    guest: $0.guest.map { NameInfo.Guest(rawValue: $0.rawValue) })
             }
         }
         return page

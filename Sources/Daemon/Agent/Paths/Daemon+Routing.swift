@@ -4,6 +4,7 @@ internal import ControlAPI
 internal import DataPath
 internal import Dataplane
 internal import Gossip
+internal import Inspection
 internal import LeaseLedger
 internal import LeaseStore
 internal import Logging
@@ -171,7 +172,7 @@ extension Daemon {
     private func notify(_ kind: EventKind, to node: NodeID, level: Logger.Level, id: String) {
         guard let path = view.path(to: node) else { return }
         let event = EventInfo(
-            kind: kind, node: name(of: node), nodeID: "\(node)",
+            kind: kind, node: name(of: node), nodeID: node.identifier,
             message: "the path to \(name(of: node)) is now \(path.details)")
         log.log(level, event.message, id: id, ["node": name(of: node)])
         if pathEventBudget.spend(at: clock.now) { store(event) } else { context.publish(event) }

@@ -28,7 +28,7 @@ struct IncompatiblePeers {
     func recent(at now: Instant) -> [StatusInfo.IncompatiblePeer]? {
         let peers = heard.filter { now - $0.value.at < Self.lifetime }.sorted { $0.key < $1.key }.map { source, last in
             StatusInfo.IncompatiblePeer(
-                address: "\(source.address)", gossipVersion: Int(last.version),
+                address: source.address, gossipVersion: Int(last.version),
                 ownGossipVersion: Int(DatagramHeader.protocolVersion))
         }
         return peers.isEmpty ? nil : peers

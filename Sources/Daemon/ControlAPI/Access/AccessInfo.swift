@@ -1,20 +1,36 @@
+package import Addressing
+
 /// The roster as a node knows it. The keys are those of `leasectl access -o json`.
 package struct AccessInfo: Codable, Hashable, Sendable {
     package struct Machine: Codable, Hashable, Sendable {
+        /// A machine's place in the roster.
+        package struct State: OpenName {
+            package let rawValue: String
+            package init(rawValue: String) { self.rawValue = rawValue }
+
+            package static let admin = State(rawValue: "admin")
+            package static let listed = State(rawValue: "listed")
+            /// A member that the admin has yet to list.
+            package static let invited = State(rawValue: "invited")
+            /// Refused, with a genuine invitation.
+            package static let pending = State(rawValue: "pending")
+            /// Refused, without one.
+            package static let waiting = State(rawValue: "waiting")
+            package static let removed = State(rawValue: "removed")
+        }
+
         /// Its name in the roster. That of a pending or waiting machine is only its claim.
         package var node: String
         /// Nil unless it calls itself otherwise: the admin has yet to hear of that, or the name is taken.
         package var presentName: String?
         /// They still lead to this machine.
         package var formerNames: [String]?
-        package var nodeID: String
-        /// `admin`, `listed`, `invited` (a member that the admin has yet to list), `pending` (refused with a genuine
-        /// invitation), `waiting` (refused without one) or `removed`.
-        package var state: String
+        package var nodeID: NodeIdentifier
+        package var state: State
         package var groups: [String] = []
-        package var subnet: String?
+        package var subnet: IPv4Block?
         package var invitation: String?
-        package var address: String?
+        package var address: Endpoint?
         /// Nil unless it is a member.
         package var liveness: Liveness?
         /// The version of this generation that the member has stored and applied.
@@ -22,7 +38,7 @@ package struct AccessInfo: Codable, Hashable, Sendable {
         /// Nil unless it has lately been refused.
         package var knock: Knock?
 
-        package init(node: String, nodeID: String, state: String) {
+        package init(node: String, nodeID: NodeIdentifier, state: State) {
             (self.node, self.nodeID, self.state) = (node, nodeID, state)
         }
     }
@@ -88,7 +104,7 @@ package struct AccessInfo: Codable, Hashable, Sendable {
 
     /// The members that have not applied this version or a later one.
     package func machines(behind version: UInt64) -> [Machine] {
-        machines.filter { $0.liveness != nil && $0.state != "admin" && $0.version ?? 0 < version }
+        machines.filter { $0.liveness != nil && $0.state != .admin && $0.version ?? 0 < version }
     }
 }
 
@@ -104,7 +120,7 @@ package struct AccessStatus: Codable, Hashable, Sendable {
     /// A member that follows another admin, because access was enabled twice.
     package var rival: String?
     /// The IDs of removed machines that a recovery has listed again since feltd started.
-    package var restored: [String]?
+    package var restored: [NodeIdentifier]?
     /// On the admin: the latest machines that wait for approval, the latest first.
     package var waiting: [AccessInfo.Machine]?
     /// How many there are in all. Nil from an earlier release.

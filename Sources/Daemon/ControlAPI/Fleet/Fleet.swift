@@ -28,7 +28,7 @@ package struct Fleet: Sendable {
             rows[index].sharesName = namesakes[rows[index].node]?.count ?? 0 > 1
             rows[index].isStored = status == nil && rows[index].liveness == .unreachable
             rows[index].groups = machine?.groups
-            rows[index].isAdmin = machine?.state == "admin"
+            rows[index].isAdmin = machine?.state == .admin
         }
         let missing = MissingPaths(among: rows)
         let conflicted = Self.conflicts(among: rows)
@@ -44,7 +44,7 @@ package struct Fleet: Sendable {
     }
 
     /// The faults of one machine, without the other machines that have the same.
-    package func faults(of nodeID: String) -> [FleetFault] {
+    package func faults(of nodeID: NodeIdentifier) -> [FleetFault] {
         MissingPaths(among: rows).faults(of: nodeID) + FleetFault.ownProblems(of: rows.filter { $0.nodeID == nodeID })
     }
 
@@ -53,7 +53,7 @@ package struct Fleet: Sendable {
         rows.sorted { ($0.health, $0.node, $0.nodeID) < ($1.health, $1.node, $1.nodeID) }
     }
 
-    private static func join(_ leases: [LeaseInfo], _ members: [MemberInfo], own: String?) -> [MachineRow] {
+    private static func join(_ leases: [LeaseInfo], _ members: [MemberInfo], own: NodeIdentifier?) -> [MachineRow] {
         let known = Dictionary(members.map { ($0.nodeID, $0) }) { first, _ in first }
         let holders = leases.map { lease in
             MachineRow(
@@ -73,7 +73,7 @@ package struct Fleet: Sendable {
         of row: MachineRow, status: StatusInfo?, withoutPathTo peers: [String]
     ) -> [MachineRow.Fault] {
         if row.isStored { return [] }
-        if row.member?.role == "departed" { return [MachineRow.Fault(.departed)] }
+        if row.member?.role == .departed { return [MachineRow.Fault(.departed)] }
         if row.liveness == .unreachable {
             let words = row.lastSeenSeconds.map { "was last heard \(shortAge($0)) ago" }
             return [MachineRow.Fault(.down, words)]

@@ -1,9 +1,11 @@
+internal import Addressing
+
 /// One cause, however many machines suffer from it.
 package struct FleetFault: Hashable, Sendable {
     package var id: Problem
     /// The machines, such as "shop2 and shop3".
     package var subject: String
-    package var nodeIDs: [String]
+    package var nodeIDs: [NodeIdentifier]
     package var message: String
     package var cure: Cure?
 
@@ -43,17 +45,17 @@ package struct FleetFault: Hashable, Sendable {
 /// The pairs of live machines without a path, as either end has reported them.
 struct MissingPaths {
     private struct Pair: Hashable {
-        let ends: [String]
+        let ends: [NodeIdentifier]
 
-        init(_ first: String, _ second: String) { ends = [first, second].sorted() }
+        init(_ first: NodeIdentifier, _ second: NodeIdentifier) { ends = [first, second].sorted() }
     }
 
     /// What each end says. A machine's report comes before this node's own view.
-    private var claims: [Pair: [(by: String, path: PathInfo)]] = [:]
-    private var peers: [String: Set<String>] = [:]
-    private let names: [String: String]
+    private var claims: [Pair: [(by: NodeIdentifier, path: PathInfo)]] = [:]
+    private var peers: [NodeIdentifier: Set<NodeIdentifier>] = [:]
+    private let names: [NodeIdentifier: String]
     /// The machines with a problem from which their missing paths follow.
-    private let explained: Set<String>
+    private let explained: Set<NodeIdentifier>
 
     init(among rows: [MachineRow]) {
         names = Dictionary(rows.map { ($0.nodeID, $0.label) }) { first, _ in first }
@@ -69,7 +71,7 @@ struct MissingPaths {
         }
     }
 
-    private mutating func add(_ path: PathInfo, between first: String, and second: String) {
+    private mutating func add(_ path: PathInfo, between first: NodeIdentifier, and second: NodeIdentifier) {
         guard names[second] != nil else { return }
         peers[first, default: []].insert(second)
         peers[second, default: []].insert(first)
@@ -77,16 +79,16 @@ struct MissingPaths {
     }
 
     /// The names of the machines to which this one has no path.
-    func peers(of nodeID: String) -> [String] { (peers[nodeID] ?? []).compactMap { names[$0] }.sorted() }
+    func peers(of nodeID: NodeIdentifier) -> [String] { (peers[nodeID] ?? []).compactMap { names[$0] }.sorted() }
 
     /// Pairs that have a machine and a message in common share a fault, so one closed firewall is one line.
     /// - Parameter machine: nil for the pairs of all machines.
-    func faults(of machine: String? = nil) -> [FleetFault] {
+    func faults(of machine: NodeIdentifier? = nil) -> [FleetFault] {
         struct Cause: Hashable {
-            let hub: String
+            let hub: NodeIdentifier
             let message: String
         }
-        var causes: [Cause: [(other: String, path: PathInfo)]] = [:]
+        var causes: [Cause: [(other: NodeIdentifier, path: PathInfo)]] = [:]
         for (pair, claims) in claims where machine.map(pair.ends.contains) ?? true {
             // Asked about one machine, the other end's problem is not shown.
             guard !pair.ends.contains(where: { explained.contains($0) && machine ?? $0 == $0 }) else { continue }
@@ -105,6 +107,6 @@ struct MissingPaths {
         }.sorted { (-$0.nodeIDs.count, $0.subject, $0.message) < (-$1.nodeIDs.count, $1.subject, $1.message) }
     }
 
-    private func name(_ nodeID: String) -> String { names[nodeID] ?? nodeID }
-    private func count(_ nodeID: String) -> Int { peers[nodeID]?.count ?? 0 }
+    private func name(_ nodeID: NodeIdentifier) -> String { names[nodeID] ?? nodeID.rawValue }
+    private func count(_ nodeID: NodeIdentifier) -> Int { peers[nodeID]?.count ?? 0 }
 }

@@ -14,7 +14,7 @@ package struct FleetRequest: Codable, Hashable, Sendable {
 /// What a member has said about itself. The keys are those of `leasectl status --all -o json`.
 package struct MachineReport: Codable, Hashable, Sendable {
     package var node: String
-    package var nodeID: String
+    package var nodeID: NodeIdentifier
     package var liveness: Liveness
     /// Its release.
     package var version: String

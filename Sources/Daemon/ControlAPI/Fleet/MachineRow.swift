@@ -34,7 +34,7 @@ package struct MachineRow: Hashable, Sendable {
     }
 
     package var node: String
-    package var nodeID: String
+    package var nodeID: NodeIdentifier
     package var isSelf: Bool
     package var liveness: Liveness
     /// Nil if the machine is not a member, for example because it still runs flannel.
@@ -57,10 +57,10 @@ package struct MachineRow: Hashable, Sendable {
     package var problems: [Fault] = []
 
     /// The name, and the beginning of the ID if the name is not enough.
-    package var label: String { sharesName ? "\(node) (\(nodeID.prefix(8)))" : node }
-    package var block: IPv4Block? { lease?.block }
+    package var label: String { sharesName ? "\(node) (\(nodeID.short))" : node }
+    package var block: IPv4Block? { lease?.subnet }
     /// Its address outside the overlay.
-    package var address: String { lease?.publicIP ?? member?.address ?? "-" }
+    package var address: String { lease?.publicIP.description ?? member?.address?.description ?? "-" }
     package var release: String? { member?.version }
     /// Nil for a machine that does not answer.
     package var roundTripMilliseconds: Double? {

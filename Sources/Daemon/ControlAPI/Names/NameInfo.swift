@@ -1,26 +1,37 @@
+package import Addressing
+
 /// One name of a container. The keys are those of `leasectl names -o json`.
 package struct NameInfo: Codable, Hashable, Sendable {
+    /// What has a name without being a container.
+    package struct Guest: OpenName {
+        package let rawValue: String
+        package init(rawValue: String) { self.rawValue = rawValue }
+
+        package static let device = Guest(rawValue: "device")
+        package static let client = Guest(rawValue: "client")
+    }
+
     /// Such as db.
     package var name: String
     /// Such as db.shop2.felt.internal.
     package var fullName: String
-    package var address: String
+    package var address: AnyIPAddress
     package var node: String
-    package var nodeID: String
+    package var nodeID: NodeIdentifier
     package var liveness: Liveness
-    /// "device" or "client". Nil for a container.
-    package var guest: String?
+    /// Nil for a container.
+    package var guest: Guest?
 
     package init(
-        name: String, fullName: String, address: String, node: String, nodeID: String, liveness: Liveness,
-        guest: String? = nil
+        name: String, fullName: String, address: AnyIPAddress, node: String, nodeID: NodeIdentifier, liveness: Liveness,
+        guest: Guest? = nil
     ) {
         self.guest = guest
         (self.name, self.fullName, self.address) = (name, fullName, address)
         (self.node, self.nodeID, self.liveness) = (node, nodeID, liveness)
     }
 
-    package var kind: String { guest ?? "container" }
+    package var kind: String { guest?.rawValue ?? "container" }
 
     /// Such as "printer, a device of shop2". Nil for a container.
     package var guestWords: String? { guest.map { "\(name), a \($0) of \(node)" } }

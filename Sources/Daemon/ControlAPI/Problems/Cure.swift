@@ -71,7 +71,7 @@ package struct Cure: Codable, Hashable, Sendable {
         }
         for peer in peers {
             guard let command else { break }
-            let instance = peer.instance.flatMap { try? Instance(parsing: $0) } ?? .unnamed
+            let instance = Instance(ofPeer: peer.instance)
             let there = OperatorShell(instance: instance, usesSudo: shell.usesSudo)
             guard command.isCommand(for: instance) else {
                 comments.append("on \(peer.harmlessName): \(command.text(for: there))")
@@ -104,7 +104,7 @@ package struct Cure: Codable, Hashable, Sendable {
 
 extension Cure.Peer {
     package init(_ member: MemberInfo) {
-        self.init(node: member.node, host: member.sshAddress, instance: member.instance)
+        self.init(node: member.node, host: member.sshAddress?.description, instance: member.instance)
     }
 
     /// Peers choose their names, and not every interactive shell knows comments.

@@ -7,16 +7,16 @@ extension StatusInfo {
     package func problems(besides others: [Problem]) -> [Problem] {
         var found = membershipProblems
         if store.problem != nil { found.append(.store) }
-        if dataplane.failures.contains(where: { $0.subject == "access" }) { found.append(.unenforced) }
-        if dataplane.failures.contains(where: { $0.subject != "access" }) { found.append(.dataplane) }
-        if !ready, lease == nil, ["exhausted", "joining"].contains(state) { found.append(.noSubnet) }
+        if dataplane.failures.contains(where: { $0.subject == .access }) { found.append(.unenforced) }
+        if dataplane.failures.contains(where: { $0.subject != .access }) { found.append(.dataplane) }
+        if !ready, lease == nil, [.exhausted, .joining].contains(state) { found.append(.noSubnet) }
         // Even a routine check of the kernel can wait for a moment, and in a large fleet some machine always does.
         let isCatchingUp = dataplane.waitingSeconds.map { $0 < 5 } ?? false
         if found.isEmpty, !ready || !dataplane.inSync && !isCatchingUp { found.append(.notReady) }
         let notes = (dataplane.notes ?? []) + (settingWarnings ?? [])
         // A container runtime turns forwarding on, so it is no problem before the first container.
-        if state == LeaseClass.used.rawValue, notes.contains(where: \.isAboutForwarding) { found.append(.forwarding) }
-        if notes.contains(where: { $0.subject == "--ipv6" }) { found.append(.ipv6Unusable) }
+        if state == NodeState(.used), notes.contains(where: \.isAboutForwarding) { found.append(.forwarding) }
+        if notes.contains(where: { $0.subject == .ipv6 }) { found.append(.ipv6Unusable) }
         found += others
         if paths?.faults.isEmpty == false { found.append(.noPath) }
         if let access, access.admin == nil { found.append(.accessWaiting) }
@@ -34,8 +34,8 @@ extension StatusInfo {
 
     private var membershipProblems: [Problem] {
         var found: [Problem] = []
-        if state == "banned" { found.append(.banned) }
-        if state == "departed" { found.append(.departed) }
+        if state == .banned { found.append(.banned) }
+        if state == .departed { found.append(.departed) }
         if access?.refusal != nil { found.append(.refused) }
         if alone == true { found.append(.alone) }
         if access?.restored != nil { found.append(.trustsRemoved) }
@@ -80,6 +80,8 @@ extension EventKind {
 
 extension StatusInfo.Note {
     fileprivate var isAboutForwarding: Bool {
-        subject == "net.ipv4.ip_forward" || subject.hasPrefix("net.ipv4.conf.") && subject.hasSuffix(".forwarding")
+        let setting = subject.rawValue
+        let isOfInterface = setting.hasPrefix("net.ipv4.conf.") && setting.hasSuffix(".forwarding")
+        return isOfInterface || setting == "net.ipv4.ip_forward"
     }
 }

@@ -25,7 +25,7 @@ package struct PathReporter {
         guard let (finding, verdict) = routing.examinePath(to: node, gossip, at: now),
             var info = describe(finding, by: gossip.nodeID, called: "this machine")
         else { return nil }
-        info.nextHop = verdict?.nextHop?.description
+        info.nextHop = verdict?.nextHop
         if gossip.members[node]?.isWatched == false { info.metered = true }
         info.testing = verdict != nil && routing.isTestingPath(to: node, gossip, at: now)
         if routing.permits.isWaiting(node) { info.testing = true }
@@ -56,7 +56,7 @@ package struct PathReporter {
     package func add(_ report: StatusReport, by node: NodeID, to row: inout MachineReport) {
         let entries = report.paths.compactMap { finding in
             describe(finding, by: node, called: name(node)).map {
-                PathSummary.Entry(node: name(finding.peer), nodeID: "\(finding.peer)", path: $0)
+                PathSummary.Entry(node: name(finding.peer), nodeID: .init(rawValue: "\(finding.peer)"), path: $0)
             }
         }
         var summary = PathSummary(entries)

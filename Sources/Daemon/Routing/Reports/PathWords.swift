@@ -32,11 +32,11 @@ struct PathWords {
     var info: PathInfo {
         var info = PathInfo(finding.state.kind, cause: cause, message: message)
         info.fault = finding.isFault
-        info.side = finding.side?.rawValue
+        info.side = finding.side.map { $0 == .here ? .here : .there }
         info.cure = cure
         info.fix = info.cure?.text(for: OperatorShell(instance: instance))
         info.via = finding.state == .relayed ? relayName : nil
-        info.tunnel = finding.tunnel?.tunnelLabel
+        info.tunnel = finding.tunnel.map { BackendName(rawValue: $0.tunnelLabel) }
         info.encrypted = finding.tunnel == nil ? nil : finding.isEncrypted
         info.mtu = finding.mtu
         info.narrow = finding.isNarrow ? true : nil

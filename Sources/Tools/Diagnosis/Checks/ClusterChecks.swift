@@ -57,13 +57,13 @@ enum ClusterChecks {
 
     static func gossipVersions(_ facts: Facts) -> [Finding] {
         (facts.status?.incompatiblePeers ?? []).map { peer in
-            let member = facts.members.first { $0.liveness != .alive && facts.remote($0).host == peer.address }
+            let member = facts.members.first { $0.liveness != .alive && facts.host(of: $0) == peer.address }
             let name = member?.node
             let isPeerOlder = peer.gossipVersion < peer.ownGossipVersion
             // The address of an unknown sender may be its router's.
             let upgrade = member.map { facts.upgradeFelt(on: [$0]) } ?? .byHand("upgrade Felt on that machine")
             return Finding(
-                .gossipVersion, subject: name ?? peer.address,
+                .gossipVersion, subject: name ?? "\(peer.address)",
                 what:
                     "\(name ?? "the machine") at \(peer.address) speaks version \(peer.gossipVersion) of Felt's protocol, "
                     + "and this node version \(peer.ownGossipVersion)",
@@ -79,7 +79,7 @@ enum ClusterChecks {
         let shared = Dictionary(grouping: current, by: \.node).filter { $0.value.count > 1 }
         return shared.sorted { $0.key < $1.key }.map { name, members in
             let places = members.map { member in
-                "\(member.nodeID.prefix(8)) " + (facts.remote(member).host.map { "at \($0)" } ?? "behind NAT")
+                "\(member.nodeID.short) " + (facts.host(of: member).map { "at \($0)" } ?? "behind NAT")
             }.sorted()
             return Finding(
                 .cloneName, subject: name, what: "\(members.count) nodes are called \(name): \(places.listed(4))",
@@ -95,7 +95,7 @@ enum ClusterChecks {
             // sites may have the same private address.
             let replaced = members.filter { member in
                 guard let current = live.first, member.liveness.isLive != true else { return false }
-                let isLocated = [member, current].allSatisfy { facts.remote($0).host != nil }
+                let isLocated = [member, current].allSatisfy { facts.host(of: $0) != nil }
                 return isLocated && member.address == current.address
             }
             guard !replaced.isEmpty else {
@@ -105,7 +105,7 @@ enum ClusterChecks {
             let commands = replaced.map { member -> Wording in "\(.leasectl) node forget \(member.nodeID)" }
             return facts.withAuthority(commands.dropFirst().reduce(commands[0]) { "\($0); \($1)" })
         }
-        let other = "\(name)-\(last.nodeID.prefix(4))".asShellWord
+        let other = "\(name)-\(last.nodeID.rawValue.prefix(4))".asShellWord
         let rename = Cure.run("hostnamectl set-hostname \(other) && \(.restart)", note: "or change its --name")
         return facts.cure(rename, on: [last])
     }
@@ -120,7 +120,7 @@ enum ClusterChecks {
         }
         let machines = groups.map { group in group.sorted { ($0.node, $0.nodeID) < ($1.node, $1.nodeID) } }
         return machines.sorted { $0[0].nodeID < $1[0].nodeID }.map { machines in
-            let nodes = machines.map { "\($0.node) (\($0.nodeID.prefix(8)))" }
+            let nodes = machines.map { "\($0.node) (\($0.nodeID.short))" }
             let renew = Cure.run(
                 "truncate -s 0 /etc/machine-id && systemd-machine-id-setup && \(.restart)",
                 note: "gives it a new subnet: restart its containers then")

@@ -131,5 +131,5 @@ extension ContainerFacts {
 }
 
 extension RuntimeContainer {
-    fileprivate func has(_ name: NameInfo) -> Bool { (try? AnyIPAddress(parsing: name.address)).map(has) == true }
+    fileprivate func has(_ name: NameInfo) -> Bool { has(name.address) }
 }

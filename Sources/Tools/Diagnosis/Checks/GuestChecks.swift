@@ -39,7 +39,7 @@ enum GuestChecks {
                 .deviceBlocked, subject: name,
                 what: "\(drop.chain) drops \(packets) the device \(name) at \(obstacle.call): \(drop.words)",
                 why: "Containers reach the device only at the ports that this firewall passes both ways.",
-                cure: drop.remedy(forDevicesIn: block))
+                cure: drop.remedy(forDevicesIn: "\(block)"))
         }
     }
 
@@ -59,7 +59,7 @@ enum GuestChecks {
         guard let guests = facts.status?.guests else { return [] }
         let all = guests.devices.map { ($0.name, $0.address) } + guests.clients.map { ($0.name, $0.address) }
         return facts.containers.compactMap { container in
-            all.first { $0.1 == "\(container.address)" }.map { name, _ in
+            all.first { $0.1 == container.address }.map { name, _ in
                 let isUnnamed = [name, "\(container.address)"].contains(container.name)
                 let title = isUnnamed ? "a container" : "the container \(container.name.shown)"
                 return Finding(
@@ -69,7 +69,7 @@ enum GuestChecks {
                     cure: .byHand(
                         """
                         run leasectl network for its runtime, and give the container an address outside \
-                        \(guests.block ?? "the guests' block")
+                        \(guests.block?.description ?? "the guests' block")
                         """))
             }
         }

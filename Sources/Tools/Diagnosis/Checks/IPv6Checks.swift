@@ -39,7 +39,7 @@ extension IPv6Facts {
 enum IPv6Checks {
     static func machine(_ facts: Facts) -> [Finding] {
         let notes = (facts.status?.settingWarnings ?? []) + (facts.status?.dataplane.notes ?? [])
-        var findings = notes.filter { $0.subject == "--ipv6" }.map {
+        var findings = notes.filter { $0.subject == .ipv6 }.map {
             Finding(
                 .ipv6Unusable, what: "--ipv6: \($0.message)",
                 why: "This machine's containers reach the others only over IPv4.",
@@ -107,6 +107,6 @@ enum IPv6Checks {
     }
 
     private static func network(_ facts: Facts) -> String {
-        facts.status?.pool.ipv6Network ?? "the cluster's IPv6 network"
+        facts.status?.pool.ipv6Network?.description ?? "the cluster's IPv6 network"
     }
 }

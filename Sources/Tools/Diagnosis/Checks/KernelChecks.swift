@@ -260,7 +260,7 @@ enum OverlapChecks {
                     why: "The machine does not reach its own containers.", cure: .run("ip route del \(route.text)"))
             }
             if let left = leftContainers(route, facts) { return left }
-            let hidesPeer = facts.leases.contains { !$0.isSelf && $0.block?.overlaps(route.block) == true }
+            let hidesPeer = facts.leases.contains { !$0.isSelf && $0.subnet.overlaps(route.block) }
             return Finding(
                 hidesPeer ? .overlapRoute : .overlapUnused, subject: route.block.description,
                 what: "the route \(route.text) lies in the cluster's network \(network)", why: why,
@@ -297,7 +297,7 @@ enum OverlapChecks {
         guard place.containers > 0, place.block.prefixLength >= facts.subnetLength,
             let subnet = IPv4Block(containing: place.block.base, prefixLength: facts.subnetLength)
         else { return nil }
-        let holder = facts.leases.first { $0.block == subnet && !$0.isSelf }
+        let holder = facts.leases.first { $0.subnet == subnet && !$0.isSelf }
         let containers = place.containers == 1 ? "1 container" : "\(place.containers) containers"
         return Finding(
             .containersStale, subject: place.device,

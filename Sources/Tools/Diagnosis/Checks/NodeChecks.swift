@@ -51,10 +51,10 @@ enum DaemonChecks {
             return Finding(.refused, what: refusal, why: why, cure: status.access?.cure)
         }
         switch status.state {
-        case "departed":
+        case .departed:
             return Finding(
                 .departed, what: "this machine has left the cluster (leasectl leave)", why: why)
-        case "banned":
+        case .banned:
             let identity = "\(Files.parent(of: facts.store.path))/identity".asShellWord
             let join =
                 facts.instance == .unnamed ? "the cluster, \(joining)" : "the cluster, start feltd with a new token"
@@ -82,8 +82,8 @@ enum DaemonChecks {
         let why = "Until then, containers here cannot reach other machines."
         let what =
             switch (status.state, status.lease) {
-            case ("joining", _): "feltd waits for an answer from its cluster"
-            case ("exhausted", _): "feltd waits for a free subnet"
+            case (.joining, _): "feltd waits for an answer from its cluster"
+            case (.exhausted, _): "feltd waits for a free subnet"
             case (_, nil): "feltd has no subnet yet"
             case (_, let lease?): "feltd has yet to set up the routes and the firewall for \(lease)"
             }
@@ -92,9 +92,9 @@ enum DaemonChecks {
     }
 
     static func settings(_ facts: Facts) -> [Finding] {
-        let notes = (facts.status?.settingWarnings ?? []).filter { $0.subject != "--ipv6" }
+        let notes = (facts.status?.settingWarnings ?? []).filter { $0.subject != .ipv6 }
         // feltd may be down, or the file may have changed since it started.
-        let lines = facts.environmentProblems.filter { problem in !notes.contains { $0.subject == problem.place } }
+        let lines = facts.environmentProblems.filter { problem in !notes.contains { $0.subject.rawValue == problem.place } }
         let restart: Wording = facts.hasNeverJoined ? "" : ", then run: \(.restart)"
         let unreported = lines.map { line in
             Finding(
@@ -105,7 +105,7 @@ enum DaemonChecks {
         return unreported
             + notes.map { note in
                 Finding(
-                    .settingTolerated, subject: note.subject, what: "\(note.subject): \(note.message)",
+                    .settingTolerated, subject: "\(note.subject)", what: "\(note.subject): \(note.message)",
                     why: note.isFatal
                         ? "feltd runs with its former settings until the next restart or power cut."
                         : "feltd runs as it did before, but a new machine cannot join with this setting.",
@@ -120,8 +120,8 @@ enum DaemonChecks {
         let drop = facts.drops.first { $0.traffic == .gossip }
         return Finding(
             .seedsSilent,
-            what: "no machine of --join has ever answered: \(seeds.listed(3))",
-            why: (facts.status?.state == "joining"
+            what: "no machine of --join has ever answered: \(seeds.map(\.description).listed(3))",
+            why: (facts.status?.state == .joining
                 ? "This node waits for its cluster: " : "This node is a cluster of its own: ")
                 + (drop.map { "\($0.chain) drops their packets, \($0.words)." }
                     ?? "feltd does not run there, a firewall blocks UDP, or the keys or releases do not match."),
@@ -156,10 +156,10 @@ enum DaemonChecks {
                     && (previous.map { $0.nodeID == member.nodeID } ?? (member.node == machine.node))
             }
             let claim = previous.map { ", and claims to have been \($0.node)" } ?? ""
-            let replacing = predecessor.map { " --replace \($0.nodeID.prefix(8))" } ?? ""
+            let replacing = predecessor.map { " --replace \($0.nodeID.short)" } ?? ""
             return Finding(
-                .machineWaiting, subject: machine.nodeID,
-                what: "a refused machine at \(machine.address ?? "?") calls itself \(quoted(machine.node))\(claim)",
+                .machineWaiting, subject: "\(machine.nodeID)",
+                what: "a refused machine at \(machine.address?.description ?? "?") calls itself \(quoted(machine.node))\(claim)",
                 why:
                     "It is no member (\(knock.reason)). It may be a machine of yours on a new disk or board, or a thief's.",
                 cure: .run(
@@ -188,7 +188,7 @@ enum DaemonChecks {
 
     static func undoneRemovals(_ facts: Facts) -> [Finding] {
         (facts.status?.access?.restored ?? []).map { node in
-            let name = facts.members.first { $0.nodeID == node }?.node ?? node
+            let name = facts.members.first { $0.nodeID == node }?.node ?? "\(node)"
             return Finding(
                 .trustsRemoved, subject: name, what: "\(name) was removed, but a recovery has listed it again",
                 why: "The new admin had not heard of the removal, so the machine has the key and its routes again.",
@@ -200,7 +200,7 @@ enum DaemonChecks {
     }
 
     static func unenforced(_ facts: Facts) -> Finding? {
-        facts.status?.dataplane.failures.first { $0.subject == "access" }.map { note in
+        facts.status?.dataplane.failures.first { $0.subject == .access }.map { note in
             Finding(
                 .unenforced, what: note.message,
                 why: "A machine that cannot tell allowed packets from forbidden ones accepts neither.",
@@ -220,18 +220,18 @@ enum DaemonChecks {
     }
 
     static func refused(_ facts: Facts) -> [Finding] {
-        (facts.status?.dataplane.failures ?? []).filter { $0.subject != "access" }.map { note in
-            if ["firewall", "filter"].contains(note.subject) {
+        (facts.status?.dataplane.failures ?? []).filter { $0.subject != .access }.map { note in
+            if [.firewall, .filter].contains(note.subject) {
                 return Finding(
-                    .dataplane, subject: note.subject, what: "the firewall: \(note.message)",
-                    why: note.subject == "filter"
+                    .dataplane, subject: "\(note.subject)", what: "the firewall: \(note.message)",
+                    why: note.subject == .filter
                         ? "Without the filter, every host that reaches this machine can send to its containers."
                         : "The firewall's rules are not as planned.",
                     cure: cure(for: note, facts))
             }
-            let other = note.subject == "dataplane" ? facts.rivalTunnel : nil
+            let other = note.subject == .dataplane ? facts.rivalTunnel : nil
             return Finding(
-                .dataplane, subject: note.subject, what: "the kernel refused \(note.subject): \(note.message)",
+                .dataplane, subject: "\(note.subject)", what: "the kernel refused \(note.subject): \(note.message)",
                 why: "The subnet behind it cannot be reached from here.",
                 cure: other.map { Cure.run("ip link del \($0.asShellWord)", note: "if nothing uses it") } ?? .readLog)
         }
@@ -241,18 +241,25 @@ enum DaemonChecks {
         // A node that is gone needs no route.
         let gone = facts.members.filter { $0.liveness.isLive != true }
         return (facts.status?.dataplane.skipped ?? []).filter { note in
-            !gone.contains { $0.node == note.subject || $0.nodeID.hasPrefix(note.subject) }
+            !gone.contains { note.isAbout($0.node, $0.nodeID) }
         }.map { note in
             // An address: several nodes may have the same name.
-            let subnet = facts.leases.first { $0.node == note.subject || $0.nodeID.hasPrefix(note.subject) }?.subnet
-            let address = subnet?.split(separator: "/").first.map(String.init) ?? "ADDRESS"
+            let subnet = facts.leases.first { note.isAbout($0.node, $0.nodeID) }?.subnet
+            let address = subnet?.base.description ?? "ADDRESS"
             return Finding(
-                .peerSkipped, subject: note.subject, what: "\(note.subject) has no route: \(note.message)",
+                .peerSkipped, subject: "\(note.subject)", what: "\(note.subject) has no route: \(note.message)",
                 why: "Containers there cannot be reached from here.",
                 cure: note.isBeyondLink == true
                     ? .byHand("plain routes need one LAN: put both machines into it, or give both --backend wireguard")
                     : .run("\(.leasectl) trace \(address)"))
         }
+    }
+}
+
+extension StatusInfo.Note {
+    /// Whether the subject is this node's name, or the beginning of its ID.
+    fileprivate func isAbout(_ node: String, _ nodeID: NodeIdentifier) -> Bool {
+        subject.rawValue == node || nodeID.rawValue.hasPrefix(subject.rawValue)
     }
 }
 

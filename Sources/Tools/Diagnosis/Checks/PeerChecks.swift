@@ -20,7 +20,7 @@ extension PingResults {
     /// Replaces the address in the peer's record by the one to which its packets go.
     mutating func locate(in site: Site) {
         let own = site.address(of: nodeID, published: address, path: verdict)
-        let used = (own == nil || verdict?.isProven == true ? verdict?.hop : own) ?? own ?? address
+        let used = (own == nil || verdict?.isProven == true ? verdict?.nextHop : own) ?? own ?? address
         isIndirect = used != own || verdict?.kind == .relayed
         indirectHost = own
         if used != address {
@@ -198,7 +198,7 @@ enum PeerChecks {
                         "feltd does not run there, or a firewall there rejects that port. Its routes stay as they are.",
                     cure: Cure.run("\(.systemctl) start \(.unit)").on(facts.login(to: path)))
             }
-            guard path.lacksGossip || isRejected, !incompatible.contains("\(path.gossipAddress)"),
+            guard path.lacksGossip || isRejected, !incompatible.contains(path.gossipAddress),
                 !path.isLossy || path.gossip != .silent || isDropped
             else { return nil }
             let isRefused = path.gossip == .forbidden || path.rejectsPings
@@ -246,7 +246,7 @@ enum PeerChecks {
         let advice = PathAdvice(facts)
         let blocked = facts.paths.filter { $0.lacksTunnel && ($0.vxlan == .closed || !isExplained) }
         let findings = blocked.map { path in
-            let (isVXLAN, tunnel) = (path.tunnelKind == "vxlan", path.tunnelTitle)
+            let (isVXLAN, tunnel) = (path.tunnelKind == .vxlan, path.tunnelTitle)
             if path.vxlan == .closed, !path.rejectsPings {
                 return Finding(
                     isVXLAN ? .vxlanClosed : .wireGuardClosed, subject: path.node,

@@ -62,7 +62,7 @@ struct ContainerSurvey {
         let known = names()
         var facts = containers.map { container in
             let docker = docker.first { $0.has(.v4(container.address)) }
-            let name = docker?.name ?? known.first { $0.address == "\(container.address)" }?.name
+            let name = docker?.name ?? known.first { $0.address == .v4(container.address) }?.name
             return ContainerFacts(
                 name: name ?? "\(container.address)", address: container.address, namespace: container.path,
                 docker: docker,

@@ -1,3 +1,4 @@
+internal import Addressing
 internal import ControlAPI
 
 extension OperationOptions {
@@ -75,9 +76,10 @@ extension GlobalOptions {
     private func text(waitingIn info: AccessInfo) -> String {
         let rows = info.machines.compactMap { machine in
             machine.knock.map { knock in
-                let previous = knock.claimsToHaveBeen.map { "\($0.node) (\($0.nodeID.prefix(8)))" }
+                let previous = knock.claimsToHaveBeen.map { "\($0.node) (\($0.nodeID.short))" }
                 return [
-                    machine.nodeID, machine.node, previous ?? "-", machine.address ?? "-", knock.reason,
+                    machine.nodeID.rawValue, machine.node, previous ?? "-", machine.address?.description ?? "-",
+                    knock.reason,
                     "\(shortAge(Double(knock.ageSeconds))) ago, by \(knock.heardBy)",
                 ]
             }
@@ -108,13 +110,14 @@ extension GlobalOptions {
                 "ROSTER",
             ]
                 + (isWide ? ["INVITATION", "ADDRESS"] : []),
-            rows: info.machines.filter { $0.state != "waiting" }.map { machine in
+            rows: info.machines.filter { $0.state != .waiting }.map { machine in
                 let roster = machine.liveness == nil ? "-" : behind.contains(machine.nodeID) ? "behind" : "current"
                 let name = machine.presentName.map { "\(machine.node) (calls itself \($0))" } ?? machine.node
-                let id = isWide ? machine.nodeID : String(machine.nodeID.prefix(8))
+                let id = isWide ? machine.nodeID.rawValue : machine.nodeID.short
                 return [
-                    name, id, machine.state, list(machine.groups), machine.subnet ?? "-",
-                    machine.liveness?.rawValue ?? "-", roster, machine.invitation ?? "-", machine.address ?? "-",
+                    name, id, machine.state.rawValue, list(machine.groups), machine.subnet?.description ?? "-",
+                    machine.liveness?.rawValue ?? "-", roster, machine.invitation ?? "-",
+                    machine.address?.description ?? "-",
                 ]
             })
         let invitations = Table(

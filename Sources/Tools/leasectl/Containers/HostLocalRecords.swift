@@ -29,8 +29,8 @@ struct HostLocalRecords {
 
     /// Leaves the containers' records alone.
     func reserve(for guests: GuestsInfo) throws(SystemFailure) {
-        let texts = guests.devices.compactMap(\.address) + guests.clients.map(\.address)
-        let wanted = Set(texts.compactMap { try? IPv4Address(parsing: $0).description })
+        let addresses = guests.devices.compactMap(\.address) + guests.clients.map(\.address)
+        let wanted = Set(addresses.map(\.description))
         let current = Set(Files.entries(of: folder))
         for name in current.subtracting(wanted) where (try? Files.read("\(folder)/\(name)")) == Self.owner {
             unlink("\(folder)/\(name)")

@@ -1,3 +1,4 @@
+internal import Addressing
 import ArgumentParser
 internal import ControlAPI
 internal import LeaseStore
@@ -30,7 +31,7 @@ struct ListClients: ParsableCommand {
                 rows: clients.map { client in
                     let age = client.handshakeSeconds.map { shortAge($0) } ?? "never"
                     let state = client.suspended ? "suspended" : client.outdated ? "outdated" : age
-                    return [client.name, client.address, client.publicKey, state]
+                    return [client.name, "\(client.address)", client.publicKey, state]
                 })
         }
     }
@@ -86,7 +87,7 @@ struct AddClient: ParsableCommand {
         let (client, change) = (added.client, added.change)
         let text = guest.dryRun ? nil : Self.configuration(of: client, privateKey: key?.privateKey, gateway)
         let result = Result(
-            name: client.name, address: client.address, publicKey: client.publicKey, endpoint: gateway.endpoint,
+            name: client.name, address: "\(client.address)", publicKey: client.publicKey, endpoint: gateway.endpoint,
             configuration: text)
         Console.irreplaceable.withLock { $0 = text ?? "" }
         try guest.options.print(result, names: [client.name]) { _ in text ?? "" }
@@ -103,7 +104,8 @@ struct AddClient: ParsableCommand {
     {
         let own = [
             privateKey.map { "PrivateKey = \($0)" } ?? "# Add the client's own PrivateKey here.",
-            "Address = \(client.address)/32", (gateway.dns ?? client.dns).map { "DNS = \($0)" }, "MTU = \(gateway.mtu)",
+            "Address = \(client.address)/32", (gateway.dns ?? client.dns?.description).map { "DNS = \($0)" },
+            "MTU = \(gateway.mtu)",
         ]
         return """
             [Interface]

@@ -2,6 +2,7 @@ internal import Addressing
 import ArgumentParser
 internal import ControlAPI
 internal import Dataplane
+internal import Inspection
 
 struct DeviceCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
@@ -29,7 +30,8 @@ struct ListDevices: ParsableCommand {
                 rows: devices.map { device in
                     let services = device.services.isEmpty ? "all" : device.services.joined(separator: ",")
                     return [
-                        device.name, device.address ?? "-", device.target, device.followedInterface ?? device.interface,
+                        device.name, device.address?.description ?? "-", "\(device.target)",
+                        device.followedInterface ?? device.interface,
                         services, device.calls ? "yes" : "no",
                         device.suspended ? "suspended" : device.state?.rawValue ?? "-",
                     ]
@@ -69,10 +71,11 @@ struct AddDevice: ParsableCommand {
         let device = result.device
         try guest.options.print(device, names: [device.name]) { _ in
             guest.line(
-                "\(result.change.fullName ?? device.name) is \(device.address ?? "-"), and leads to \(device.words)")
+                "\(result.change.fullName ?? device.name) is \(device.address?.description ?? "-"), and leads to \(device.words)"
+            )
         }
         if let former = result.former { guest.note("until now it led to \(former.words)") }
-        if result.change.state == "resumed" { guest.note("until now it was suspended after a restore") }
+        if result.change.state == .resumed { guest.note("until now it was suspended after a restore") }
         if calls, OtherFirewalls.hasFirewalld { try explainFirewalld(for: device) }
         try guest.finish(result.change)
     }
@@ -81,7 +84,7 @@ struct AddDevice: ParsableCommand {
         guard let network = try guest.options.connect().call(ControlMethods.status).pool.network else { return }
         let rule = "rule family=ipv4 source address=\(device.target) destination address=\(network) accept"
         // A policy's name has at most 18 characters.
-        let policy = "felt-" + device.target.split(separator: ".").map { UInt8($0)?.hexadecimal ?? "" }.joined()
+        let policy = "felt-" + device.target.networkBytes.map(\.hexadecimal).joined()
         let settings = ["--add-ingress-zone=ANY", "--add-egress-zone=ANY", "--add-rich-rule='\(rule)'"]
         let commands =
             ["--permanent --new-policy=\(policy)"] + settings.map { "--permanent --policy=\(policy) \($0)" }

@@ -50,7 +50,7 @@ struct GuestOptions: ParsableArguments {
         let change = try options.connect().call(ControlMethods.guestResume, GuestChoice(name: name, dryRun: dryRun))
         try finish(change)
         try options.print(change, names: [name]) { _ in
-            line("\(name.lowercased()) " + (change.state == "resumed" ? "is resumed" : "was not suspended"))
+            line("\(name.lowercased()) " + (change.state == .resumed ? "is resumed" : "was not suspended"))
         }
     }
 
@@ -79,7 +79,7 @@ extension GlobalOptions {
     /// The guest of any machine that has this address. Nil for a container, and without names.
     func guest(at address: AnyIPAddress) -> NameInfo? {
         (try? connect().names(NameSelection(address: "\(address)")))?.first {
-            $0.guest != nil && $0.address == "\(address)"
+            $0.guest != nil && $0.address == address
         }
     }
 }

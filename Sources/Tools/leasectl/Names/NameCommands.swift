@@ -34,7 +34,7 @@ struct ListNames: ParsableCommand {
             Table(
                 columns: ["NAME", "ADDRESS", .init("NODE", longest: isWide ? nil : 20), .state("STATE"), "KIND"],
                 rows: names.map {
-                    [isWide ? $0.fullName : $0.name, $0.address, $0.node, $0.liveness.rawValue, $0.kind]
+                    [isWide ? $0.fullName : $0.name, "\($0.address)", $0.node, $0.liveness.rawValue, $0.kind]
                 })
         }
         status.problems.forEach(Console.note)

@@ -68,6 +68,20 @@ extension Integration {
             }
         }
 
+        @Test func `doctor finds a routing rule that hides the containers while feltd is down`() async throws {
+            let lab = try await Lab.cluster(nodes: 1)
+            let shop = lab.nodes[0]
+            let pod = try shop.addPod()
+            let subnet = try shop.subnetEnv().subnet
+            try shop.stop()
+            #expect(try shop.doctor().finding("hidden-subnet") == nil)
+            try shop.namespace.ip("rule add pref 9 to \(subnet) prohibit")
+            #expect(throws: (any Error).self) { try shop.namespace.run("ip", "route", "get", pod.address) }
+            try await lab.administrator.carryOut(#require(shop.doctor().finding("hidden-subnet")).fix)
+            try shop.namespace.run("ip", "route", "get", pod.address)
+            #expect(try shop.doctor().finding("hidden-subnet") == nil)
+        }
+
         @Test func `a route that hides a peer's gateway is shown without the missing path`() async throws {
             let lab = try await Lab.cluster(nodes: 2)
             let (hq, shop) = (lab.nodes[0], lab.nodes[1])

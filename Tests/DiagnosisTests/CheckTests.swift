@@ -79,7 +79,8 @@ import Testing
             facts.ownSubnet = try own.map { try IPv4Block(parsing: $0) }
             let (bridge, single) = (try IPv4Block(parsing: "10.244.8.0/24"), try IPv4Block(parsing: "10.244.8.9/32"))
             facts.addresses = [.init(block: bridge, device: "cni0", text: "10.244.8.1/24", containers: 2)]
-            facts.routes = [.init(block: single, device: "veth1", text: "\(single) dev veth1", containers: 1)]
+            facts.machine.routes = [.init(block: single, device: "veth1", text: "\(single) dev veth1")]
+            facts.machine.routes[0].isOfContainer = true
             let findings = Diagnosis.findings(of: facts)
             #expect(findings.map(\.id) == ["containers-stale", "containers-stale"])
             #expect(findings.allSatisfy { $0.fix.hasPrefix("leasectl reserve self 10.244.8.0/24 ") }, "\(findings)")
@@ -102,7 +103,8 @@ import Testing
                 facts.network = try IPv4Block(parsing: "10.244.0.0/16")
                 let own = try IPv4Block(parsing: "10.244.7.0/24")
                 facts.ownSubnet = own
-                facts.routes = [.init(block: own, device: "eth0", text: "\(own) via 192.0.2.1", leadsAway: leadsAway)]
+                facts.machine.routes = [.init(block: own, device: "eth0", text: "\(own) via 192.0.2.1")]
+                facts.machine.routes[0].leadsAway = leadsAway
             }
         }
         #expect(try ids(leadsAway: true) == ["hidden-subnet"])
@@ -159,7 +161,6 @@ import Testing
         facts.reversePath = [hostile: 1]
         facts.usesPlainRoutes = true
         facts.store.path = "/var/\(hostile)/felt.db"
-        facts.store.daemonProblem = hostile
         facts.status = StatusInfo(
             cluster: "1", node: hostile, nodeID: "0", ready: true, lease: nil, backend: "vxlan", state: "idle",
             peers: .init(), pool: .init(total: 1, used: 1),
@@ -167,6 +168,7 @@ import Testing
                 inSync: false, desired: 0,
                 failures: [hostile, "dataplane"].map { .init(subject: $0, message: hostile) },
                 skipped: [.init(subject: hostile, message: hostile)]), store: .init(path: "", writes: 0))
+        facts.status?.store.problem = hostile
         facts.members = (0..<3).map { number in
             MemberInfo(
                 node: hostile, nodeID: "\(number)", address: "192.0.2.2:1", liveness: .alive, incarnation: 1,
@@ -194,7 +196,7 @@ import Testing
     @Test func `no list of findings is cut short, so their count is true`() throws {
         var facts = Facts()
         facts.network = try IPv4Block(parsing: "10.244.0.0/16")
-        facts.routes = try (1...20).map {
+        facts.machine.routes = try (1...20).map {
             .init(block: try IPv4Block(parsing: "10.244.\($0).0/25"), device: "eth0", text: "route \($0)")
         }
         facts.paths = try (1...20).map { _ in try Self.path(.unreachable, answers: false) }
@@ -206,14 +208,14 @@ import Testing
         let ids = try Self.ids { facts in
             facts.paths = [try Self.path(.unreachable, answers: false)]
             facts.underlay = .init(name: "eth0", mtu: 1_500)
-            facts.lostAddress = "192.0.2.1/24"
+            facts.machine.lostAddress = "192.0.2.1"
         }
         #expect(ids == ["address-lost"])
     }
 
     @Test func `a finding keeps its id in JSON, and has the code that status gives its problem`() throws {
         var facts = Facts()
-        facts.forwards = false
+        facts.machine.forwards = false
         let json = String(decoding: try JSONLine.encode(Diagnosis.findings(of: facts)), as: UTF8.self)
         #expect(json.contains(#""id":"ip-forward""#))
         #expect(json.contains(#""code":"forwarding-off""#))
@@ -223,7 +225,7 @@ import Testing
         #expect(
             Self.ids { facts in
                 facts.backend = "alloc"
-                facts.forwards = false
+                facts.machine.forwards = false
                 facts.reversePath = ["eth0": 1]
                 facts.managers.networkdRoutes = "somewhere"
             }.isEmpty)

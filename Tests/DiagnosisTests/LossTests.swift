@@ -63,7 +63,7 @@ import Testing
 
     @Test func `no advice for a named instance runs feltd up, which would change another network`() throws {
         var lost = try facts { $0.usesPlainRoute = true }
-        (lost.missingTestPackets, lost.forwards) = (["2"], false)
+        (lost.missingTestPackets, lost.machine.forwards) = (["2"], false)
         lost.paths += try facts(.unreachable) { ($0.answers, $0.nodeID) = (false, "3") }.paths
         lost.shell = OperatorShell(instance: try Instance(parsing: "shop"))
         let fixes = Diagnosis.findings(of: lost).map(\.fix)
@@ -111,7 +111,7 @@ import Testing
     @Test(arguments: [(949, 1_000, false), (950, 1_000, true), (1_001, 1_000, true), (5, 0, false)])
     func `the table of connections is full from 95 percent on`(count: Int, limit: Int, isFull: Bool) {
         var facts = Facts()
-        facts.connections = (count, limit)
+        facts.machine.connections = (count, limit)
         #expect(ids(facts) == (isFull ? ["conntrack-full"] : []))
     }
 

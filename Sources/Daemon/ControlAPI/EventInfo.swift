@@ -59,3 +59,20 @@ package struct EventSelection: Codable, Hashable, Sendable {
         return event.ageSeconds.map { $0 <= sinceSeconds } ?? false
     }
 }
+
+extension EventKind {
+    /// The problem that begins with such an event.
+    fileprivate var problem: Problem? {
+        switch self {
+        case .pathLost: .noPath
+        case .storeProblem: .store
+        case .dataplaneFailed: .dataplane
+        case .exhausted: .noSubnet
+        case .memberUnreachable: .down
+        case .nameConflict: .cloneName
+        case .machineWaiting: .machineWaiting
+        case .membersFull: .membersFull
+        default: nil
+        }
+    }
+}

@@ -72,6 +72,7 @@ package struct DeviceInfo: Codable, Hashable, Sendable {
         self.interface = interface
     }
 
+    package var currentInterface: String { followedInterface ?? interface }
     package var serviceWords: String { services.isEmpty ? "all traffic" : services.joined(separator: ", ") }
 
     /// Such as "192.168.1.50 on eth0 (tcp/9100, icmp)".

@@ -1,11 +1,12 @@
 package import Addressing
 package import ControlAPI
 internal import Dataplane
+internal import Glibc
 package import Netlink
 internal import POSIX
 
-/// Finds the problems that only the machine's kernel and files show. It sends nothing to another machine, and asks no
-/// runtime. feltd runs it when somebody asks for its status, so it costs nothing at rest.
+/// Reads the facts that only the machine's kernel and files show. It sends nothing to another machine, and asks no
+/// runtime. doctor runs it, and so does feltd when somebody asks for its status, so it costs nothing at rest.
 package struct MachineSurvey: Sendable {
     /// What is needed to tell whether names work.
     package struct Names: Sendable {
@@ -21,97 +22,121 @@ package struct MachineSurvey: Sendable {
         }
     }
 
-    private let network: IPv4Block
+    private let network: IPv4Block?
     private let instance: Instance
     private let database: String
 
     package var ownSubnet: IPv4Block?
     package var ipv6Subnet: AnyIPBlock?
-    package var guestAddresses: [IPv4Address] = []
-    /// The subnets that other machines hold.
-    package var peerSubnets: [IPv4Block] = []
     /// The addresses of the peers that do not answer.
     package var silentPeers: [AnyIPAddress] = []
     /// Nil if feltd leaves the kernel alone.
     package var underlay: (name: String, address: AnyIPAddress)?
+    /// Whether some packets to peers bypass the tunnels.
+    package var usesPlainRoutes = false
     /// The indices of the tunnels' devices.
     package var tunnels: [Int32] = []
     /// Nil with --no-names.
     package var names: Names?
+    /// A folder whose proc/sys precedes the kernel's own settings.
+    package var root = ""
 
     private static let maxLookups = 64
+    /// RTPROT_KERNEL.
+    private static let kernelProtocol: UInt8 = 2
 
-    package init(network: IPv4Block, instance: Instance, database: String) {
+    package init(network: IPv4Block?, instance: Instance, database: String) {
         self.network = network
         self.instance = instance
         self.database = database
     }
 
     /// Blocks for some milliseconds, and for a second if dnsmasq hangs.
-    package func problems() -> [Problem] {
-        // An unreadable kernel is a problem of the data plane.
-        ((try? kernelProblems()) ?? []) + (names.map(problems) ?? [])
+    package func read(into facts: inout MachineFacts) {
+        // An error is ignored here, since the data plane reports an unreadable kernel.
+        if underlay != nil { try? readKernel(into: &facts) }
+        if let names { read(names, into: &facts) }
+        readDisk(into: &facts)
     }
 
     // MARK: The kernel
 
-    private func kernelProblems() throws(NetlinkError) -> [Problem] {
-        guard let underlay else { return [] }
+    package func readKernel(into facts: inout MachineFacts) throws(NetlinkError) {
+        facts.ownSubnet = ownSubnet
+        facts.forwards = setting("ipv4/ip_forward").map { $0 != 0 }
+        if let underlay, Forwarding(of: underlay.name) == .forContainers { facts.forwards = true }
+        if let count = setting("netfilter/nf_conntrack_count"), let limit = setting("netfilter/nf_conntrack_max") {
+            facts.connections = (count, limit)
+        }
         var socket = try NetlinkSocket()
         let links = try socket.links()
         let addresses = try socket.allAddresses()
-        var found: [Problem] = []
-        if !addresses.contains(where: { $0.address == underlay.address }) { found.append(.addressLost) }
-        for peer in silentPeers.prefix(Self.maxLookups) where peer.family == underlay.address.family {
-            if try socket.lookup(peer) == nil { found.append(.routeMissing) }
+        if let own = underlay?.address {
+            if !addresses.contains(where: { $0.address == own }) { facts.lostAddress = own }
+            facts.unroutedPeers = try Self.unrouted(among: silentPeers, from: own)
         }
-        if let count = Self.setting("netfilter/nf_conntrack_count"),
-            let limit = Self.setting("netfilter/nf_conntrack_max"), Self.isFull(count, of: limit)
-        {
-            found.append(.conntrackFull)
-        }
-        let containers = AttachedAddress.all(in: network, links: links, besides: underlay.name, &socket)
-        if !containers.stranded(outside: ownSubnet).isEmpty { found.append(.containersStale) }
-        let foreign = try socket.routes { route in
-            route.routeProtocol != DesiredState.routeProtocol && route.destination.v4.map(network.contains) == true
-        }
-        // The route of a stranded container may hide a part of the subnet's next owner.
-        let others = foreign.filter { route in !containers.contains { route.destination.contains(.v4($0.address)) } }
-        if others.contains(where: hidesPartOfPeer) { found.append(.overlapRoute) }
-        guard let ownSubnet else { return found }
-        if foreign.contains(where: { $0.leadsAway(from: ownSubnet, overlay: tunnels) }) { found.append(.hiddenSubnet) }
-        let own = containers.filter { ownSubnet.contains($0.address) }
-        if own.contains(where: { guestAddresses.contains($0.address) }) { found.append(.guestAddressTaken) }
+        guard let network else { return }
+        facts.routes = try foreignRoutes(into: network, links, &socket)
+        let attached = AttachedAddress.all(in: network, links: links, besides: underlay?.name, &socket)
+        let own = attached.filter { ownSubnet?.contains($0.address) == true }
         let misled = try own.misled(links, &socket)
-        let cut = try misled.unrouted(links, &socket)
-        let unforwarded = own.filter { Forwarding(of: $0.device) == .off }
-        // Docker's internal networks may be cut off on purpose.
-        let isInDoubt = !misled.isEmpty || !unforwarded.isEmpty
-        let closed = isInDoubt ? (try? IsolatedNetworks.read(in: AnyIPBlock(ownSubnet)).subnets) ?? [] : []
-        if !cut.outside(closed).isEmpty { found.append(.containersCut) }
-        if cut.isEmpty, !misled.outside(closed).isEmpty { found.append(.hiddenSubnet) }
-        if !unforwarded.outside(closed).isEmpty { found.append(.forwarding) }
-        guard let ipv6Subnet, !own.isEmpty else { return found }
-        if Self.setting("ipv6/conf/all/forwarding") == 0 { found.append(.ipv6Forward) }
-        let lost = own.lostGateways(in: ipv6Subnet, links, addresses, &socket)
-        if !lost.isEmpty { found.append(.containersCut) }
-        if !Self.bridges(withOnly: ownSubnet, lacking: ipv6Subnet, links, addresses).isEmpty {
-            found.append(.ipv6Bridge)
+        facts.containers = attached.map(\.container)
+        facts.strandedContainers = attached.stranded(outside: ownSubnet).map(\.container)
+        facts.misledContainers = misled.map(\.container)
+        facts.unroutedContainers = try misled.unrouted(&socket).map(\.container)
+        var way = Set(own.map(\.device) + links.filter { tunnels.contains($0.index) }.map(\.name))
+        if usesPlainRoutes, let underlay { way.insert(underlay.name) }
+        facts.unforwardedInterfaces = way.filter { Forwarding(of: $0) == .off }.sorted()
+        guard let ownSubnet else { return }
+        // Docker's internal networks are read only if they could excuse a container, because that is slow.
+        if !misled.isEmpty || own.contains(where: { facts.unforwardedInterfaces.contains($0.device) }) {
+            facts.closedNetworks = (try? IsolatedNetworks.read(in: AnyIPBlock(ownSubnet)).subnets) ?? []
         }
-        return found
+        guard let ipv6Subnet else { return }
+        facts.forwardsIPv6 = setting("ipv6/conf/all/forwarding") != 0
+        facts.lostGateways = own.lostGateways(in: ipv6Subnet, links, addresses, &socket)
+        facts.ipv4Bridges = Self.bridges(withOnly: ownSubnet, lacking: ipv6Subnet, links, addresses)
     }
 
-    /// feltd's probes notice a route that hides a whole subnet, but not one for some of its addresses.
-    private func hidesPartOfPeer(_ route: Route) -> Bool {
-        guard let block = route.destination.v4, !tunnels.contains(route.interfaceIndex) else { return false }
-        return peerSubnets.contains { $0.contains(block) && $0 != block }
+    /// The peers in the family of this machine's own address to which the kernel has no route.
+    package static func unrouted(
+        among peers: [AnyIPAddress], from own: AnyIPAddress
+    ) throws(NetlinkError) -> [AnyIPAddress] {
+        guard !peers.isEmpty else { return [] }
+        var socket = try NetlinkSocket()
+        var unrouted: [AnyIPAddress] = []
+        for peer in peers.prefix(maxLookups) where peer.family == own.family {
+            if try socket.lookup(peer) == nil { unrouted.append(peer) }
+        }
+        return unrouted
     }
 
-    /// The count of a table that overflows stays just below its size, as entries expire. Size 0 is no limit.
-    package static func isFull(_ count: Int, of limit: Int) -> Bool { limit > 0 && count >= limit - limit / 20 }
+    /// Leaves out a route through a tunnel unless it hides this machine's own containers.
+    private func foreignRoutes(
+        into network: IPv4Block, _ links: [Link], _ socket: inout NetlinkSocket
+    ) throws(NetlinkError) -> [MachineFacts.Route] {
+        let devices = Dictionary(links.map { ($0.index, $0) }) { first, _ in first }
+        let routes = try socket.routes {
+            $0.routeProtocol != DesiredState.routeProtocol && network.contains($0.destination)
+        }
+        return routes.compactMap { route in
+            let leadsAway = ownSubnet.map { route.leadsAway(from: $0, overlay: tunnels) } ?? false
+            guard let block = route.destination.v4, leadsAway || !tunnels.contains(route.interfaceIndex) else {
+                return nil
+            }
+            let link = devices[route.interfaceIndex]
+            let gateway = route.gateway.map { " via \($0)" } ?? ""
+            let device = link.map { " dev \($0.name)" } ?? ""
+            var found = MachineFacts.Route(block: block, device: link?.name ?? "-", text: "\(block)\(gateway)\(device)")
+            found.leadsAway = leadsAway
+            found.isOfAddress = route.routeProtocol == Self.kernelProtocol
+            found.isOfContainer = route.leadsToOneContainer && link?.kind == "veth"
+            return found
+        }
+    }
 
     /// The bridges that have a node's whole IPv4 subnet and nothing of its IPv6 subnet.
-    package static func bridges(
+    private static func bridges(
         withOnly ipv4: IPv4Block, lacking ipv6: AnyIPBlock, _ links: [Link], _ addresses: [InterfaceAddress]
     ) -> [String] {
         let withIPv4 = Set(addresses.filter { $0.block.v4 == ipv4 }.map(\.interfaceIndex))
@@ -119,40 +144,54 @@ package struct MachineSurvey: Sendable {
         return links.filter { $0.hasCarrier && withIPv4.contains($0.index) && !withIPv6.contains($0.index) }.map(\.name)
     }
 
-    private static func setting(_ name: String) -> Int? { Int(text("/proc/sys/net/\(name)").prefix { $0.isNumber }) }
+    /// A number below /proc/sys/net. Nil if the kernel lacks the setting.
+    package func setting(_ name: String) -> Int? {
+        [root, ""].lazy.compactMap { Int(Self.text("\($0)/proc/sys/net/\(name)").prefix { $0.isNumber }) }.first
+    }
 
     private static func text(_ path: String) -> String {
         String(decoding: (try? Files.read(path, limit: 64 << 10)) ?? [], as: UTF8.self)
     }
 
+    // MARK: The store
+
+    package func readDisk(into facts: inout MachineFacts) {
+        var system = statvfs()
+        guard statvfs(Files.parent(of: database), &system) == 0 else { return }
+        facts.freeDiskBytes = UInt64(system.f_bavail) * UInt64(system.f_frsize)
+        facts.isDiskReadOnly = system.f_flag & UInt(ST_RDONLY) != 0
+    }
+
     // MARK: Names
 
-    private func problems(of names: Names) -> [Problem] {
-        let port = names.status.divertedPort
+    private func read(_ names: Names, into facts: inout MachineFacts) {
+        let (port, suffix) = (names.status.divertedPort, names.status.suffix)
         let wanted = port == nil || !names.areDue ? nil : MadeNetwork(beside: database)
-        let watchers: [Problem] =
-            names.files.deadWatchers(of: instance, wanted: wanted).isEmpty ? [] : [.namesWatcherDown]
+        facts.deadWatchers = names.files.deadWatchers(of: instance, wanted: wanted)
         // A dnsmasq that has run also answers for the machines' own names. Otherwise only containers' names are missed.
         let hasNames = names.status.total > 0
         let mustAnswer = port == nil ? hasNames && names.areDue : hasNames || names.areDue
-        guard mustAnswer else { return watchers }
-        guard let port, NameQuery(.text, of: names.status.suffix, to: "127.0.0.1", port: port)?.answer() != nil else {
-            return watchers + [Requirement.path(of: "dnsmasq") == nil ? .namesNoDnsmasq : .namesUnanswered]
+        guard mustAnswer else { return }
+        guard let port, NameQuery(.text, of: suffix, to: "127.0.0.1", port: port)?.answer() != nil else {
+            facts.unansweredName = suffix
+            facts.dnsmasqProblem = Dnsmasq.absence
+            return
         }
         let servers = ResolverSettings(Self.text("/etc/resolv.conf")).servers
-        return servers.contains(where: NameQuery.hasRoute) ? watchers : watchers + [.namesNoNameserver]
+        if !servers.contains(where: NameQuery.hasRoute) { facts.unaskedName = suffix }
     }
 }
 
 /// An address of the cluster's network at the other end of a veth: that of a container.
-package struct AttachedAddress: Hashable, Sendable {
+package struct AttachedAddress {
     package let address: IPv4Address
     /// The container's bridge, or its veth if it has none.
     package let device: String
-    fileprivate let veth: Int32
-    fileprivate let bridge: Int32?
+    let veth: Int32
+    let bridge: Int32?
 
-    fileprivate var routedDevice: Int32 { bridge ?? veth }
+    var routedDevice: Int32 { bridge ?? veth }
+    var container: MachineFacts.Container { .init(address: address, device: device) }
 
     private static let maxContainers = 1_024
 
@@ -174,17 +213,9 @@ package struct AttachedAddress: Hashable, Sendable {
     }
 }
 
-/// The IPv6 address that a bridge lacks, although its containers send their packets there. A bridge loses it when it goes
-/// down.
-package struct LostGateway: Hashable, Sendable {
-    package let bridge: String
-    /// With its prefix length.
-    package let address: String
-}
-
 extension [AttachedAddress] {
     /// The addresses of the containers that have none in the machine's subnet.
-    package func stranded(outside subnet: IPv4Block?) -> [AttachedAddress] {
+    fileprivate func stranded(outside subnet: IPv4Block?) -> [AttachedAddress] {
         let connected = Set(filter { subnet?.contains($0.address) == true }.map(\.veth))
         return filter { !connected.contains($0.veth) }
     }
@@ -201,12 +232,11 @@ extension [AttachedAddress] {
         return strays
     }
 
-    /// The misled containers for which the main table is at fault, and not a routing rule.
-    package func unrouted(_ links: [Link], _ socket: inout NetlinkSocket) throws(NetlinkError) -> [AttachedAddress] {
-        let strays = try misled(links, &socket)
-        guard !strays.isEmpty else { return [] }
+    /// The containers whose packets the main table does not send to their bridge or veth.
+    fileprivate func unrouted(_ socket: inout NetlinkSocket) throws(NetlinkError) -> [AttachedAddress] {
+        guard !isEmpty else { return [] }
         let routes = try socket.routes()
-        return strays.filter { container in
+        return filter { container in
             let matches = routes.filter { $0.destination.contains(.v4(container.address)) }
             let longest = matches.map(\.destination.prefixLength).max()
             // Of routes with one prefix, the kernel lists first the one that it uses.
@@ -216,11 +246,11 @@ extension [AttachedAddress] {
     }
 
     /// - Parameter addresses: those of the machine's own interfaces.
-    package func lostGateways(
+    fileprivate func lostGateways(
         in subnet: AnyIPBlock, _ links: [Link], _ addresses: [InterfaceAddress], _ socket: inout NetlinkSocket
-    ) -> [LostGateway] {
+    ) -> [MachineFacts.LostGateway] {
         let own = Dictionary(grouping: addresses, by: \.interfaceIndex)
-        var lost: [LostGateway] = []
+        var lost: [MachineFacts.LostGateway] = []
         for container in self {
             // A bridge that is up without any address of the cluster is that of an isolated network.
             guard let bridge = links.first(where: { $0.index == container.bridge && $0.kind == "bridge" }),
@@ -230,14 +260,10 @@ extension [AttachedAddress] {
                 let found = try? socket.addresses(beyond: veth, family: .v6),
                 let block = found.first(where: { subnet.contains($0.address) })?.block
             else { continue }
-            let gateway = LostGateway(
+            let gateway = MachineFacts.LostGateway(
                 bridge: bridge.name, address: "\(block.base.advanced(by: 1))/\(block.prefixLength)")
             if !lost.contains(gateway) { lost.append(gateway) }
         }
         return lost
-    }
-
-    package func outside(_ networks: [AnyIPBlock]) -> [AttachedAddress] {
-        filter { container in !networks.contains { $0.contains(.v4(container.address)) } }
     }
 }

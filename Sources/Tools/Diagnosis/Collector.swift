@@ -64,19 +64,23 @@ package struct Collector {
             facts.tunnels = plan.allTunnels
             facts.underlay = .init(name: plan.underlay.name, mtu: plan.underlay.mtu)
             facts.underlayAddress = plan.underlay.address
+            facts.underlayPrefixLength = plan.underlay.prefixLength
             facts.usesPlainRoutes = plan.routes.contains {
                 $0.device == plan.underlay.name && $0.tos == nil && $0.subnet.family == .v4
             }
         } catch {
             facts.unknown.append(.init(what: "kernel entries", reason: "\(error)"))
         }
-        readKernel(&facts, underlay: wanted?.underlay, vni: wanted?.device?.vni)
+        var survey = MachineSurvey(network: facts.network, instance: instance, database: facts.store.path)
+        survey.root = files.root
+        survey.underlay = wanted.map { ($0.underlay.name, $0.underlay.address) }
+        readKernel(&facts, survey, vni: wanted?.device?.vni)
         readFlannelLease(&facts)
         facts.pools = files.containerPools()
         readManagers(&facts)
         readPrograms(&facts)
         progress("checking \(facts.store.path)")
-        readStore(&facts)
+        readStore(&facts, survey)
         if facts.store.isReadable, let own = facts.ownSubnet,
             !facts.addresses.contains(where: { own.contains($0.block) && $0.block.prefixLength < 32 }),
             let made = MadeNetwork(beside: database), made.isMissing
@@ -94,7 +98,7 @@ package struct Collector {
             facts.forwardedAddress = fixed
         }
         // A machine that has cut itself off would blame firewalls and routes.
-        let isConnected = facts.accessProblem == nil
+        let isConnected = !facts.has(Detectors.unenforced)
         if isConnected {
             probePaths(wanted, &facts, progress)
             probeSeeds(&facts, progress)
@@ -217,29 +221,18 @@ package struct Collector {
 
     // MARK: Kernel
 
-    private func readKernel(_ facts: inout Facts, underlay: DataplaneInfo.Underlay?, vni: UInt32?) {
+    private func readKernel(_ facts: inout Facts, _ survey: MachineSurvey, vni: UInt32?) {
         do {
-            try readNetwork(&facts, underlay, vni)
+            try readNetwork(&facts, survey, vni)
         } catch {
             facts.unknown.append(.init(what: "routes and addresses", reason: "\(error)"))
         }
-        func setting(_ path: String) -> Int? {
-            let text = files.text("/proc/sys/\(path)") ?? HostFiles().text("/proc/sys/\(path)")
-            return text.flatMap { Int($0.prefix { $0.isNumber }) }
-        }
-        facts.forwards = setting("net/ipv4/ip_forward").map { $0 != 0 }
-        if let underlay, Forwarding(of: underlay.name) == .forContainers { facts.forwards = true }
         if let network = facts.network {
             facts.dropped = DroppedPackets.all(in: network, for: shell, isManaged: facts.hasAllowRules)
         }
         for device in facts.devicesFound.map(\.name) + [facts.underlay?.name].compactMap(\.self) {
-            guard let own = setting("net/ipv4/conf/\(device)/rp_filter") else { continue }
-            facts.reversePath[device] = max(setting("net/ipv4/conf/all/rp_filter") ?? 0, own)
-        }
-        if let count = setting("net/netfilter/nf_conntrack_count"),
-            let limit = setting("net/netfilter/nf_conntrack_max")
-        {
-            facts.connections = (count, limit)
+            guard let own = survey.setting("ipv4/conf/\(device)/rp_filter") else { continue }
+            facts.reversePath[device] = max(survey.setting("ipv4/conf/all/rp_filter") ?? 0, own)
         }
         facts.packetCounters = Self.packetCounters(in: HostFiles().text("/proc/thread-self/net/snmp") ?? "")
     }
@@ -254,63 +247,31 @@ package struct Collector {
         return counters
     }
 
-    /// Reads the routes and addresses that Felt did not make, and the VXLAN devices.
-    private func readNetwork(_ facts: inout Facts, _ underlay: DataplaneInfo.Underlay?, _ vni: UInt32?)
-        throws(NetlinkError)
-    {
+    /// Runs feltd's survey, and reads the addresses that Felt did not make and the VXLAN devices.
+    private func readNetwork(_ facts: inout Facts, _ survey: MachineSurvey, _ vni: UInt32?) throws(NetlinkError) {
         let own = facts.tunnels.isEmpty ? [facts.deviceName] : facts.tunnels.compactMap(\.device)
         var socket = try NetlinkSocket()
         let links = try socket.links()
         let names = Dictionary(links.map { ($0.index, $0.name) }) { first, _ in first }
         let tunnels = links.filter { $0.kind == "vxlan" }
         let pairs = Set(links.filter { $0.kind == "veth" }.map(\.index))
-        var single: Set<Int32> = []
         facts.devicesFound = links.filter { own.contains($0.name) }.map { .init(name: $0.name, mtu: $0.mtu) }
         let rival = tunnels.first { link in
             !own.contains(link.name) && link.vxlan?.vni == vni && facts.tunnels.contains { $0.port == link.vxlan?.port }
         }
         facts.rivalTunnel = rival?.name
-        if let network = facts.network {
-            let attached = AttachedAddress.all(in: network, links: links, besides: underlay?.name, &socket)
-            facts.strandedContainers = attached.stranded(outside: facts.ownSubnet)
-            let subnet = facts.ownSubnet
-            let containers = attached.filter { subnet?.contains($0.address) == true }
-            facts.unroutedContainers = try containers.unrouted(links, &socket)
-            if let ipv6 = facts.status?.pool.ipv6Subnet {
-                facts.lostGateways = containers.lostGateways(in: ipv6, links, try socket.allAddresses(), &socket)
-            }
-            var way: Set<String> = Set(containers.map(\.device))
-            way.formUnion(facts.devicesFound.map(\.name))
-            if facts.usesPlainRoutes, let underlay { way.insert(underlay.name) }
-            facts.unforwardedInterfaces = way.filter { Forwarding(of: $0) == .off }.sorted()
-        }
-        for route in try socket.routes() {
-            // The kernel makes a route (RTPROT_KERNEL, 2) for each address, which is read below. VPNs split a default
-            // route into two halves.
-            guard route.routeProtocol != DesiredState.routeProtocol, route.routeProtocol != 2,
-                let destination = route.destination.v4, destination.prefixLength >= 2
-            else { continue }
-            let name = names[route.interfaceIndex] ?? "-"
-            let overlay = own.contains(name) ? [route.interfaceIndex] : []
-            let leadsAway = facts.ownSubnet.map { route.leadsAway(from: $0, overlay: overlay) } ?? false
-            guard overlay.isEmpty || leadsAway else { continue }
-            let way =
-                (route.gateway.map { " via \($0)" } ?? "") + (route.interfaceIndex == 0 ? "" : " dev \(name)")
-            let isContainer = route.leadsToOneContainer && pairs.contains(route.interfaceIndex)
-            if isContainer { single.insert(route.interfaceIndex) }
-            facts.routes.append(
-                .init(
-                    block: destination, device: name, text: "\(route.destination)\(way)", leadsAway: leadsAway,
-                    containers: isContainer ? 1 : 0))
-        }
+        var survey = survey
+        survey.ownSubnet = facts.ownSubnet
+        survey.ipv6Subnet = facts.tunnels.isEmpty ? nil : facts.status?.pool.ipv6Subnet
+        survey.usesPlainRoutes = facts.usesPlainRoutes
+        survey.tunnels = links.filter { own.contains($0.name) }.map(\.index)
+        try survey.readKernel(into: &facts.machine)
+        // The address on the veth of a single container is only its gateway.
+        let containerRoutes = try socket.routes { $0.leadsToOneContainer && pairs.contains($0.interfaceIndex) }
+        let single = Set(containerRoutes.map(\.interfaceIndex))
         let addresses = try socket.allAddresses()
-        if let subnet = facts.status?.pool.ipv6Subnet,
-            let own = facts.ownSubnet, !facts.tunnels.isEmpty
-        {
-            facts.ipv6 = IPv6Facts(subnet: subnet, beside: own, links: links, addresses: addresses)
-        }
-        if let underlay, !addresses.contains(where: { $0.address == underlay.address }) {
-            facts.lostAddress = "\(underlay.address)" + (underlay.prefixLength.map { "/\($0)" } ?? "")
+        if let subnet = survey.ipv6Subnet, facts.ownSubnet != nil {
+            facts.ipv6 = IPv6Facts(subnet: subnet, links: links, addresses: addresses)
         }
         let addressed = Set(addresses.filter { $0.prefixLength < 32 }.map(\.interfaceIndex))
         facts.idleBridges = links.filter { bridge in
@@ -351,9 +312,8 @@ package struct Collector {
 
     // MARK: Database
 
-    private func readStore(_ facts: inout Facts) {
+    private func readStore(_ facts: inout Facts, _ survey: MachineSurvey) {
         let path = facts.store.path
-        facts.store.daemonProblem = facts.status?.store.problem
         // Reading a disk that does not answer would hang.
         guard facts.store.isReadable else { return }
         if access(path, R_OK) != 0, errno == EACCES {
@@ -378,10 +338,7 @@ package struct Collector {
             facts.store.isForeign = error.kind == .notADatabase
             facts.store.failure = "\(error)"
         }
-        var system = statvfs()
-        guard statvfs(Files.parent(of: path), &system) == 0 else { return }
-        facts.store.freeBytes = UInt64(system.f_bavail) * UInt64(system.f_frsize)
-        facts.store.isReadOnly = system.f_flag & UInt(ST_RDONLY) != 0
+        survey.readDisk(into: &facts.machine)
     }
 
     // MARK: Paths to the peers
@@ -416,6 +373,10 @@ package struct Collector {
         } catch {
             facts.unknown.append(.init(what: "the ways to the peers", reason: "\(error); run leasectl as root"))
         }
+        if let own = facts.underlayAddress {
+            let silent = facts.paths.filter(\.isUnheard).map(\.address)
+            facts.machine.unroutedPeers = (try? MachineSurvey.unrouted(among: silent, from: own)) ?? []
+        }
         if reports.count > PeerPinger.maxPeers {
             facts.unknown.append(
                 .init(what: "\(reports.count - PeerPinger.maxPeers) peers", reason: "more than are probed at once"))
@@ -429,7 +390,8 @@ package struct Collector {
         let reports = facts.silentSeeds.prefix(8).compactMap { seed -> PingResults? in
             guard let address = Self.resolve(seed.host), !address.isPrivate else { return nil }
             var report = PingResults(
-                node: "\(seed)", nodeID: NodeIdentifier(rawValue: ""), address: address, liveness: .unreachable, gossipAddress: address,
+                node: "\(seed)", nodeID: NodeIdentifier(rawValue: ""), address: address, liveness: .unreachable,
+                gossipAddress: address,
                 gossipPort: seed.port ?? facts.gossipPort ?? 0)
             report.isBeyondLAN = !facts.site.isOnLink(address)
             return report
@@ -472,7 +434,6 @@ package struct Collector {
         let peers = machines.values.compactMap { nodes in
             nodes.min { silence(of: $0, leases) < silence(of: $1, leases) }
         }.sorted { $0.nodeID < $1.nodeID }
-        var netlink = try? NetlinkSocket()
         return peers.compactMap { member in
             guard let gossip = member.address else { return nil }
             let lease = leases[member.nodeID]
@@ -484,7 +445,6 @@ package struct Collector {
             report.verdict = member.path
             report.locate(in: facts.site)
             report.isBeyondLAN = report.isIndirect || !facts.site.isOnLink(report.address)
-            if netlink != nil { report.isRouted = (try? netlink?.lookup(report.address)) != nil }
             let route = lease.flatMap { routes[AnyIPBlock($0.subnet)] }
             if let mtu = route?.mtu { report.largeBytes = Int(mtu) }
             let peer = lease?.wireGuard
@@ -571,7 +531,7 @@ package struct Collector {
         facts.devices = DeviceState.survey(devices, outside: network)
         // Without ip_forward, --forward-containers is responsible for all interfaces.
         if Forwarding(of: "all") != .off {
-            facts.unforwardedLANs = Set(devices.map { $0.followedInterface ?? $0.interface }).sorted().filter {
+            facts.unforwardedLANs = Set(devices.map(\.currentInterface)).sorted().filter {
                 Forwarding(of: $0) == .off
             }
         }
@@ -686,7 +646,7 @@ package struct Collector {
     }
 
     private func traceIPv6(_ facts: inout Facts) {
-        guard let own = facts.ownSubnet, let ipv6 = facts.ipv6, ipv6.forwards,
+        guard let own = facts.ownSubnet, let ipv6 = facts.ipv6, !facts.has(Detectors.ipv6Forward),
             let path = facts.paths.first(where: \.answersIPv6), let target = path.gateways?.ipv6
         else { return }
         let (closed, delay) = (facts.closedNetworks, facts.members.answerDelay(of: path.nodeID))
@@ -717,7 +677,8 @@ package struct Collector {
             facts.deviceObstacles = outcome.obstacles
             if hasPeers, peers.isEmpty { throw DoctorFailure("no peer is reachable that could send a test packet") }
             guard LegacyCounters.read().isEmpty else {
-                let match = FirewallDrop.iptablesMatch(forDevicesIn: facts.status?.guests?.block?.description ?? "BLOCK")
+                let match = FirewallDrop.iptablesMatch(
+                    forDevicesIn: facts.status?.guests?.block?.description ?? "BLOCK")
                 throw DoctorFailure("the kernel does not trace iptables-legacy, whose FORWARD must accept `\(match)`")
             }
             guard outcome.unreached.isEmpty || !hasPeers else {

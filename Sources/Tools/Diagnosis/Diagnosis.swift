@@ -23,10 +23,10 @@ package enum Diagnosis {
         one(ClusterChecks.unknownKey), one(ClusterChecks.fullTable), ClusterChecks.names, ClusterChecks.fingerprints,
         ClusterChecks.gossipVersions,
         one(FlannelChecks.subnetFile), FlannelChecks.device,
-        OverlapChecks.routes, OverlapChecks.addresses, OverlapChecks.pools,
+        OverlapChecks.detours, OverlapChecks.routes, OverlapChecks.addresses, OverlapChecks.pools,
         one(KernelChecks.connections), one(KernelChecks.forwarding), KernelChecks.reversePath,
         one(KernelChecks.deviceMTU),
-        one(BridgeChecks.cut), BridgeChecks.unrouted, BridgeChecks.lostGateways, KernelChecks.interfaces,
+        one(BridgeChecks.cut), BridgeChecks.unrouted, KernelChecks.interfaces,
         BridgeChecks.stranded,
         one(BridgeChecks.missingNetwork), ContainerChecks.routes,
         ContainerChecks.reversePath,
@@ -82,6 +82,46 @@ extension Facts {
     }
 }
 
+extension Facts {
+    func evidence<Evidence>(of detector: Detector<Evidence>) -> [Evidence] { detector.evidence(judged) }
+
+    func has<Evidence>(_ detector: Detector<Evidence>) -> Bool { !evidence(of: detector).isEmpty }
+
+    /// Whether feltd would report the problem, given these facts.
+    func wouldReport(_ detector: some ProblemDetector) -> Bool { detector.isReported(in: judged) }
+
+    /// The survey's facts, with what doctor knows of the cluster and what its own packets have shown.
+    private var judged: MachineFacts {
+        var facts = machine
+        facts.status = status
+        facts.ownAddresses = [ownAddress].compactMap(\.self)
+        facts.ownSubnet = ownSubnet
+        facts.peerSubnets = leases.filter { !$0.isSelf }.map(\.subnet)
+        facts.closedNetworks = closedNetworks
+        facts.dnsmasqProblem = names?.dnsmasqProblem
+        facts.deadWatchers = names?.deadWatchers ?? []
+        if let (name, failure) = names?.unresolved {
+            if failure == .unanswered { facts.unansweredName = name }
+            if failure == .noRoute { facts.unaskedName = name }
+        }
+        guard let guests = status?.guests else { return facts }
+        facts.guestAddresses = guests.devices.compactMap(\.address) + guests.clients.map(\.address)
+        for (index, device) in guests.devices.enumerated() {
+            facts.status?.guests?.devices[index].state = reach(of: device)
+        }
+        return facts
+    }
+
+    /// doctor has just asked the device, so its result replaces feltd's.
+    private func reach(of device: DeviceInfo) -> DeviceReach {
+        switch devices[device.name] {
+        case .moved: .moved
+        case .silent: .silent
+        default: unforwardedLANs.contains(device.currentInterface) ? .unforwarded : .unknown
+        }
+    }
+}
+
 /// The input of the checks. What could not be found out is nil or empty, and listed in `unknown`.
 package struct Facts: Sendable {
     struct Device {
@@ -89,14 +129,12 @@ package struct Facts: Sendable {
         var mtu: UInt32
     }
 
-    /// A route or an address that Felt did not make.
+    /// An address that Felt did not make.
     struct Foreign {
         var block: IPv4Block
         var device: String
         /// As ip shows it.
         var text: String
-        /// Whether the route leads packets for this machine's own containers to another machine.
-        var leadsAway = false
         /// How many containers use it.
         var containers = 0
         /// Incus or LXD, if the device is the bridge of a network of theirs.
@@ -143,17 +181,14 @@ package struct Facts: Sendable {
         var isForeign = false
         /// The result of a full check.
         var problems: [String] = []
-        /// The daemon's problem with writing.
-        var daemonProblem: String?
-        /// Bytes that the file system has left. Nil if unknown.
-        var freeBytes: UInt64?
-        var isReadOnly = false
         /// Transactions while doctor ran.
         var writes: UInt64 = 0
         /// How long doctor ran.
         var seconds: Double = 0
     }
 
+    /// What `MachineSurvey` has read. Checks judge it through `evidence(of:)`.
+    var machine = MachineFacts()
     /// Seconds since 1970.
     var wallClock: Int64 = 1 << 31
     var isRunning = true
@@ -197,8 +232,6 @@ package struct Facts: Sendable {
             + notes.filter { $0.subject == .iptables }.map(\.message) + [wayOut].compactMap(\.self)
     }
 
-    /// Why the allow rules are not in force.
-    var accessProblem: String? { status?.dataplane.failures.first { $0.subject == .access }?.message }
     var backend: BackendName?
     var carriesPackets: Bool { backend.flatMap { BackendKind(named: $0.rawValue) }?.carriesPackets != false }
     /// The UDP port of this node's WireGuard device.
@@ -210,6 +243,7 @@ package struct Facts: Sendable {
     var underlay: Device?
     /// The underlay's address as it should be.
     var underlayAddress: AnyIPAddress?
+    var underlayPrefixLength: Int?
     /// The address of --public-ip, if it is literal and belongs to a router.
     var forwardedAddress: AnyIPAddress?
     var leases: [LeaseInfo] = []
@@ -220,7 +254,6 @@ package struct Facts: Sendable {
     var suspect: AnyIPAddress?
     /// How many feltd run on this machine: several in a test lab.
     var daemonsHere = 1
-    var routes: [Foreign] = []
     var addresses: [Foreign] = []
     /// The single addresses on Felt's VXLAN device.
     var tunnelAddresses: [Foreign] = []
@@ -232,10 +265,6 @@ package struct Facts: Sendable {
     var seedPaths: [PingResults] = []
     /// Kernel entries that are not as they should be.
     var differences: [RouteRow] = []
-    /// net.ipv4.ip_forward, or whether feltd forwards for the containers without it.
-    var forwards: Bool?
-    /// The address at which peers reach this machine and its prefix length, if no interface has it any more.
-    var lostAddress: String?
     /// Whether some packets to peers bypass the tunnel.
     var usesPlainRoutes = false
     /// The containers of this machine that belong to the cluster, from inside.
@@ -254,13 +283,6 @@ package struct Facts: Sendable {
     var hasNameServer = true
     /// The containers of this machine to which the kernel has no route.
     var cutContainers: [IPv4Address] = []
-    /// The containers with an address in the cluster's network, but none in this machine's subnet.
-    var strandedContainers: [AttachedAddress] = []
-    /// The containers of its subnet to whose bridge or veth no route leads.
-    var unroutedContainers: [AttachedAddress] = []
-    var lostGateways: [LostGateway] = []
-    /// The interfaces on the way of containers' packets that do not forward.
-    var unforwardedInterfaces: [String] = []
     /// The network of `leasectl network`, if its runtime no longer has it.
     var missingNetwork: MadeNetwork?
     /// Bridges with ports that are down or have no address.
@@ -281,8 +303,6 @@ package struct Facts: Sendable {
     var rivalTunnel: String?
     var managers = Managers()
     var store = Store()
-    /// The entries of the table of tracked connections, and its size. Nil if the kernel tracks none.
-    var connections: (count: Int, limit: Int)?
     /// /proc/net/snmp, by protocol and name: "Udp:InDatagrams".
     var packetCounters: [String: UInt64] = [:]
     package internal(set) var dropped: [DroppedPackets] = []
@@ -298,15 +318,13 @@ package struct Facts: Sendable {
 
     /// The machines of --join, if this node has never heard another one.
     var silentSeeds: [HostPort] {
-        guard isRunning, members.count <= 1, leases.count <= 1, let seeds = status?.seeds else { return [] }
-        return seeds.filter { $0.host != ownAddress?.description }
+        // A machine among flannel's nodes is not alone, although it hears no feltd.
+        leases.count <= 1 ? evidence(of: Detectors.seedsSilent) : []
     }
 
     /// Packets for these addresses reach a guest instead of the container.
     var containersAtGuestAddresses: [AnyIPBlock] {
-        guard let guests = status?.guests else { return [] }
-        let addresses = guests.devices.map(\.address) + guests.clients.map(\.address)
-        return containers.filter { addresses.contains($0.address) }.map { AnyIPBlock(only: .v4($0.address)) }
+        evidence(of: Detectors.guestAddressTaken).map { AnyIPBlock(only: .v4($0)) }
     }
 
     /// An address of the subnet that a container is unlikely to have, and no guest has.
@@ -376,8 +394,6 @@ struct PingResults {
     var indirectHost: AnyIPAddress?
     /// What feltd's own probes have found.
     var verdict: PathInfo?
-    /// Whether the kernel has a route to it.
-    var isRouted = true
     var liveness: Liveness
     /// Seconds since the peer was last heard. Nil if it was not heard since the daemon's start.
     var heardSeconds: Double?

@@ -13,17 +13,19 @@ extension Daemon {
     private static let namesGrace = Duration.seconds(20)
 
     func status() async -> StatusInfo {
-        if surveys.isDue, let survey = machineSurvey { surveys.start(survey) }
-        var found = await surveys.problems()
-        if hasSilentSeeds { found.append(.seedsSilent) }
+        if surveys.isDue, let survey = machineSurvey { surveys.start(survey, known: clusterFacts) }
+        var facts = await surveys.facts()
         watchConnections(isAwaited: true)
-        found += connections.problems(at: clock.now)
-        if routing.reconciler.firewall?.skippedRule != nil { found.append(.ruleSkipped) }
+        let drops = connections.problems(at: clock.now)
+        facts.dropsConnections = drops.contains(.forwardDrop)
+        facts.dropsQueries = drops.contains(.namesNotDiverted)
         var status = view.status
         let known = Set((status.settingWarnings ?? []).map(\.subject))
         let edited = environmentNotes.filter { !known.contains($0.subject) }
         if !edited.isEmpty { status.settingWarnings = (status.settingWarnings ?? []) + edited }
-        status.codes = ProblemList(status.problems(besides: found))
+        facts.status = status
+        facts.ownAddresses = (gossip.ledger?.own ?? context.firstRecord).endpoints.map(\.address)
+        status.codes = ProblemList(facts.problems)
         offerReport(status)
         return status
     }
@@ -37,10 +39,14 @@ extension Daemon {
             + file.objections.map { .init(subject: $0.input, message: $0.problem) }
     }
 
-    /// Whether the node was told to join other machines, and knows none.
-    private var hasSilentSeeds: Bool {
-        let own = (gossip.ledger?.own ?? context.firstRecord).endpoints.map { "\($0.address)" }
-        return gossip.members.all.isEmpty && context.seeds.contains { !own.contains($0.host) }
+    /// The peers' subnets and the guests' addresses, with which the kernel's routes and containers are compared.
+    private var clusterFacts: MachineFacts {
+        var facts = MachineFacts()
+        facts.guestAddresses = routing.guestPlan(gossip)?.addresses ?? []
+        guard let table = gossip.ledger?.table else { return facts }
+        let peers = table.all.map(\.nodeID).filter { $0 != nodeID }
+        facts.peerSubnets = peers.compactMap { table.standingClaim(of: $0)?.claim.subnet }
+        return facts
     }
 
     /// Nil while the node looks for its subnet.
@@ -50,16 +56,9 @@ extension Daemon {
         var survey = MachineSurvey(
             network: ledger.pool.network, instance: configuration.instance, database: context.storePath)
         survey.ownSubnet = ledger.heldClaim?.subnet
-        survey.guestAddresses = routing.guestPlan(gossip)?.addresses ?? []
         survey.ipv6Subnet = survey.ownSubnet.flatMap { routing.usableIPv6Pool(gossip)?.subnet(beside: $0) }
-        for peer in ledger.table.all where peer.nodeID != nodeID {
-            if let subnet = ledger.table.standingClaim(of: peer.nodeID)?.claim.subnet {
-                survey.peerSubnets.append(subnet)
-            }
-            if gossip.members[peer.nodeID]?.liveness == .unreachable {
-                survey.silentPeers.append(peer.record.endpoint.address)
-            }
-        }
+        let silent = ledger.table.all.filter { gossip.members[$0.nodeID]?.liveness == .unreachable }
+        survey.silentPeers = silent.map(\.record.endpoint.address)
         if gossip.settings?.backend.carriesPackets == true, let report = routing.reconciler.report {
             let underlay = routing.reconciler.underlay
             survey.underlay = (underlay.name, underlay.address)

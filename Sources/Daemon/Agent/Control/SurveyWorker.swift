@@ -5,7 +5,7 @@ internal import Synchronization
 /// Runs a `MachineSurvey` on a thread of its own, which exists only meanwhile. All who ask share its result.
 final class SurveyWorker: Sendable {
     private struct State {
-        var problems: [Problem] = []
+        var facts = MachineFacts()
         /// Nil unless a survey runs.
         var start: ContinuousClock.Instant?
         var freshUntil = ContinuousClock.now
@@ -19,25 +19,28 @@ final class SurveyWorker: Sendable {
 
     private let state = Mutex(State())
 
-    /// A result with problems is never reused, since the operator may just have cured them.
-    var isDue: Bool { state.withLock { $0.start == nil && (!$0.problems.isEmpty || $0.freshUntil <= .now) } }
+    var isDue: Bool { state.withLock { $0.start == nil && $0.freshUntil <= .now } }
 
-    func start(_ survey: MachineSurvey) {
+    /// - Parameter known: the facts that the survey does not read itself.
+    func start(_ survey: MachineSurvey, known: MachineFacts) {
         let start = ContinuousClock.now
         state.withLock { $0.start = start }
         let hasStarted = Threads.startIfPossible { [self] in
-            let problems = survey.problems()
+            var facts = known
+            survey.read(into: &facts)
             let freshness = min(max((ContinuousClock.now - start) * 10, Self.minFreshness), Self.maxFreshness)
-            state.withLock { $0 = State(problems: problems, freshUntil: .now + freshness) }
+            // A result with problems is never reused, since the operator may just have cured them.
+            let result = State(facts: facts, freshUntil: facts.problems.isEmpty ? .now + freshness : start)
+            state.withLock { $0 = result }
         }
         if !hasStarted { state.withLock { $0.start = nil } }
     }
 
     /// Waits for the survey that runs.
-    func problems() async -> [Problem] {
+    func facts() async -> MachineFacts {
         while let start = state.withLock({ $0.start }), .now < start + Self.timeout, !Task.isCancelled {
             try? await Task.sleep(for: .milliseconds(2))
         }
-        return state.withLock { $0.problems }
+        return state.withLock { $0.facts }
     }
 }

@@ -3,9 +3,12 @@ package enum Dnsmasq {
     package static let advice =
         "install dnsmasq \(Requirement.dnsmasq.oldest) or later (Debian and Ubuntu: dnsmasq-base)"
 
+    /// Nil if it is installed. It runs no program, unlike `problem`.
+    package static var absence: String? { Requirement.path(of: "dnsmasq") == nil ? "dnsmasq is not installed" : nil }
+
     /// Why it cannot be used. Nil if it can.
     package static var problem: String? {
-        guard Requirement.path(of: "dnsmasq") != nil else { return "dnsmasq is not installed" }
+        if let absence { return absence }
         guard let version = Requirement.dnsmasq.installed else { return "`dnsmasq --version` names no version" }
         return version < Requirement.dnsmasq.oldest ? "dnsmasq \(version) is too old" : nil
     }

@@ -1,11 +1,13 @@
 /// Every problem that Felt knows.
 ///
-/// To add one, declare it here and list it in `all`. If feltd can see it, give it the next free number and raise it in
-/// `StatusInfo.problems(besides:)` or in `MachineSurvey`. `CatalogueTests` prints its rows for the reference.
+/// To add one, declare it here and list it in `all`. If feltd can see it, give it the next free number and one of
+/// the `Detectors`. `CatalogueTests` prints its rows for the reference.
 extension Problem {
     // MARK: Membership
 
-    package static let notReady = Problem("not-ready", .report(1, .failure), "is not ready", cure: .readLog)
+    package static let notReady = Problem(
+        "not-ready", .report(1, .failure), "is not ready", cure: .readLog,
+        causes: [.banned, .departed, .refused, .alone, .trustsRemoved, .store, .unenforced, .dataplane, .noSubnet])
     package static let noSubnet = Problem(
         "no-subnet", .report(2, .failure), "has no subnet", cure: .byHand("reach its cluster, or free a subnet"),
         causes: [.departed, .refused, .banned, .alone], findingID: "not-ready")
@@ -177,9 +179,10 @@ extension Problem {
 
     package static let ipv6Unusable = Problem(
         "ipv6-unusable", .report(26, .failure), "has --ipv6, but IPv6 is not set up or the MTU is too small",
-        cure: .byHand("correct that, and restart feltd"))
+        cure: .run(.restart, note: "after correcting that"))
     package static let ipv6Forward = Problem(
-        "ipv6-forward", .report(27, .failure), "does not forward IPv6", cure: .byHand("see feltd's log"))
+        "ipv6-forward", .report(27, .failure), "does not forward IPv6",
+        cure: .readLog.noting("remove the cause that it names"))
     package static let ipv6Bridge = Problem(
         "ipv6-bridge", .report(28, .warning), "gives its containers only IPv4",
         cure: .byHand("`leasectl network RUNTIME`"), causes: [.containersCut])
@@ -350,7 +353,8 @@ extension Problem {
     package static let namesNoNameserver = Problem(
         "names-no-nameserver", .report(34, .failure),
         "has no route to any server in resolv.conf, so it sends no query for names",
-        cure: .byHand("add `nameserver 127.0.0.1`"), group: .names)
+        cure: .run("echo nameserver 127.0.0.1 >>/etc/resolv.conf", note: "it must be among the first three"),
+        group: .names)
     package static let namesWatcherDown = Problem(
         "names-watcher-down", .report(35, .failure), "does not publish its containers' names",
         cure: .byHand("start `felt-names@RUNTIME`"), group: .names)

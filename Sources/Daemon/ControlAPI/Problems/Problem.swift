@@ -35,7 +35,7 @@ package final class Problem: Sendable {
     package let source: Source
     /// Completes a sentence that begins with the machine's name.
     package let text: String
-    /// What helps in general. doctor often knows a more exact cure.
+    /// The kind of cure. doctor prints it as it is, unless the exact command depends on the machine.
     package let cure: Cure
     /// The problems from which this one follows. While a machine has one of them, this one is not shown.
     package let causes: [Problem]

@@ -56,7 +56,7 @@ enum ClusterChecks {
     }
 
     static func gossipVersions(_ facts: Facts) -> [Finding] {
-        (facts.status?.incompatiblePeers ?? []).map { peer in
+        facts.evidence(of: Detectors.gossipVersion).map { peer in
             let member = facts.members.first { $0.liveness != .alive && facts.host(of: $0) == peer.address }
             let name = member?.node
             let isPeerOlder = peer.gossipVersion < peer.ownGossipVersion

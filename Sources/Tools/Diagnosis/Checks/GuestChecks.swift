@@ -4,31 +4,27 @@ internal import ControlAPI
 /// Why this machine's devices and clients are not reached.
 enum GuestChecks {
     static func devices(_ facts: Facts) -> [Finding] {
-        (facts.status?.guests?.devices ?? []).compactMap { device -> Finding? in
-            let (title, interface) = (
-                "the device \(device.name) (\(device.target))", (device.followedInterface ?? device.interface).shown
-            )
-            let addition: Wording = "\(.leasectl)\(device.command.drop { $0 != " " })"
-            switch facts.devices[device.name] {
-            case .silent:
-                return Finding(
-                    .deviceSilent, subject: device.name, what: "\(title) does not answer on \(interface)",
-                    why: "It is off or unplugged, or DHCP has given it another address.",
-                    cure: .byHand(
-                        """
-                        turn it on, and reserve \(device.target) for it in the router. For another address, change \
-                        that in: \(addition)
-                        """))
-            case .moved(let isReachable):
-                return Finding(
-                    .deviceMoved, subject: device.name, what: "\(title) is no longer on the LAN of \(interface)",
-                    why: "Its packets take no other way, where the address may be a stranger's.",
-                    cure: isReachable
-                        ? .run(addition, note: "if that is still the same device")
-                        : .byHand("bring that LAN back, or put its new address into: \(addition)"))
-            default: return nil
-            }
+        let silent = facts.evidence(of: Detectors.deviceSilent).map { device in
+            Finding(
+                .deviceSilent, subject: device.name,
+                what: "\(device.title) does not answer on \(device.currentInterface.shown)",
+                why: "It is off or unplugged, or DHCP has given it another address.",
+                cure: .byHand(
+                    """
+                    turn it on, and reserve \(device.target) for it in the router. For another address, change \
+                    that in: \(device.addition)
+                    """))
         }
+        let moved = facts.evidence(of: Detectors.deviceMoved).map { device in
+            Finding(
+                .deviceMoved, subject: device.name,
+                what: "\(device.title) is no longer on the LAN of \(device.currentInterface.shown)",
+                why: "Its packets take no other way, where the address may be a stranger's.",
+                cure: facts.devices[device.name] == .moved(isReachable: true)
+                    ? .run(device.addition, note: "if that is still the same device")
+                    : .byHand("bring that LAN back, or put its new address into: \(device.addition)"))
+        }
+        return moved + silent
     }
 
     static func blocked(_ facts: Facts) -> [Finding] {
@@ -44,7 +40,7 @@ enum GuestChecks {
     }
 
     static func forwarding(_ facts: Facts) -> [Finding] {
-        facts.unforwardedLANs.map { interface in
+        Set(facts.evidence(of: Detectors.deviceUnforwarded).map(\.currentInterface)).sorted().map { interface in
             let setting = "net/ipv4/conf/\(interface)/forwarding=1".asShellWord
             return Finding(
                 .deviceUnforwarded, subject: interface, what: "forwarding is off on \(interface.shown)",
@@ -58,13 +54,14 @@ enum GuestChecks {
     static func addresses(_ facts: Facts) -> [Finding] {
         guard let guests = facts.status?.guests else { return [] }
         let all = guests.devices.map { ($0.name, $0.address) } + guests.clients.map { ($0.name, $0.address) }
-        return facts.containers.compactMap { container in
-            all.first { $0.1 == container.address }.map { name, _ in
-                let isUnnamed = [name, "\(container.address)"].contains(container.name)
-                let title = isUnnamed ? "a container" : "the container \(container.name.shown)"
+        return facts.evidence(of: Detectors.guestAddressTaken).compactMap { address in
+            all.first { $0.1 == address }.map { name, _ in
+                let container = facts.containers.first { $0.address == address }?.name ?? name
+                let isUnnamed = [name, "\(address)"].contains(container)
+                let title = isUnnamed ? "a container" : "the container \(container.shown)"
                 return Finding(
                     .guestAddressTaken, subject: name,
-                    what: "\(title) has \(container.address), the address of the guest \(name)",
+                    what: "\(title) has \(address), the address of the guest \(name)",
                     why: "Other machines reach only the guest, and this machine's containers either of the two.",
                     cure: .byHand(
                         """
@@ -76,7 +73,7 @@ enum GuestChecks {
     }
 
     static func clients(_ facts: Facts) -> [Finding] {
-        (facts.status?.guests?.outdatedClients ?? []).map { name in
+        facts.evidence(of: Detectors.clientOutdated).map { name in
             Finding(
                 .clientOutdated, subject: name, what: "the client \(name) needs a new configuration",
                 why: "This machine has another subnet, identity or --client-port than when the client was added.",
@@ -88,9 +85,10 @@ enum GuestChecks {
 
     static func suspended(_ facts: Facts) -> [Finding] {
         guard let guests = facts.status?.guests else { return [] }
-        let devices = guests.devices.filter(\.suspended).map { ("device", $0.name, "leads to \($0.words)") }
-        let clients = guests.clients.filter(\.suspended).map { ("client", $0.name, "has the key \($0.publicKey)") }
-        return (devices + clients).map { kind, name, details in
+        let devices = guests.devices.map { ("device", $0.name, "leads to \($0.words)") }
+        let clients = guests.clients.map { ("client", $0.name, "has the key \($0.publicKey)") }
+        let names = facts.evidence(of: Detectors.guestSuspended)
+        return (devices + clients).filter { names.contains($0.1) }.map { kind, name, details in
             Finding(
                 .guestSuspended, subject: name, what: "the \(kind) \(name) is suspended",
                 why:
@@ -102,10 +100,16 @@ enum GuestChecks {
     }
 
     static func problem(_ facts: Facts) -> Finding? {
-        guard let problem = facts.status?.guests?.problem else { return nil }
+        guard let problem = facts.evidence(of: Detectors.guestsUnserved).first else { return nil }
         return Finding(
             .guestsUnserved, what: problem,
             why: "This machine may not serve the devices and clients that you expect.",
             cure: .byHand("do that, and restart feltd"))
     }
+}
+
+extension DeviceInfo {
+    fileprivate var title: String { "the device \(name) (\(target))" }
+    /// `command`, for the operator's shell.
+    fileprivate var addition: Wording { "\(.leasectl)\(command.drop { $0 != " " })" }
 }

@@ -7,23 +7,18 @@ internal import Netlink
 /// The kernel's state on a machine whose containers should have IPv6.
 struct IPv6Facts {
     let subnet: AnyIPBlock
-    var forwards = true
     /// A peer that answers this machine's pings, but not a container's.
     var peerOutOfReach: String?
     /// The rule that drops those, once for each direction that it concerns.
     var drops: [FirewallDrop] = []
     /// Interfaces with an address from a router whose advertisements they now ignore.
     var deafInterfaces: [String] = []
-    /// Bridges that have the node's whole IPv4 subnet and nothing of its IPv6 subnet.
-    var ipv4Bridges: [String] = []
 }
 
 extension IPv6Facts {
-    init(subnet: AnyIPBlock, beside ipv4: IPv4Block, links: [Link], addresses: [InterfaceAddress]) {
+    init(subnet: AnyIPBlock, links: [Link], addresses: [InterfaceAddress]) {
         func setting(_ path: String) -> String? { HostFiles().text("/proc/sys/net/ipv6/conf/\(path)")?.trimmed }
         self.subnet = subnet
-        forwards = setting("all/forwarding") != "0"
-        ipv4Bridges = MachineSurvey.bridges(withOnly: ipv4, lacking: subnet, links, addresses)
         for link in links {
             let own = addresses.filter { $0.interfaceIndex == link.index }
             if own.contains(where: { $0.address.family == .v6 && !$0.isPermanent }),
@@ -38,21 +33,19 @@ extension IPv6Facts {
 /// Whether containers can use the IPv6 that --ipv6 asks for.
 enum IPv6Checks {
     static func machine(_ facts: Facts) -> [Finding] {
-        let notes = (facts.status?.settingWarnings ?? []) + (facts.status?.dataplane.notes ?? [])
-        var findings = notes.filter { $0.subject == .ipv6 }.map {
+        var findings = facts.evidence(of: Detectors.ipv6Unusable).map {
             Finding(
                 .ipv6Unusable, what: "--ipv6: \($0.message)",
-                why: "This machine's containers reach the others only over IPv4.",
-                cure: .run(.restart, note: "after correcting that"))
+                why: "This machine's containers reach the others only over IPv4.")
         }
         guard let ipv6 = facts.ipv6 else { return findings }
-        if !ipv6.forwards {
+        if facts.has(Detectors.ipv6Forward) {
             findings.append(
                 Finding(
                     .ipv6Forward, what: "net.ipv6.conf.all.forwarding is 0",
                     why:
-                        "The kernel drops the containers' IPv6 packets. feltd turns it on once its rules are in place.",
-                    cure: .run("journalctl -u \(.unit) -p warning -n 20", note: "remove the cause that it names")))
+                        "The kernel drops the containers' IPv6 packets. feltd turns it on once its rules are in place.")
+            )
         }
         if let peer = ipv6.peerOutOfReach { findings.append(forwardDrop(to: peer, ipv6, facts)) }
         findings += ipv6.deafInterfaces.map {
@@ -62,7 +55,7 @@ enum IPv6Checks {
                 by: .setting(path: "net/ipv6/conf/\($0)/accept_ra", value: "2"))
         }
         return findings
-            + ipv6.ipv4Bridges.map { bridge in
+            + facts.evidence(of: Detectors.ipv6Bridge).map { bridge in
                 let runtime =
                     facts.addresses.first { $0.device == bridge }?.runtime ?? OverlapChecks.runtime(of: bridge)
                 return Finding(

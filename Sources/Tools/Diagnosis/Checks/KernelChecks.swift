@@ -6,7 +6,9 @@ internal import Inspection
 enum KernelChecks {
     static func forwarding(_ facts: Facts) -> Finding? {
         // With --forward-containers, feltd turns it on at its start.
-        guard facts.forwards == false, facts.carriesPackets, facts.isRunning else { return nil }
+        guard facts.carriesPackets, facts.isRunning else { return nil }
+        // The data plane's note may be older than the setting that doctor has read.
+        guard facts.has(Detectors.forwarding), facts.machine.forwards == false else { return nil }
         return Finding(
             .forwarding, what: "net.ipv4.ip_forward is 0",
             why: "The kernel drops packets for containers instead of forwarding them. With --forward-containers, feltd "
@@ -16,8 +18,9 @@ enum KernelChecks {
 
     /// An interface may be closed on purpose, so it counts only if packets are lost.
     static func interfaces(_ facts: Facts) -> [Finding] {
-        guard facts.forwards != false, !facts.lost.isEmpty || facts.reported.contains(.forwarding) else { return [] }
-        return facts.unforwardedInterfaces.map { interface -> Finding in
+        guard facts.carriesPackets, !facts.lost.isEmpty || facts.wouldReport(Detectors.forwarding) else { return [] }
+        let interfaces = facts.evidence(of: Detectors.forwarding).filter { $0 != Detectors.allInterfaces }
+        return interfaces.map { interface -> Finding in
             let setting = "net/ipv4/conf/\(interface)/forwarding".asShellWord
             return Finding(
                 .forwarding, subject: interface, what: "forwarding is off on \(interface)",
@@ -28,7 +31,7 @@ enum KernelChecks {
     }
 
     static func connections(_ facts: Facts) -> Finding? {
-        guard let (count, limit) = facts.connections, MachineSurvey.isFull(count, of: limit) else { return nil }
+        guard let (count, limit) = facts.evidence(of: Detectors.conntrackFull).first else { return nil }
         return Finding(
             .conntrackFull, what: "the kernel tracks \(count) connections, and has room for \(limit)",
             why: "When the table is full, the kernel drops the packets of new connections, also those of containers.",
@@ -122,31 +125,41 @@ enum BridgeChecks {
                     note: "restart the container runtime: it sets up the bridge"))
     }
 
-    /// Containers whose bridge is gone, or whose route is missing or leads to another bridge.
+    /// Containers whose bridge is gone or lacks its IPv6 address, or whose route is missing or leads to another bridge.
     static func unrouted(_ facts: Facts) -> [Finding] {
         guard facts.cutContainers.isEmpty, facts.carriesPackets else { return [] }
-        let byDevice = Dictionary(grouping: facts.unroutedContainers.outside(facts.closedNetworks), by: \.device)
-        return byDevice.sorted { $0.key < $1.key }.map { device, containers -> Finding in
-            let addresses = containers.map(\.address).sorted().map(\.description)
-            let gateway = facts.addresses.first { $0.device == device && $0.block.contains(containers[0].address) }
-            var cure = restartingRuntime(of: containers, facts)
-            if let gateway {
-                cure = .run(
-                    restoring(device, with: "ip route replace \(gateway.block) dev \(device.asShellWord)", facts),
-                    note: "and remove any other bridge with this subnet")
+        return facts.evidence(of: Detectors.containersCut).map { cut in
+            switch cut {
+            case .unrouted(let device, let addresses): finding(unrouted: addresses, on: device, facts)
+            case .lostGateway(let gateway):
+                Finding(
+                    .containersCut, subject: gateway.bridge,
+                    what: "\(gateway.bridge) lacks \(gateway.address), the IPv6 gateway of its containers",
+                    why: "A bridge loses it when it goes down. Over IPv6 nobody reaches them, and they reach nobody.",
+                    cure: .run("\(command(adding: gateway))"))
             }
-            return Finding(
-                .containersCut, subject: device,
-                what: "no route leads to the containers on \(device): \(addresses.listed(4))",
-                why: "Their bridge or its route is gone, or another bridge has the same subnet. Nobody reaches them.",
-                cure: cure)
         }
+    }
+
+    private static func finding(unrouted addresses: [IPv4Address], on device: String, _ facts: Facts) -> Finding {
+        let gateway = facts.addresses.first { $0.device == device && addresses.contains(where: $0.block.contains) }
+        var cure = restartingRuntime(of: addresses, facts)
+        if let gateway {
+            cure = .run(
+                restoring(device, with: "ip route replace \(gateway.block) dev \(device.asShellWord)", facts),
+                note: "and remove any other bridge with this subnet")
+        }
+        return Finding(
+            .containersCut, subject: device,
+            what: "no route leads to the containers on \(device): \(addresses.map(\.description).listed(4))",
+            why: "Their bridge or its route is gone, or another bridge has the same subnet. Nobody reaches them.",
+            cure: cure)
     }
 
     /// The cure for containers that were taken off their bridge, as NetworkManager does when it is turned off. A new
     /// container would join the bridge, but only the runtime's start gives that its address back.
-    private static func restartingRuntime(of containers: [AttachedAddress], _ facts: Facts) -> Cure {
-        let names = facts.dockerContainers.filter { docker in containers.contains { docker.has(.v4($0.address)) } }
+    private static func restartingRuntime(of addresses: [IPv4Address], _ facts: Facts) -> Cure {
+        let names = facts.dockerContainers.filter { docker in addresses.contains { docker.has(.v4($0)) } }
             .map(\.name.asShellWord)
         guard !names.isEmpty else {
             return .byHand("restart the container runtime, which sets up the bridge, and then these containers")
@@ -156,34 +169,21 @@ enum BridgeChecks {
             note: "this stops Docker's other containers too")
     }
 
-    /// Bridges that have lost only their IPv6 address. The cures above restore it too.
-    static func lostGateways(_ facts: Facts) -> [Finding] {
-        guard facts.cutContainers.isEmpty, facts.carriesPackets else { return [] }
-        let unrouted = Set(facts.unroutedContainers.map(\.device))
-        return facts.lostGateways.filter { !unrouted.contains($0.bridge) }.map { gateway in
-            Finding(
-                .containersCut, subject: gateway.bridge,
-                what: "\(gateway.bridge) lacks \(gateway.address), the IPv6 gateway of its containers",
-                why: "A bridge loses it when it goes down. Over IPv6 nobody reaches them, and they reach nobody.",
-                cure: .run("\(command(adding: gateway))"))
-        }
-    }
-
     /// Sets a bridge up, runs the command for IPv4, and restores IPv6.
     private static func restoring(_ bridge: String, with command: String, _ facts: Facts) -> Wording {
-        let ipv6 = facts.lostGateways.filter { $0.bridge == bridge }.map(Self.command(adding:))
+        let ipv6 = facts.machine.lostGateways.filter { $0.bridge == bridge }.map(Self.command(adding:))
         let commands = ["ip link set \(bridge.asShellWord) up", command] + ipv6
         return "\(commands.joined(separator: " && "))"
     }
 
-    private static func command(adding gateway: LostGateway) -> String {
+    private static func command(adding gateway: MachineFacts.LostGateway) -> String {
         "ip address replace \(gateway.address) dev \(gateway.bridge.asShellWord) nodad"
     }
 
     /// Containers of a former subnet whose bridge has moved on, as it does when CNI starts the next container.
     static func stranded(_ facts: Facts) -> [Finding] {
-        let traces = (facts.addresses + facts.routes).filter { $0.containers > 0 }
-        let untraced = facts.strandedContainers.filter { container in
+        let traces = (facts.addresses + OverlapChecks.foreignRoutes(facts).map(\.place)).filter { $0.containers > 0 }
+        let untraced = facts.evidence(of: Detectors.containersStale).filter { container in
             !traces.contains { $0.device == container.device && $0.block.contains(container.address) }
         }
         return Dictionary(grouping: untraced, by: \.device).sorted { $0.key < $1.key }.map { device, containers in
@@ -250,19 +250,37 @@ enum OverlapChecks {
     private static let why = "The more specific route wins: packets for containers go to the wrong machine."
     private static let move = "move one of them: another network there, or a cluster of another --network"
 
+    static func detours(_ facts: Facts) -> [Finding] {
+        let away = "leads packets for this machine's own containers away"
+        let why = "The machine does not reach its own containers."
+        return facts.evidence(of: Detectors.hiddenSubnet).compactMap { detour in
+            switch detour {
+            case .route(let route):
+                return Finding(
+                    .hiddenSubnet, subject: route.block.description, what: "the route \(route.text) \(away)", why: why,
+                    cure: .run("ip route del \(route.text)"))
+            case .routingRule:
+                // While feltd runs, the checks that send packets find the rule, and name it.
+                guard !facts.isRunning, let network = facts.network else { return nil }
+                return Finding(
+                    .hiddenSubnet, what: "a routing rule \(away)", why: why,
+                    cure: .run("ip rule add pref 1 to \(network) lookup main"))
+            }
+        }
+    }
+
+    /// Leaves out the kernel's routes for addresses, since `addresses` examines those.
+    fileprivate static func foreignRoutes(_ facts: Facts) -> [MachineFacts.Route] {
+        facts.machine.routes.filter { !$0.isOfAddress }
+    }
+
     static func routes(_ facts: Facts) -> [Finding] {
         guard let network = facts.network else { return [] }
-        return facts.routes.filter { $0.leadsAway || isForeign($0.block, network, facts) }.map { route in
-            guard !route.leadsAway else {
-                return Finding(
-                    .hiddenSubnet, subject: route.block.description,
-                    what: "the route \(route.text) leads packets for this machine's own containers away",
-                    why: "The machine does not reach its own containers.", cure: .run("ip route del \(route.text)"))
-            }
-            if let left = leftContainers(route, facts) { return left }
-            let hidesPeer = facts.leases.contains { !$0.isSelf && $0.subnet.overlaps(route.block) }
+        let toPeers = Set(facts.evidence(of: Detectors.overlapRoute))
+        return foreignRoutes(facts).filter { isForeign($0.block, network, facts) }.map { route in
+            if let left = leftContainers(route.place, facts) { return left }
             return Finding(
-                hidesPeer ? .overlapRoute : .overlapUnused, subject: route.block.description,
+                toPeers.contains(route) ? .overlapRoute : .overlapUnused, subject: route.block.description,
                 what: "the route \(route.text) lies in the cluster's network \(network)", why: why,
                 cure: .run("ip route del \(route.text)", note: "or \(move)"))
         }
@@ -387,6 +405,12 @@ enum OverlapChecks {
     /// one, such as that of a VPN, is harmless: the routes to the nodes' subnets are more specific.
     private static func isForeign(_ block: IPv4Block, _ network: IPv4Block, _ facts: Facts) -> Bool {
         network.contains(block) && facts.ownSubnet?.contains(block) != true
+    }
+}
+
+extension MachineFacts.Route {
+    fileprivate var place: Facts.Foreign {
+        Facts.Foreign(block: block, device: device, text: text, containers: isOfContainer ? 1 : 0)
     }
 }
 

@@ -3,9 +3,8 @@ internal import ControlAPI
 /// Why a machine with --metered costs more than it should.
 enum MeteredChecks {
     static func contact(_ facts: Facts) -> Finding? {
-        guard let uplink = facts.status?.uplink, let obstacle = uplink.obstacle, facts.members.count > 1 else {
-            return nil
-        }
+        guard let uplink = facts.status?.uplink, let obstacle = facts.evidence(of: Detectors.notSparing).first
+        else { return nil }
         let cure: Cure =
             switch obstacle {
             case .noWireGuard: .run("\(.up) --backend wireguard", note: "on all machines, with Linux 5.6 or later")

@@ -7,13 +7,13 @@ enum NameChecks {
         guard let names = facts.names else { return nil }
         let why = "Containers on this machine cannot find others by name. Addresses and other DNS names still work."
         let restart: Wording = "\(.systemctl) restart \(names.instance.nameServerUnit)"
-        if let problem = names.dnsmasqProblem {
+        if let problem = facts.evidence(of: Detectors.namesNoDnsmasq).first {
             return Finding(
                 .namesNoDnsmasq, what: problem, why: why,
                 cure: facts.packages.install(.dnsmasq, then: restart).noting(
                     "\(Requirement.dnsmasq.oldest) or later; or give feltd --no-names"))
         }
-        if let problem = names.status.diversionProblem {
+        if let problem = facts.evidence(of: Detectors.namesNotDiverted).first {
             let cure =
                 names.status.missingModule.map {
                     Cure.run("modprobe \($0.asShellWord)", note: "or install a kernel that has it")
@@ -23,28 +23,25 @@ enum NameChecks {
                 .namesNotDiverted, what: "queries for \(names.status.suffix) cannot be diverted: \(problem)",
                 why: why, cure: cure.noting("or give feltd --no-names"))
         }
-        guard let (name, failure) = names.unresolved else { return nil }
-        return switch failure {
-        case .unanswered:
-            Finding(
+        if let name = facts.evidence(of: Detectors.namesUnanswered).first {
+            return Finding(
                 .namesUnanswered, subject: name, what: "dnsmasq does not answer for \(name)", why: why,
                 cure: .run(restart, note: "without systemd: \(.leasectl) names serve"))
-        case .noRoute:
-            Finding(
-                .namesNoNameserver, subject: name,
-                what: "there is no route to any server in /etc/resolv.conf, so no query for \(name) is sent", why: why,
-                cure: .run("echo nameserver 127.0.0.1 >>/etc/resolv.conf", note: "it must be among the first three"))
-        case .notDiverted:
-            Finding(
-                .namesNotDiverted, subject: name, what: "a query for \(name) does not reach dnsmasq", why: why,
-                cure: .run(
-                    "nft list ruleset",
-                    note: """
-                        begin each chain that drops the query or its answer with: meta l4proto udp ct status dnat \
-                        ct reply proto-src \(names.status.port) accept
-                        """)
-            )
         }
+        if let name = facts.evidence(of: Detectors.namesNoNameserver).first {
+            return Finding(
+                .namesNoNameserver, subject: name,
+                what: "there is no route to any server in /etc/resolv.conf, so no query for \(name) is sent", why: why)
+        }
+        guard let (name, failure) = names.unresolved, failure == .notDiverted else { return nil }
+        return Finding(
+            .namesNotDiverted, subject: name, what: "a query for \(name) does not reach dnsmasq", why: why,
+            cure: .run(
+                "nft list ruleset",
+                note: """
+                    begin each chain that drops the query or its answer with: meta l4proto udp ct status dnat \
+                    ct reply proto-src \(names.status.port) accept
+                    """))
     }
 
     static func droppedQueries(_ facts: Facts) -> [Finding] {
@@ -59,7 +56,7 @@ enum NameChecks {
 
     static func publishing(_ facts: Facts) -> [Finding] {
         guard let names = facts.names else { return [] }
-        let watchers = names.deadWatchers.map { runtime in
+        let watchers = facts.evidence(of: Detectors.namesWatcherDown).map { runtime in
             Finding(
                 .namesWatcherDown, subject: runtime, what: "nothing publishes the names of \(runtime)'s containers",
                 why: "New containers get no name, and stopped ones keep theirs.",
@@ -67,10 +64,12 @@ enum NameChecks {
                     "systemctl enable --now \(names.instance.nameWatcherUnit(runtime))",
                     note: "without systemd: \(.leasectl) names watch \(runtime)"))
         }
-        let skipped = names.status.problems.prefix(1).map { problem in
-            Finding(
-                names.status.skippedProblem, what: problem, why: "These names do not resolve. The others do.",
-                cure: .run("\(.leasectl) names >/dev/null", note: "correct the lines that it lists"))
+        let skipped = [Detectors.namesSkipped, Detectors.names].compactMap { detector in
+            facts.evidence(of: detector).first.map { reason in
+                Finding(
+                    detector.problem, what: reason, why: "These names do not resolve. The others do.",
+                    cure: .run("\(.leasectl) names >/dev/null", note: "correct the lines that it lists"))
+            }
         }
         let shared = names.machines.filter { $0.value.count > 1 }.sorted { $0.key < $1.key }.map { label, machines in
             Finding(

@@ -47,25 +47,21 @@ enum DaemonChecks {
     static func outside(_ facts: Facts) -> Finding? {
         guard let status = facts.status else { return nil }
         let why = "The other machines exchange no packets with this one."
-        if let refusal = status.access?.refusal {
+        if let refusal = facts.evidence(of: Detectors.refused).first {
             return Finding(.refused, what: refusal, why: why, cure: status.access?.cure)
         }
-        switch status.state {
-        case .departed:
-            return Finding(
-                .departed, what: "this machine has left the cluster (leasectl leave)", why: why)
-        case .banned:
-            let identity = "\(Files.parent(of: facts.store.path))/identity".asShellWord
-            let join =
-                facts.instance == .unnamed ? "the cluster, \(joining)" : "the cluster, start feltd with a new token"
-            return Finding(
-                .banned, subject: status.node, what: "this node is banned from the cluster",
-                why: "\(why) \(facts.mention("\(.leasectl) events")) names the node that banned it.",
-                cure: .run(
-                    "\(.systemctl) stop \(.unit) && mv \(identity) \(identity).banned",
-                    note: "only if the ban was a mistake; then, to join \(join)"))
-        default: return nil
+        if facts.has(Detectors.departed) {
+            return Finding(.departed, what: "this machine has left the cluster (leasectl leave)", why: why)
         }
+        guard facts.has(Detectors.banned) else { return nil }
+        let identity = "\(Files.parent(of: facts.store.path))/identity".asShellWord
+        let join = facts.instance == .unnamed ? "the cluster, \(joining)" : "the cluster, start feltd with a new token"
+        return Finding(
+            .banned, subject: status.node, what: "this node is banned from the cluster",
+            why: "\(why) \(facts.mention("\(.leasectl) events")) names the node that banned it.",
+            cure: .run(
+                "\(.systemctl) stop \(.unit) && mv \(identity) \(identity).banned",
+                note: "only if the ban was a mistake; then, to join \(join)"))
     }
 
     /// What feltd reports, in case no check has found anything.
@@ -78,7 +74,8 @@ enum DaemonChecks {
     }
 
     static func notReady(_ facts: Facts) -> Finding? {
-        guard let status = facts.status, !status.ready else { return nil }
+        // A kernel that merely lags is left to `reported`, which has seen it twice.
+        guard facts.has(Detectors.notReady), let status = facts.status, !status.ready else { return nil }
         let why = "Until then, containers here cannot reach other machines."
         let what =
             switch (status.state, status.lease) {
@@ -87,14 +84,15 @@ enum DaemonChecks {
             case (_, nil): "feltd has no subnet yet"
             case (_, let lease?): "feltd has yet to set up the routes and the firewall for \(lease)"
             }
-        return Finding(
-            status.ownProblems.contains(.noSubnet) ? .noSubnet : .notReady, what: what, why: why, cure: .readLog)
+        return Finding(facts.has(Detectors.noSubnet) ? .noSubnet : .notReady, what: what, why: why, cure: .readLog)
     }
 
     static func settings(_ facts: Facts) -> [Finding] {
         let notes = (facts.status?.settingWarnings ?? []).filter { $0.subject != .ipv6 }
         // feltd may be down, or the file may have changed since it started.
-        let lines = facts.environmentProblems.filter { problem in !notes.contains { $0.subject.rawValue == problem.place } }
+        let lines = facts.environmentProblems.filter { problem in
+            !notes.contains { $0.subject.rawValue == problem.place }
+        }
         let restart: Wording = facts.hasNeverJoined ? "" : ", then run: \(.restart)"
         let unreported = lines.map { line in
             Finding(
@@ -130,8 +128,7 @@ enum DaemonChecks {
 
     /// The causes for which no member hears this node, although the network is in order.
     static func separated(_ facts: Facts) -> Finding? {
-        guard let status = facts.status, let access = status.access else { return nil }
-        if let rival = access.rival {
+        if let rival = facts.evidence(of: Detectors.split).first {
             return Finding(
                 .split, subject: rival, what: "\(rival) follows another admin: access was enabled twice",
                 why: "The machines of the two admins have different keys, and ignore each other.",
@@ -139,7 +136,7 @@ enum DaemonChecks {
                     "\(.leasectl) invite",
                     note: "paste such a line on each of the other admin's machines; or invite these machines there"))
         }
-        guard access.admin == nil, access.refusal == nil else { return nil }
+        guard facts.has(Detectors.accessWaiting) else { return nil }
         return Finding(
             .accessWaiting, what: "this node has not received the list of members (the roster)",
             why: "No member is on or within reach, or they do not know the key in its key file."
@@ -159,7 +156,8 @@ enum DaemonChecks {
             let replacing = predecessor.map { " --replace \($0.nodeID.short)" } ?? ""
             return Finding(
                 .machineWaiting, subject: "\(machine.nodeID)",
-                what: "a refused machine at \(machine.address?.description ?? "?") calls itself \(quoted(machine.node))\(claim)",
+                what:
+                    "a refused machine at \(machine.address?.description ?? "?") calls itself \(quoted(machine.node))\(claim)",
                 why:
                     "It is no member (\(knock.reason)). It may be a machine of yours on a new disk or board, or a thief's.",
                 cure: .run(
@@ -187,7 +185,7 @@ enum DaemonChecks {
     }
 
     static func undoneRemovals(_ facts: Facts) -> [Finding] {
-        (facts.status?.access?.restored ?? []).map { node in
+        facts.evidence(of: Detectors.trustsRemoved).map { node in
             let name = facts.members.first { $0.nodeID == node }?.node ?? "\(node)"
             return Finding(
                 .trustsRemoved, subject: name, what: "\(name) was removed, but a recovery has listed it again",
@@ -200,7 +198,7 @@ enum DaemonChecks {
     }
 
     static func unenforced(_ facts: Facts) -> Finding? {
-        facts.status?.dataplane.failures.first { $0.subject == .access }.map { note in
+        facts.evidence(of: Detectors.unenforced).first.map { note in
             Finding(
                 .unenforced, what: note.message,
                 why: "A machine that cannot tell allowed packets from forbidden ones accepts neither.",
@@ -220,7 +218,7 @@ enum DaemonChecks {
     }
 
     static func refused(_ facts: Facts) -> [Finding] {
-        (facts.status?.dataplane.failures ?? []).filter { $0.subject != .access }.map { note in
+        facts.evidence(of: Detectors.dataplane).map { note in
             if [.firewall, .filter].contains(note.subject) {
                 return Finding(
                     .dataplane, subject: "\(note.subject)", what: "the firewall: \(note.message)",
@@ -300,8 +298,6 @@ enum MachineChecks {
 
 /// The database.
 enum StoreChecks {
-    /// Bytes. A transaction and its log need less.
-    private static let minFree: UInt64 = 1 << 20
     /// Transactions a second. An idle cluster writes none.
     private static let maxWrites = 2.0
     private static let fewestWrites: UInt64 = 5
@@ -334,22 +330,19 @@ enum StoreChecks {
     static func unwritable(_ facts: Facts) -> Finding? {
         let store = facts.store
         let folder = Files.parent(of: store.path).asShellWord
-        let what: String
-        if let problem = store.daemonProblem {
-            what = problem
-        } else if store.isReadOnly {
-            what = "the file system of \(store.path) is read-only"
-        } else if let free = store.freeBytes, free < minFree {
-            what = "the file system of \(store.path) has \(free) bytes left"
-        } else {
-            return nil
-        }
+        guard let fault = facts.evidence(of: Detectors.store).first else { return nil }
+        let what =
+            switch fault {
+            case .writeFailed(let problem): problem
+            case .readOnly: "the file system of \(store.path) is read-only"
+            case .nearlyFull(let free): "the file system of \(store.path) has \(free) bytes left"
+            }
         let clean = facts.packages.clean.map { "; \($0)" } ?? ""
         return Finding(
             .store, subject: store.path, what: what,
             why: "A new lease is not used before it is on disk; a restart loses changes that were not written.",
             cure: .run(
-                store.isReadOnly
+                facts.machine.isDiskReadOnly
                     ? "mount -o remount,rw \"$(findmnt -no TARGET -T \(folder))\""
                     : "df -h \(folder); journalctl --vacuum-size=50M\(clean)"))
     }

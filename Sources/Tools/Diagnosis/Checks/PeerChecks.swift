@@ -102,7 +102,10 @@ enum PeerChecks {
 
     /// This machine has lost the address at which the others reach it.
     static func ownAddress(_ facts: Facts) -> Finding? {
-        guard let address = facts.lostAddress, let interface = facts.underlay?.name else { return nil }
+        guard let lost = facts.evidence(of: Detectors.addressLost).first, let interface = facts.underlay?.name else {
+            return nil
+        }
+        let address = "\(lost)" + (facts.underlayPrefixLength.map { "/\($0)" } ?? "")
         return Finding(
             .addressLost, subject: interface, what: "\(interface) has lost the address \(address)",
             why: "This machine reaches no other one, and neither do its containers.",
@@ -112,7 +115,7 @@ enum PeerChecks {
     /// No machine beyond the LAN is heard. Some answer pings, and none of them shows that a datagram has arrived.
     static func udp(_ facts: Facts) -> Finding? {
         guard facts.isRunning, !facts.drops.contains(where: { $0.traffic == .gossip }) else { return nil }
-        guard !facts.hearsBeyondLAN, facts.status?.incompatiblePeers == nil else { return nil }
+        guard !facts.hearsBeyondLAN, !facts.has(Detectors.gossipVersion) else { return nil }
         let remote = (facts.paths + facts.seedPaths).filter(\.mayLackUDP)
         let pinged = remote.filter { $0.answers && !$0.isLossy }
         guard let first = pinged.first, !remote.contains(where: { $0.gossip == .closed || $0.refusesDatagrams })
@@ -136,7 +139,8 @@ enum PeerChecks {
         let silent = facts.paths.filter { $0.isExpected && !$0.isLive && !$0.answers && $0.gossip != .closed }
             .filter { !$0.isIndirect || facts.isRunning && $0.answersTunnel != true }
             .filter { !$0.isLossy && !($0.isIndirect && lacksUDP) && !facts.dropsGossip(of: $0) && !$0.rejectsPings }
-        if let path = silent.first(where: { !$0.isRouted }) {
+        let unrouted = facts.evidence(of: Detectors.routeMissing)
+        if let path = silent.first(where: { unrouted.contains($0.address) }) {
             return [
                 Finding(
                     .routeMissing, subject: path.node,
@@ -182,10 +186,10 @@ enum PeerChecks {
         // Nobody knows who is alive while our own daemon is down.
         guard facts.isRunning else { return [] }
         let advice = PathAdvice(facts)
-        let incompatible = facts.status?.incompatiblePeers?.map(\.address) ?? []
+        let incompatible = facts.evidence(of: Detectors.gossipVersion).map(\.address)
         let isDropped = facts.drops.contains { $0.traffic == .gossip }
         // A machine that should have stayed removed has a finding of its own.
-        let restored = facts.status?.access?.restored ?? []
+        let restored = facts.evidence(of: Detectors.trustsRemoved)
         let findings = facts.paths.filter { $0.isExpected && !restored.contains($0.nodeID) }.compactMap {
             path -> Finding? in
             let isDroppedHere = !path.isLive && facts.dropsGossip(of: path)
@@ -396,7 +400,7 @@ enum FirewallChecks {
 
     /// Neither a firewall rule nor a setting with a finding of its own explains the loss.
     static func lost(_ facts: Facts) -> [Finding] {
-        let isExplained = facts.forwards == false || facts.reversePath.values.contains(1)
+        let isExplained = facts.machine.forwards == false || facts.reversePath.values.contains(1)
         guard !isExplained, let subnet = facts.ownSubnet else { return [] }
         let unexplained = facts.lost.subtracting(facts.drops.map(\.traffic))
         let network = facts.network ?? subnet

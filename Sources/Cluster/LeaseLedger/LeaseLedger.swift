@@ -248,7 +248,7 @@ package struct LeaseLedger: Sendable {
     package func lastHeard(_ nodeID: NodeID) -> ClusterTime? { presence.lastHeard(nodeID) }
 
     /// For how long no node has heard this one, as far as the cluster has run. Nil while it is live.
-    package func absence(of nodeID: NodeID, at now: Instant) -> Duration? {
+    package func silence(of nodeID: NodeID, at now: Instant) -> Duration? {
         guard !isLive(nodeID), let lastHeard = presence.lastHeard(nodeID) else { return nil }
         return max(clock.time(at: now) - lastHeard, .zero)
     }

@@ -61,7 +61,7 @@ struct Processes {
     /// What a peer answers about an absent owner.
     func answer(of number: UInt32, about owner: NodeID) -> AbsenceAnswer {
         let peer = all[Int(number)]
-        let report: AbsenceReport = peer.ledger.absence(of: owner, at: peer.now)
+        let report = peer.ledger.absence(of: owner, at: peer.now)
         return AbsenceAnswer(
             voter: peer.identity, owner: cast.index(of: owner), span: peer.span(since: report.lastHeard),
             voters: report.voters)

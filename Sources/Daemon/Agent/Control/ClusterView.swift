@@ -163,7 +163,7 @@ struct ClusterView: Sendable {
             info.path = paths.path(to: record.nodeID)
             if record.record.role != .member { info.role = NodeState(rawValue: "\(record.record.role)") }
             // Only the ledger knows of a node that went down before this instance started.
-            let silence = member?.silence(at: now) ?? gossip.ledger?.absence(of: record.nodeID, at: now)
+            let silence = member?.silence(at: now) ?? gossip.ledger?.silence(of: record.nodeID, at: now)
             info.lastSeenSeconds = isSelf ? 0 : silence?.inSeconds
             info.machineAddress = gossip.machineAddress(of: record.nodeID)
             info.sshAddress = paths.sshAddress(of: record.nodeID)

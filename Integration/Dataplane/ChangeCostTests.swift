@@ -165,8 +165,10 @@ extension Integration {
             try admin.must("allow", "all", "all", "--remove", "--wait", "--timeout", "50s")
             // One check writes the table of allow rules, and up to two follow the notifications of that.
             let reload = Cost(processes: 6, rulesetDumps: 65, routingDumps: 45, datagrams: 100)
+            // A join takes a fourth check if the admin lists the newcomer after the others have ended.
+            let join = Cost(processes: 6, rulesetDumps: 85, routingDumps: 50, datagrams: 100)
             try await cluster.expectCosts(
-                within: [.join: reload, .newAddress: reload, .suspicion: liveness, .comeback: liveness]
+                within: [.join: join, .newAddress: reload, .suspicion: liveness, .comeback: liveness]
             ) { try admin.changeRoster("invite", "--wait").token }
         }
     }

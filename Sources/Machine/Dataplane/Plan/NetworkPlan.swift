@@ -70,6 +70,13 @@ package struct NetworkPlan: Hashable, Sendable {
         package var endsMTU: UInt32 { min(widestMTU, peerMTU ?? .max) }
         /// The largest packet of a container, in bytes.
         package var mtu: UInt32 { min(endsMTU, measuredMTU ?? .max) }
+
+        /// Applies the limits that all paths to a peer share. Both are sizes of packets on the underlay.
+        fileprivate mutating func narrow(toLink link: UInt32?, measured: UInt32?) {
+            let overhead = overhead
+            peerMTU = link.map { max($0, DataplaneConfiguration.minMTU + overhead) - overhead }
+            measuredMTU = measured.map { max($0, overhead) - overhead }
+        }
     }
 
     package let configuration: DataplaneConfiguration
@@ -151,13 +158,12 @@ package struct NetworkPlan: Hashable, Sendable {
             if obstacle == nil { choosePath(of: &peer, lease, among: &usable, evidence) }
             if case .success(var path) = peer.path {
                 holders[lease.subnet.base] = lease.nodeID
-                path.peerMTU = lease.linkMTU.map { [overhead = path.overhead] in
-                    max($0, DataplaneConfiguration.minMTU + overhead) - overhead
-                }
-                path.measuredMTU = input.routeMTUs[lease.subnet]
+                let measured = input.routeMTUs[lease.subnet].map { $0 + path.overhead }
+                path.narrow(toLink: lease.linkMTU, measured: measured)
                 peer.path = .success(path)
                 if lease.ipv6 != nil, peer.path(for: .v6) == nil {
                     peer.detour = detour(to: lease, among: &usable, evidence)
+                    peer.detour?.narrow(toLink: lease.linkMTU, measured: measured)
                 }
             } else {
                 peer.standby = []
@@ -186,7 +192,9 @@ package struct NetworkPlan: Hashable, Sendable {
     package func peers(in scope: PeerScope) -> [Peer] { scope.nodes.map(peers.only) ?? peers }
 
     private mutating func summarisePeers() {
-        hasNarrowPaths = peers.contains { (try? $0.path.get().mtu) ?? mtu < mtu }
+        hasNarrowPaths = peers.contains { peer in
+            IPFamily.allCases.compactMap(peer.path(for:)).contains { $0.mtu < mtu }
+        }
         ipv6Trial = ingress.ownPrefixes[.v6].flatMap { subnet in
             peers.contains { $0.ipv6Trial != nil } ? IPv6Trial(in: subnet) : nil
         }

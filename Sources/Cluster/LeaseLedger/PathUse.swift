@@ -1,11 +1,13 @@
 /// What containers do with a peer's path, as far as feltd has seen.
 package enum PathActivity: Hashable, Sendable {
-    /// Neither of the others.
+    /// None of the others.
     case ordinary
     /// A packet has woken the path while it was idle, and packets have arrived ever since.
     case woken
     /// The path passes NAT and works. For minutes no container has used it, and nothing about it has changed.
     case quiet
+    /// The peer is down, and for minutes nothing has arrived through its tunnel either.
+    case unanswered
 }
 
 /// How a peer's path is used.
@@ -20,6 +22,8 @@ package enum PathUse: Hashable, Sendable {
     case active
     /// It crosses a metered uplink, and no container uses it. It leads through the metered node's contact.
     case idle
+    /// Neither the peer's feltd nor its tunnel answers.
+    case dead
 
     /// - Parameter isOnDemand: whether the path crosses a metered uplink, and both nodes can let it be idle.
     package init(_ activity: PathActivity, isOnDemand: Bool, isResting: Bool = false) {
@@ -28,7 +32,7 @@ package enum PathUse: Hashable, Sendable {
         } else if activity == .quiet {
             self = isResting ? .resting : .quiet
         } else {
-            self = .steady
+            self = activity == .unanswered ? .dead : .steady
         }
     }
 
@@ -67,6 +71,9 @@ package enum PathUse: Hashable, Sendable {
             policy = PathUse.active.policy
             policy.isKeptUp = false
             policy.permittedPaths = .lan
+        case .dead:
+            // Each keepalive starts a series of about 20 handshakes. A peer that returns calls by itself.
+            policy.tunnelKeepalive = 1_800
         }
         return policy
     }
@@ -90,6 +97,8 @@ package struct PathPolicy: Sendable {
 
     /// Whether the path gets keepalives, checks and searches beyond the LAN.
     package var isKeptUp = true
+    /// Seconds between WireGuard's keepalives, where it sends any. Nil for the usual interval.
+    package var tunnelKeepalive: UInt16?
     /// Whether the failure detector skips the peer's turn, and takes the word of its guardians.
     package var isLeftToGuardians = false
     /// Whether a proof ends unless the failure detector's pings renew it.

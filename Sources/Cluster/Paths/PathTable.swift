@@ -523,6 +523,7 @@ package struct PathTable: Sendable {
             // The status changes, because the age of its proof no longer counts.
             return noteMinorChange(of: node)
         }
+        if previous.policy.tunnelKeepalive != policy(for: node).tunnelKeepalive { effects.append(.changed(node)) }
         if previous.activity == .quiet { endQuiet(of: node, previous, now) }
         if previous.activity == .woken || activity == .woken { updateMeteredPath(of: node, after: previous, now) }
     }

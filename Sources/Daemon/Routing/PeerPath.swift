@@ -58,6 +58,12 @@ struct PeerPath {
         return isLive && route?.isEncrypted == true && status?.rank != .lan && !hasLinkProof
     }
 
+    /// Whether WireGuard keeps calling a peer that is down. Its counters show whether only the peer's feltd is stopped.
+    var callsAbsentPeer: Bool {
+        let canEncrypt = own.wireGuard != nil && peer.wireGuard != nil
+        return canEncrypt && own.isBehindNAT && !isLive && !isOnDemand
+    }
+
     private var isShared: Bool { own.sharesPort && peer.sharesPort }
 
     /// The member that passes the packets on.
@@ -99,7 +105,11 @@ struct PeerPath {
     }
 
     /// From this, the plan derives both where the peer's packets go and which of them may come in.
-    var evidence: PeerEvidence { PeerEvidence(path: tunnelEnd, isLive: isLive, hasLinkProof: hasLinkProof) }
+    var evidence: PeerEvidence {
+        var evidence = PeerEvidence(path: tunnelEnd, isLive: isLive, hasLinkProof: hasLinkProof)
+        evidence.keepalive = use.policy.tunnelKeepalive
+        return evidence
+    }
 
     /// Nil unless the peer's address lies in this machine's private LAN.
     var linkCandidate: LinkProofs.Candidate? {

@@ -740,7 +740,7 @@ package struct Routing: Sendable {
         let neighbours = paths.compactMapValues { $0.laneTarget(in: plan) }
         feedLanes(.targets(neighbours, initial: plan.configuration.firstPlainRouteState, among: scope), moment)
         let targets = paths.compactMapValues { $0.probeTarget(in: plan, uplink: address) }
-        var watched = paths.mapValues { TrafficWatch.Target(use: $0.use) }
+        var watched = paths.mapValues { TrafficWatch.Target(use: $0.use, isDown: $0.callsAbsentPeer) }
         for (node, target) in targets where paths[node]?.mayBeQuiet == true {
             watched[node]?.probeAddress = target.endpoint.address
         }

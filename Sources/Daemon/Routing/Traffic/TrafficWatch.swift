@@ -7,12 +7,15 @@ internal import LeaseLedger
 /// A path through NAT becomes quiet when it has been unused and unchanged for three minutes, and any packet or change
 /// ends that. A path on demand is woken by its first packet, which passes through feltd. Later ones do not, so their
 /// end shows only in the counters. While containers use a path of either kind, a `Flow` looks for signs of trouble.
+/// The path to a peer that is down is dead once nothing has arrived for the same three minutes.
 struct TrafficWatch: Sendable {
     /// What the watch is told of a path.
     struct Target {
         var use = PathUse.steady
         /// Where the peer is probed. Nil unless its path may become quiet.
         var probeAddress: AnyIPAddress?
+        /// Whether the peer is down, and gets WireGuard's keepalives.
+        var isDown = false
     }
 
     enum Effect: Equatable {
@@ -35,8 +38,11 @@ struct TrafficWatch: Sendable {
         var idle: (since: Instant, received: UInt64?)?
         /// Nil unless containers use the path.
         var flow: Flow?
+        /// What had arrived at the last reading, and since when that has not grown. Nil unless the peer is down.
+        var absence: (received: UInt64?, since: Instant)?
 
-        var isWatched: Bool { isOnDemand || filter != nil || flow != nil }
+        var needsReadings: Bool { filter != nil || absence != nil }
+        var isWatched: Bool { isOnDemand || needsReadings || flow != nil }
 
         /// Whether packets may pass the idle path without passing through feltd. The kernel may still have the direct
         /// endpoint, after a restart or because the peer has sent from there. That ends when the peer's path is idle too.
@@ -73,7 +79,7 @@ struct TrafficWatch: Sendable {
         owners = owners.filter { !scope.contains($0.value) }
         owners.merge(
             targets.compactMap { node, target in target.probeAddress.map { ($0, node) } }, uniquingKeysWith: min)
-        if peers.values.contains(where: { $0.filter != nil }) { nextDeadline = nextDeadline ?? now }
+        if peers.values.contains(where: \.needsReadings) { nextDeadline = nextDeadline ?? now }
         return takeEffects()
     }
 
@@ -98,7 +104,7 @@ struct TrafficWatch: Sendable {
 
     mutating func advance(_ now: Instant) -> [Effect] {
         var interval = peers.values.compactMap { $0.flow?.readInterval(at: now) }.min()
-        if interval == nil, peers.values.contains(where: { $0.filter != nil || $0.mayBypassRelay(now) }) {
+        if interval == nil, peers.values.contains(where: { $0.needsReadings || $0.mayBypassRelay(now) }) {
             interval = Self.readInterval
         }
         nextDeadline = interval.map { now + $0 }
@@ -121,6 +127,7 @@ struct TrafficWatch: Sendable {
         for node in nodes(where: { $0.flow == nil && $0.mayBypassRelay(now) }) {
             if let counters = countersOf(node) { readIdle(node, received: counters.received, now) }
         }
+        for node in nodes(where: { $0.absence != nil }) { readAbsent(node, received: countersOf(node)?.received, now) }
         for node in nodes(where: { $0.flow != nil }) {
             readFlow(of: node, countersOf(node) ?? TrafficCounters(), roundTrip(node), isHeld: isHeld(node), now)
         }
@@ -140,7 +147,9 @@ struct TrafficWatch: Sendable {
 
     private mutating func update(_ node: NodeID, to target: Target, _ now: Instant) {
         if target.probeAddress == nil { endQuiet(of: node, now) }
+        if !target.isDown, peers[node]?.activity == .unanswered { setActivity(.ordinary, of: node) }
         var peer = peers[node] ?? Peer()
+        peer.absence = target.isDown ? peer.absence ?? (received: nil, since: now) : nil
         peer.isOnDemand = target.use.policy.isOnDemand
         if target.probeAddress == nil {
             peer.filter = nil
@@ -201,6 +210,17 @@ struct TrafficWatch: Sendable {
             wake(node, now)
         } else {
             peers[node]?.idle?.received = received
+        }
+    }
+
+    private mutating func readAbsent(_ node: NodeID, received: UInt64?, _ now: Instant) {
+        guard let peer = peers[node], let absence = peer.absence else { return }
+        peers[node]?.absence?.received = received
+        if let received, let previous = absence.received, received > previous {
+            peers[node]?.absence?.since = now
+            if peer.activity == .unanswered { setActivity(.ordinary, of: node) }
+        } else if peer.activity == .ordinary, now - absence.since >= Self.unusedTime {
+            setActivity(.unanswered, of: node)
         }
     }
 

@@ -21,6 +21,8 @@ package struct NetworkPlan: Hashable, Sendable {
 
         /// The tunnel for IPv6 beside a plain route whose link carries only IPv4.
         var detour: Path?
+        /// See `PeerEvidence`.
+        var keepalive: UInt16?
 
         /// Whether both nodes have --backend auto, and share a link.
         package var isOnSameLink: Bool { pairing == .sameLink }
@@ -155,6 +157,7 @@ package struct NetworkPlan: Hashable, Sendable {
             var peer = Peer(
                 nodeID: lease.nodeID, subnet: lease.subnet, prefixes: lease.prefixes, pairing: lease.pairing,
                 path: .failure(obstacle ?? unserved(lease)))
+            peer.keepalive = lease.keepalive
             if obstacle == nil { choosePath(of: &peer, lease, among: &usable, evidence) }
             if case .success(var path) = peer.path {
                 holders[lease.subnet.base] = lease.nodeID

@@ -80,6 +80,7 @@ package struct PlanInput: Hashable, Sendable {
         var lease = PeerLease(
             nodeID: peer.nodeID, subnet: subnet, publicIP: peer.address(seenFrom: underlay), offers: peer.tunnels,
             path: found.path, isLive: found.isLive)
+        lease.keepalive = found.keepalive
         if peer.provesPaths { lease.plainRoute = plainRoute }
         if configuration.hasIPv6, peer.hasIPv6 {
             lease.ipv6 = configuration.ipv6Pool?.subnet(beside: subnet).map {
@@ -184,6 +185,8 @@ package struct PeerLease: Hashable, Sendable {
     package var path: ProvenPath?
     /// Whether the node is alive, as far as known. Of two nodes with one MAC address, the live one gets the packets.
     package var isLive: Bool
+    /// See `PeerEvidence`.
+    var keepalive: UInt16?
     /// Nil unless the containers of both nodes have IPv6.
     var ipv6: IPv6?
     /// Nil if probes have shown nothing.
@@ -250,6 +253,8 @@ package struct PeerEvidence: Hashable, Sendable {
     package var isLive: Bool
     /// Whether the peer is the machine that has its address on this machine's link.
     package var hasLinkProof: Bool
+    /// Seconds between the tunnel's keepalives, if it needs any. Nil for the usual interval.
+    package var keepalive: UInt16?
 
     package init(path: ProvenPath? = nil, isLive: Bool = true, hasLinkProof: Bool = false) {
         self.path = path

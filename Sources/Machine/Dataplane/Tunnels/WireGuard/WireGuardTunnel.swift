@@ -68,11 +68,12 @@ struct WireGuardTunnel: Tunnel {
             let needsNone = path.isKeptOpen && (options.isAttended || path.address?.isLoopback == true)
             let idleInterval = needsNone ? 0 : options.keepalive
             // The kernel starts a handshake as soon as a peer gets a keepalive.
+            let usualInterval = pending == nil ? idleInterval : Self.handshakeInterval
+            let needsKeepalives = standby == nil && usualInterval > 0
             let added = WireGuardPeer(
                 publicKey: offer.publicKey,
                 endpoint: path.address.map { Endpoint(address: $0, port: path.port ?? offer.port) },
-                keepalive: standby != nil ? 0 : pending == nil ? idleInterval : Self.handshakeInterval, subnets: []
-            )
+                keepalive: needsKeepalives ? peer.keepalive ?? usualInterval : 0, subnets: [])
             peers[offer.publicKey, default: added].subnets.formUnion(peer.prefixes)
             if path.isProven { state.provenKeys.insert(offer.publicKey) }
         }

@@ -655,7 +655,7 @@ struct FailureDetector: Sendable {
         guard let due = nextProbe, due <= now else { return }
         nextProbe = order.members.isEmpty ? nil : now + scaled(timing.probeInterval)
         guard probes.count < Self.maxProbes, let target = order.nextMember(using: &random) else { return }
-        if !guardians.spares(members[target]) { _ = beginProbe(of: target, now) }
+        if members[target]?.isLeftToGuardians != true { _ = beginProbe(of: target, now) }
     }
 
     /// - Returns: false if the member is being probed already, or too many others are.

@@ -3,14 +3,13 @@ internal import LeaseLedger
 /// Decides who is probed in place of the members that the failure detector skips, because their paths are quiet.
 ///
 /// A node behind NAT has up to three *guardians*, the first of its fixed helpers that run this release. It probes them in
-/// turn, and each of them probes it when it has missed its turn. All other members take their word.
+/// turn, and each of them probes it when it has missed its turn. All other members take their word. Without a
+/// guardian, the skipped members themselves get these turns.
 struct Guardians: Sendable {
     typealias Members = OverlayDictionary<NodeID, Member>
 
     private let nodeID: NodeID
     private var isBehindNAT = false
-    /// As of the last turn. Without a guardian, a node behind NAT probes all members.
-    private var hasGuardian = false
     private var turn = 0
     private var turnedAt = Instant.zero
     private var isHurried = false
@@ -28,13 +27,7 @@ struct Guardians: Sendable {
     init(nodeID: NodeID) { self.nodeID = nodeID }
 
     /// Whether this node is behind NAT, and leaves some members to their guardians.
-    func isGuarded(_ members: Members) -> Bool { isBehindNAT && hasGuardian && leavesAny(of: members) }
-
-    /// Whether the member's turn is skipped.
-    func spares(_ member: Member?) -> Bool {
-        let probesAll = isBehindNAT && !hasGuardian
-        return member?.isLeftToGuardians == true && !probesAll
-    }
+    func isGuarded(_ members: Members) -> Bool { isBehindNAT && leavesAny(of: members) }
 
     private func leavesAny(of members: Members) -> Bool { members.all.values.contains(where: \.isLeftToGuardians) }
 
@@ -65,7 +58,7 @@ struct Guardians: Sendable {
     mutating func advance(_ members: Members, live: [NodeID], _ now: Instant) -> [NodeID] {
         guard let due = nextDeadline, due <= now else { return [] }
         let candidates = live.filter { members[$0]?.canGuard == true }
-        if isBehindNAT { return takeTurn(members, candidates, now) }
+        if isBehindNAT { return takeTurn(members, candidates, among: live, now) }
         let hasWards = members.all.values.contains(where: \.needsGuardians)
         nextDeadline = hasWards ? now + Self.reviewInterval : nil
         let longestSilence = Self.turnInterval * min(Self.count, candidates.count + 1) + Self.grace
@@ -78,13 +71,15 @@ struct Guardians: Sendable {
 
     mutating func noteProbe(of node: NodeID, _ now: Instant) { probedAt[node] = now }
 
-    private mutating func takeTurn(_ members: Members, _ candidates: [NodeID], _ now: Instant) -> [NodeID] {
+    private mutating func takeTurn(_ members: Members, _ candidates: [NodeID], among live: [NodeID], _ now: Instant)
+        -> [NodeID]
+    {
         defer { isHurried = false }
         nextDeadline = leavesAny(of: members) ? now + Self.turnInterval : nil
         let ranked = candidates.map { (rank: FailureDetector.rank(of: $0, asHelperOf: nodeID), node: $0) }
-        let guardians = ranked.sorted { $0.rank < $1.rank }.prefix(Self.count).map(\.node)
-        hasGuardian = !guardians.isEmpty
-        guard isGuarded(members) else { return [] }
+        var guardians = ranked.sorted { $0.rank < $1.rank }.prefix(Self.count).map(\.node)
+        if guardians.isEmpty { guardians = live.filter { members[$0]?.isLeftToGuardians == true }.sorted() }
+        guard isGuarded(members), !guardians.isEmpty else { return [] }
         turn = (turn + 1) % guardians.count
         turnedAt = now
         let wasHeard = members[guardians[turn]]?.lastHeard.map { now - $0 < Self.turnInterval / 2 } ?? false

@@ -145,6 +145,7 @@ struct GossipParts: ~Copyable, Sendable {
         case .datagrams(let batch): receive(batch, now)
         case .portUnreachable(let endpoint): feedDetector(.portUnreachable(endpoint), now)
         case .beacon(let beacon, let source): if isRunning { feedPaths(.beacon(beacon, from: source), now) }
+        case .answeredAtSparePort(let node, let source): feedPaths(.answeredAtSparePort(node, from: source), now)
         case .seeds(let endpoints):
             carryOut(joiner.resolved(endpoints, detector, hasStarted: isRunning, now, using: &random), now)
         case .ledger(let input): feedLedger(input, now)
@@ -431,7 +432,9 @@ struct GossipParts: ~Copyable, Sendable {
                 send([ping], to: destination, piggyback: false)
             case .ask(let member, let peer, let relayed, let number):
                 carryOut([.send(.path(to: peer, relayed: relayed), number: number, to: member)], now)
-            case .keepalive(let endpoint, let beacon): effects.append(.keepalive(to: endpoint, beacon))
+            case .pingFromSparePort(let target, let endpoint): pingFromSparePort(target, at: endpoint)
+            case .keepalive(let endpoint, let beacon):
+                if endpoint != paths.silencedEndpoint { effects.append(.keepalive(to: endpoint, beacon)) }
             case .failed(let node):
                 feedDetector(.unanswered(node), now)
                 metered.needContact(now)
@@ -1114,7 +1117,7 @@ struct GossipParts: ~Copyable, Sendable {
     }
 
     private mutating func emit(_ plaintext: [UInt8], to endpoint: Endpoint) {
-        guard access?.isOutside != true else { return }
+        guard access?.isOutside != true, endpoint != paths.silencedEndpoint else { return }
         writer.countSent(plaintext)
         effects.append(.send(plaintext, to: endpoint))
     }
@@ -1126,13 +1129,25 @@ struct GossipParts: ~Copyable, Sendable {
     }
 
     private mutating func sendAtDoor(_ message: DoorMessage, to endpoint: Endpoint) {
-        var body = ByteWriter()
-        GossipMessage.door(message).append(to: &body)
-        guard
-            let plaintext = writer.encode(body, to: Destination(endpoint), incarnation: incarnation, time: clusterTime)
-        else { return }
-        writer.countSent(plaintext)
+        guard endpoint != paths.silencedEndpoint, let plaintext = encodeAlone(.door(message), to: endpoint) else {
+            return
+        }
         effects.append(.sendAtDoor(plaintext, to: endpoint))
+    }
+
+    private mutating func pingFromSparePort(_ node: NodeID, at endpoint: Endpoint) {
+        let ping = GossipMessage.ping(sequence: 0, target: node, tableHash: tableHash)
+        guard access?.isOutside != true, let plaintext = encodeAlone(ping, to: endpoint) else { return }
+        effects.append(.sendFromSparePort(plaintext, to: node, at: endpoint))
+    }
+
+    /// A datagram with this message and no other. It counts as sent.
+    private mutating func encodeAlone(_ message: GossipMessage, to endpoint: Endpoint) -> [UInt8]? {
+        var body = ByteWriter()
+        message.append(to: &body)
+        let plaintext = writer.encode(body, to: Destination(endpoint), incarnation: incarnation, time: clusterTime)
+        if let plaintext { writer.countSent(plaintext) }
+        return plaintext
     }
 
     private var tableHash: UInt64 { ledger?.table.hash.whole ?? 0 }

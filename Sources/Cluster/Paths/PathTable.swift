@@ -38,6 +38,8 @@ package struct PathTable: Sendable {
         case beacon(Beacon, from: Endpoint)
         /// The peer has answered a ping.
         case acknowledged(sequence: UInt32, by: NodeID, from: Destination)
+        /// The peer has answered `Effect.pingFromSparePort`.
+        case answeredAtSparePort(NodeID, from: Endpoint)
         /// A member answers `Effect.ask`.
         case answered(Endpoint, number: UInt64, by: NodeID)
         /// `isSeed`: the operator has named the source.
@@ -58,6 +60,7 @@ package struct PathTable: Sendable {
     package enum Effect: Equatable {
         case send(PathMessage, to: Destination)
         case ping(NodeID, sequence: UInt32, to: Destination)
+        case pingFromSparePort(NodeID, to: Endpoint)
         /// Ask a member where it sees a peer, or at which port it relays the packets for that peer.
         case ask(NodeID, about: NodeID, relayed: Bool, number: UInt64)
         case keepalive(Endpoint, Beacon? = nil)
@@ -88,6 +91,7 @@ package struct PathTable: Sendable {
     private var lastMinorChanges: [NodeID: UInt64] = [:]
     private var restOffers = RestOffers()
     private var keepalives: Keepalives
+    private var renewal = FlowRenewal()
     private var challenges = Challenges()
     private var pings = SentPings()
     /// When this process last stalled. The answers to earlier questions say nothing about the round trip.
@@ -144,6 +148,8 @@ package struct PathTable: Sendable {
         case .beacon(let beacon, let source):
             if let node = keepalives.sender(of: beacon) { heardBeacon(of: node, at: source, now) }
         case .acknowledged(let sequence, let node, let source): acknowledged(sequence, by: node, from: source, now)
+        case .answeredAtSparePort(let node, let endpoint):
+            renewal.noteAnswerAtSparePort(from: FlowRenewal.Target(node: node, endpoint: endpoint), now)
         case .answered(let endpoint, let number, let node): answered(endpoint, number: number, by: node, now)
         case .message(let message, let node, let source, let isSeed):
             receive(message, by: node, from: source, isSeed: isSeed, now)
@@ -175,6 +181,7 @@ package struct PathTable: Sendable {
         for (node, check) in checks.due(now) { advance(check, of: node, now) }
         if let due = nextSearch, due <= now { advanceSearches(now) }
         if let due = nextReconnect, due <= now { reconnect(now) }
+        if let due = renewal.nextDeadline, due <= now { renewFlows(now) }
         if let due = keepalives.nextDeadline, due <= now {
             effects += keepalives.sendRound(to: peers, findings, surroundings, now)
             offerRests(now)
@@ -183,8 +190,8 @@ package struct PathTable: Sendable {
 
     /// The latest time for the next `handle(.tick)`. Nil if only another input can change anything.
     package var nextDeadline: Instant? {
-        [checks.earliestDeadline, nextSearch, keepalives.nextDeadline, nextReconnect, nextReview].lazy.compactMap { $0 }
-            .min()
+        [checks.earliestDeadline, nextSearch, keepalives.nextDeadline, nextReconnect, nextReview, renewal.nextDeadline]
+            .lazy.compactMap { $0 }.min()
     }
 
     /// Removes all state of a peer. The paths through it are lost.
@@ -249,6 +256,9 @@ package struct PathTable: Sendable {
         return roundTrip.through(contact.roundTrip)
     }
 
+    /// The endpoint to which nothing may be sent now. See `FlowRenewal`.
+    package var silencedEndpoint: Endpoint? { renewal.silenced?.endpoint }
+
     package func policy(for node: NodeID) -> PathPolicy { peers[node]?.policy ?? PathUse.steady.policy }
 
     package func works(_ node: NodeID) -> Bool { peers[node]?.works == true }
@@ -292,7 +302,8 @@ package struct PathTable: Sendable {
             path: peer.path, rank: rank, evidence: evidence, lastDirect: peer.lastDirect, seenAs: found?.seenAs,
             isTranslated: rank == .translated || rank != .lan && isSeenElsewhere,
             fallback: carriesPackets(peer) ? nil : found?.relayPort ?? found?.reported.first,
-            detour: peer.avoids(peer.path) ? peer.detour : nil, use: peer.use)
+            detour: peer.avoids(peer.path) ? peer.detour : nil, use: peer.use,
+            isSilenced: renewal.silenced?.node == node)
     }
 
     /// Whether the failure detector should have renewed the proof. It pings each peer at least once in two rounds, one
@@ -405,6 +416,7 @@ package struct PathTable: Sendable {
         if record.contact != nil { keepalives.start(at: now) }
         guard record.isBehindNAT else { return }
         keepalives.start(at: now)
+        renewal.noteDoubt(now)
         nextReconnect = nextReconnect ?? now + Self.reconnectInterval
     }
 
@@ -627,7 +639,9 @@ package struct PathTable: Sendable {
         guard !peer.isLost else { return }
         effects.append(.changed(node))
         loseRelay(node, now)
-        if surroundings.isBehindNAT { nextReconnect = nextReconnect ?? now + Self.reconnectInterval }
+        guard surroundings.isBehindNAT else { return }
+        nextReconnect = nextReconnect ?? now + Self.reconnectInterval
+        renewal.noteDoubt(now)
     }
 
     private mutating func loseRelay(_ relay: NodeID, _ now: Instant) {
@@ -687,6 +701,7 @@ package struct PathTable: Sendable {
             search(for: node, now)
         }
         guard path.endpoint != nil else { return loseRelay(node, now) }
+        if !isOnLAN(path, to: peer) { carryOut(renewal.noteContact(), now) }
         // Restarts the searches that lack a relay, because this peer may be one.
         guard relays.add(node), previous.isLost || relays.reached.count <= Self.relaysPerRound else { return }
         for (other, waiting) in searches where waiting.round == 0 && peers[other]?.needsRelay == true {
@@ -1001,14 +1016,34 @@ package struct PathTable: Sendable {
     /// No peer can tell a node behind NAT that its uplink is back. So while it reaches no peer beyond its LAN, it keeps
     /// trying a few, above all those with a public address.
     private mutating func reconnect(_ now: Instant) {
-        let isConnected = relays.reached.contains { node in
-            peers[node].map { rank(of: $0.path, to: $0) != .lan } == true
-        }
-        let lost = isConnected ? [:] : peers.all.filter { !$0.value.works && !hasMeteredEnd($0.value) }
+        let lost = reachesBeyondLAN ? [:] : peers.all.filter { !$0.value.works && !hasMeteredEnd($0.value) }
         let missing = lost.keys.sorted().shuffled(using: &random)
         nextReconnect = missing.isEmpty ? nil : now + Self.reconnectInterval
         let open = missing.filter { peers[$0]?.published.isBehindNAT == false }.prefix(2)
         let others = missing.filter { !open.contains($0) && peers[$0]?.lastDirect != nil }.prefix(3 - open.count)
         for node in open + others { contact(node, now) }
+    }
+
+    private var reachesBeyondLAN: Bool {
+        relays.reached.contains { node in peers[node].map { !isOnLAN($0.path, to: $0) } == true }
+    }
+
+    private mutating func renewFlows(_ now: Instant) {
+        guard !reachesBeyondLAN else { return carryOut(renewal.noteContact(), now) }
+        let publicPeers = peers.all.filter { !$0.value.published.isBehindNAT }.keys.sorted()
+        let targets = publicPeers.compactMap { node in
+            directEndpoint(of: node).map { FlowRenewal.Target(node: node, endpoint: $0) }
+        }
+        carryOut(renewal.advance(among: targets, now), now)
+    }
+
+    private mutating func carryOut(_ wanted: [FlowRenewal.Effect], _ now: Instant) {
+        for effect in wanted {
+            switch effect {
+            case .pingFromSparePort(let target): effects.append(.pingFromSparePort(target.node, to: target.endpoint))
+            case .probe(let target): probe(target.node, on: .direct(target.endpoint), now)
+            case .changed(let node): effects.append(.changed(node))
+            }
+        }
     }
 }

@@ -937,7 +937,8 @@ extension GossipEffect {
     /// effect cannot be forgotten.
     fileprivate var concernedPeers: PeerScope? {
         switch self {
-        case .send, .sendAtDoor, .keepalive, .resolveSeeds, .requested, .requestEnded, .documentsChanged, .keyRing:
+        case .send, .sendAtDoor, .sendFromSparePort, .keepalive, .resolveSeeds, .requested, .requestEnded,
+            .documentsChanged, .keyRing:
             nil
         case .pathChanged(let node), .event(.liveness(let node, _)): PeerScope([node])
         case .peersChanged(let nodes): PeerScope(Set(nodes))

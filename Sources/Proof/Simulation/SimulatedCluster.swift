@@ -165,6 +165,8 @@ package struct SimulatedCluster {
         switch effect {
         case .send(let bytes, let destination): send(bytes, key: keys(of: index).first, from: index, to: destination)
         case .sendAtDoor(let bytes, let destination): send(bytes, key: nil, from: index, to: destination)
+        // No router of this simulation spoils a flow.
+        case .sendFromSparePort(let bytes, _, _): nodes[index].bytesSent += Self.packetOverhead + bytes.count
         case .saveAccess(let state): queue.add(.savedAccess(index, run: nodes[index].run, state), at: now + commitTime)
         case .keepalive(let destination, let beacon):
             // It costs bytes on the wire, but hardly any work, so it does not count as a datagram.

@@ -257,6 +257,10 @@ extension Daemon {
         case .send, .ownersChanged, .documentsChanged: break
         case .sendAtDoor(let plaintext, let endpoint):
             context.transport.send(plaintext, to: endpoint, key: keyKeeper.state?.sealingID)
+        case .sendFromSparePort(let plaintext, let node, let endpoint):
+            context.transport.sendFromSparePort(plaintext, to: endpoint) { [weak self] in
+                await self?.feedGossip(.answeredAtSparePort(node, from: endpoint))
+            }
         case .saveAccess(let state): save(state)
         case .rosterChanged(let previous): rosterChanged(from: previous)
         case .refused(let reason, let endpoint): refused(reason, by: endpoint)

@@ -1,6 +1,7 @@
 internal import Addressing
 internal import ControlAPI
 internal import DataPath
+internal import Glibc
 internal import Gossip
 internal import LeaseLedger
 internal import Logging
@@ -59,6 +60,27 @@ final class Transport: Sendable {
         let sealed = sealer.seal(plaintext, with: key)
         countOnUplink(sealed.count, for: GossipMessage.purpose(of: plaintext), at: endpoint.address)
         sendAsIs(sealed, to: endpoint)
+    }
+
+    /// Sends from a new socket, which waits five seconds for an answer on a thread of its own.
+    func sendFromSparePort(_ plaintext: [UInt8], to endpoint: Endpoint, answered: @escaping @Sendable () async -> Void) {
+        let sealed = sealer.withLock { $0 }.seal(plaintext, with: nil)
+        countOnUplink(sealed.count, for: .paths, at: endpoint.address)
+        Threads.start { [self] in
+            let number = Socket.open(endpoint.address.family == .v4 ? AF_INET : AF_INET6, SOCK_DGRAM)
+            guard number >= 0 else { return }
+            defer { close(number) }
+            var waited = pollfd(fd: number, events: Int16(POLLIN), revents: 0)
+            guard SocketAddress(endpoint).withPointer({ connect(number, $0, $1) }) == 0,
+                write(number, sealed, sealed.count) > 0, poll(&waited, 1, 5_000) > 0
+            else { return }
+            var bytes = [UInt8](repeating: 0, count: 2_048)
+            let count = recv(number, &bytes, bytes.count, Int32(MSG_DONTWAIT))
+            guard count > 0, open(ReceivedDatagram(bytes: Array(bytes[..<count]), source: endpoint)) != nil else {
+                return
+            }
+            Task { await answered() }
+        }
     }
 
     func sendKeepalive(_ beacon: Beacon?, to endpoint: Endpoint) {

@@ -53,6 +53,13 @@ package struct Gossip: Sendable {
         guard let table = ledger?.table else { return false }
         return !CheckIns.Situation(of: nodeID, table, storage.parts.detector, storage.parts.paths).candidates.isEmpty
     }
+    /// The address at which peers reach this node unasked, if no member publishes a public address. Otherwise nil.
+    package func unpublishedAddress(at now: Instant) -> AnyIPAddress? {
+        guard storage.parts.joiner.isCalledUnasked(at: now), let ledger, ledger.own.isBehindNAT else { return nil }
+        let records = ledger.table.all.map(\.record).filter { $0.role != .departed }
+        let hasPublicMember = records.contains { !$0.isBehindNAT && !$0.endpoint.address.isPrivate }
+        return hasPublicMember ? nil : observedEndpoints.first?.address
+    }
     /// The multicast with which this node looks for members that it misses. It tells them its present addresses. Nodes
     /// that do not know this one ignore it, so two clusters with one key stay apart.
     package var rollCall: [GossipMessage] { storage.parts.ownRecord.map { [.announcement, $0] } ?? [] }

@@ -694,6 +694,7 @@ struct GossipParts: ~Copyable, Sendable {
     ) {
         switch message {
         case .joinRequest(let offer, _):
+            if source.forwarding == nil { joiner.noteJoinRequest(from: source.endpoint, by: members[sender], now) }
             agree(on: offer, from: sender, at: source, now)
             send(
                 [.welcome(joiner.offer, tableHash: tableHash), ownRecord].compactMap(\.self), to: source,

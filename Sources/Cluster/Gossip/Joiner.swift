@@ -82,6 +82,13 @@ struct Joiner: Sendable {
     /// The peer that has sent a welcome before its record arrived.
     private var welcomedBy: NodeID?
 
+    /// When a machine beyond the LAN last asked to join at an address that its operator gave it.
+    private var calledAt: Instant?
+
+    /// Such machines repeat their request after `seedAnswered`.
+    private static let callLifetime = Duration.seconds(600)
+    /// A member that has just started or returned sends join requests on the paths that it had.
+    private static let settlingTime = Duration.seconds(30)
     /// From a welcome until the table of a small cluster is read.
     private static let roundTripsForTable = 6
     /// How long a seed gets no join request after a live member has answered for it.
@@ -220,6 +227,18 @@ struct Joiner: Sendable {
     }
 
     // MARK: Being found
+
+    /// - Parameter member: nil if the sender is unknown.
+    mutating func noteJoinRequest(from source: Endpoint, by member: Member?, _ now: Instant) {
+        guard !source.address.isPrivate, !source.address.isLoopback else { return }
+        if let member {
+            guard member.liveness == .alive, member.hasAnswered, now - member.since >= Self.settlingTime else { return }
+        }
+        calledAt = now
+    }
+
+    /// Whether machines beyond the LAN reach this node before it has written to them.
+    func isCalledUnasked(at now: Instant) -> Bool { calledAt.map { now - $0 < Self.callLifetime } ?? false }
 
     /// Decides between the offers of two nodes. Settings in use win; otherwise those with more explicitly chosen
     /// values, then those of the lower nodeID.

@@ -163,6 +163,8 @@ package struct StatusInfo: Codable, Hashable, Sendable {
     package var access: AccessStatus?
     /// True if the node has a new identity or subnet, of which none of its peers has heard.
     package var alone: Bool?
+    /// The address at which other sites call this machine, if it lacks --public-ip and no member is public.
+    package var unpublishedAddress: AnyIPAddress?
     /// Nil from an older daemon.
     package var uplink: UplinkInfo?
     /// Nil without guests.

@@ -35,7 +35,7 @@ package enum Diagnosis {
         DaemonChecks.settings,
         one(ManagerChecks.udev), one(ManagerChecks.networkd), one(ManagerChecks.networkdRoutes),
         one(ManagerChecks.networkManager), one(ManagerChecks.dhcpcd),
-        one(PeerChecks.ownAddress), PeerChecks.loss, PeerChecks.unreachable, PeerChecks.gossip, PeerChecks.stopped,
+        one(PeerChecks.ownAddress), one(PeerChecks.publicAddress), PeerChecks.loss, PeerChecks.unreachable, PeerChecks.gossip, PeerChecks.stopped,
         PeerChecks.vxlan, PeerChecks.wireGuard, PeerChecks.oneWay, PeerChecks.failed, PeerChecks.testPackets,
         PeerChecks.pathMTU,
         one(NameChecks.answers), NameChecks.droppedQueries, NameChecks.publishing, ContainerChecks.resolvers,

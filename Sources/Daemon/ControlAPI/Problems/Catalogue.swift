@@ -202,6 +202,9 @@ extension Problem {
     package static let noPath = Problem(
         "no-path", .report(7, .failure), "has no path to some machines", cure: .byHand("as feltd says for that path"),
         causes: [.unenforced, .addressLost, .overlapRoute], findingID: "path-none")
+    package static let publicIPMissing = Problem(
+        "public-ip-missing", .report(47, .warning), "is called by other sites, but lacks --public-ip",
+        cure: .byHand("give it `--public-ip`, with the address or name at which they call it"))
     package static let pathNAT = Problem(
         "path-nat", .form(of: .noPath), "is behind NAT, or its peer is, which VXLAN and plain routes cannot pass",
         cure: .byHand("`--backend wireguard` on all machines"), causes: [.unenforced])
@@ -421,7 +424,7 @@ extension Problem {
         .overlapAddress,
         .rpFilter,
         .mtuDevice, .forwardDrop, .ruleSkipped, .forwardLost, .checksumErrors, .ipv6Unusable, .ipv6Forward, .ipv6Bridge,
-        .ipv6AcceptRA, .ipv6ForwardDrop, .ipv6Lost, .noPath, .pathNAT, .pathDiverted, .peerSkipped, .vxlanBlocked,
+        .ipv6AcceptRA, .ipv6ForwardDrop, .ipv6Lost, .noPath, .publicIPMissing, .pathNAT, .pathDiverted, .peerSkipped, .vxlanBlocked,
         .vxlanClosed, .wireGuardBlocked, .wireGuardClosed, .wireGuardSilent, .oneWay, .testPacketLost, .packetLoss,
         .mtuPath, .down, .unanswered, .daemonDown, .peerDaemonDown, .gossipBlocked, .udpBlocked, .containersStale,
         .containersCut, .containerRoute, .containerRPFilter, .containerDNS, .containerNameShadowed, .networkMissing,

@@ -49,7 +49,7 @@ package enum Detectors {
         banned, departed, refused, alone, trustsRemoved, store, unenforced, dataplane, noSubnet, notReady, forwarding,
         ipv6Unusable, addressLost, routeMissing, conntrackFull, containersStale, overlapRoute, hiddenSubnet,
         guestAddressTaken, containersCut, ipv6Forward, ipv6Bridge, namesWatcherDown, namesNoDnsmasq, namesUnanswered,
-        namesNoNameserver, seedsSilent, forwardDrop, ruleSkipped, noPath, accessWaiting, split, gossipVersion,
+        namesNoNameserver, seedsSilent, forwardDrop, ruleSkipped, noPath, publicIPMissing, accessWaiting, split, gossipVersion,
         notSparing, overBudget,
         guestsUnserved, guestSuspended, clientOutdated, deviceMoved, deviceUnforwarded, deviceSilent, namesNotDiverted,
         namesSkipped, names,
@@ -66,6 +66,7 @@ package enum Detectors {
     package static let accessWaiting = Detector(.accessWaiting, if: lacksRoster)
     package static let gossipVersion = Detector(.gossipVersion, all: { $0.status?.incompatiblePeers })
     package static let seedsSilent = Detector(.seedsSilent, all: silentSeeds)
+    package static let publicIPMissing = Detector(.publicIPMissing, one: { $0.status?.unpublishedAddress })
     package static let noSubnet = Detector(.noSubnet, if: waitsForSubnet)
     package static let notReady = Detector(.notReady, if: isUnready)
 

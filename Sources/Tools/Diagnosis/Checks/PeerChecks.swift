@@ -173,6 +173,15 @@ enum PeerChecks {
         }
     }
 
+    static func publicAddress(_ facts: Facts) -> Finding? {
+        facts.evidence(of: Detectors.publicIPMissing).first.map { address in
+            Finding(
+                .publicIPMissing, what: "other sites call this machine at \(address), which it does not publish",
+                why: "It counts as a machine behind NAT. So tokens do not lead here, and idle sites use more data.",
+                cure: .run("\(.up) --public-ip \(address)", note: "or give a DNS name that follows the address"))
+        }
+    }
+
     /// How to give up a machine, which cannot be undone. Nil unless feltd has missed it for days.
     private static func farewell(to path: PingResults, _ facts: Facts) -> String? {
         guard let seconds = path.heardSeconds, seconds >= longAbsence else { return nil }

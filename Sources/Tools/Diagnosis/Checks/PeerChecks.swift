@@ -151,6 +151,7 @@ enum PeerChecks {
                         note: "restart the service that configures \(facts.underlay?.name ?? "the network")"))
             ]
         }
+        if let finding = unfound(among: silent, facts) { return [finding] }
         let renumbering = facts.forwardedAddress.map {
             " If this site's public address is no longer \($0), the others cannot find it: "
                 + facts.mention("\(.up) --public-ip NAME") + " follows dynamic DNS."
@@ -171,6 +172,24 @@ enum PeerChecks {
                     address, run here: \(.up) --join ADDRESS
                     """))
         }
+    }
+
+    /// All sites at once are more likely to have lost this machine than to be off. Only they can call.
+    private static func unfound(among silent: [PingResults], _ facts: Facts) -> Finding? {
+        guard let address = facts.ownAddress, !address.isPrivate, !facts.site.isBehindNAT, !facts.hearsBeyondLAN,
+            silent.count > 1, silent.allSatisfy({ $0.host == nil })
+        else { return nil }
+        return Finding(
+            .down, subject: silent[0].node,
+            what: "no machine behind NAT calls this one at \(address): \(silent.map(\.node).listed(4))",
+            why:
+                "This machine cannot call them, and they know only the address that it had when they last heard it. "
+                + "Either that has changed, or a firewall before it drops their packets, or all of them are off.",
+            cure: .byHand(
+                """
+                if the address is new, take the previous one back until they have called, and then run here: \
+                \(.up) --public-ip NAME; or run on each of them: feltd up --join \(address)
+                """))
     }
 
     static func publicAddress(_ facts: Facts) -> Finding? {

@@ -1,0 +1,76 @@
+internal import Addressing
+internal import Agent
+internal import ControlAPI
+internal import Inspection
+internal import POSIX
+
+/// The systemd unit of the package.
+enum SystemdService {
+    private static let unit = "feltd.service"
+
+    static var isInstalled: Bool {
+        guard Files.exists("/run/systemd/system") else { return false }
+        // `cat` fails if a drop-in was deleted since the last reload.
+        return (try? run("systemctl", "cat", unit)) != nil
+            || (try? run("systemctl", "show", "--property", "LoadState", "--value", unit)) == "loaded"
+    }
+
+    /// Whether the service runs, or starts at boot.
+    static var isInUse: Bool {
+        ["is-active", "is-enabled"].contains { (try? run("systemctl", $0, "--quiet", unit)) != nil }
+    }
+
+    static var isActive: Bool { (try? run("systemctl", "is-active", "--quiet", unit)) != nil }
+
+    /// Makes the service start at each boot.
+    static func enable() throws(StartFailure) { try run("systemctl", "enable", "--quiet", unit) }
+
+    /// Starts the service with its present settings, now and at each boot. Returns while it starts.
+    static func restart() throws(StartFailure) {
+        // A package manager has done the first two already; an unpacked archive has not.
+        try run("systemd-sysusers", "felt.conf")
+        try run("systemctl", "daemon-reload")
+        try enable()
+        // `restart --no-block` would leave the previous process running for a moment, and it would answer.
+        try run("systemctl", "stop", unit)
+        try run("systemctl", "start", "--no-block", unit)
+    }
+
+    /// Starts the units for containers' names. The network works without them, and doctor reports their faults.
+    /// - Parameter anew: whether dnsmasq's settings have changed.
+    static func startNames(_ settings: FeltdConfiguration, anew: Bool) {
+        guard isInstalled else { return }
+        _ = try? run("systemctl", anew ? "restart" : "start", "--no-block", settings.instance.nameServerUnit)
+        guard settings.hasNames else { return }
+        // Removing the package disables the watchers, and leaves the runtime's network.
+        let made = MadeNetwork(beside: settings.stateDirectory + "/felt.db")
+        for runtime in [settings.cniConfiguration == nil ? nil : "cni", made?.runtime].compactMap(\.self) {
+            _ = try? run("systemctl", "enable", "--now", "--no-block", settings.instance.nameWatcherUnit(runtime))
+        }
+    }
+
+    /// Stops a service whose settings were refused, which systemd would otherwise start again, also at the next boot.
+    static func disable() throws(StartFailure) { try run("systemctl", "disable", "--now", "--quiet", unit) }
+
+    /// Why the service has ended. Nil if it has not.
+    static func failure() -> String? {
+        let state = try? run("systemctl", "show", "--property", "SubState", "--value", unit)
+        guard ["failed", "auto-restart"].contains(state) else { return nil }
+        let log = try? run(
+            "journalctl", "--identifier", "feltd", "--lines", "1", "--output", "cat", "--priority", "err")
+        return log.flatMap { $0.isEmpty ? nil : String($0.trimmingPrefix("feltd: ")) }
+            ?? "\(unit) has failed: see journalctl -u feltd"
+    }
+
+    @discardableResult private static func run(_ command: String...) throws(StartFailure) -> String {
+        let (end, output): (ChildProcess.End, String)
+        do { (end, output) = try ChildProcess.run(command, limit: .seconds(30)) } catch {
+            throw StartFailure("\(command[0]) does not start: \(error.reason)")
+        }
+        let text = output.split(separator: "\n").last.map(String.init) ?? ""
+        guard end == .exited(status: 0) else {
+            throw StartFailure("`\(command.joined(separator: " "))` failed: \(text)")
+        }
+        return text
+    }
+}

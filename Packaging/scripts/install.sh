@@ -31,6 +31,7 @@ file Packaging/systemd/felt-subnet.path /usr/lib/systemd/system/felt-subnet.path
 file Packaging/systemd/felt-names@.service /usr/lib/systemd/system/felt-names@.service
 file Packaging/systemd/felt-dns.service /usr/lib/systemd/system/felt-dns.service
 file Packaging/systemd/felt-dns.service /usr/lib/systemd/system/felt-dns@.service
+file Packaging/systemd/80-felt.preset /usr/lib/systemd/system-preset/80-felt.preset
 # A Wants= in feltd.service would also apply to its copy, feltd@.service.
 mkdir -p "$root/usr/lib/systemd/system/feltd.service.wants"
 ln -sf ../felt-dns.service ../felt-subnet.path "$root/usr/lib/systemd/system/feltd.service.wants/"

@@ -33,7 +33,8 @@ struct ConfigurationFile {
     }
 
     /// The settings of a file whose keys are the flags' names. Templates write null, "" or [] for one that is not set.
-    func settings() throws(ConfigurationError) -> [Setting: NamedValue] {
+    /// - Parameter unset: the settings that count as missing, whatever the file says.
+    func settings(without unset: Set<Setting> = []) throws(ConfigurationError) -> [Setting: NamedValue] {
         var settings: [Setting: NamedValue] = [:]
         for member in members {
             let input = "\(quoted(member.key)) in \(shownPath(path))"
@@ -42,10 +43,16 @@ struct ConfigurationFile {
                 throw ConfigurationError(input, "unknown key; \(guess ?? "the keys are the flags of feltd --help")")
             }
             guard row.setting != .config else { throw ConfigurationError(input, "cannot be set in a file; remove it") }
-            if [.null, .string(""), .array([])].contains(member.value) { continue }
+            if member.value.isUnset || unset.contains(row.setting) { continue }
             settings[row.setting] = NamedValue(input: input, values: try member.value.texts(for: row.kind, input))
         }
         return settings
+    }
+
+    /// The place of a setting that the file names without a value. Nil if it has one, or is missing.
+    func emptyPlace(of setting: Setting) -> String? {
+        let isEmpty = members.contains { $0.key == setting.rawValue && $0.value.isUnset }
+        return isEmpty ? "\(quoted(setting.rawValue)) in \(shownPath(path))" : nil
     }
 
     /// The settings of flannel's net-conf.json, and a sentence for each key that has no effect. Unlike in flannel, an
@@ -66,6 +73,8 @@ struct ConfigurationFile {
 }
 
 extension JSONValue {
+    fileprivate var isUnset: Bool { [.null, .string(""), .array([])].contains(self) }
+
     /// The value as it would appear on the command line.
     fileprivate func texts(for kind: Setting.Kind, _ input: String) throws(ConfigurationError) -> [String] {
         switch (kind, self) {

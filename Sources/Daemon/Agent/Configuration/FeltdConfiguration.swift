@@ -51,6 +51,8 @@ package struct FeltdConfiguration: Equatable, Sendable {
     package var joins: [JoinTarget] = []
     package var joinTimeout = Duration.seconds(3)
     package var name = "localhost"
+    /// False if a setting names the node.
+    package var isNamedByHost = true
     package var interfaces: [String] = []
     package var interfaceExpressions: [String] = []
     package var canReach: AnyIPAddress?
@@ -99,9 +101,10 @@ package struct FeltdConfiguration: Equatable, Sendable {
     ///     EnvironmentFile= leaves such variables.
     ///   - hostName: the node's name if no setting names it.
     ///   - objections: what the caller has found wrong. They are treated as `warnings` describes.
+    ///   - unset: the settings that are about to leave the --config file.
     package init(
         flags: [Setting: [String]], environment: [String: String], hostName: String?,
-        objections: [ConfigurationError] = []
+        objections: [ConfigurationError] = [], unset: Set<Setting> = []
     ) throws(ConfigurationError) {
         var chosen: [Setting: NamedValue] = [:]
         for (setting, values) in flags { chosen[setting] = NamedValue(input: setting.flag, values: values) }
@@ -114,9 +117,11 @@ package struct FeltdConfiguration: Equatable, Sendable {
             }
         }
         var objections = objections
+        var file: ConfigurationFile?
         if let config = chosen[.config] {
             let reader = ConfigurationReader(named: config)
-            chosen.merge(try ConfigurationFile(reader).settings()) { mine, _ in mine }
+            file = try ConfigurationFile(reader)
+            chosen.merge(try file?.settings(without: unset) ?? [:]) { mine, _ in mine }
             objections += reader.objections
         }
         if let netConf = chosen[.netConf] {
@@ -134,7 +139,19 @@ package struct FeltdConfiguration: Equatable, Sendable {
         }
         if let objection = objections.first, !hasState { throw objection }
         warnings = objections
+        for setting in waysToJoin where chosen[setting] == nil && !unset.contains(setting) {
+            let variable = environment[setting.environmentName].map { _ in setting.environmentName }
+            guard let place = variable ?? file?.emptyPlace(of: setting), !hasState else { continue }
+            throw ConfigurationError(
+                place, "is empty, so this machine would found a cluster; give it a value, or to found one, remove it")
+        }
         try checkTogether(chosen)
+    }
+
+    /// The settings for want of which a new machine founds a cluster. A template may have left them empty by mistake.
+    private var waysToJoin: [Setting] {
+        guard joins.isEmpty else { return [] }
+        return (discovers ? [] : [.join, .discover]) + (insecure ? [] : [.keyFile])
     }
 
     /// - Returns: the readers' objections.

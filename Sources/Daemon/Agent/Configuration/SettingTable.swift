@@ -107,7 +107,10 @@ extension Setting {
         Row("join-timeout", .duration, "How long to listen for a cluster before starting one (default: 3s).") {
             $0.joinTimeout = try $1.duration(seconds: 0...3_600)
         },
-        Row("name", .text("name"), "This machine's name (default: the host name).") { $0.name = try $1.name() },
+        Row("name", .text("name"), "This machine's name (default: the host name).") {
+            $0.name = try $1.name()
+            $0.isNamedByHost = false
+        },
         Row("iface", .list("name|address"), "Interface or address for traffic between machines. Repeatable.") {
             $0.interfaces = try $1.texts()
         },

@@ -121,8 +121,9 @@ enum ClusterChecks {
         let machines = groups.map { group in group.sorted { ($0.node, $0.nodeID) < ($1.node, $1.nodeID) } }
         return machines.sorted { $0[0].nodeID < $1[0].nodeID }.map { machines in
             let nodes = machines.map { "\($0.node) (\($0.nodeID.short))" }
+            // systemd-machine-id-setup would take the same ID again, from D-Bus's copy or from the hypervisor.
             let renew = Cure.run(
-                "truncate -s 0 /etc/machine-id && systemd-machine-id-setup && \(.restart)",
+                "tr -d - </proc/sys/kernel/random/uuid >/etc/machine-id && rm -f /var/lib/dbus/machine-id && \(.restart)",
                 note: "gives it a new subnet: restart its containers then")
             return Finding(
                 .cloneFingerprint, subject: nodes[0],

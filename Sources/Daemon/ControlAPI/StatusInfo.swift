@@ -163,6 +163,8 @@ package struct StatusInfo: Codable, Hashable, Sendable {
     package var access: AccessStatus?
     /// True if the node has a new identity or subnet, of which none of its peers has heard.
     package var alone: Bool?
+    /// True if `node` is the host name that the machine had when feltd started.
+    package var namedByHost: Bool?
     /// The address at which other sites call this machine, if it lacks --public-ip and no member is public.
     package var unpublishedAddress: AnyIPAddress?
     /// Nil from an older daemon.

@@ -35,7 +35,7 @@ internal import POSIX
         guard !Arguments.asksForHelp(words) else { return await main(nil) }
         do {
             if words.first == "up" {
-                try await Up.run(Setting.flags(in: words.dropFirst()))
+                try await Up.run(UpRequest(words.dropFirst()))
             } else {
                 let flags = try Setting.flags(in: words)
                 let environment = ProcessInfo.processInfo.environment
@@ -55,11 +55,14 @@ internal import POSIX
         }
     }
 
-    static func settings(_ flags: [Setting: [String]], objections: [ConfigurationError]) throws -> FeltdConfiguration {
+    static func settings(_ flags: [Setting: [String]], objections: [ConfigurationError], unset: Set<Setting> = [])
+        throws -> FeltdConfiguration
+    {
         let environment = ProcessInfo.processInfo.environment
         do {
             return try FeltdConfiguration(
-                flags: flags, environment: environment, hostName: HostName.current, objections: objections)
+                flags: flags, environment: environment, hostName: HostName.current, objections: objections,
+                unset: unset)
         } catch {
             let wanted = flags[.logFormat]?.last ?? environment["FELTD_LOG_FORMAT"]
             throw end(StartFailure("\(error)", status: StartFailure.usage), wanted.flatMap(LogFormat.init) ?? .text)

@@ -20,18 +20,19 @@ struct Newcomer {
         """
 
     /// Call this before feltd starts.
-    init(_ settings: FeltdConfiguration, given: [Setting: [String]]) {
+    init(_ settings: FeltdConfiguration, given: [Setting: [String]], showsToken: Bool = true) {
         self.settings = settings
         isJoining = given[.join] != nil
         let hasRun = Files.exists(settings.stateDirectory + "/identity")
-        hidesToken = hasRun && !given.isEmpty && !isJoining && isatty(STDOUT_FILENO) == 1
+        let changesSetting = hasRun && !given.isEmpty && !isJoining
+        hidesToken = !showsToken || changesSetting && isatty(STDOUT_FILENO) == 1
     }
 
     private func connect() throws(ControlClientError) -> ControlClient {
         try ControlClient(path: settings.runDirectory + "/feltd.sock", timeout: 5)
     }
 
-    private var status: StatusInfo? { try? connect().call(ControlMethods.status) }
+    var status: StatusInfo? { try? connect().call(ControlMethods.status) }
     var isRunning: Bool { (try? connect()) != nil }
     var access: AccessStatus? { status?.access }
     /// An edit with which the running feltd would not start again.
@@ -39,13 +40,20 @@ struct Newcomer {
 
     var runsThisRelease: Bool { (try? connect().call(ControlMethods.version))?.version == ControlProtocol.release }
 
-    /// Whether a managed cluster's roster lists the machine, and it has not left.
-    var isListed: Bool {
-        guard let status, status.state != .departed, let info = try? connect().call(ControlMethods.access) else {
-            return false
-        }
-        return info.refusal == nil
-            && info.machines.contains { $0.nodeID == status.nodeID && [.listed, .admin].contains($0.state) }
+    /// In the cluster of the token.
+    var standing: ServiceFiles.Standing {
+        guard let status, status.state != .departed, status.cluster == settings.token?.clusterID.hexadecimal,
+            let info = try? connect().call(ControlMethods.access), info.refusal == nil
+        else { return .outside }
+        let isListed = info.machines.contains { $0.nodeID == status.nodeID && [.listed, .admin].contains($0.state) }
+        if status.peers.alive > 0, isListed || !info.managed { return .inTouch }
+        return isListed ? .listed : .outside
+    }
+
+    /// Whether feltd lacks nothing but, perhaps, an answer from its cluster.
+    var canRun: Bool {
+        guard let status else { return false }
+        return status.ready || [.joining, .listening].contains(status.state)
     }
 
     /// Whether the machine holds a subnet in a cluster with others, so that its settings are worth going back to.
@@ -107,6 +115,9 @@ struct Newcomer {
             {
                 return .success(Self.recoveryGreeting)
             }
+            if let approval = status.access?.approval {
+                return .success("This machine waits for approval. To let it in, run on the admin:\n  \(approval)")
+            }
             rejoin(status)
             let leases = try client.call(ControlMethods.list)
             let peers = leases.filter { !$0.isSelf && $0.liveness == .alive }
@@ -158,7 +169,8 @@ struct Newcomer {
         let dnsmasq = (status.names == nil ? nil : Dnsmasq.problem).map {
             "\nNote: \($0), so containers' names do not resolve here; \(Dnsmasq.advice), then run `feltd up` again"
         }
-        let given = (isJoining ? settings.token?.invitationID : nil).map { "\nIt was given the invitation \($0)." }
+        var given = (isJoining ? settings.token?.invitationID : nil).map { "\nIt was given the invitation \($0)." }
+        if hasRecoveryLine { given = "\nIt was given the recovery line, which is no invitation, and was a member already." }
         let joining = invitation.text(hidingToken: hidesToken).map { $0 + "\n" }
         return """
             \(status.node) has the subnet \(lease)\(reach.clause).\(reach.exceptions)\(given ?? "")\(encryption)\

@@ -16,9 +16,9 @@ enum SystemdService {
     }
 
     /// Whether the service runs, or starts at boot.
-    static var isInUse: Bool {
-        ["is-active", "is-enabled"].contains { (try? run("systemctl", $0, "--quiet", unit)) != nil }
-    }
+    static var isInUse: Bool { isActive || isEnabled }
+
+    static var isEnabled: Bool { (try? run("systemctl", "is-enabled", unit)) == "enabled" }
 
     static var isActive: Bool { (try? run("systemctl", "is-active", "--quiet", unit)) != nil }
 

@@ -6,6 +6,7 @@ internal import Inspection
 internal import LeaseLedger
 internal import LeaseStore
 internal import Logging
+internal import POSIX
 internal import Routing
 
 /// Carries out the effects of the `AccessKeeper`.
@@ -38,6 +39,13 @@ extension Daemon {
         if let problem { return feedStoreKeeper(.failed(problem: problem)) }
         feedStoreKeeper(.keysWritten)
         showKeys()
+        eraseInvitation()
+    }
+
+    /// `feltd up` has given up long ago if the first boot had no uplink, or the machine has waited for approval.
+    private func eraseInvitation() {
+        guard let token = context.configuration.token, token.invitation?.seed != nil else { return }
+        Threads.start { ServiceFiles().eraseInPlace(token) }
     }
 
     /// At a stop, so that an invitation that has expired stays expired.

@@ -9,6 +9,26 @@ package struct ServiceFiles: Sendable {
     private let directory: String
     package var settings: String { directory + "/feltd.json" }
     private var token: String { directory + "/token" }
+    /// A copy of the settings with which `feltd up` has last succeeded.
+    private var workingSettings: String { settings + ".worked" }
+    /// Where an edited file goes that feltd has refused.
+    package var refusedSettings: String { settings + ".refused" }
+
+    /// What `feltd up` has to write.
+    package struct Edit: Sendable {
+        /// The settings whose meaning changes.
+        package fileprivate(set) var settings: [Setting] = []
+        fileprivate var files: [(path: String, text: String)] = []
+    }
+
+    /// How far the machine belongs to the cluster of the given token.
+    package enum Standing: Sendable {
+        case outside
+        /// The roster lists it, so it needs no invitation.
+        case listed
+        /// It also hears a member, so it needs no addresses.
+        case inTouch
+    }
 
     package init(directory: String = "/etc/felt") { self.directory = directory }
 
@@ -18,55 +38,74 @@ package struct ServiceFiles: Sendable {
     /// The file with the service's environment variables, which override the settings.
     package static let environment = ServiceEnvironment.path(of: .unnamed)
 
-    /// Puts flags into the file of settings. Settings that no flag names stay. A value that makes no difference is left
-    /// out, because an earlier release does not start with a key that it does not know.
+    /// Works out how flags go into the file of settings. A setting keeps its spelling if its meaning stays. A value that
+    /// makes no difference is left out, because an earlier release does not start with a key that it does not know.
     /// - Parameters:
     ///   - joins: the targets of --join, which cannot be read from standard input again.
-    ///   - isListed: whether the roster lists this machine, so that it needs no invitation.
     ///   - environment: the service's variables.
-    /// - Returns: whether a file has changed.
-    @discardableResult package func keep(
-        _ flags: [Setting: [String]], joins: [FeltdConfiguration.JoinTarget], isListed: Bool = false,
-        environment: [String: String] = [:]
-    ) throws(ConfigurationError) -> Bool {
-        let before = contents
+    package func edit(
+        _ flags: [Setting: [String]], unset: Set<Setting> = [], joins: [FeltdConfiguration.JoinTarget],
+        standing: Standing = .outside, environment: [String: String] = [:]
+    ) throws(ConfigurationError) -> Edit {
         let stored = try presentSettings.map { path throws(ConfigurationError) in
             JSONValue.object(try ConfigurationFile(path: path).members)
         }
-        var file = stored ?? .object([])
+        var (edit, file) = (Edit(), stored ?? .object([]))
+        let rows = Setting.table.filter { ![.config, .join].contains($0.setting) && flags[$0.setting] != nil }
+        for row in rows { file[row.setting.rawValue] = row.kind.json(flags[row.setting] ?? []) }
+        for setting in unset { file[setting.rawValue] = nil }
+        if flags[.join] != nil { file[Setting.join.rawValue] = join(joins, standing, stored: stored, &edit) }
+        for row in rows {
+            var unchanged = file
+            unchanged[row.setting.rawValue] = stored?[row.setting.rawValue]
+            if stored?[row.setting.rawValue] != nil, meanTheSame(file, unchanged, environment) {
+                file = unchanged
+            } else if isDefault(row, in: file, environment) {
+                file[row.setting.rawValue] = nil
+            }
+        }
+        let hasNewToken = !edit.files.isEmpty
+        edit.settings = Setting.allCases.filter { setting in
+            file[setting.rawValue] != stored?[setting.rawValue] || setting == .join && hasNewToken
+        }
+        if file != stored { edit.files.append((settings, file.pretty)) }
+        return edit
+    }
+
+    package func write(_ edit: Edit) throws(ConfigurationError) {
         do throws(SystemFailure) {
             try Files.makeDirectories(directory)
-            let rows = Setting.table.filter { $0.setting != .config && flags[$0.setting] != nil }
-            for row in rows {
-                file[row.setting.rawValue] =
-                    row.setting == .join ? try keep(joins, isListed: isListed) : row.kind.json(flags[row.setting] ?? [])
-            }
-            for row in rows where isDefault(row, in: file, environment) { file[row.setting.rawValue] = nil }
-            if file != stored { try Files.write(Array((file.pretty + "\n").utf8), to: settings) }
+            for (path, text) in edit.files { try Files.write(Array((text + "\n").utf8), to: path) }
         } catch {
             throw ConfigurationError(shownPath(settings), "cannot be written: \(error.reason)")
         }
-        return contents != before
+    }
+
+    /// Nil if feltd refuses the file.
+    private func configuration(_ file: JSONValue, _ environment: [String: String]) -> FeltdConfiguration? {
+        guard case .object(let members) = file,
+            let values = try? ConfigurationFile(path: settings, members: members).settings()
+        else { return nil }
+        return try? FeltdConfiguration(flags: values.mapValues(\.values), environment: environment, hostName: nil)
+    }
+
+    private func meanTheSame(_ one: JSONValue, _ other: JSONValue, _ environment: [String: String]) -> Bool {
+        // The token's file may not be written yet.
+        var (one, other) = (one, other)
+        one[Setting.join.rawValue] = nil
+        other[Setting.join.rawValue] = nil
+        guard let meaning = configuration(one, environment) else { return false }
+        return meaning == configuration(other, environment)
     }
 
     /// Whether feltd would have the same configuration without the row's key. A switch that is off may still override
     /// --net-conf or an import, and one that is on stays even if another setting implies it.
     private func isDefault(_ row: Setting.Row, in file: JSONValue, _ environment: [String: String]) -> Bool {
-        func configuration(_ file: JSONValue, _ environment: [String: String]) -> FeltdConfiguration? {
-            guard case .object(let members) = file,
-                let values = try? ConfigurationFile(path: settings, members: members).settings()
-            else { return nil }
-            // The host's name may change, so no --name equals the default.
-            return try? FeltdConfiguration(flags: values.mapValues(\.values), environment: environment, hostName: " ")
-        }
         var without = file
         without[row.setting.rawValue] = nil
         var alone = JSONValue.object([])
         alone[row.setting.rawValue] = file[row.setting.rawValue]
-        guard let with = configuration(file, environment), with == configuration(without, environment) else {
-            return false
-        }
-        return configuration(alone, [:]) == configuration(.object([]), [:])
+        return meanTheSame(file, without, environment) && meanTheSame(alone, .object([]), [:])
     }
 
     /// Whether the feltd that runs with this configuration has started after the last change of a file that it reads.
@@ -94,6 +133,32 @@ package struct ServiceFiles: Sendable {
         try? Files.write(Array((kept.text + "\n").utf8), to: token)
     }
 
+    /// The same for the service, whose sandbox lets it write the file but not replace it. Only the token's own bytes
+    /// change, so a power cut leaves no mixture of two texts.
+    func eraseInPlace(_ used: JoinToken) {
+        var erased = used
+        erased.invitation?.seed = nil
+        guard erased != used, let place = (try? Files.read(token))?.firstRange(of: used.text.utf8),
+            let file = try? Descriptor(opening: token, flags: O_WRONLY)
+        else { return }
+        if pwrite(file.number, erased.text, place.count, place.lowerBound) > 0 { fsync(file.number) }
+    }
+
+    /// Keeps a copy of the settings, for the day when an edit of the file fails.
+    package func noteSuccess() {
+        guard let bytes = try? Files.read(settings), bytes != (try? Files.read(workingSettings)) else { return }
+        try? Files.write(bytes, to: workingSettings)
+    }
+
+    /// Sets an edited file of settings aside, and puts the last working one in its place.
+    /// - Returns: false if there is none, or the file is that one.
+    package func undoEdit() -> Bool {
+        guard let working = try? Files.read(workingSettings), let edited = try? Files.read(settings), edited != working,
+            (try? Files.write(edited, to: refusedSettings)) != nil
+        else { return false }
+        return (try? Files.write(working, to: settings)) != nil
+    }
+
     /// What the files contain, by path, to undo a change.
     package var contents: [String: [UInt8]] {
         let found = [settings, token].compactMap { path in (try? Files.read(path)).map { (path, $0) } }
@@ -106,20 +171,44 @@ package struct ServiceFiles: Sendable {
         }
     }
 
-    private func keep(_ joins: [FeltdConfiguration.JoinTarget], isListed: Bool) throws(SystemFailure) -> JSONValue {
-        var texts: [String] = []
-        for target in joins {
+    /// The value of the key `join`. Adds the token to the edit, unless the machine has one that does the same.
+    private func join(
+        _ joins: [FeltdConfiguration.JoinTarget], _ standing: Standing, stored: JSONValue?, _ edit: inout Edit
+    ) -> JSONValue? {
+        let previous = stored?[Setting.join.rawValue]
+        var alone = JSONValue.object([])
+        alone[Setting.join.rawValue] = previous
+        let known = configuration(alone, [:])?.joins ?? []
+        let isKnown =
+            known.count == joins.count && joins.allSatisfy { new in known.contains { $0.serves(as: new, standing) } }
+        if isKnown { return previous }
+        // A file from git may lack the key. Adding it at each run would restart a member for nothing.
+        if standing == .inTouch, known.isEmpty, joins.allSatisfy({ $0.token != nil }) { return previous }
+        let texts = joins.map { target -> String in
             switch target {
-            case .host(let host): texts.append("\(host)")
-            case .token(let secret):
-                var erased = secret
-                erased.invitation?.seed = nil
-                let isStored = storedToken == secret || isListed && storedToken == erased
-                if !isStored { try Files.write(Array((secret.text + "\n").utf8), to: token) }
-                texts.append("file:" + token)
+            case .host(let host): return "\(host)"
+            case .token(let given):
+                let isStored = storedToken.map { FeltdConfiguration.JoinTarget.token($0).serves(as: target, standing) }
+                if isStored != true { edit.files.append((token, given.text)) }
+                return "file:" + token
             }
         }
-        return .array(texts.map(JSONValue.string))
+        // The same entries in another spelling stay as they are.
+        let isSpeltAlike = texts.count == 1 && previous == .string(texts[0])
+        return isSpeltAlike ? previous : .array(texts.map(JSONValue.string))
+    }
+}
+
+extension FeltdConfiguration.JoinTarget {
+    fileprivate var token: JoinToken? { if case .token(let token) = self { token } else { nil } }
+
+    /// Whether a machine with this target would gain nothing by the other.
+    fileprivate func serves(as other: Self, _ standing: ServiceFiles.Standing) -> Bool {
+        guard var kept = token, var given = other.token, standing != .outside else { return self == other }
+        kept.invitation?.seed = nil
+        given.invitation?.seed = nil
+        guard standing == .inTouch else { return kept == given }
+        return kept.key == given.key && kept.clusterID == given.clusterID && kept.invitation == given.invitation
     }
 }
 

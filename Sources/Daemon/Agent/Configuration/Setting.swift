@@ -73,6 +73,17 @@ package struct Setting: Hashable, CaseIterable, ExpressibleByStringLiteral, Send
         return flags
     }
 
+    /// The setting that `--unset` names, with or without the dashes of its flag.
+    package init(toUnset word: String) throws(ConfigurationError) {
+        let name = String(word.drop { $0 == "-" })
+        guard let row = Row(named: name), row.setting != .config else {
+            let shown = JoinToken.isMentioned(in: name) ? "the token" : quoted(name)
+            let advice = Self.nearest(to: name).map { "did you mean \($0.rawValue)?" } ?? "see feltd --help"
+            throw ConfigurationError("--unset", "\(shown) is no stored setting; \(advice)")
+        }
+        self = row.setting
+    }
+
     /// Says what a word outside any flag probably means.
     private static func problem(withStray word: String, after bareSwitch: Setting?) -> String {
         if let bareSwitch, let value = try? Bool(parsing: word) {

@@ -317,6 +317,7 @@ struct ClusterView: Sendable {
         status.uplink = UplinkInfo(readings.uplink, gossip, name: name)
         if case let guests = guests(), !guests.isEmpty || guests.problem != nil { status.guests = guests }
         if isAlone { status.alone = true }
+        if setup.configuration.isNamedByHost { status.namedByHost = true }
         status.unpublishedAddress = gossip.unpublishedAddress(at: now)
         if status.access?.refusal != nil { (status.ready, status.state) = (false, .refused) }
         return status

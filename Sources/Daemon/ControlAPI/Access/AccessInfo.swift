@@ -115,6 +115,8 @@ package struct AccessStatus: Codable, Hashable, Sendable {
     package var version: UInt64?
     /// Why the members do not let this node in, and what to do.
     package var refusal: String?
+    /// The command for the admin, while this node waits with an invitation that needs approval.
+    package var approval: String?
     /// What ends the refusal. Nil from an older daemon.
     package var cure: Cure?
     /// A member that follows another admin, because access was enabled twice.

@@ -104,6 +104,8 @@ struct NetworkCommand: ParsableCommand {
         if dryRun {
             return Console.print(steps.map { $0.asShellText + "\n" }.joined())
         }
+        // Containers that an earlier run has left are connected even if the network stays.
+        result.changed = result.changed || !steps.isEmpty
         try unconnected.replace(with: containers)
         defer { try? unconnected.replace(with: containers) }
         do {
@@ -287,7 +289,8 @@ struct NetworkCommand: ParsableCommand {
         var network: String
         var subnet: String
         var ipv6Subnet: String?
-        var state = State.unchanged
+        var state = State.unchanged { didSet { changed = state != .unchanged } }
+        var changed = false
         /// Containers that got an address of the new subnet while running.
         var moved: [String] = []
         /// Containers that must be restarted to get one.

@@ -96,6 +96,7 @@ struct Door: Sendable {
         case .expired: .expired
         case .cancelled: .cancelled
         case .overused: .overused
+        case .needsApproval: .needsApproval
         }
     }
 

@@ -98,10 +98,11 @@ package struct Refusal: Hashable, Sendable {
         package static let removed = Reason(rawValue: 5)
         /// The invitation was closed long ago, or the member has not heard of it yet.
         package static let unknownInvitation = Reason(rawValue: 6)
+        package static let needsApproval = Reason(rawValue: 7)
 
         package static let names: [UInt8: String] = [
             0: "not-invited", 1: "spent", 2: "expired", 3: "cancelled", 4: "overused", 5: "removed",
-            6: "unknown-invitation",
+            6: "unknown-invitation", 7: "needs-approval",
         ]
     }
 

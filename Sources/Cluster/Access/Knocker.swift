@@ -84,6 +84,8 @@ struct Knocker: Sendable {
         let known = refusal(at: now)?.reason
         // A member that is behind knows less about the invitation than the others.
         guard known == nil || known == reason || reason != .unknownInvitation else { return false }
+        // A member of an earlier release takes an invitation that needs approval for cancelled.
+        if known == .needsApproval, reason == .cancelled, member != lastRefusal?.by { return false }
         lastRefusal = (reason, member, now)
         return known != reason
     }

@@ -80,6 +80,7 @@ struct RosterDraft {
             // A machine that has just joined stays, as it would a second later.
             _ = listUsers(of: invitation)
             close(id, as: .cancelled)
+            endApprovals(by: id)
         case .approve(let node, let previous, let undoingRemoval):
             guard undoingRemoval || !roster.hasRemoved(node) else { throw .wasRemoved(node) }
             try approve(node, replacing: previous)
@@ -359,6 +360,13 @@ struct RosterDraft {
         if state != .spent { keys = nil }
     }
 
+    /// Cancels an invitation that needs approval. It has given nobody a key, so the keys stay.
+    private mutating func endApprovals(by id: Roster.Invitation.ID) {
+        guard var invitation = roster.invitation(id), invitation.state == .needsApproval else { return }
+        invitation.state = .cancelled
+        roster.invitations = roster.invitations.filter { $0.id != id } + [invitation]
+    }
+
     // MARK: Rules
 
     private mutating func allow(_ rule: AllowRule) throws(AccessError) {
@@ -443,16 +451,19 @@ struct RosterDraft {
         // This roster no longer names every machine that was removed since.
         guard Int(other.earlierRemovals) + other.removals.count >= roster.earlierRemovals else { return }
         let (missedHere, missedThere) = (roster.missingRemovals(of: other), other.missingRemovals(of: roster))
+        let approved = Set((roster.invitations + other.invitations).filter { $0.state == .needsApproval }.map(\.id))
         // The side that missed a removal may have let that machine in again, under another identity.
         func mayBeRemoved(_ machine: Roster.Machine, _ missed: [Roster.Removal]) -> Bool {
-            machine.invitation != nil && missed.contains { $0.invitation == machine.invitation }
+            guard let id = machine.invitation, !approved.contains(id) else { return false }
+            return missed.contains { $0.invitation == id }
         }
         roster.machines = roster.machines.filter {
             other.machines[$0.key] != nil || !mayBeRemoved($0.value, missedHere)
         }
         for removal in missedHere { add(removal) }
-        for invitation in other.invitations where invitation.state != .open {
+        for invitation in other.invitations where !invitation.state.isStanding {
             close(invitation.id, as: invitation.state)
+            endApprovals(by: invitation.id)
         }
         for (node, machine) in other.machines
         where roster.machines[node] == nil && !roster.hasRemoved(node) && !mayBeRemoved(machine, missedThere) {
@@ -501,7 +512,7 @@ struct RosterDraft {
         let surplus = max(0, roster.removals.count - Self.maxRemovals)
         roster.removals.removeFirst(surplus)
         roster.earlierRemovals += UInt32(surplus)
-        let old = Set(roster.invitations.filter { $0.state != .open }.dropLast(Self.maxClosedInvitations))
+        let old = Set(roster.invitations.filter { !$0.state.isStanding }.dropLast(Self.maxClosedInvitations))
         roster.invitations.removeAll(where: old.contains)
         var edited = 0
         let kept = roster.edits.suffix(Self.maxEdits.edits).reversed().prefix { edit in

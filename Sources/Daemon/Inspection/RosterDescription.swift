@@ -31,11 +31,13 @@ extension AccessInfo {
         machines += roster.standingRemovals.map {
             Machine(node: $0.name.isEmpty ? $0.nodeID.short : $0.name, nodeID: $0.nodeID.identifier, state: .removed)
         }
-        invitations = roster.invitations.filter { $0.state == .open }.map { invitation in
-            Invitation(
+        invitations = roster.invitations.filter(\.state.isStanding).map { invitation in
+            var row = Invitation(
                 id: invitation.id.hexadecimal, groups: invitation.groups, uses: Int(invitation.uses),
                 used: roster.users(of: invitation.id, in: table).count,
                 expiresInSeconds: invitation.expires.map { max(0, Int(($0 - time).components.seconds)) })
+            if invitation.state == .needsApproval { row.needsApproval = true }
+            return row
         }
         let unused = Set(machines.flatMap(\.groups) + invitations.flatMap(\.groups)).subtracting(roster.groupsInRules)
         if !unused.isEmpty { unusedGroups = unused.sorted() }

@@ -153,6 +153,6 @@ extension Gossip {
         guard !isSynchronised else { return false }
         guard let roster = access?.roster else { return true }
         guard access?.isOutside == false else { return false }
-        return roster.removals.isEmpty && roster.invitations.allSatisfy { $0.state == .open || $0.state == .spent }
+        return roster.removals.isEmpty && roster.invitations.allSatisfy { $0.state.isStanding || $0.state == .spent }
     }
 }

@@ -58,7 +58,8 @@ enum AccessView {
             let groups = invitation.groups.isEmpty ? "" : " into \(invitation.groups.listed(8))"
             let end = invitation.expiresInSeconds.map { $0 == 0 ? "expired" : "expires in \(age(Double($0)))" }
             let left = counted(max(invitation.uses - invitation.used, 0), "more machine")
-            return "<code>\(invitation.id.cut(64).html)</code> admits \(left)\(groups.html)"
+            let admitted = invitation.needsApproval == true ? "approved machines" : left
+            return "<code>\(invitation.id.cut(64).html)</code> admits \(admitted)\(groups.html)"
                 + aside(end ?? "never expires")
         }
         return list(items, or: "None is open.")
@@ -86,6 +87,7 @@ enum AccessView {
         case "not-invited": "has no invitation"
         case "unknown-invitation": "has an unknown invitation"
         case "spent", "overused": "has an invitation that is used up"
+        case "needs-approval": "has an invitation that needs approval"
         case "expired": "has an invitation that has expired"
         case "cancelled": "has an invitation that was cancelled"
         case "removed": "was removed"

@@ -56,6 +56,12 @@ package struct Roster: Hashable, Sendable {
             case open, spent, expired, cancelled
             /// More machines have used it than it allows, for example on both sides of a partition.
             case overused
+            /// It admits nobody, and gives its groups to the machines that the admin approves. Only a cancellation ends it.
+            /// Earlier releases take it for cancelled.
+            case needsApproval
+
+            /// Whether machines can still join with it, at once or after an approval.
+            package var isStanding: Bool { self == .open || self == .needsApproval }
         }
 
         /// Ed25519. The token holds the private key.
@@ -128,6 +134,9 @@ package struct Roster: Hashable, Sendable {
     package init(_ appointment: Appointment) { self.appointment = appointment }
 
     package var admin: NodeID { appointment.admin }
+
+    /// The groups that newcomers can still enter.
+    package var invitedGroups: Set<String> { Set(invitations.filter(\.state.isStanding).flatMap(\.groups)) }
 
     package func invitation(_ id: Invitation.ID?) -> Invitation? { invitations.first { $0.id == id } }
 

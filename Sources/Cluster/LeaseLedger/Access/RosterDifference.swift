@@ -162,6 +162,9 @@ package struct RosterDifference: Sendable {
         let listed = new.machines.keys.filter { old.machines[$0] == nil && before[$0] != nil }.sorted()
         var changes = barred.map { "\(label(of: $0)) is removed" } + listed.map { "\(label(of: $0)) is listed" }
         changes += newInvitations.map { "invitation \($0.id.hexadecimal) is open" }
+        changes += new.invitations.filter { $0.state == .needsApproval && old.invitation($0.id) == nil }.map {
+            "invitation \($0.id.hexadecimal) lets machines wait for approval"
+        }
         if !old.isRecoveryLineShown, new.isRecoveryLineShown { changes.append("the recovery line was shown") }
         return changes
     }
@@ -173,10 +176,10 @@ package struct RosterDifference: Sendable {
     }
 
     private var endedInvitations: [String] {
-        old.invitations.filter { $0.state == .open }.compactMap { invitation in
+        old.invitations.filter(\.state.isStanding).compactMap { invitation in
             let subject = "invitation \(invitation.id.hexadecimal)"
             switch new.invitation(invitation.id)?.state {
-            case .open?: return nil
+            case .open?, .needsApproval?: return nil
             case .cancelled?, nil: return "\(subject) is cancelled, so further machines need a new one"
             case let state?: return "\(subject) is \(state)"
             }

@@ -18,8 +18,7 @@ package struct RosterNames: Sendable {
                 if let successor = removal.successor { successorsByName[name, default: []].insert(successor) }
             }
         }
-        let invited = roster.invitations.filter { $0.state == .open }.flatMap(\.groups)
-        groups = roster.groupsInRules.union(roster.machines.values.flatMap(\.groups) + invited)
+        groups = roster.groupsInRules.union(roster.invitedGroups).union(roster.machines.values.flatMap(\.groups))
     }
 
     /// The listed machines that have or had the name.

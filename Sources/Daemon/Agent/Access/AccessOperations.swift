@@ -47,6 +47,7 @@ struct AccessOperations: Sendable {
 
     /// - Parameter seed: random, and the secret of the invitation.
     func invite(_ request: InvitationRequest, seed: [UInt8]) throws -> Decision<AccessResult> {
+        if request.needsApproval == true { return try inviteForApproval(request, seed: seed) }
         let (groups, uses) = (try Self.groups(request.groups ?? []), request.uses ?? 1)
         guard (1...Self.maxUses).contains(uses) else {
             throw ControlError(.badRequest, "--uses \(uses) is out of range; give 1 to \(Self.maxUses)")
@@ -64,10 +65,34 @@ struct AccessOperations: Sendable {
             "invitation \(id) admits \(uses) machine\(uses == 1 ? "" : "s")"
             + (groups.isEmpty ? "" : " into \(groups.joined(separator: ","))")
             + (validity == nil ? " until it is cancelled" : " within \(expires)")
-        proposal.result.notes += view.notes(onGroups: groups)
+        return announce(invitation, seed: seed, proposal)
+    }
+
+    private func inviteForApproval(_ request: InvitationRequest, seed: [UInt8]) throws -> Decision<AccessResult> {
+        guard request.uses == nil, request.expires == nil else {
+            throw ControlError(
+                .badRequest, "--needs-approval admits nobody and never expires; leave --uses and --expires out")
+        }
+        var invitation = Roster.Invitation(
+            key: try crypto.publicKey(ofSeed: seed), groups: try Self.groups(request.groups ?? []), uses: 0)
+        invitation.state = .needsApproval
+        try view.checkAdmin()
+        var proposal = try RosterProposal(.invite(invitation, at: .zero), in: view, dryRun: request.dryRun)
+        proposal.result.message =
+            "invitation \(invitation.id.hexadecimal) admits nobody: each machine waits for `leasectl node approve`"
+            + (invitation.groups.isEmpty ? "" : ", and then joins \(invitation.groups.joined(separator: ","))")
+        return announce(invitation, seed: seed, proposal)
+    }
+
+    private func announce(_ invitation: Roster.Invitation, seed: [UInt8], _ proposal: RosterProposal)
+        -> Decision<AccessResult>
+    {
+        var proposal = proposal
+        proposal.result.notes += view.notes(onGroups: invitation.groups)
         return proposal.decision.amended { result, view in
             guard !result.dryRun, let token = view.token(withSeed: seed) else { return }
-            (result.invitation, result.token, result.command) = (id, token.text, view.joinCommand(token))
+            result.invitation = invitation.id.hexadecimal
+            (result.token, result.command) = (token.text, view.joinCommand(token))
         }
     }
 
@@ -115,6 +140,7 @@ struct AccessOperations: Sendable {
                 "it claims to have been \(view.label(of: claimed)); to pass on that machine's subnet, groups and rules, "
                     + "run this with --replace \(claimed.short)")
         }
+        if let roster = proposal.roster { result.notes += view.notes(onNameOf: node, in: roster) }
         if result.changed, let roster = proposal.roster, !roster.rules.contains(.everything),
             roster.machines[node]?.groups == [], !roster.rules.contains(where: { $0.names(node) })
         {

@@ -29,6 +29,7 @@ extension ClusterView {
         var status = AccessStatus(
             admin: roster.map { name(of: $0.admin) }, version: gossip.access?.savedStamp?.version, refusal: refusal)
         if refusal != nil { status.cure = cureOfRefusal }
+        if gossip.access?.refusal(at: now)?.reason == .needsApproval { status.approval = approval }
         if let rival = gossip.access?.rival(at: now), !gossip.isLive(rival) { status.rival = name(of: rival) }
         if let nodes = gossip.access?.restored, !nodes.isEmpty { status.restored = nodes.sorted().map(\.identifier) }
         guard gossip.access?.isAdmin == true else { return status }
@@ -54,6 +55,7 @@ extension ClusterView {
                 node: isRemoved ? name(of: machine.nodeID) : machine.name, nodeID: machine.nodeID.identifier,
                 state: isRemoved ? .removed : machine.invitation == nil ? .waiting : .pending)
             (row.invitation, row.address) = (machine.invitation?.hexadecimal, machine.endpoint)
+            if !isRemoved { row.groups = roster?.invitation(machine.invitation)?.groups ?? [] }
             row.knock = AccessInfo.Knock(
                 reason: "\(isRemoved ? .removed : machine.reason)", heardBy: name(of: machine.witness),
                 ageSeconds: Int((now - machine.heardAt).components.seconds))
@@ -158,6 +160,7 @@ extension ClusterView {
                 "it has no invitation; to replace a lost admin, run here: \(recovery) -; otherwise \(cure)"
             case .notInvited:
                 "the cluster admits only invited machines, and no longer takes keys or felt1 tokens; \(cure)"
+            case .needsApproval: "it waits for approval; run on the admin: \(approval)"
             case .spent: "its invitation is used up; \(cure)"
             case .expired: "its invitation has expired; \(cure)"
             case .cancelled: "its invitation was cancelled; \(cure)"

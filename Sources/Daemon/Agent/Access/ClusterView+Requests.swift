@@ -72,6 +72,18 @@ extension ClusterView {
             + ["to take this back: leasectl node approve \(node) --undo-removal"]
     }
 
+    /// Copies of one image often have one host name.
+    /// - Parameter roster: after the approval.
+    func notes(onNameOf node: NodeID, in roster: Roster) -> [String] {
+        guard let name = roster.machines[node]?.name else { return [] }
+        let others = RosterNames(roster).listed(name).subtracting([node]).sorted().map(\.short)
+        guard !others.isEmpty else { return [] }
+        return [
+            "\(others.listed(4)) is called \(quoted(name)) too; give one of them another host name and run `feltd up` "
+                + "there, or if this machine takes its place, run this with --replace \(others[0])"
+        ]
+    }
+
     /// What may surprise an operator who gives machines these groups.
     func notes(onGroups groups: [String]) -> [String] {
         guard let roster else { return [] }
@@ -99,7 +111,8 @@ extension ClusterView {
     /// - Parameter roster: after the invitation was closed.
     func notes(onUsersOf id: Roster.Invitation.ID, in roster: Roster) -> [String] {
         let names = roster.machines.filter { $0.value.invitation == id }.keys.map(label).sorted()
-        guard !names.isEmpty else { return [] }
+        // The admin has approved each user of an invitation that admits nobody.
+        guard !names.isEmpty, roster.invitation(id)?.uses != 0 else { return [] }
         return [
             "these machines joined with invitation \(id.hexadecimal) and stay members; check that they are yours: "
                 + names.joined(separator: ", ")

@@ -44,7 +44,8 @@ package struct AccessInfo: Codable, Hashable, Sendable {
     }
 
     package struct Knock: Codable, Hashable, Sendable {
-        /// `not-invited`, `unknown-invitation`, `spent`, `expired`, `cancelled`, `overused` or `removed`.
+        /// `not-invited`, `unknown-invitation`, `spent`, `expired`, `cancelled`, `overused`, `removed` or
+        /// `needs-approval`.
         package var reason: String
         /// The member that has refused it.
         package var heardBy: String
@@ -64,6 +65,8 @@ package struct AccessInfo: Codable, Hashable, Sendable {
         package var used: Int
         /// Nil: never. 0: expired, and about to be closed.
         package var expiresInSeconds: Int?
+        /// True if it admits nobody by itself. Then `uses` is 0.
+        package var needsApproval: Bool?
 
         package init(id: String, groups: [String], uses: Int, used: Int, expiresInSeconds: Int?) {
             (self.id, self.groups, self.uses, self.used) = (id, groups, uses, used)
@@ -195,6 +198,8 @@ package struct InvitationRequest: Codable, Hashable, Sendable {
     package var uses: Int?
     /// A duration, or `never`.
     package var expires: String?
+    /// Only without `uses` and `expires`.
+    package var needsApproval: Bool?
     package var dryRun: Bool?
 
     package init(groups: [String]? = nil, uses: Int? = nil, expires: String? = nil, dryRun: Bool? = nil) {

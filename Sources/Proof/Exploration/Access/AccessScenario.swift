@@ -46,6 +46,8 @@ struct AccessScenario {
     let commands: [Command]
     /// Whether machine 3 takes part.
     var hasNewcomer = false
+    /// Whether the thief holds the line of an image, which needs approval.
+    var hasImageLine = false
 
     static let rotations = AccessScenario(
         name: "access: removal and rotations", loot: .listedMachine, commands: [.removeThief, .rotate(1), .rotate(2)])
@@ -63,6 +65,9 @@ struct AccessScenario {
 
     static let quick = [
         rotations, invited, rebuilt, mistakes,
+        AccessScenario(
+            name: "access: a stolen image beside a removal and a recovery", loot: .listedMachine,
+            commands: [.removeThief, .loseAdmin(hasBackup: true), .rebuildAdmin], hasImageLine: true),
         AccessScenario(
             name: "access: a rule beside a restored disk", loot: .listedMachine,
             commands: [.removeThief, .restoreAdmin, .allow(1)]),

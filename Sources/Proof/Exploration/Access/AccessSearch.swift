@@ -93,6 +93,12 @@ struct AccessSearch {
         admin.change(.enable(recoverySeed: SimulatedCluster.recoverySeed))
         admin.change(.invite(Roster.Invitation(key: Self.seeds.newcomer)))
         if scenario.loot == .invitedMachine { admin.change(.invite(Roster.Invitation(key: Self.seeds.thief, uses: 2))) }
+        if scenario.hasImageLine {
+            // It has uses left, so only its state keeps the thief's identities out.
+            var line = Roster.Invitation(key: Self.seeds.thief, uses: 2)
+            line.state = .needsApproval
+            admin.change(.invite(line))
+        }
         var disks = (0...2).map { index in
             var member = start(AccessMachine(index: index, records: records))
             if index != admin.index { admin.call(&member) }

@@ -159,7 +159,7 @@ struct InviteCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "invite", abstract: "Print the line with which a machine joins a managed cluster.",
         usage:
-            "leasectl invite [--group <group>] [--uses <count>] [--expires <duration|never>]\nleasectl invite cancel <id>",
+            "leasectl invite [--group <group>] [--uses <count>] [--expires <duration|never>]\nleasectl invite --needs-approval [--group <group>]\nleasectl invite cancel <id>",
         subcommands: [CreateInvitation.self, CancelInvitation.self], defaultSubcommand: CreateInvitation.self)
 }
 
@@ -170,14 +170,23 @@ struct CreateInvitation: ParsableCommand {
     @OptionGroup var operation: OperationOptions
     @Option(help: ArgumentHelp("Put the machines into this group. May be repeated.", valueName: "group"))
     var group: [String] = []
-    @Option(help: ArgumentHelp("How many machines may join.", valueName: "count"))
-    var uses = 1
-    @Option(help: ArgumentHelp("How long machines may join, such as 15m or 7d.", valueName: "duration|never"))
-    var expires = "24h"
+    @Option(help: ArgumentHelp("How many machines may join (default: 1).", valueName: "count"))
+    var uses: Int?
+    @Option(
+        help: ArgumentHelp("How long machines may join, such as 15m or 7d (default: 24h).", valueName: "duration|never"))
+    var expires: String?
+    @Flag(help: "For images: admit nobody, and never expire. Each machine waits for `leasectl node approve`.")
+    var needsApproval = false
+
+    func validate() throws {
+        guard needsApproval, uses != nil || expires != nil else { return }
+        throw ValidationError("--needs-approval admits nobody and never expires; leave --uses and --expires out")
+    }
 
     func run() throws {
-        let request = InvitationRequest(
+        var request = InvitationRequest(
             groups: group.flatMap(entries), uses: uses, expires: expires, dryRun: operation.dryRun)
+        if needsApproval { request.needsApproval = true }
         try operation.run(ControlMethods.invite, request)
     }
 }

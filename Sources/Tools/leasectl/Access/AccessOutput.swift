@@ -124,10 +124,8 @@ extension GlobalOptions {
             columns: ["INVITATION", "GROUPS", "USED", "EXPIRES"],
             rows: info.invitations.map { invitation in
                 let expires = invitation.expiresInSeconds.map { $0 == 0 ? "expired" : "in \(shortAge($0))" }
-                return [
-                    invitation.id, list(invitation.groups), "\(invitation.used) of \(invitation.uses)",
-                    expires ?? "never",
-                ]
+                let limit = invitation.needsApproval == true ? "approved" : "of \(invitation.uses)"
+                return [invitation.id, list(invitation.groups), "\(invitation.used) \(limit)", expires ?? "never"]
             })
         let recovered = info.generation ?? 1 > 1 ? " (after a recovery)" : ""
         let rules = info.rules.map { "allow \($0.from) \($0.to) \(list($0.services, or: ""))".trimmed.shown + "\n" }

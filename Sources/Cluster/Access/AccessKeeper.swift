@@ -144,6 +144,10 @@ package struct AccessKeeper: Sendable {
     package var formerSelf: NodeID? { knocker.former?.nodeID }
     /// Whether any machine has answered the present survey.
     package var hasWitnesses: Bool { !survey.witnesses.isEmpty }
+    /// Whether a member has handed its roster to the present survey.
+    package var hasSurveyedRoster: Bool { !survey.rosters.isEmpty }
+    /// The invited members of which the survey has heard.
+    package var surveyedNewcomers: [RosterDifference.Newcomer] { Array(survey.newcomers.values) }
     package var authority: Authority? {
         isManaged ? Authority(roster, isMember: !isOutside, verify: crypto.check) : nil
     }
@@ -257,6 +261,9 @@ package struct AccessKeeper: Sendable {
         case .grant(let stamp, let length, let ticket, let sealedKeys):
             guard knocker.hasKnocked, wants(stamp) || survey.wants(stamp, now), budget.spend(4, for: source, at: now)
             else { return }
+            if survey.isRunning(now), let newcomers = crypto.open(sealedKeys).flatMap(NewcomerList.decode) {
+                survey.add(newcomers)
+            }
             let fetch = RosterFetcher.Fetch(
                 source: source, stamp: stamp, length: length, ticket: ticket, sealedKeys: sealedKeys,
                 roundTrip: roundTrip)

@@ -20,13 +20,14 @@ struct Door: Sendable {
         guard crypto.verify(knock.signature, knock.signedBytes, knock.publicKey) else { return (nil, nil) }
         let (node, roster) = (crypto.nodeID(of: knock.publicKey), edition.roster)
         if let signature = knock.recoverySignature, crypto.verify(signature, knock.rescueBytes, roster.recoveryKey) {
-            return (grant(keys: [], to: knock, at: source, edition), nil)
+            let newcomers = NewcomerList.encode(unlistedIn: roster, situation.table)
+            return (grant(newcomers, to: knock, at: source, edition), nil)
         }
         guard var refused = refused(knock, from: source, roster, situation, now) else {
             if roster.machines[node] == nil, situation.table[node] == nil, let id = knock.voucher?.invitation {
                 admitted[id, default: []].insert(node)
             }
-            return (grant(keys: edition.keys, to: knock, at: source, edition), nil)
+            return (grant(edition.keys.flatMap(\.self), to: knock, at: source, edition), nil)
         }
         var refusal = Refusal(reason: refused.reason, stamp: edition.stamp, memberKey: identity.publicKey)
         refusal.signature = identity.sign(refusal.signedBytes(for: node))
@@ -47,8 +48,8 @@ struct Door: Sendable {
         return machine
     }
 
-    private func grant(keys: [[UInt8]], to knock: Knock, at source: Endpoint, _ edition: Edition) -> DoorMessage? {
-        crypto.seal(keys.flatMap(\.self), to: knock.agreementKey).map {
+    private func grant(_ secret: [UInt8], to knock: Knock, at source: Endpoint, _ edition: Edition) -> DoorMessage? {
+        crypto.seal(secret, to: knock.agreementKey).map {
             .grant(edition.stamp, length: edition.signed.bytes.count, ticket: ticket(source, edition), sealedKeys: $0)
         }
     }

@@ -63,6 +63,8 @@ struct RosterSurvey: Sendable {
     private(set) var rosters: [SignedRoster] = []
     /// The machines that have answered since the survey began, with their rosters.
     private(set) var witnesses: [NodeID: RosterStamp] = [:]
+    /// See `NewcomerList`. They are only named to the operator, so nothing proves them.
+    private(set) var newcomers: [NodeID: RosterDifference.Newcomer] = [:]
     private(set) var nextDeadline: Instant?
     /// Where other machines have called or answered from, the latest last.
     private(set) var callers: [Endpoint] = []
@@ -77,6 +79,8 @@ struct RosterSurvey: Sendable {
     /// - Parameter knocks: those that fetch a roster.
     mutating func begin(with knocks: [Knock], _ now: Instant) {
         (self.knocks, witnesses) = (knocks, [:])
+        // Fetches the rosters again, because the newcomers come with them.
+        rosters = []
         (until, nextDeadline) = (now + Self.span, now)
     }
 
@@ -101,6 +105,10 @@ struct RosterSurvey: Sendable {
         }
         witnesses[witness] = stamp
         return wants(stamp, now) ? knocks : []
+    }
+
+    mutating func add(_ heardOf: [RosterDifference.Newcomer]) {
+        for newcomer in heardOf where newcomers.count < Self.maxMachines { newcomers[newcomer.node] = newcomer }
     }
 
     mutating func add(_ roster: SignedRoster, _ now: Instant) {

@@ -22,6 +22,17 @@ package struct RosterDifference: Sendable {
         }
     }
 
+    /// An invited member that no roster lists, and of which this machine has only heard.
+    package struct Newcomer: Hashable, Sendable {
+        package let node: NodeID
+        package let name: String
+        package let invitation: Roster.Invitation.ID
+
+        package init(node: NodeID, name: String, invitation: Roster.Invitation.ID) {
+            (self.node, self.name, self.invitation) = (node, name, invitation)
+        }
+    }
+
     private let old: Roster
     private let new: Roster
     private let table: RecordTable
@@ -33,10 +44,13 @@ package struct RosterDifference: Sendable {
     private let successors: [NodeID: NodeID]
 
     /// - Parameter dropped: the records that the table has lost, if the new roster applies to it already.
-    package init(from old: Roster, to new: Roster, table: RecordTable, dropped: [NodeRecord] = []) {
+    package init(
+        from old: Roster, to new: Roster, table: RecordTable, dropped: [NodeRecord] = [], heardOf: [Newcomer] = []
+    ) {
         let records = table.all.map(\.record)
         // The table holds this machine's own record, even if its voucher is that of a previous identity.
-        let invited = dropped + records.filter { table.authority?.admits($0) != false }
+        let admitted = dropped + records.filter { table.authority?.admits($0) != false }
+        let invited = heardOf + admitted.compactMap(Newcomer.init)
         let (before, after) = (old.members(with: invited), new.members(with: invited))
         var successors: [NodeID: NodeID] = [:]
         for node in before.keys where after[node] == nil {
@@ -44,7 +58,8 @@ package struct RosterDifference: Sendable {
         }
         (self.old, self.new, self.table) = (old, new, table)
         (self.before, self.after, self.successors) = (before, after, successors)
-        recordNames = Dictionary((dropped + records).map { ($0.nodeID, $0.name) }, uniquingKeysWith: { $1 })
+        let names = heardOf.map { ($0.node, $0.name) } + (dropped + records).map { ($0.nodeID, $0.name) }
+        recordNames = Dictionary(names, uniquingKeysWith: { $1 })
     }
 
     /// The members that the change shuts out.
@@ -127,7 +142,8 @@ package struct RosterDifference: Sendable {
         if let successor = successors[node] {
             return "\(label(of: node)) is removed, and \(label(of: successor)) takes its place"
         }
-        return label(of: node) + (new.hasRemoved(node) ? " is removed" : " is cut off, and waits for approval")
+        guard !new.hasRemoved(node) else { return "\(label(of: node)) is removed" }
+        return "\(label(of: node)) is cut off, and waits for approval; if it is yours: leasectl node approve \(node)"
     }
 
     /// The member whose place a newcomer takes. To everybody else the two are one machine.
@@ -223,16 +239,22 @@ package struct RosterDifference: Sendable {
 
 extension Roster {
     /// The groups of each member.
-    /// - Parameter records: with vouchers that have been verified.
-    fileprivate func members(with records: [NodeRecord]) -> [NodeID: [String]] {
+    /// - Parameter newcomers: with vouchers that have been verified.
+    fileprivate func members(with newcomers: [RosterDifference.Newcomer]) -> [NodeID: [String]] {
         var members = machines.mapValues(\.groups)
-        for record in records where members[record.nodeID] == nil && !hasRemoved(record.nodeID) {
-            guard let invitation = invitation(record.access?.voucher?.invitation), invitation.state == .open else {
-                continue
-            }
-            members[record.nodeID] = invitation.groups
+        for newcomer in newcomers where members[newcomer.node] == nil && !hasRemoved(newcomer.node) {
+            guard let invitation = invitation(newcomer.invitation), invitation.state == .open else { continue }
+            members[newcomer.node] = invitation.groups
         }
         return members
+    }
+}
+
+extension RosterDifference.Newcomer {
+    /// Nil if the record has no voucher.
+    package init?(_ record: NodeRecord) {
+        guard let voucher = record.access?.voucher else { return nil }
+        self.init(node: record.nodeID, name: record.name, invitation: voucher.invitation)
     }
 }
 

@@ -137,7 +137,9 @@ extension ClusterView {
     /// Whether every member has answered the survey.
     func isSurveyComplete(_ seed: [UInt8], usesLocalCopy: Bool) -> Bool {
         guard let plan = try? recoveryPlan(seed, usesLocalCopy: usesLocalCopy) else { return false }
-        return doubt(about: plan) == nil
+        // A member's answer comes before its roster, and its newcomers only with that.
+        let awaitsRoster = gossip.access?.hasWitnesses == true && gossip.access?.hasSurveyedRoster == false
+        return doubt(about: plan) == nil && !awaitsRoster
     }
 
     fileprivate var clusterTime: ClusterTime { gossip.ledger?.time(at: now) ?? .zero }

@@ -33,13 +33,17 @@ struct RosterProposal {
             result.notes.append("others may ignore this, since \(refusal)")
         }
         guard let old = given ?? view.roster, let new else { return }
-        let difference = RosterDifference(from: old, to: new, table: view.gossip.ledger?.table ?? RecordTable())
+        let difference = RosterDifference(
+            from: old, to: new, table: view.gossip.ledger?.table ?? RecordTable(),
+            heardOf: view.gossip.access?.surveyedNewcomers ?? [])
         // A removal with --force does not wait for the machine, which may be a thief's.
         let losses = try view.losses(
             moving: difference.moves.map(\.node), cutOff: sparesContainers ? difference.cutOff : [])
         displaced = difference.moves.filter { losses[$0.node] != nil }
         let words = difference.words(losses: losses)
-        (result.effects, result.changes, result.traffic) = (words.all, words.withoutTraffic, words.traffic)
+        let guests = view.guestsCutOff(by: difference, in: new)
+        result.effects = words.all + guests
+        (result.changes, result.traffic) = (words.withoutTraffic, words.traffic + guests)
         guard sparesContainers, !losses.isEmpty else { return }
         if !result.dryRun { try Consent.sparingContainers.check(losses.values.sorted().summary) }
         result.notes.append("this needs --force, because of the running containers")

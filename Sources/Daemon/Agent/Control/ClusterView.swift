@@ -8,6 +8,7 @@ internal import LeaseLedger
 internal import LeaseStore
 internal import Logging
 internal import Netlink
+internal import Names
 internal import Paths
 internal import Routing
 
@@ -42,6 +43,8 @@ struct ClusterView: Sendable {
         var storeWritingSeconds: Double?
         /// Nil if names are off.
         var names: NamesStatus?
+        /// Nil until the saved lists have been read, and if names are off.
+        var directory: NameDirectory?
     }
 
     let setup: Setup

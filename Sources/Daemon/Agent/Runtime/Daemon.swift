@@ -99,7 +99,8 @@ actor Daemon {
             counters: context.transport.counters.merging(frames.counters) { $1 },
             incompatiblePeers: context.transport.incompatiblePeers.recent(at: clock.now),
             uplink: context.transport.uplinkReading, storeWrites: context.store.writes,
-            storeWritingSeconds: context.store.writingSeconds, names: context.names.status)
+            storeWritingSeconds: context.store.writingSeconds, names: context.names.status,
+            directory: context.names.directory)
         return makeView(with: readings)
     }
 

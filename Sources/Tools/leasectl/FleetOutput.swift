@@ -75,6 +75,7 @@ struct FleetStatus {
     let options: GlobalOptions
     /// Nil for all machines.
     let node: String?
+    var isStrict = false
 
     private static let maxFaults = 20
 
@@ -95,7 +96,9 @@ struct FleetStatus {
             members: try client.call(ControlMethods.members),
             access: status.access == nil ? nil : try client.call(ControlMethods.access), reports: reports)
         try options.print(reports, lines: reports, names: reports.map(\.node)) { text(fleet, status, isWide: $0) }
-        if reports.contains(where: \.fails) { throw ExitCode(Status.unhealthy) }
+        let lacking = isStrict ? fleet.shortcomings : []
+        if !lacking.isEmpty { Console.note("--strict: \(lacking.listed(8))") }
+        if reports.contains(where: \.fails) || !lacking.isEmpty { throw ExitCode(Status.unhealthy) }
     }
 
     /// The machine's own name, if the operator has given its name in the DNS.

@@ -208,7 +208,7 @@ struct ShowStatus: ParsableCommand {
 
             Exits 5 if a fault of Felt or of the machine stops traffic, also that of names and guests. With --all or \
             a machine, it asks the machines, and exits 5 if one of them would, or runs and does not answer. A machine that is \
-            off or too old to report changes nothing.
+            off changes nothing without --strict, and one that is too old to report never does.
 
             Machines test their paths in turn. A new fault shows within a minute among a few machines, after four minutes \
             among 64, and after 15 on an unused path through NAT. Only `leasectl doctor` on a machine finds a firewall \
@@ -221,16 +221,19 @@ struct ShowStatus: ParsableCommand {
     @OptionGroup(visibility: .hidden) var options: GlobalOptions
     @Flag(name: .shortAndLong, help: "Ask all machines, and show each fault once.")
     var all = false
+    @Flag(help: "With --all: also exit 5 if a machine is down or stopped, or has a warning.")
+    var strict = false
     @Argument(
         help: ArgumentHelp("Ask this machine: its name or nodeID.", valueName: "node"), completion: Completion.nodes)
     var node: String?
 
     func validate() throws {
         guard !all || node == nil else { throw ValidationError("give either --all or a node") }
+        guard all || !strict else { throw ValidationError("--strict is for all machines; add --all") }
     }
 
     func run() throws {
-        if all || node != nil { return try FleetStatus(options: options, node: node).run() }
+        if all || node != nil { return try FleetStatus(options: options, node: node, isStrict: strict).run() }
         let status = try options.connect().call(ControlMethods.status)
         try options.print(status, names: [status.node]) { isWide in
             let verdict = StatusVerdict(status: status, absences: absences(status), shell: options.shell)

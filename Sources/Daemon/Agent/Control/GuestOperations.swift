@@ -116,15 +116,19 @@ struct GuestOperations: Sendable {
             mtu: ClientGateway.mtu, allowedIPs: ["\(place.network)"] + others, nameServer: "\(place.subnet.base)",
             dns: dns?.description)
         return change(dryRun: request.dryRun) { guests in
+            let existing = guests.clients.first { $0.name == name }
+            let client = Guests.Client(
+                name: name, host: try existing?.host ?? place.freeHost(for: name, among: guests), publicKey: key,
+                resolver: resolver, subnet: place.subnet, machineKey: gateway.publicKey,
+                port: endpoint.port == gateway.port ? gateway.port : nil)
+            // A repeated command changes nothing, and does not resume a suspended client.
+            if client == existing, !guests.suspended.contains(name) { return }
             try guests.checkNew(name: name, key: key)
             try place.checkNoMachine(isCalled: name)
-            let client = Guests.Client(
-                name: name, host: try place.freeHost(for: name, among: guests), publicKey: key, resolver: resolver,
-                subnet: place.subnet, machineKey: gateway.publicKey,
-                port: endpoint.port == gateway.port ? gateway.port : nil)
             guests.clients.append(client)
         } then: { before, after, view in
-            var change = view.change(of: name, .added, dryRun: request.dryRun)
+            let state: GuestChange.State = before.clients == after.clients ? .unchanged : .added
+            var change = view.change(of: name, state, dryRun: request.dryRun)
             if before.isEmpty { change.reserved = place.subnet.guestBlock }
             // The subnet is a part of the client's configuration.
             let claim = view.gossip.ledger?.heldClaim

@@ -22,6 +22,8 @@ package enum AccessChange: Sendable {
     case replace(NodeID, with: NodeID)
     case allow(AllowRule)
     case disallow(AllowRule)
+    /// Replaces all rules, and the members of some groups.
+    case apply([AllowRule], members: [String: Set<NodeID>])
     /// The cluster's keys, the sealing key first.
     case keys([[UInt8]])
 }
@@ -38,6 +40,7 @@ package enum AccessError: Error, Hashable, Sendable {
     case noSuchInvitation
     case noSuchRule
     case tooManyServices
+    case tooManyGroups(NodeID)
     case full
 }
 
@@ -50,6 +53,7 @@ struct RosterDraft {
     private let waiting: [WaitingMachine]
     private let previousLength: Int
     private var newEdits: [RosterEdit.Change] = []
+    private var appliesFile = false
 
     private static let maxRemovals = 256
     private static let maxClosedInvitations = 32
@@ -96,6 +100,11 @@ struct RosterDraft {
         case .replace(let old, let new): try replace(old, with: new)
         case .allow(let rule): try allow(rule)
         case .disallow(let rule): try disallow(rule)
+        case .apply(let rules, let members):
+            appliesFile = true
+            for rule in roster.rules.subtracting(rules) { try disallow(rule) }
+            for rule in rules { try allow(rule) }
+            try setMembers(members)
         case .keys(let new): keys = new
         }
     }
@@ -104,6 +113,7 @@ struct RosterDraft {
     private mutating func recover(removing removed: NodeID?, _ options: RecoveryOptions) throws(AccessError) {
         (roster.version, roster.earlierRemovals) = (0, 0)
         (roster.edits, roster.earlierEdits) = ([], 0)
+        if roster.editsAtApply != nil { roster.editsAtApply = 0 }
         roster.dropUnknownFields()
         let admin = roster.admin
         if roster.hasRemoved(admin), let removal = roster.removal(of: admin) { relist(removal, in: []) }
@@ -233,6 +243,18 @@ struct RosterDraft {
         guard roster.machines[node]?.groups != groups else { return }
         roster.machines[node]?.groups = groups
         newEdits.append(.groups(node, groups))
+    }
+
+    /// Leaves the groups alone that `members` lacks.
+    private mutating func setMembers(_ members: [String: Set<NodeID>]) throws(AccessError) {
+        for node in Set(roster.machines.keys).union(table.all.map(\.nodeID)).sorted() {
+            let previous = Set(machine(node)?.groups ?? [])
+            let groups = previous.subtracting(members.keys).union(members.filter { $0.value.contains(node) }.keys)
+            guard groups != previous else { continue }
+            guard groups.count <= Roster.maxGroups else { throw .tooManyGroups(node) }
+            try listMember(node)
+            setGroups(of: node, groups.sorted())
+        }
     }
 
     private mutating func takeRules(of node: NodeID) -> [AllowRule] {
@@ -487,6 +509,7 @@ struct RosterDraft {
             }
             roster.edits.append(RosterEdit(id: crypto.shortDigest(unique), change: change))
         }
+        if appliesFile { roster.editsAtApply = roster.earlierEdits + UInt32(roster.edits.count) }
         prune()
         // The last 4 KiB are kept for changes that shut a machine out.
         let room = Roster.longest - (keys == nil ? 0 : 4 << 10)

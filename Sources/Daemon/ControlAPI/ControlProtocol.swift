@@ -13,7 +13,7 @@ package enum ControlProtocol {
     /// The release of this code.
     package static var release: String { String(cString: felt_release()) }
     /// Bytes of a request line. A longer one is answered with an error, and the connection closed.
-    package static let longestRequest = 64 << 10
+    package static let longestRequest = 512 << 10
     /// What feltd waits for, at the end of its message, while it opens the store.
     package static let disk = "the disk"
     /// Bytes of an answer line that a client reads: enough for the leases of 100,000 nodes.
@@ -81,6 +81,8 @@ package enum ControlMethods {
     package static let nodeGroups = ControlMethod<MachineRequest, AccessResult>(
         "nodeGroups", without: "recoveryCode", "local", "replace", "undoRemoval", "force")
     package static let allow = ControlMethod<RuleRequest, AccessResult>("allow")
+    package static let accessApply = ControlMethod<AccessFileRequest, AccessResult>("accessApply")
+    package static let accessExport = ControlMethod<NoParameters, AccessExport>("accessExport")
     package static let deviceAdd = ControlMethod<DeviceRequest, DeviceChange>("deviceAdd")
     package static let deviceRemove = ControlMethod<GuestChoice, DeviceChange>("deviceRemove")
     package static let clientAdd = ControlMethod<ClientRequest, ClientChange>("clientAdd")
@@ -96,6 +98,7 @@ package enum ControlMethods {
     package static let forReaders: Set<String> = [
         hello.name, version.name, list.name, get.name, members.name, status.name, watch.name, dataplane.name,
         explain.name, events.name, keyList.name, names.name, access.name, fleet.name, guests.name,
+        accessExport.name,
     ]
 
     static func mayChangeState(_ method: String) -> Bool { !forReaders.contains(method) && method != token.name }
@@ -133,6 +136,8 @@ package struct ControlError: Error, Codable, Hashable, Sendable, CustomStringCon
     package var codes: ProblemList?
     /// True if each command in the message has the instance of its machine. Otherwise all are for this machine.
     package var namesInstances: Bool?
+    /// One line for each fault of a request that has several.
+    package var details: [String]?
 
     package init(_ code: Code, _ message: String) {
         (self.code, self.message) = (code, message)

@@ -82,6 +82,9 @@ internal import LeaseStore
                 if case ControlClientError.refused(let refusal) = error, refusal.namesInstances == true {
                     instance = .unnamed
                 }
+                if case ControlClientError.refused(let refusal) = error {
+                    for line in refusal.details ?? [] { Console.note(instance.qualified(sentence: line)) }
+                }
                 Console.note(instance.qualified(sentence: "\(error)"))
                 Glibc.exit(Status.of(error))
             }

@@ -27,12 +27,31 @@ package struct AccessPolicy: Hashable, Sendable {
         rules.filter { includes($0.from, sender) && includes($0.to, receiver) }
     }
 
+    /// Checks what an operator expects of some traffic, for each pair of the machines that its two parties include.
+    /// - Returns: the first pair for which it does not hold, with the rule that allows the traffic if it must be denied.
+    package func violation(of traffic: AllowRule, isAllowed: Bool, among nodes: [NodeID])
+        -> (sender: NodeID, receiver: NodeID, rule: AllowRule?)?
+    {
+        let wanted = Grant([traffic])
+        let receivers = nodes.filter { includes(traffic.to, $0) }
+        for sender in nodes where includes(traffic.from, sender) {
+            var own = self
+            own.rules = rules.filter { includes($0.from, sender) }
+            for receiver in receivers where receiver != sender {
+                let found = own.rules(from: sender, to: receiver)
+                if isAllowed {
+                    if Grant(found).intersection(wanted) != wanted { return (sender, receiver, nil) }
+                } else if let rule = found.first(where: { $0.sharesService(with: traffic) }) {
+                    return (sender, receiver, rule)
+                }
+            }
+        }
+        return nil
+    }
+
     /// Whether both rules allow some of the same traffic between these machines.
     package func overlap(_ one: AllowRule, _ other: AllowRule, among nodes: Set<NodeID>) -> Bool {
-        let sharesService =
-            one.services.isEmpty || other.services.isEmpty
-            || one.services.contains { other.services.contains(where: $0.overlaps) }
-        return sharesService
+        one.sharesService(with: other)
             && [(one.from, other.from), (one.to, other.to)].allSatisfy { first, second in
                 nodes.contains { includes(first, $0) && includes(second, $0) }
             }
@@ -119,6 +138,10 @@ package struct AllowRule: Hashable, Sendable {
 
     package init(from: Party, to: Party, services: [Service] = []) {
         (self.from, self.to, self.services) = (from, to, services)
+    }
+
+    fileprivate func sharesService(with other: AllowRule) -> Bool {
+        other.services.isEmpty || other.services.contains(where: allows)
     }
 
     /// Whether the rule allows at least a part of the service.

@@ -119,6 +119,8 @@ package struct Roster: Hashable, Sendable {
     /// The latest edits, the oldest first, and how many earlier ones there were.
     package var edits: [RosterEdit] = []
     package var earlierEdits: UInt32 = 0
+    /// How many edits there had been when a file was last applied. Nil until then.
+    package var editsAtApply: UInt32?
     /// Nil until the recovery code is replaced.
     package var laterCodes: LaterCodes?
     /// Whether an admin has shown the line with which a fresh machine reaches the members.

@@ -11,7 +11,8 @@ internal import Addressing
 ///     5 removal: nodeID 16, name, invitation? 4, [former names, groups, subnet? 5, count 1, endpoints, fields of rules,
 ///     a field 2 with the successor's nodeID] ·
 ///     6 later recovery codes: see `LaterCodes` · 7 the recovery line was shown: empty ·
-///     8 edits: earlier ones 4, then fields of kind 1 · length 2 · id 8, a rule or a nodeID, groups
+///     8 edits: earlier ones 4, then fields of kind 1 · length 2 · id 8, a rule or a nodeID, groups ·
+///     9 the number of edits at the last apply 4
 ///
 /// A byte before each value with `?` says whether it is present. Values in brackets are left out if all are empty, and
 /// earlier releases skip them. A later release can add tags, parties and services. This
@@ -23,7 +24,7 @@ extension Roster {
 
     fileprivate enum Tag: UInt8 {
         case key = 1
-        case machine, invitation, rule, removal, laterCodes, recoveryLine, edits
+        case machine, invitation, rule, removal, laterCodes, recoveryLine, edits, editsAtApply
     }
 
     package var encoded: [UInt8] {
@@ -69,6 +70,7 @@ extension Roster {
                 for edit in edits { $0.edit(edit) }
             }
         }
+        if let editsAtApply { write(.editsAtApply) { $0.integer(editsAtApply) } }
         return writer.bytes + unknown
     }
 
@@ -128,6 +130,7 @@ extension Roster {
             earlierEdits = try value.integer()
             guard earlierEdits < 1 << 31 else { throw .valueOutOfRange }
             while value.remaining > 0 { if let edit = try value.edit() { edits.append(edit) } }
+        case .editsAtApply: editsAtApply = try value.integer(UInt32.self)
         case nil: return false
         }
         return true

@@ -65,6 +65,9 @@ package struct RosterDifference: Sendable {
     /// The members that the change shuts out.
     package var cutOff: [NodeID] { before.keys.filter { after[$0] == nil }.sorted() }
 
+    /// Names the members that lose the last of their traffic. Empty if there are none.
+    package var isolation: [String] { traffic.isolation }
+
     /// Whether a machine joins, or gains any traffic.
     package var grantsAccess: Bool { !arrivals.isEmpty || !traffic.gains.isEmpty }
 

@@ -26,6 +26,33 @@ extension Roster {
         return other.edits.dropFirst(max(0, Int(earlierEdits) - Int(other.earlierEdits))).filter { !known.contains($0) }
     }
 
+    /// The edits since the last apply that the next version would take back, in whole or in part.
+    /// - Returns: nil if the roster no longer has them all.
+    package func editsUndone(by next: Roster) -> [RosterEdit.Change]? {
+        guard let editsAtApply else { return [] }
+        guard editsAtApply >= earlierEdits else { return nil }
+        let (removed, added) = (rules.subtracting(next.rules), next.rules.subtracting(rules))
+        return edits.indices.dropFirst(Int(editsAtApply - earlierEdits)).filter { place in
+            switch edits[place].change {
+            case .allow(let rule): [rule].subtracting(removed) != [rule]
+            case .disallow(let rule): [rule].subtracting(added) != [rule]
+            case .groups(let node, let groups): undoesGroups(groups, of: node, at: place, in: next)
+            case .remove, .undoRemoval: false
+            }
+        }.map { edits[$0].change }
+    }
+
+    /// An edit holds all of a machine's groups. Which of them it has changed shows only beside an earlier one.
+    private func undoesGroups(_ groups: [String], of node: NodeID, at place: Int, in next: Roster) -> Bool {
+        guard let current = machines[node]?.groups, let wanted = next.machines[node]?.groups else { return false }
+        let differing = Set(groups).symmetricDifference(wanted)
+        let undone = Set(current).symmetricDifference(wanted).intersection(differing)
+        for case .groups(node, let earlier) in edits[..<place].reversed().map(\.change) {
+            return !undone.isDisjoint(with: Set(earlier).symmetricDifference(groups))
+        }
+        return !undone.isEmpty
+    }
+
     /// Whether this roster knows every removal and edit of another version of its admin.
     package func covers(_ other: Roster) -> Bool {
         missingRemovals(of: other).isEmpty && missingEdits(of: other).isEmpty

@@ -214,6 +214,8 @@ extension ClusterView {
             ControlError(
                 .badRequest, "a rule takes at most \(AllowRule.maxServices) services; use ranges such as tcp/8000-8100"
             )
+        case .tooManyGroups(let node):
+            ControlError(.badRequest, "\(label(of: node)) would be in more than \(Roster.maxGroups) groups; use fewer")
         case .full:
             ControlError(.conflict, "the roster is full (64 KiB); cancel invitations, or remove rules or machines")
         }

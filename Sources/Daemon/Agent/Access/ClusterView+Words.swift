@@ -7,7 +7,7 @@ internal import LeaseLedger
 
 /// Which machine or group an operator's word means.
 extension ClusterView {
-    private static let groupPrefix = "group:"
+    static let groupPrefix = "group:"
 
     /// What a command does to the machine that it names.
     enum Use: Hashable {

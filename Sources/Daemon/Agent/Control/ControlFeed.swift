@@ -29,6 +29,7 @@ struct ControlHandlers: Sendable {
         registry.on(ControlMethods.testPaths) { await testPaths() }
         registry.on(ControlMethods.keyList) { try await KeyOperations(view: daemon.view).list() }
         registry.on(ControlMethods.access) { await daemon.view.accessInfo }
+        registry.on(ControlMethods.accessExport) { try await AccessFileOperations(view: daemon.view).export() }
         registry.on(ControlMethods.names) { try await NameOperations(daemon: daemon).list($0) }
         registry.on(ControlMethods.serveNames) { try await NameOperations(daemon: daemon).serve() }
         registry.on(ControlMethods.guests) { await guests() }
@@ -65,6 +66,7 @@ struct ControlHandlers: Sendable {
         on(ControlMethods.nodeRemove) { try AccessOperations(view: $0).remove($1) }
         on(ControlMethods.nodeGroups) { try AccessOperations(view: $0).setGroups($1) }
         on(ControlMethods.allow) { try AccessOperations(view: $0).allow($1) }
+        on(ControlMethods.accessApply) { try AccessFileOperations(view: $0).apply($1) }
         on(ControlMethods.deviceAdd) { try GuestOperations(view: $0).add($1) }
         on(ControlMethods.deviceRemove) { try GuestOperations(view: $0).removeDevice($1) }
         on(ControlMethods.clientAdd) { try GuestOperations(view: $0).add($1) }

@@ -173,7 +173,27 @@ package struct AccessResult: Codable, Hashable, Sendable {
     }
 }
 
+/// The groups and rules as a file for `accessApply`.
+package struct AccessExport: Codable, Hashable, Sendable {
+    package var text: String
+
+    package init(text: String) { self.text = text }
+}
+
 // MARK: Parameters
+
+package struct AccessFileRequest: Codable, Hashable, Sendable {
+    /// Bytes of the text.
+    package static let longest = 64 << 10
+
+    package var text: String
+    package var force: Bool?
+    package var dryRun: Bool?
+
+    package init(text: String, force: Bool? = nil, dryRun: Bool? = nil) {
+        (self.text, self.force, self.dryRun) = (text, force, dryRun)
+    }
+}
 
 package struct RecoveryRequest: Codable, Hashable, Sendable {
     /// `accessEnable` makes one if it is nil.

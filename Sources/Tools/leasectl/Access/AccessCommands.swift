@@ -6,12 +6,15 @@ internal import Synchronization
 
 struct AccessCommand: ParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "access", abstract: "Show the roster, enable it, or replace its admin.",
+        commandName: "access", abstract: "Show the roster, enable it, apply a file, or replace its admin.",
         discussion: """
             A cluster is open until `leasectl access enable`: its key admits any machine, and every member commands \
             every other. Afterwards one admin decides who joins and who reaches whom.
             """,
-        subcommands: [ShowAccess.self, EnableAccess.self, RecoverAccess.self, ShowRecoveryLine.self],
+        subcommands: [
+            ShowAccess.self, EnableAccess.self, ApplyAccess.self, ExportAccess.self, RecoverAccess.self,
+            ShowRecoveryLine.self,
+        ],
         defaultSubcommand: ShowAccess.self)
 }
 
@@ -285,7 +288,7 @@ struct Allow: ParsableCommand {
     var remove = false
     @Argument(help: "A group, a machine, or all.", completion: Completion.nodes) var from: String
     @Argument(help: "A group, a machine, or all.", completion: Completion.nodes) var to: String
-    @Argument(help: "Such as tcp/5432,udp/5000-5100,icmp. Without them, all traffic.")
+    @Argument(help: "Such as tcp/5432,udp/5000-5100,icmp. `any`, or none, is all traffic.")
     var services: [String] = []
 
     func run() throws {

@@ -1,10 +1,10 @@
 internal import Addressing
-internal import ControlAPI
+package import ControlAPI
 internal import LeaseLedger
 
 /// Translates the services of an allow rule from the notations of Docker, ufw, iptables and Tailscale into Felt's.
 /// What is ambiguous is refused.
-enum TypedServices {
+package enum TypedServices {
     private enum Entry {
         /// `tcp/80` or `tcp:80`.
         case leading(transport: Substring, ports: Substring)
@@ -30,10 +30,13 @@ enum TypedServices {
         var isBare: Bool { if case .ports = self { true } else { false } }
     }
 
+    /// The word for all traffic.
+    package static let any = "any"
+
     /// - Parameter words: lists with commas or blanks.
-    /// - Returns: nil without words, which means all traffic.
-    static func parse(_ words: [String]) throws(ControlError) -> [String]? {
-        guard !words.isEmpty else { return nil }
+    /// - Returns: nil for all traffic, which no words mean too.
+    package static func parse(_ words: [String]) throws(ControlError) -> [String]? {
+        guard !words.isEmpty, words.map({ $0.trimmed.lowercased() }) != [any] else { return nil }
         let services = translate(words)
         if let wrong = services.first(where: { AllowRule.Service(parsing: $0) == nil }) {
             throw ControlError(
@@ -43,7 +46,7 @@ enum TypedServices {
     }
 
     /// The first entry with two ports around a colon, with which Docker maps one port to another.
-    static func portMapping(in words: [String]) -> String? {
+    package static func portMapping(in words: [String]) -> String? {
         words.flatMap { $0.split { $0 == "," || $0.isWhitespace } }.map { String($0) }.first { text in
             switch Entry(text) {
             case .leading(_, let ports), .ports(let ports): ports.contains(":")
@@ -54,7 +57,7 @@ enum TypedServices {
 
     /// Leaves what it does not understand as it is. Empty lists give one empty entry: they are more likely a script's
     /// mistake than a wish.
-    static func translate(_ words: [String]) -> [String] {
+    package static func translate(_ words: [String]) -> [String] {
         let texts = words.flatMap { $0.split { $0 == "," || $0.isWhitespace } }.map(\.trimmed).filter { !$0.isEmpty }
         guard !texts.isEmpty else { return [""] }
         let entries = texts.map(Entry.init)

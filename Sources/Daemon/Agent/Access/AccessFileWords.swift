@@ -1,0 +1,77 @@
+internal import Access
+internal import Addressing
+internal import ControlAPI
+internal import Gossip
+internal import LeaseLedger
+
+/// What the words of a file mean. Nobody watches a file being applied, so a word in doubt is refused.
+struct AccessFileWords {
+    let view: ClusterView
+    let roster: Roster
+    /// The groups that the file declares. The roster may not have them yet.
+    let declared: Set<String>
+    private let names: RosterNames
+
+    init(_ view: ClusterView, _ roster: Roster, declared: Set<String>) {
+        (self.view, self.roster, self.declared) = (view, roster, declared)
+        names = RosterNames(roster)
+    }
+
+    func party(_ text: String) throws(ControlError) -> AllowRule.Party {
+        let word = text.lowercased()
+        let group = String(word.trimmingPrefix(ClusterView.groupPrefix))
+        if word == "all" || names.isGroup(group) { return try view.party(word) }
+        guard declared.contains(group) else { return .machine(try machine(text)) }
+        guard group != word || view.namesakes(ofGroup: group).isEmpty else { throw view.ambiguity(group) }
+        return .group(group)
+    }
+
+    func machine(_ text: String) throws(ControlError) -> NodeID {
+        let node: NodeID
+        do {
+            node = try view.machine(text)
+        } catch {
+            throw error.code == .notFound ? unknown(text) : error
+        }
+        if roster.hasRemoved(node) { throw view.describe(AccessError.wasRemoved(node)) }
+        guard view.memberIDs.contains(node) else { throw view.describe(AccessError.notMember(node)) }
+        // Any newcomer can call itself like a removed machine, and would get that machine's rules.
+        let removed = names.removed(text)
+        guard removed.isEmpty || removed.contains(where: { roster.successor(of: $0) == node }) else {
+            throw ControlError(
+                .conflict, "a removed machine was called \(quoted(text)); if you mean the present one, write \(node)")
+        }
+        return node
+    }
+
+    private func unknown(_ text: String) -> ControlError {
+        let word = text.prefix(64).lowercased()
+        let groups = declared.union(roster.groupsInRules).union(roster.machines.values.flatMap(\.groups))
+        if groups.contains(word) { return ControlError(.notFound, "\(quoted(text)) is a group; name its machines") }
+        let known = groups.union(view.memberIDs.map(view.name)).sorted()
+        let nearest = known.map { (name: $0, edits: $0.lowercased().difference(from: word).count) }
+            .min { $0.edits < $1.edits }
+        let guess = nearest.map { "did you mean \(quoted($0.name))? Otherwise " } ?? ""
+        return ControlError(
+            .notFound, "there is no machine or group \(quoted(text)); \(guess)declare the group with `group NAME`")
+    }
+
+    /// The plainest word that means the party in a file.
+    func word(for party: AllowRule.Party) -> String {
+        let spellings = spellings(of: party)
+        return spellings.first { (try? self.party($0)) == party } ?? spellings.last ?? ""
+    }
+
+    private func spellings(of party: AllowRule.Party) -> [String] {
+        switch party {
+        case .all: return ["all"]
+        case .group(let name): return [name, ClusterView.groupPrefix + name]
+        case .machine(let node):
+            let name = view.rosterName(of: node) ?? view.name(of: node)
+            let isOneWord = name.allSatisfy { $0.isOfPlainName || $0 == "." } && !JoinToken.isMentioned(in: name)
+            let plain = isOneWord && name != NodeChoice.own ? [name] : []
+            // Another machine may have taken the whole ID as its name.
+            return plain + ["\(node)", String("\(node)".dropLast())]
+        }
+    }
+}

@@ -67,6 +67,8 @@ package struct AccessKeeper: Sendable {
     private let crypto: any AccessCryptography
     /// Whether the machine was started with another invitation than the one that it has stored.
     package let hasNewInvitation: Bool
+    /// False with --no-names.
+    package var hasNames = true
     /// The hash of the recovery key. Nil in an open cluster.
     package private(set) var anchor: NodeID?
     package private(set) var signed: SignedRoster?
@@ -158,6 +160,8 @@ package struct AccessKeeper: Sendable {
             stamp: shownStamp ?? anchor.map(RosterStamp.init),
             voucher: roster?.machines[identity.nodeID] == nil ? knocker.voucher : nil)
         shown.helpsRecovery = isManaged
+        shown.knowsContainerRules = isManaged
+        shown.lacksNames = isManaged && !hasNames
         return shown
     }
 

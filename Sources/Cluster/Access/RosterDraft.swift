@@ -392,7 +392,7 @@ struct RosterDraft {
     // MARK: Rules
 
     private mutating func allow(_ rule: AllowRule) throws(AccessError) {
-        for case .machine(let node) in [rule.from, rule.to] { try listMember(node) }
+        for case .machine(let node) in rule.hosts { try listMember(node) }
         guard rule.services.count <= AllowRule.maxServices else { throw .tooManyServices }
         var rule = rule
         // Each command adds its own rule, without the services that the two parties have already.
@@ -439,7 +439,7 @@ struct RosterDraft {
             repeatRules(edit.change)
         }
         roster.rules.removeAll { rule in
-            [rule.from, rule.to].contains {
+            rule.hosts.contains {
                 if case .machine(let node) = $0 { roster.machines[node] == nil } else { false }
             }
         }
@@ -567,7 +567,6 @@ struct RosterDraft {
 
 extension AllowRule {
     fileprivate func moved(from old: NodeID, to new: NodeID) -> AllowRule {
-        func moved(_ party: Party) -> Party { party == .machine(old) ? .machine(new) : party }
-        return AllowRule(from: moved(from), to: moved(to), services: services)
+        AllowRule(from: from.moved(from: old, to: new), to: to.moved(from: old, to: new), services: services)
     }
 }

@@ -160,7 +160,8 @@ package struct DataplaneInfo: Codable, Hashable, Sendable {
     package var neighbours: [Neighbour] = []
     package var forwarding: [Forwarding] = []
     package var skipped: [Skipped] = []
-    /// What this node may send to the holder of each subnet. Nil in an open cluster.
+    /// What this node may send to the holder of each subnet, and to each address that a rule opens by its name. Nil
+    /// in an open cluster.
     package var access: [String: AccessVerdict]?
 
     package init(network: IPv4Block, backend: BackendName, ownSubnet: IPv4Block?, underlay: Underlay) {
@@ -190,7 +191,9 @@ package struct DataplaneInfo: Codable, Hashable, Sendable {
     }
 
     /// What this node may send to the holder of a lease. Nil in an open cluster.
-    package func access(to owner: LeaseInfo) -> AccessVerdict? { access?["\(owner.subnet)"] }
+    package func access(to owner: LeaseInfo, at address: AnyIPAddress? = nil) -> AccessVerdict? {
+        address.flatMap { access?["\($0)"] } ?? access?["\(owner.subnet)"]
+    }
 
     /// Nil for a blackhole.
     package func tunnel(of route: Route) -> Tunnel? { allTunnels.first { $0.device ?? underlay.name == route.device } }

@@ -133,9 +133,9 @@ package struct PortVerdict: Codable, Hashable, Sendable {
 
 extension DataplaneInfo {
     /// Nil if rules apply and feltd has no verdict on this peer.
-    package func verdict(on port: TracedPort, of owner: LeaseInfo) -> PortVerdict? {
+    package func verdict(on port: TracedPort, of owner: LeaseInfo, at address: AnyIPAddress? = nil) -> PortVerdict? {
         guard access != nil, !owner.isSelf else { return port.verdict(nil) }
-        return access(to: owner).map(port.verdict)
+        return access(to: owner, at: address).map(port.verdict)
     }
 }
 

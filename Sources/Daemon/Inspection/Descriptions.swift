@@ -79,10 +79,7 @@ extension DataplaneInfo {
         access = plan.access.map { access in
             plan.peers.filter { $0.prefixes.contains(where: isAsked) }.reduce(into: [:]) { verdicts, peer in
                 let rules = access.policy.rules(from: access.own, to: peer.nodeID)
-                let unlimited = rules.filter(\.services.isEmpty)
-                verdicts["\(peer.subnet)"] = AccessVerdict(
-                    rules: (unlimited.isEmpty ? rules : unlimited).map(access.policy.words),
-                    unlimited: !unlimited.isEmpty)
+                verdicts["\(peer.subnet)"] = AccessVerdict(rules, in: access.policy)
             }
         }
         skipped = plan.skipped.filter { isAsked(AnyIPBlock($0.subnet)) }.map {

@@ -61,7 +61,7 @@ package struct Inspector {
         if owner.isSelf { return TraceInfo(address, kind: "own", owner: owner, steps: [localStep(found, subnet)]) }
         var trace = TraceInfo(
             address, kind: "peer", owner: owner, steps: try peerSteps(to: address, found, subnet, owner))
-        trace.access = wanted.access(to: owner)
+        trace.access = wanted.access(to: owner, at: address)
         return trace
     }
 

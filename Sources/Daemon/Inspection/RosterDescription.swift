@@ -25,6 +25,8 @@ extension AccessInfo {
             row.invitation = (listed?.invitation ?? record?.access?.voucher?.invitation)?.hexadecimal
             (row.address, row.liveness) = (record?.endpoint, liveness(node))
             if let stamp = record?.access?.stamp, isKnown(stamp) { row.version = stamp.version }
+            let isCovered = roster.rules.contains { $0.to.container != nil && policy.isCovered(node, by: $0) }
+            if isCovered, record?.access?.knowsContainerRules == false { row.ignoresRules = true }
             machines.append(row)
         }
         machines.sort { ($0.node, $0.nodeID) < ($1.node, $1.nodeID) }
@@ -44,5 +46,13 @@ extension AccessInfo {
         rules = roster.rules.map {
             Rule(from: policy.name(of: $0.from), to: policy.name(of: $0.to), services: $0.services.map(\.description))
         }
+    }
+}
+
+extension AccessVerdict {
+    /// - Parameter rules: those that allow any traffic between the two ends.
+    package init(_ rules: [AllowRule], in policy: AccessPolicy) {
+        let unlimited = rules.filter(\.services.isEmpty)
+        self.init(rules: (unlimited.isEmpty ? rules : unlimited).map(policy.words), unlimited: !unlimited.isEmpty)
     }
 }

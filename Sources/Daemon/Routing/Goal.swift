@@ -23,6 +23,7 @@ package struct Goal: Equatable, Sendable {
         let framePort: UInt16?
         /// Where this machine answers for containers' names.
         let namePort: UInt16?
+        let namedAddresses: [String: Set<AnyIPAddress>]
         let guests: Guests
         let followedDevices: [DeviceLink: DeviceTracker.Memory]
         /// The guests for which the firewall has rules. Only they get routes.
@@ -118,7 +119,9 @@ package struct Goal: Equatable, Sendable {
         plan.filter?.clampsSegments = sources.hasSeenNarrowPath || !sources.routeMTUs.isEmpty
         plan.filter?.hasIPv6Gateways = input.underlay.address.family == .v6 || configuration.secondAddress != nil
         if let access = input.access {
-            plan.enforce(AccessRules(access, configuration, probePort: options.port, allowed: options.allowedSources))
+            var rules = AccessRules(access, configuration, probePort: options.port, allowed: options.allowedSources)
+            rules.named = sources.namedAddresses
+            plan.enforce(rules)
         }
         if let guests { plan.admit(guests) }
         return plan

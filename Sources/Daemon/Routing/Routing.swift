@@ -43,6 +43,7 @@ package struct Routing: Sendable {
     private var framePort: UInt16?
     private var awaitsFrameSocket = false
     private var namePort: UInt16?
+    private var namedAddresses: [String: Set<AnyIPAddress>] = [:]
     private var sideInterfaces: [String] = []
     @Indirect private var guestKeeper: GuestKeeper
     /// Whether no other network or program uses what this network needs.
@@ -137,6 +138,7 @@ package struct Routing: Sendable {
         case .namePort(let port):
             namePort = port
             feedReconciler(.rulesChanged, moment)
+        case .namedAddresses(let addresses): namedAddresses = addresses
         case .sideInterfaces(let names): sideInterfaces = names
         case .deviceSightings(let sightings): carryOut(guestKeeper.note(sightings), moment)
         case .guests(let file): carryOut(guestKeeper.read(file, mark: guestMark(gossip)), moment)
@@ -292,7 +294,8 @@ package struct Routing: Sendable {
         Goal.Sources(
             gossipRevision: gossipRevision, linkRevision: links.revision,
             auditedAt: auditedAt, underlay: reconciler.underlay,
-            sideInterfaces: sideInterfaces, framePort: framePort, namePort: namePort, guests: guests,
+            sideInterfaces: sideInterfaces, framePort: framePort, namePort: namePort, namedAddresses: namedAddresses,
+            guests: guests,
             followedDevices: devices.followedDevices,
             guardedGuests: guestKeeper.guarded,
             flannelLeases: flannel.leases, flannelGateways: flannel.gateways, plainRoutes: lanes.states,

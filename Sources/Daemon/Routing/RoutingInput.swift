@@ -86,6 +86,8 @@ extension Routing {
         case resolved(NodeID, [AnyIPAddress])
         /// This machine answers for containers' names at this port from now on.
         case namePort(UInt16)
+        /// The addresses of this machine's containers and devices, by the names that allow rules have.
+        case namedAddresses([String: Set<AnyIPAddress>])
         /// Peers' packets for the underlay's address also come in on these interfaces.
         case sideInterfaces([String])
         /// The file of guests has been read or written.

@@ -170,7 +170,9 @@ struct Newcomer {
             "\nNote: \($0), so containers' names do not resolve here; \(Dnsmasq.advice), then run `feltd up` again"
         }
         var given = (isJoining ? settings.token?.invitationID : nil).map { "\nIt was given the invitation \($0)." }
-        if hasRecoveryLine { given = "\nIt was given the recovery line, which is no invitation, and was a member already." }
+        if hasRecoveryLine {
+            given = "\nIt was given the recovery line, which is no invitation, and was a member already."
+        }
         let joining = invitation.text(hidingToken: hidesToken).map { $0 + "\n" }
         return """
             \(status.node) has the subnet \(lease)\(reach.clause).\(reach.exceptions)\(given ?? "")\(encryption)\

@@ -57,7 +57,8 @@ struct Up: AsyncParsableCommand {
         }
         let isService = hasService && SystemdService.isActive
         if given.isEmpty, request.unset.isEmpty, !isService, case .success(let greeting) = newcomer.look() {
-            return request.report(greeting + (files.areRead(by: settings) ? unchanged : ""), changes: [], newcomer.status)
+            return request.report(
+                greeting + (files.areRead(by: settings) ? unchanged : ""), changes: [], newcomer.status)
         }
         guard hasService else { return try await runInForeground(request, settings, newcomer) }
         do throws(StartFailure) {

@@ -122,8 +122,8 @@ struct TraceResult: Codable, Sendable {
         guard let owner, let status = snapshot.status else { return }
         switch wanted {
         case .success(let wanted):
-            access = wanted.access(to: owner)
-            self.port = port.flatMap { wanted.verdict(on: $0, of: owner) }
+            access = wanted.access(to: owner, at: address)
+            self.port = port.flatMap { wanted.verdict(on: $0, of: owner, at: address) }
             if let port, let device = status.guests?.device(at: address) {
                 self.port = port.verdict(on: device)
             }

@@ -98,7 +98,8 @@ struct FleetStatus {
         try options.print(reports, lines: reports, names: reports.map(\.node)) { text(fleet, status, isWide: $0) }
         let lacking = isStrict ? fleet.shortcomings : []
         if !lacking.isEmpty { Console.note("--strict: \(lacking.listed(8))") }
-        if reports.contains(where: \.fails) || !lacking.isEmpty { throw ExitCode(Status.unhealthy) }
+        let ignoresRules = fleet.rows.contains { $0.report != nil && $0.has(.ignoresRules) }
+        if reports.contains(where: \.fails) || ignoresRules || !lacking.isEmpty { throw ExitCode(Status.unhealthy) }
     }
 
     /// The machine's own name, if the operator has given its name in the DNS.

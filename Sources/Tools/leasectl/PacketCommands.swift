@@ -78,7 +78,7 @@ struct Trace: ParsableCommand {
         if let owner, machine == nil { inspector.peersElsewhere = [owner.nodeID] }
         var trace = try inspector.trace(target)
         for index in trace.steps.indices { trace.steps[index].wordCure(for: options.shell) }
-        if let port = asked.port, let owner { trace.port = inspector.wanted.verdict(on: port, of: owner) }
+        if let port = asked.port, let owner { trace.port = inspector.wanted.verdict(on: port, of: owner, at: target) }
         trace.guest = options.guest(at: target)
         if owner?.isSelf == true {
             trace.device = (try? options.connect().call(ControlMethods.guests))?.device(at: target)
@@ -192,7 +192,7 @@ struct Ping: ParsableCommand {
             throw ControlError(.notFound, "nobody holds \(address); see `leasectl list`")
         }
         let dataplane = try? options.connect().call(ControlMethods.dataplane, LeaseSelection(lease.subnet))
-        let access = lease.isSelf ? nil : dataplane?.access(to: lease)
+        let access = lease.isSelf ? nil : dataplane?.access(to: lease, at: address)
         let guest = options.guest(at: address)
         let limit = options.pingLimit(for: lease)
         var isAnswered = false

@@ -14,17 +14,33 @@ package struct AccessPolicy: Hashable, Sendable {
         (self.rules, self.groups, self.names) = (rules, groups, names)
     }
 
+    /// Whether the party is the whole machine, or several with it. A container is not.
     package func includes(_ party: AllowRule.Party, _ node: NodeID) -> Bool {
         switch party {
         case .all: true
         case .group(let name): groups[node]?.contains(name) == true
         case .machine(let machine): machine == node
+        case .container: false
         }
     }
 
-    /// The rules that let one machine's containers open connections to another's.
-    package func rules(from sender: NodeID, to receiver: NodeID) -> [AllowRule] {
-        rules.filter { includes($0.from, sender) && includes($0.to, receiver) }
+    /// The rules that let one machine and its containers open connections to all of another, or to one of its containers.
+    /// - Parameter names: those of the receiving container.
+    package func rules(from sender: NodeID, to receiver: NodeID, container names: Set<String> = []) -> [AllowRule] {
+        rules.filter { rule in
+            let isMeant = rule.to.container.map(names.contains) ?? true
+            return isMeant && includes(rule.from, sender) && includes(rule.to.host, receiver)
+        }
+    }
+
+    /// The names of a machine's containers and devices that rules open.
+    package func containers(on node: NodeID) -> Set<String> {
+        Set(rules.compactMap { rule in rule.to.container.flatMap { includes(rule.to.host, node) ? $0 : nil } })
+    }
+
+    /// Whether the machine sends or receives by a rule.
+    package func isCovered(_ node: NodeID, by rule: AllowRule) -> Bool {
+        includes(rule.from, node) || includes(rule.to.host, node)
     }
 
     /// Checks what an operator expects of some traffic, for each pair of the machines that its two parties include.
@@ -33,12 +49,15 @@ package struct AccessPolicy: Hashable, Sendable {
         -> (sender: NodeID, receiver: NodeID, rule: AllowRule?)?
     {
         let wanted = Grant([traffic])
-        let receivers = nodes.filter { includes(traffic.to, $0) }
+        let receivers = nodes.filter { includes(traffic.to.host, $0) }
+        // Traffic to a machine is allowed only if it reaches all of it, and denied only if it reaches no part.
+        let meant = traffic.to.container.map { [$0] } ?? (isAllowed ? [] : rules.compactMap(\.to.container))
+        let names = Set(meant)
         for sender in nodes where includes(traffic.from, sender) {
             var own = self
             own.rules = rules.filter { includes($0.from, sender) }
             for receiver in receivers where receiver != sender {
-                let found = own.rules(from: sender, to: receiver)
+                let found = own.rules(from: sender, to: receiver, container: names)
                 if isAllowed {
                     if Grant(found).intersection(wanted) != wanted { return (sender, receiver, nil) }
                 } else if let rule = found.first(where: { $0.sharesService(with: traffic) }) {
@@ -51,8 +70,9 @@ package struct AccessPolicy: Hashable, Sendable {
 
     /// Whether both rules allow some of the same traffic between these machines.
     package func overlap(_ one: AllowRule, _ other: AllowRule, among nodes: Set<NodeID>) -> Bool {
-        one.sharesService(with: other)
-            && [(one.from, other.from), (one.to, other.to)].allSatisfy { first, second in
+        let containers = Set([one.to.container, other.to.container].compactMap(\.self))
+        return containers.count <= 1 && one.sharesService(with: other)
+            && [(one.from, other.from), (one.to.host, other.to.host)].allSatisfy { first, second in
                 nodes.contains { includes(first, $0) && includes(second, $0) }
             }
     }
@@ -62,6 +82,7 @@ package struct AccessPolicy: Hashable, Sendable {
         case .all: "all"
         case .group(let name): name
         case .machine(let node): names[node] ?? node.short
+        case .container(let label, let host): "\(label).\(name(of: host))"
         }
     }
 
@@ -78,6 +99,19 @@ package struct AllowRule: Hashable, Sendable {
         case all
         case group(String)
         case machine(NodeID)
+        /// The containers and devices that have this name on those machines. Only a receiver: a machine can call its
+        /// containers anything.
+        indirect case container(String, on: Party)
+
+        /// The machines, without the container.
+        package var host: Party { if case .container(_, let host) = self { host } else { self } }
+        package var container: String? { if case .container(let name, _) = self { name } else { nil } }
+
+        /// The same party with another machine in place of one.
+        package func moved(from old: NodeID, to new: NodeID) -> Party {
+            guard host == .machine(old) else { return self }
+            return container.map { .container($0, on: .machine(new)) } ?? .machine(new)
+        }
     }
 
     package enum Service: Hashable, Sendable, CustomStringConvertible {
@@ -139,6 +173,9 @@ package struct AllowRule: Hashable, Sendable {
     package init(from: Party, to: Party, services: [Service] = []) {
         (self.from, self.to, self.services) = (from, to, services)
     }
+
+    /// Its two parties, without the container.
+    package var hosts: [Party] { [from, to.host] }
 
     fileprivate func sharesService(with other: AllowRule) -> Bool {
         other.services.isEmpty || other.services.contains(where: allows)

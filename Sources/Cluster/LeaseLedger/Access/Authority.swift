@@ -21,7 +21,7 @@ package struct Authority: Sendable {
             policy.lastAddresses[node] = machine.endpoints.map(\.address)
         }
         let names = RosterNames(roster)
-        for case .machine(let node) in Set(roster.rules.flatMap { [$0.from, $0.to] }) {
+        for case .machine(let node) in Set(roster.rules.flatMap(\.hosts)) {
             // Where a name could mean something else, rules show the machine's ID.
             guard let name = roster.machines[node]?.name, !names.isGroup(name), name.lowercased() != "all",
                 names.listed(name) == [node]

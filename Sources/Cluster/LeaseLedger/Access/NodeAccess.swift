@@ -6,6 +6,10 @@ package struct NodeAccess: Hashable, Sendable {
     package var voucher: Voucher?
     /// Whether the node's release hands the roster to a holder of the recovery code, and follows a replaced code.
     package var helpsRecovery = false
+    /// Whether its release follows rules that name a container, as their sender and as their receiver.
+    package var knowsContainerRules = false
+    /// With --no-names. Such rules open nothing on this node.
+    package var lacksNames = false
 
     package init(stamp: RosterStamp? = nil, voucher: Voucher? = nil) { (self.stamp, self.voucher) = (stamp, voucher) }
 }
@@ -69,7 +73,10 @@ extension ByteWriter {
     mutating func access(_ access: NodeAccess) {
         optional(access.stamp) { $0.stamp($1) }
         voucher(access.voucher)
-        if access.helpsRecovery { integer(UInt8(1)) }
+        var flags: UInt8 = access.helpsRecovery ? 1 : 0
+        if access.knowsContainerRules { flags |= 2 }
+        if access.lacksNames { flags |= 4 }
+        if flags != 0 { integer(flags) }
     }
 
     mutating func optional<Value>(_ value: Value?, _ write: (inout ByteWriter, Value) -> Void) {
@@ -101,7 +108,10 @@ extension ByteReader {
 
     mutating func access() throws(DecodingFailure) -> NodeAccess {
         var access = NodeAccess(stamp: try isPresent() ? try stamp() : nil, voucher: try voucher())
-        if remaining > 0 { access.helpsRecovery = try integer(UInt8.self) & 1 != 0 }
+        let flags = remaining > 0 ? try integer(UInt8.self) : 0
+        access.helpsRecovery = flags & 1 != 0
+        access.knowsContainerRules = flags & 2 != 0
+        access.lacksNames = flags & 4 != 0
         return access
     }
 

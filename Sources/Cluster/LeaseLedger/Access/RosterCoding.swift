@@ -7,7 +7,8 @@ internal import Addressing
 ///     1 hash of a cluster key 32 · 2 machine: nodeID 16, name, groups, subnet? 5, invitation? 4,
 ///     [former names, is moving 1, count 1, endpoints] ·
 ///     3 invitation: key 32, groups, uses 2, expiry? 4, state 1 ·
-///     4 rule: two parties (kind 1, name or nodeID), services (count 1, each as text) ·
+///     4 rule: two parties (kind 1, name or nodeID), services (count 1, each as text); a receiver of kind 3 is a
+///     container's name and another party ·
 ///     5 removal: nodeID 16, name, invitation? 4, [former names, groups, subnet? 5, count 1, endpoints, fields of rules,
 ///     a field 2 with the successor's nodeID] ·
 ///     6 later recovery codes: see `LaterCodes` · 7 the recovery line was shown: empty ·
@@ -201,6 +202,10 @@ extension ByteWriter {
         case .machine(let node):
             integer(UInt8(2))
             nodeID(node)
+        case .container(let name, let host):
+            integer(UInt8(3))
+            text(name)
+            self.party(host)
         }
     }
 }
@@ -269,17 +274,25 @@ extension ByteReader {
         return name
     }
 
-    private mutating func party() throws(DecodingFailure) -> AllowRule.Party {
+    private mutating func containerName() throws(DecodingFailure) -> String {
+        let name = try text(longest: 63)
+        let isPlain = name.allSatisfy { $0.isASCII && ($0.isLowercase || $0.isNumber || "-_".contains($0)) }
+        guard isPlain, !name.isEmpty else { throw .valueOutOfRange }
+        return name
+    }
+
+    private mutating func party(mayBeContainer: Bool = false) throws(DecodingFailure) -> AllowRule.Party {
         switch try integer(UInt8.self) {
         case 0: .all
         case 1: .group(try group())
         case 2: .machine(try nodeID())
+        case 3 where mayBeContainer: .container(try containerName(), on: try party())
         default: throw .valueOutOfRange
         }
     }
 
     fileprivate mutating func rule() throws(DecodingFailure) -> AllowRule {
-        var rule = AllowRule(from: try party(), to: try party())
+        var rule = AllowRule(from: try party(), to: try party(mayBeContainer: true))
         for _ in 0..<(try integer(UInt8.self)) {
             guard let service = AllowRule.Service(parsing: try text(longest: 32)) else { throw .valueOutOfRange }
             rule.services.append(service)

@@ -208,13 +208,13 @@ package struct RosterDifference: Sendable {
     /// A rule that passes to a successor has not changed, and neither have the services that a rule keeps.
     private var rules: [String] {
         func passed(_ party: AllowRule.Party) -> AllowRule.Party {
-            guard case .machine(let node) = party else { return party }
-            return .machine(successors[node] ?? node)
+            guard case .machine(let node) = party.host else { return party }
+            return party.moved(from: node, to: successors[node] ?? node)
         }
         let previous = old.rules.map { AllowRule(from: passed($0.from), to: passed($0.to), services: $0.services) }
         let (removed, added) = (previous.subtracting(new.rules), new.rules.subtracting(previous))
         var policy = AccessPolicy()
-        for case .machine(let node) in (removed + added).flatMap({ [$0.from, $0.to] }) {
+        for case .machine(let node) in (removed + added).flatMap(\.hosts) {
             policy.names[node] = rosterName(of: node)
         }
         return added.map { "`\(policy.words(of: $0))` is added" }

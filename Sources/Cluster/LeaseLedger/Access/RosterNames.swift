@@ -40,7 +40,7 @@ package struct RosterNames: Sendable {
 extension Roster {
     package var groupsInRules: Set<String> {
         var names: Set<String> = []
-        for case .group(let name) in rules.flatMap({ [$0.from, $0.to] }) { names.insert(name) }
+        for case .group(let name) in rules.flatMap(\.hosts) { names.insert(name) }
         return names
     }
 }
@@ -54,5 +54,5 @@ extension Roster.Machine {
 }
 
 extension AllowRule {
-    package func names(_ node: NodeID) -> Bool { from == .machine(node) || to == .machine(node) }
+    package func names(_ node: NodeID) -> Bool { hosts.contains(.machine(node)) }
 }

@@ -7,6 +7,12 @@ struct TrafficDifference {
     struct Role: Hashable {
         let sends: Set<Int>
         let receives: Set<Int>
+        /// The further rules that open only the containers with a name.
+        var containers: [String: Set<Int>] = [:]
+
+        fileprivate func of(container name: String) -> Role {
+            Role(sends: [], receives: receives.union(containers[name] ?? []))
+        }
     }
 
     struct Machine {
@@ -14,6 +20,34 @@ struct TrafficDifference {
         /// Nil while it is no member.
         let before: Role?
         let after: Role?
+        /// The name of its machine, if it is only a container.
+        fileprivate var host: String?
+
+        init(name: String, before: Role?, after: Role?) { (self.name, self.before, self.after) = (name, before, after) }
+
+        /// The containers that a rule names, each as a receiver of its own.
+        fileprivate var containers: [Machine] {
+            Set([before, after].flatMap { Array(($0?.containers ?? [:]).keys) }).map { label in
+                var container = Machine(
+                    name: "\(label).\(name)", before: before?.of(container: label), after: after?.of(container: label))
+                container.host = name
+                return container
+            }
+        }
+    }
+
+    /// Machines or containers to which the same rules apply.
+    private struct Kind {
+        let before: Role?
+        let after: Role?
+        let names: [String]
+        let hosts: Set<String>
+
+        init(_ machines: [Machine]) {
+            (before, after) = (machines.first?.before, machines.first?.after)
+            names = machines.map(\.name).sorted()
+            hosts = Set(machines.map { $0.host ?? $0.name })
+        }
     }
 
     private(set) var gains: [String] = []
@@ -26,8 +60,8 @@ struct TrafficDifference {
 
     init(_ machines: [Machine], from old: [AllowRule], to new: [AllowRule]) {
         guard old != new || machines.contains(where: { $0.before != $0.after }) else { return }
-        let kinds = Dictionary(grouping: machines) { [$0.before, $0.after] }.values
-            .map { (before: $0[0].before, after: $0[0].after, names: $0.map(\.name).sorted()) }
+        let all = machines + machines.flatMap(\.containers)
+        let kinds = Dictionary(grouping: all) { [$0.before, $0.after] }.values.map(Kind.init)
             .sorted { $0.names.lexicographicallyPrecedes($1.names) }
         guard kinds.count <= Self.maxKinds else {
             gains = ["traffic may change; the rules tell more than \(Self.maxKinds) kinds of machines apart"]
@@ -36,7 +70,7 @@ struct TrafficDifference {
         var (hadTraffic, hasTraffic) = (Set<Int>(), Set<Int>())
         for (place, sender) in kinds.enumerated() {
             var (gained, lost) = ([String: [String]](), [String: [String]]())
-            for (other, receiver) in kinds.enumerated() where other != place || sender.names.count > 1 {
+            for (other, receiver) in kinds.enumerated() where sender.hosts.count > 1 || sender.hosts != receiver.hosts {
                 let before = old.rules(from: sender.before, to: receiver.before)
                 let after = new.rules(from: sender.after, to: receiver.after)
                 if !before.isEmpty { hadTraffic.formUnion([place, other]) }
@@ -48,7 +82,9 @@ struct TrafficDifference {
             gains += Self.lines(sender.names, "gain", gained)
             losses += Self.lines(sender.names, "lose", lost)
         }
-        let isolated = hadTraffic.subtracting(hasTraffic).filter { kinds[$0].after != nil }.flatMap { kinds[$0].names }
+        let members = Set(machines.filter { $0.after != nil }.map(\.name))
+        let isolated = members.intersection(hadTraffic.flatMap { kinds[$0].hosts })
+            .subtracting(hasTraffic.flatMap { kinds[$0].hosts })
         guard !isolated.isEmpty, machines.count(where: { $0.after != nil }) > 1 else { return }
         isolation = ["no rule is left that connects \(Self.list(isolated.sorted())) to another machine"]
     }
@@ -68,9 +104,13 @@ struct TrafficDifference {
 extension [AllowRule] {
     func role(of node: NodeID, in groups: [String]) -> TrafficDifference.Role {
         let policy = AccessPolicy(groups: [node: groups])
-        return TrafficDifference.Role(
+        var role = TrafficDifference.Role(
             sends: Set(indices.filter { policy.includes(self[$0].from, node) }),
             receives: Set(indices.filter { policy.includes(self[$0].to, node) }))
+        for (index, rule) in enumerated() where policy.includes(rule.to.host, node) {
+            if let name = rule.to.container { role.containers[name, default: []].insert(index) }
+        }
+        return role
     }
 
     fileprivate func rules(from sender: TrafficDifference.Role?, to receiver: TrafficDifference.Role?) -> [AllowRule] {

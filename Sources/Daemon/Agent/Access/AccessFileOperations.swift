@@ -1,6 +1,7 @@
 internal import Access
 internal import Addressing
 internal import ControlAPI
+internal import Dataplane
 internal import Gossip
 internal import LeaseLedger
 
@@ -10,7 +11,7 @@ struct AccessFileOperations: Sendable {
 
     /// A file whose words have been resolved.
     private struct Wanted {
-        var rules: [AllowRule] = []
+        var rules: [(line: Int, rule: AllowRule)] = []
         var members: [String: Set<NodeID>] = [:]
         var expectations: [(line: Int, traffic: AllowRule, isAllowed: Bool)] = []
     }
@@ -22,11 +23,16 @@ struct AccessFileOperations: Sendable {
         guard let old = view.roster else { throw view.describe(AccessError.notManaged) }
         let wanted = try resolve(AccessFile(parsing: request.text), in: old)
         var proposal = try RosterProposal(
-            .apply(wanted.rules, members: wanted.members), in: view, dryRun: request.dryRun)
+            .apply(wanted.rules.map(\.rule), members: wanted.members), in: view, dryRun: request.dryRun)
         let new = proposal.roster ?? old
         let risks = proposal.result.changed ? risks(from: old, to: new) : []
         let refusals = request.force == true ? [] : risks.map { "\($0); to go on, add --force" }
-        try refuse(failedExpectations(of: wanted, in: new) + refusals.map { (0, ControlError(.conflict, $0)) })
+        var faults = failedExpectations(of: wanted, in: new) + refusals.map { (0, ControlError(.conflict, $0)) }
+        for (line, rule) in wanted.rules where rule.to.container != nil && ![rule].subtracting(old.rules).isEmpty {
+            do { try view.checkSupport(of: rule, in: new) } catch { faults.append((line, error)) }
+            proposal.result.notes += view.notes(onContainerIn: rule, in: new).map { "line \(line): \($0)" }
+        }
+        try refuse(faults)
 
         proposal.result.message =
             proposal.result.changed
@@ -49,15 +55,16 @@ struct AccessFileOperations: Sendable {
         }
         for group in file.groups {
             guard let members = group.members else { continue }
-            wanted.members[group.name] = Set(members.compactMap { word in attempt(group.line) { try words.machine(word) } })
+            wanted.members[group.name] = Set(
+                members.compactMap { word in attempt(group.line) { try words.machine(word) } })
         }
         for entry in file.traffic {
-            let from = attempt(entry.line) { try words.party(entry.from) }
-            let to = attempt(entry.line) { try words.party(entry.to) }
+            let from = attempt(entry.line) { try words.party(entry.from, isReceiver: false) }
+            let to = attempt(entry.line) { try words.party(entry.to, isReceiver: true) }
             guard let from, let to else { continue }
             let traffic = AllowRule(from: from, to: to, services: entry.services)
             if entry.kind == .rule {
-                wanted.rules.append(traffic)
+                wanted.rules.append((entry.line, traffic))
             } else {
                 wanted.expectations.append((entry.line, traffic, entry.kind == .mustBeAllowed))
             }
@@ -85,7 +92,7 @@ struct AccessFileOperations: Sendable {
         return wanted.expectations.compactMap { line, traffic, isAllowed in
             var policy = present
             var newcomers: [NodeID: String] = [:]
-            for (party, node) in [(traffic.from, NodeID(bits: 1)), (traffic.to, NodeID(bits: 2))] {
+            for (party, node) in [(traffic.from, NodeID(bits: 1)), (traffic.to.host, NodeID(bits: 2))] {
                 if case .group(let name) = party { policy.groups[node] = [name] }
                 newcomers[node] = "a newcomer in \(policy.groups[node]?.first ?? "no group")"
             }
@@ -107,11 +114,16 @@ struct AccessFileOperations: Sendable {
         let undone = old.editsUndone(by: new)?.compactMap { command(of: $0, before) }
         let undoing =
             undone?.map { "it undoes `\($0)`, which was given since the last apply" }
-            ?? ["so many commands were given since the last apply that it may undo some; compare it with `access export`"]
+            ?? [
+                "so many commands were given since the last apply that it may undo some; compare it with `access export`"
+            ]
         let expelling = old.invitedGroups.sorted().compactMap { group -> String? in
-            let expelled = view.memberIDs.filter { before.includes(.group(group), $0) && !after.includes(.group(group), $0) }
+            let expelled = view.memberIDs.filter {
+                before.includes(.group(group), $0) && !after.includes(.group(group), $0)
+            }
             guard !expelled.isEmpty else { return nil }
-            return "it expels \(expelled.map(view.name).sorted().listed(8)) from \(group), which an open invitation fills"
+            return
+                "it expels \(expelled.map(view.name).sorted().listed(8)) from \(group), which an open invitation fills"
         }
         return difference.isolation + undoing + expelling
     }
@@ -134,7 +146,8 @@ struct AccessFileOperations: Sendable {
         let groups = roster.groupsInRules.union(roster.invitedGroups).union(policy.groups.values.joined())
         let words = AccessFileWords(view, roster, declared: groups)
         // Members that have come by an invitation show that the next one will bring more.
-        let invited = Set(view.memberIDs.compactMap { roster.invitation(roster.machines[$0]?.invitation) }.flatMap(\.groups))
+        let invited = Set(
+            view.memberIDs.compactMap { roster.invitation(roster.machines[$0]?.invitation) }.flatMap(\.groups))
         let groupLines = groups.sorted().map { group -> String in
             let members = view.memberIDs.filter { policy.includes(.group(group), $0) }
             let isFilled = roster.invitedGroups.contains(group) || invited.contains(group)

@@ -17,7 +17,17 @@ struct AccessFileWords {
         names = RosterNames(roster)
     }
 
-    func party(_ text: String) throws(ControlError) -> AllowRule.Party {
+    func party(_ text: String, isReceiver: Bool) throws -> AllowRule.Party {
+        do {
+            return try view.party(text, isReceiver: isReceiver, isStrict: true) { try machines($0) }
+        } catch let error as ControlError where error.code == .notFound {
+            // The part behind a container's name may have a fault of its own.
+            if let dot = text.firstIndex(of: ".") { _ = try machines(String(text[dot...].dropFirst())) }
+            throw error
+        }
+    }
+
+    private func machines(_ text: String) throws(ControlError) -> AllowRule.Party {
         let word = text.lowercased()
         let group = String(word.trimmingPrefix(ClusterView.groupPrefix))
         if word == "all" || names.isGroup(group) { return try view.party(word) }
@@ -59,13 +69,15 @@ struct AccessFileWords {
     /// The plainest word that means the party in a file.
     func word(for party: AllowRule.Party) -> String {
         let spellings = spellings(of: party)
-        return spellings.first { (try? self.party($0)) == party } ?? spellings.last ?? ""
+        return spellings.first { (try? self.party($0, isReceiver: true)) == party } ?? spellings.last ?? ""
     }
 
     private func spellings(of party: AllowRule.Party) -> [String] {
         switch party {
         case .all: return ["all"]
         case .group(let name): return [name, ClusterView.groupPrefix + name]
+        case .container(let name, let host):
+            return ["\(name).\(word(for: host))", view.exactWord(forContainer: name, on: host)]
         case .machine(let node):
             let name = view.rosterName(of: node) ?? view.name(of: node)
             let isOneWord = name.allSatisfy { $0.isOfPlainName || $0 == "." } && !JoinToken.isMentioned(in: name)

@@ -228,7 +228,7 @@ struct AccessOperations: Sendable {
         let (rule, isRemoval) = (try view.rule(request), request.remove == true)
         var proposal = try RosterProposal(isRemoval ? .disallow(rule) : .allow(rule), in: view, dryRun: request.dryRun)
         var policy = AccessPolicy()
-        for case .machine(let node) in [rule.from, rule.to] {
+        for case .machine(let node) in rule.hosts {
             policy.names[node] = view.rosterName(of: node) ?? view.name(of: node)
         }
         var result = proposal.result
@@ -240,6 +240,10 @@ struct AccessOperations: Sendable {
         }
         if view.gossip.settings?.backend.carriesPackets == false {
             result.notes.append("this cluster's backend carries no packets, so no machine enforces the rules")
+        }
+        if !isRemoval, let roster = proposal.roster {
+            if result.changed { try view.checkSupport(of: rule, in: roster) }
+            result.notes += view.notes(onContainerIn: rule, in: roster)
         }
         if isRemoval, let roster = proposal.roster, let others = view.rulesThatOverlap(rule, in: roster) {
             result.notes.append("some of that traffic is still allowed by \(others)")

@@ -128,7 +128,7 @@ extension ClusterView {
         return found.isEmpty ? nil : found.map { "`\(policy.words(of: $0))`" }.listed(4)
     }
 
-    func rule(_ request: RuleRequest) throws(ControlError) -> AllowRule {
+    func rule(_ request: RuleRequest) throws -> AllowRule {
         var services: [AllowRule.Service] = []
         // An empty list is more likely a script's mistake than a wish to allow everything.
         for text in request.services == [] ? [""] : request.services ?? [] {
@@ -139,9 +139,11 @@ extension ClusterView {
             services.append(service)
         }
         guard request.remove == true else {
-            return AllowRule(from: try party(request.from), to: try party(request.to), services: services)
+            return AllowRule(
+                from: try party(request.from, isReceiver: false, isStrict: false) { try party($0) },
+                to: try party(request.to, isReceiver: true, isStrict: false) { try party($0) }, services: services)
         }
-        let (senders, receivers) = (try meanings(of: request.from), try meanings(of: request.to))
+        let (senders, receivers) = (try meanings(of: request.from), try receivers(meantBy: request.to))
         let meanings = senders.flatMap { from in receivers.map { AllowRule(from: from, to: $0, services: services) } }
         // A rule for a machine stays removable after a group has taken the machine's name.
         let standing = meanings.filter { rule in
@@ -151,8 +153,20 @@ extension ClusterView {
             }
         }
         guard standing.count <= 1 else {
+            if standing[0].to.container != standing[1].to.container {
+                throw ambiguity(request.to, between: standing[0].to, and: standing[1].to)
+            }
             throw ambiguity((standing[0].from == standing[1].from ? request.to : request.from).trimmed.lowercased())
         }
         return standing.first ?? meanings[0]
+    }
+
+    /// All that a word may mean in a rule that stands, the containers last. Never empty.
+    private func receivers(meantBy text: String) throws -> [AllowRule.Party] {
+        let ends: [Resolver] = [{ try meanings(of: $0)[0] }, { try meanings(of: $0).reversed()[0] }]
+        let found = ends.compactMap { container(text, machines: $0) }
+        let containers = found.first?.party == found.last?.party ? found.prefix(1).map(\.party) : found.map(\.party)
+        guard !containers.isEmpty else { return try meanings(of: text) }
+        return (found[0].isExact ? [] : (try? meanings(of: text)) ?? []) + containers
     }
 }

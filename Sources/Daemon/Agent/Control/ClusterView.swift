@@ -7,8 +7,8 @@ internal import Inspection
 internal import LeaseLedger
 internal import LeaseStore
 internal import Logging
-internal import Netlink
 internal import Names
+internal import Netlink
 internal import Paths
 internal import Routing
 

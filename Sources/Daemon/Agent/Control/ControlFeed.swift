@@ -101,7 +101,10 @@ struct ControlHandlers: Sendable {
             throw ControlError(.unavailable, "the cluster's settings are not known yet; try again when it has joined")
         }
         let subnet = try query.subnet.map { try IPv4Block(requested: $0) }
-        return DataplaneInfo(try await daemon.context.dataplane.plan(input), subnet: subnet, peers: await tunnels())
+        var info = DataplaneInfo(try await daemon.context.dataplane.plan(input), subnet: subnet, peers: await tunnels())
+        let containers = await daemon.view.containerVerdicts(in: subnet.map { AnyIPBlock($0) })
+        info.access?.merge(containers) { own, _ in own }
+        return info
     }
 
     /// The journal, including events that are not on the disk yet. Oldest first.

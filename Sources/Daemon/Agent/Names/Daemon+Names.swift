@@ -14,7 +14,8 @@ extension Daemon {
                     for list in lists { await self?.feedGossip(.document(list)) }
                     await self?.restoredNames(hasLists: !lists.isEmpty)
                 },
-                publish: { [weak self] in await self?.publishNames() })
+                publish: { [weak self] in await self?.publishNames() },
+                readdress: { [weak self] in await self?.followNamedAddresses() })
         case .update(let situation): context.names.update(situation)
         case nil: break
         }
@@ -24,6 +25,8 @@ extension Daemon {
         feedNames(.restored(hasLists: hasLists))
         arm()
     }
+
+    private func followNamedAddresses() { feedRouting(.namedAddresses(context.names.namedAddresses)) }
 
     private func publishNames() { feedGossip(.publish(.names, context.names.ownList)) }
 }

@@ -18,6 +18,8 @@ struct NameKeeper {
         var guests: [NameList.Entry]
         var machines: [NodeID: NameDirectory.Machine]
         var machineNames: MachineNames
+        /// The names of this machine's containers that allow rules have.
+        var namesInRules: Set<String> = []
     }
 
     private let files: NameFiles
@@ -38,6 +40,8 @@ struct NameKeeper {
     /// The encoded list of this machine.
     private(set) var ownList: [UInt8]?
     private(set) var status: NamesStatus
+    /// The addresses of `namesInRules`.
+    private(set) var namedAddresses: [String: Set<AnyIPAddress>] = [:]
 
     private static let maxProblems = 20
 
@@ -53,7 +57,9 @@ struct NameKeeper {
     func sleep(orUntil wakeup: Int32) {
         var waited = [wakeup, watch?.number ?? -1].map { pollfd(fd: $0, events: Int16(POLLIN), revents: 0) }
         // A machine can run out of inotify instances. Then the folder is read every second.
-        let polls = hasFailed || last != nil && watch == nil
+        let lacksWatch = last != nil && watch == nil
+        // No event tells that a watcher has begun or ended, and rules depend on that.
+        let polls = hasFailed || lacksWatch || last?.namesInRules.isEmpty == false
         poll(&waited, 2, polls ? 1_000 : -1)
     }
 
@@ -73,6 +79,7 @@ struct NameKeeper {
         } catch {
             problems = ["names cannot be written in \(Files.parent(of: files.hosts)): \(error); trying again"]
         }
+        namedAddresses = store.addresses(named: situation.namesInRules, in: situation)
         (last, hasFailed) = (situation, !problems.isEmpty)
         problems = (problems + fileProblems + directory.problems + lineProblems).prefix(Self.maxProblems).map(\.shown)
         for problem in problems where !status.problems.contains(problem) { log.warning(problem, id: "names-skipped") }

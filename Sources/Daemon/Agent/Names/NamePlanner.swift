@@ -95,7 +95,8 @@ struct NamePlanner: Sendable {
                 ownName: ledger.own.name, ownSubnets: ledger.own.subnets(beside: ledger.heldClaim?.subnet, in: pool),
                 guests: routing.guestPlan(gossip)?.nameEntries(routing.devices) ?? [],
                 machines: Self.machines(with: gossip.documents(of: .names), ledger, pool, isLive),
-                machineNames: Self.machineNames(gossip, ledger, isLive)))
+                machineNames: Self.machineNames(gossip, ledger, isLive),
+                namesInRules: ledger.table.policy?.containers(on: gossip.nodeID) ?? []))
     }
 
     /// A list counts only for a subnet that its author owns, and not once a later installation has the author's name.

@@ -15,6 +15,10 @@ struct NameStore {
     private var hostsFiles: [NodeID: [String]] = [:]
     /// What was last written to the hosts files with the machines' own names.
     private var machineFiles: [String: String] = [:]
+    /// What was last read from names.d, by path.
+    private var sourceTexts: [String: String] = [:]
+    /// Nil until `addresses` has parsed those texts.
+    private var entriesForRules: (sources: Set<String>, entries: [NameList.Entry])?
 
     private static let maxSources = 1_024
     /// Bytes of all sources together.
@@ -28,7 +32,7 @@ struct NameStore {
     }
 
     /// The names of this machine's containers, and why some of their files cannot be read.
-    func readSources(of machine: String, guests: [NameList.Entry], in subnets: [AnyIPBlock]) -> (
+    mutating func readSources(of machine: String, guests: [NameList.Entry], in subnets: [AnyIPBlock]) -> (
         list: NameList, problems: [String]
     ) {
         let paths = Files.entries(of: files.sources).filter { !$0.hasPrefix(".") && !$0.hasSuffix("~") }.sorted()
@@ -54,9 +58,29 @@ struct NameStore {
                 }
             }
         }
-        let list = NameList(
-            sources: texts, guests: guests, in: subnets, spelling: NameSpelling(suffix: suffix, machine: machine))
-        return (list, problems)
+        let spelling = NameSpelling(suffix: suffix, machine: machine)
+        sourceTexts = texts
+        entriesForRules = nil
+        return (NameList(sources: texts, guests: guests, in: subnets, spelling: spelling), problems)
+    }
+
+    /// The addresses that have these names, for allow rules. Unhealthy containers count. Those of a watcher that has ended
+    /// do not, because their addresses may have passed to other containers.
+    mutating func addresses(named names: Set<String>, in situation: NameKeeper.Situation) -> [String: Set<AnyIPAddress>]
+    {
+        guard !names.isEmpty else { return [:] }
+        let current = sourceTexts.filter {
+            !files.isAbandoned(source: String($0.key.dropFirst(files.sources.count + 1)))
+        }
+        if entriesForRules?.sources != Set(current.keys) {
+            let texts = current.mapValues { ("\n" + $0).replacing("\n" + NameFiles.unhealthyMark, with: "\n") }
+            let list = NameList(
+                sources: texts, guests: situation.guests.filter { $0.guest == .device }, in: situation.ownSubnets,
+                spelling: NameSpelling(suffix: suffix, machine: situation.ownName))
+            entriesForRules = (Set(current.keys), list.entries)
+        }
+        let entries = (entriesForRules?.entries ?? []).filter { names.contains($0.label.description) }
+        return Dictionary(grouping: entries, by: \.label.description).mapValues { Set($0.map(\.address)) }
     }
 
     /// Makes the saved lists and the hosts files equal to the directory. After a failure, the next call does the rest.

@@ -18,6 +18,7 @@ final class NameWorker: Sendable {
         var status: NamesStatus
         var directory: NameDirectory?
         var ownList: [UInt8] = []
+        var namedAddresses: [String: Set<AnyIPAddress>] = [:]
     }
 
     /// Between two rounds, so that a script that writes without pause costs little.
@@ -40,6 +41,8 @@ final class NameWorker: Sendable {
     /// Nil until the saved lists have been read.
     var directory: NameDirectory? { state.withLock { $0.directory } }
     var ownList: [UInt8] { state.withLock { $0.ownList } }
+    /// See `NameKeeper`.
+    var namedAddresses: [String: Set<AnyIPAddress>] { state.withLock { $0.namedAddresses } }
     /// The port to which an earlier instance has diverted queries. dnsmasq outlives feltd, and keeps that port until it
     /// is restarted itself.
     var inheritedPort: UInt16? { isEnabled ? files.diverted?.port : nil }
@@ -48,9 +51,10 @@ final class NameWorker: Sendable {
     /// - Parameters:
     ///   - restore: receives the saved lists. No file is changed before the first `update`, which must include them.
     ///   - publish: called when `ownList` has changed.
+    ///   - readdress: called when `namedAddresses` has changed.
     func start(
         own: NodeID, log: Logger, restore: @escaping @Sendable ([SignedDocument]) async -> Void,
-        publish: @escaping @Sendable () async -> Void
+        publish: @escaping @Sendable () async -> Void, readdress: @escaping @Sendable () async -> Void = {}
     ) {
         // A script may write there as soon as feltd is ready. The thread reports a failure.
         if isEnabled { try? Files.makeDirectories(files.sources) }
@@ -61,7 +65,7 @@ final class NameWorker: Sendable {
             }
             var keeper = NameKeeper(state.withLock { $0.status }, files: files, own: own, log: log)
             Task { [lists = keeper.savedLists] in await restore(lists) }
-            while runRound(&keeper, publish) { usleep(Self.pauseMicroseconds) }
+            while runRound(&keeper, publish, readdress) { usleep(Self.pauseMicroseconds) }
         }
     }
 
@@ -79,7 +83,10 @@ final class NameWorker: Sendable {
     }
 
     /// - Returns: whether to go on.
-    private func runRound(_ keeper: inout NameKeeper, _ publish: @escaping @Sendable () async -> Void) -> Bool {
+    private func runRound(
+        _ keeper: inout NameKeeper, _ publish: @escaping @Sendable () async -> Void,
+        _ readdress: @escaping @Sendable () async -> Void
+    ) -> Bool {
         keeper.sleep(orUntil: wakeup.number)
         _ = try? wakeup.read(limit: 8)
         let (isStopped, situation) = state.withLock { ($0.isStopped, $0.situation) }
@@ -89,6 +96,10 @@ final class NameWorker: Sendable {
         if let list = keeper.ownList, list != previous {
             state.withLock { $0.ownList = list }
             Task { await publish() }
+        }
+        if case let addresses = keeper.namedAddresses, addresses != namedAddresses {
+            state.withLock { $0.namedAddresses = addresses }
+            Task { await readdress() }
         }
         state.withLock { [directory = keeper.directory, status = keeper.status] state in
             state.directory = directory

@@ -220,6 +220,7 @@ extension Launcher {
                 identity: ledgerIdentity, name: configuration.name, crypto: crypto, stored: stored,
                 invited: token?.invitation?.seed.map { crypto.voucher(for: identity.nodeID, invitationSeed: $0) },
                 former: former?.identity)
+            gossipConfiguration.access?.hasNames = configuration.hasNames
         }
         // While it waits for approval, the machine goes on with its former subnet, and its containers with their addresses.
         let isWaiting = gossipConfiguration.access.map { $0.isOutside && !$0.hasNewInvitation } == true

@@ -63,7 +63,8 @@ final class Transport: Sendable {
     }
 
     /// Sends from a new socket, which waits five seconds for an answer on a thread of its own.
-    func sendFromSparePort(_ plaintext: [UInt8], to endpoint: Endpoint, answered: @escaping @Sendable () async -> Void) {
+    func sendFromSparePort(_ plaintext: [UInt8], to endpoint: Endpoint, answered: @escaping @Sendable () async -> Void)
+    {
         let sealed = sealer.withLock { $0 }.seal(plaintext, with: nil)
         countOnUplink(sealed.count, for: .paths, at: endpoint.address)
         Threads.start { [self] in

@@ -35,6 +35,8 @@ package struct AccessInfo: Codable, Hashable, Sendable {
         package var liveness: Liveness?
         /// The version of this generation that the member has stored and applied.
         package var version: UInt64?
+        /// True if a rule for a container covers it, and its release does not know such rules.
+        package var ignoresRules: Bool?
         /// Nil unless it has lately been refused.
         package var knock: Knock?
 

@@ -37,6 +37,7 @@ package struct FleetFault: Hashable, Sendable {
     private static func cure(of problem: Problem, on row: MachineRow) -> Cure? {
         // This machine's doctor finds out whether a silent one is off.
         if row.isSelf || problem == .down { return .doctor }
+        if problem == .ignoresRules { return problem.cure }
         if problem == .conflict { return row.lease.map { .run("\(.leasectl) explain \($0.subnet)") } }
         return Cure.doctor.on(row.member.map { Cure.Peer($0) } ?? Cure.Peer(node: row.node))
     }

@@ -25,6 +25,9 @@ package struct NameFiles: Sendable {
     /// `SUFFIX PORT`, once queries are diverted.
     package let server: String
 
+    /// Begins a line in `sources` whose name counts for allow rules, but not for DNS. Earlier releases see a comment.
+    package static let unhealthyMark = "#unhealthy "
+
     package init(runDirectory: String) {
         (sources, hosts) = (runDirectory + "/names.d", runDirectory + "/hosts")
         (lists, server) = (runDirectory + "/name-lists", runDirectory + "/name-server")
@@ -40,6 +43,12 @@ package struct NameFiles: Sendable {
 
     /// The file that a runtime's watcher keeps locked while it runs.
     package func lock(of runtime: String) -> String { "\(sources)/.\(runtime).lock" }
+
+    /// Whether a watcher has written the source, and has ended since.
+    package func isAbandoned(source: String) -> Bool {
+        guard let file = try? Descriptor(opening: lock(of: source), flags: O_RDONLY | O_NONBLOCK) else { return false }
+        return lockf(file.number, F_TEST, 0) == 0
+    }
 
     /// Replaces a file unless it has these bytes. The temporary file's name begins with a dot, so readers skip it.
     package static func replace(_ path: String, with bytes: [UInt8]) throws(SystemFailure) {

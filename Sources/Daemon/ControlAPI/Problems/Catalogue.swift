@@ -77,6 +77,9 @@ extension Problem {
     package static let oldRoster = Problem(
         "roster-behind", .peers(.warning), "has not applied the latest groups and rules", cure: .doctor, hasCheck: false
     )
+    package static let ignoresRules = Problem(
+        "rules-ignored", .peers(.failure), "has a release that ignores its rules for containers",
+        cure: .byHand("upgrade it to 0.4"), hasCheck: false)
 
     // MARK: The daemon and its machine
 
@@ -417,14 +420,16 @@ extension Problem {
     package static let all: [Problem] = [
         .notReady, .noSubnet, .departed, .refused, .banned, .trustsRemoved, .alone, .split, .accessWaiting,
         .seedsSilent, .gossipVersion, .machineWaiting, .recoveryUnprepared, .keyUnknown, .membersFull, .cloneName,
-        .cloneFingerprint, .poolLow, .poolFull, .versionsDiffer, .conflict, .oldRoster, .store, .storeUnreadable,
+        .cloneFingerprint, .poolLow, .poolFull, .versionsDiffer, .conflict, .oldRoster, .ignoresRules, .store,
+        .storeUnreadable,
         .storeDamaged, .storeSlow, .storeBusy, .settingTolerated, .clockUnset, .programTooOld, .unknown,
         .unknownWarning, .dataplane, .unenforced, .kernelMissing, .kernelStale, .kernelDiffers, .forwarding,
         .addressLost, .routeMissing, .conntrackFull, .hiddenSubnet, .hiddenByRule, .overlapRoute, .overlapUnused,
         .overlapAddress,
         .rpFilter,
         .mtuDevice, .forwardDrop, .ruleSkipped, .forwardLost, .checksumErrors, .ipv6Unusable, .ipv6Forward, .ipv6Bridge,
-        .ipv6AcceptRA, .ipv6ForwardDrop, .ipv6Lost, .noPath, .publicIPMissing, .pathNAT, .pathDiverted, .peerSkipped, .vxlanBlocked,
+        .ipv6AcceptRA, .ipv6ForwardDrop, .ipv6Lost, .noPath, .publicIPMissing, .pathNAT, .pathDiverted, .peerSkipped,
+        .vxlanBlocked,
         .vxlanClosed, .wireGuardBlocked, .wireGuardClosed, .wireGuardSilent, .oneWay, .testPacketLost, .packetLoss,
         .mtuPath, .down, .unanswered, .daemonDown, .peerDaemonDown, .gossipBlocked, .udpBlocked, .containersStale,
         .containersCut, .containerRoute, .containerRPFilter, .containerDNS, .containerNameShadowed, .networkMissing,

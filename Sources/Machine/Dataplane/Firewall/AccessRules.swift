@@ -14,7 +14,8 @@ package enum TestTraffic {
 /// The allow rules as an nftables table for both families. It believes source addresses; the `PacketFilter` checks them.
 ///
 /// Every packet of a connection is judged, so the connection ends with its rule. One lookup leads from the peer's address
-/// to the chain of its `Grant`, and another finds the port, however many rules there are.
+/// to the chain of its `Grant`, and another finds the port, however many rules there are. With rules for containers,
+/// a lookup of the own address comes first.
 package struct AccessRules: Hashable, Sendable {
     let plan: AccessPlan
     let identity: IPv4Block
@@ -25,10 +26,13 @@ package struct AccessRules: Hashable, Sendable {
     /// Whether the table checks that a VXLAN packet's source is its sender's, because the `PacketFilter` does not.
     var checksSenders = false
     var guests: GuestPlan?
+    /// The addresses of this machine's containers and devices, by the names that rules have.
+    package var named: [String: Set<AnyIPAddress>] = [:]
     /// Tells the packets that these rules drop from those that another firewall does.
     var counters: ConnectionCounters?
 
     private typealias Chain = TableContents.Chain
+    private typealias ContainerGrants = [(addresses: [AnyIPAddress], grants: Grants)]
 
     /// The two directions of a connection that a peer has opened.
     private enum Direction: String {
@@ -66,7 +70,9 @@ package struct AccessRules: Hashable, Sendable {
         arriving.rules += ingress.devices.map { "iifname \($0.asInterface) goto from_peer" }
         arriving.rules += matching("daddr", ingress.networks, "goto untunnelled")
         let (inbound, outbound) = atBoot ? (Grants(), Grants()) : (plan.inbound, plan.outbound)
-        let judging = [Direction.from, .to].flatMap { chains($0, inbound) + [exceptions($0)] } + answers(outbound)
+        let containers = atBoot ? [] : plan.inbound(to: named)
+        let judging =
+            [Direction.from, .to].flatMap { chains($0, inbound, containers) + [exceptions($0)] } + answers(outbound)
         return TableContents(
             network: identity, counters: ["denied"] + (counters?.names(.denied) ?? []),
             chains: [arriving, untunnelled(interfaces), answering] + routed(interfaces) + judging
@@ -167,8 +173,9 @@ package struct AccessRules: Hashable, Sendable {
     }
 
     /// Judges a connection that a peer has opened.
-    private func chains(_ way: Direction, _ grants: Grants) -> [Chain] {
-        var rules: [String] = []
+    private func chains(_ way: Direction, _ grants: Grants, _ containers: ContainerGrants) -> [Chain] {
+        let (lookups, ofContainers) = judging(containers, way)
+        var rules = lookups
         for network in ingress.networks {
             let (ip, peer) = (network.family.keyword, "\(network.family.keyword) \(way.peerAddress)")
             if let own = ingress.ownPrefixes[network.family] {
@@ -186,7 +193,25 @@ package struct AccessRules: Hashable, Sendable {
         }
         if way == .from { rules.append("goto from_denied") }
         return [Chain(name: "\(way)_peer", rules: rules)]
-            + chains("\(way)", grants, port: way.ownPort, otherwise: "goto \(way)_denied")
+            + chains("\(way)", grants, port: way.ownPort, otherwise: "goto \(way)_denied") + ofContainers
+    }
+
+    /// Accepts what the rules for single containers allow, and returns the rest to those for the whole machine.
+    private func judging(_ containers: ContainerGrants, _ way: Direction) -> (lookups: [String], chains: [Chain]) {
+        var entries: [IPFamily: [String]] = [:]
+        var result: [Chain] = []
+        for (number, (addresses, grants)) in containers.enumerated() {
+            let name = "\(way)_named\(number)"
+            for address in addresses { entries[address.family, default: []].append("\(address) : jump \(name)") }
+            let peers = ingress.networks.flatMap {
+                lookup("\($0.family.keyword) \(way.peerAddress)", in: $0, grants, chains: name)
+            }
+            result += [Chain(name: name, rules: peers)] + chains(name, grants, port: way.ownPort, otherwise: "return")
+        }
+        let lookups = IPFamily.allCases.compactMap { family in
+            entries[family].map { "\(family.keyword) \(way.ownAddress) vmap { \($0.joined(separator: ", ")) }" }
+        }
+        return (lookups, result)
     }
 
     /// A packet is no answer just because this machine has sent one the other way: the peer may have dropped that. Two

@@ -33,17 +33,29 @@ package struct AccessPlan: Hashable, Sendable {
     /// one member's packets on to another.
     package var restricts: Bool { !policy.rules.contains(.everything) }
 
-    /// What the peers may reach here.
-    var inbound: Grants { grants(own: \.to, peer: \.from) }
+    /// What the peers may reach of the whole machine.
+    var inbound: Grants { grants(policy.rules.filter { policy.includes($0.to, own) }, peer: \.from) }
 
-    /// What this node may reach at the peers.
-    var outbound: Grants { grants(own: \.from, peer: \.to) }
+    /// What this node may reach at the peers. It does not know their containers, so it takes answers from any of them.
+    var outbound: Grants { grants(policy.rules.filter { policy.includes($0.from, own) }, peer: \.to.host) }
+
+    /// What the peers may reach of single containers, besides `inbound`. Containers with equal rules share an entry.
+    /// - Parameter named: the addresses of this machine's containers and devices, by name.
+    func inbound(to named: [String: Set<AnyIPAddress>]) -> [(addresses: [AnyIPAddress], grants: Grants)] {
+        var rules: [AnyIPAddress: [AllowRule]] = [:]
+        for rule in policy.rules where policy.includes(rule.to.host, own) {
+            for address in rule.to.container.flatMap({ named[$0] }) ?? [] {
+                rules[address, default: []].append(AllowRule(from: rule.from, to: .all, services: rule.services))
+            }
+        }
+        let shared = Dictionary(grouping: rules.keys.sorted()) { rules[$0] ?? [] }
+        return shared.sorted { $0.value[0] < $1.value[0] }.map { rules, addresses in
+            (addresses, grants(rules, peer: \.from).withoutCommonPeers)
+        }
+    }
 
     /// An address that several machines publish gets only what all of them may reach.
-    private func grants(
-        own ownSide: (AllowRule) -> AllowRule.Party, peer peerSide: (AllowRule) -> AllowRule.Party
-    ) -> Grants {
-        let rules = policy.rules.filter { policy.includes(ownSide($0), own) }
+    private func grants(_ rules: [AllowRule], peer peerSide: (AllowRule) -> AllowRule.Party) -> Grants {
         var grants = Grants(common: Grant(rules.filter { peerSide($0) == .all }))
         for (source, nodes) in senders.sorted(by: { $0.key < $1.key }) {
             let each = nodes.map { node in Grant(rules.filter { policy.includes(peerSide($0), node) }) }
@@ -61,6 +73,13 @@ struct Grants {
     private(set) var peers: [(source: AnyIPBlock, grant: Int)] = []
 
     init(common: Grant = Grant([])) { distinct = [common] }
+
+    /// Leaves out the peers that get nothing, which keeps the maps of many containers small.
+    fileprivate var withoutCommonPeers: Grants {
+        var sparse = self
+        if distinct[0] == Grant([]) { sparse.peers.removeAll { $0.grant == 0 } }
+        return sparse
+    }
 
     fileprivate mutating func add(_ grant: Grant, for source: AnyIPBlock) {
         let number = distinct.firstIndex(of: grant) ?? distinct.count

@@ -93,10 +93,12 @@ package struct RuntimeContainer: Sendable {
         }
     }
 
+    /// Whether its names are left out of DNS.
+    package var isWithheld: Bool { followsHealth && isUnhealthy }
+
     /// The addresses that the cluster may know, with their names.
     package var published: [(address: AnyIPAddress, names: [String])] {
-        guard !(followsHealth && isUnhealthy) else { return [] }
-        return attachments.filter { !$0.isClosed }.flatMap { attachment in
+        attachments.filter { !$0.isClosed }.flatMap { attachment in
             // On a project's own network, an alias such as db means only that project's service.
             attachment.addresses.map { ($0, ownNames + (attachment.isPrivate ? [] : attachment.aliases)) }
         }

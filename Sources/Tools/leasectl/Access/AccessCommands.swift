@@ -176,7 +176,8 @@ struct CreateInvitation: ParsableCommand {
     @Option(help: ArgumentHelp("How many machines may join (default: 1).", valueName: "count"))
     var uses: Int?
     @Option(
-        help: ArgumentHelp("How long machines may join, such as 15m or 7d (default: 24h).", valueName: "duration|never"))
+        help: ArgumentHelp("How long machines may join, such as 15m or 7d (default: 24h).", valueName: "duration|never")
+    )
     var expires: String?
     @Flag(help: "For images: admit nobody, and never expire. Each machine waits for `leasectl node approve`.")
     var needsApproval = false

@@ -1,5 +1,5 @@
-import ArgumentParser
 internal import Addressing
+import ArgumentParser
 internal import ControlAPI
 internal import POSIX
 

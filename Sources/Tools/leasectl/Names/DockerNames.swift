@@ -48,7 +48,8 @@ extension NameListing {
             addresses: containers.flatMap { container in
                 let process = container.process.flatMap { NamedAddress.isRunning($0) ? $0 : nil }
                 return container.published.map {
-                    NamedAddress(address: "\($0.address)", names: $0.names, process: process)
+                    NamedAddress(
+                        address: "\($0.address)", names: $0.names, process: process, isWithheld: container.isWithheld)
                 }
             })
     }

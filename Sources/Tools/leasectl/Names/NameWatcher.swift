@@ -11,6 +11,8 @@ struct NamedAddress {
     var names: [String]
     /// The container's first process, if this process can see it.
     var process: Int64?
+    /// Whether the container is unhealthy, and keeps only its allow rules.
+    var isWithheld = false
 
     static func isRunning(_ process: Int64) -> Bool { Files.exists("/proc/\(process)") }
 }
@@ -186,7 +188,8 @@ final class NameWatcher {
             guard let address = try? AnyIPAddress(parsing: container.address),
                 networks[address.family]?.contains(address) == true
             else { return [] }
-            return container.names.filter { !$0.isEmpty }.map { "\(address) \(word($0))\n" }
+            let mark = container.isWithheld ? NameFiles.unhealthyMark : ""
+            return container.names.filter { !$0.isEmpty }.map { "\(mark)\(address) \(word($0))\n" }
         }
         return Set(lines).sorted().joined()
     }

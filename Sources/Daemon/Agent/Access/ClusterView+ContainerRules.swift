@@ -1,0 +1,139 @@
+internal import Access
+internal import Addressing
+internal import ControlAPI
+internal import Gossip
+internal import Inspection
+internal import LeaseLedger
+internal import Names
+
+/// Rules whose receiver is a container, such as `db.hq`.
+extension ClusterView {
+    typealias Resolver = (String) throws -> AllowRule.Party
+
+    /// The party that a word means, be it machines or a container.
+    /// - Parameters:
+    ///   - isStrict: refuses each word that could mean both. Otherwise machines win, unless a rule has the container.
+    ///   - machines: finds a machine or a group.
+    func party(_ text: String, isReceiver: Bool, isStrict: Bool, machines: Resolver) throws -> AllowRule.Party {
+        guard let (container, isExact) = container(text, machines: machines) else { return try machines(text) }
+        if !isExact, let plain = try meaning(of: text, machines) {
+            let isInRule = roster?.rules.contains { $0.to == container } == true
+            guard isReceiver, isStrict || isInRule else { return plain }
+            throw ambiguity(text, between: plain, and: container)
+        }
+        guard isReceiver else {
+            throw ControlError(
+                .badRequest,
+                "\(quoted(text)) is a container, and cannot be the sender: a stolen machine can call its containers "
+                    + "anything; name its machine or group")
+        }
+        return container
+    }
+
+    /// Nil if the word names no machine or group.
+    private func meaning(of text: String, _ machines: Resolver) throws -> AllowRule.Party? {
+        do { return try machines(text) } catch let error as ControlError where error.code == .notFound { return nil }
+    }
+
+    /// - Returns: `isExact` if the word has a whole ID or `group:`. No machine takes such a word by calling itself so.
+    func container(_ text: String, machines: Resolver) -> (party: AllowRule.Party, isExact: Bool)? {
+        var word = text.trimmed.lowercased()
+        for ending in [".", "." + setup.configuration.instance.nameSuffix] where word.hasSuffix(ending) {
+            word.removeLast(ending.count)
+        }
+        let parts = word.split(separator: ".", maxSplits: 1, omittingEmptySubsequences: false).map(String.init)
+        guard parts.count == 2, NameLabel(parts[0])?.description == parts[0] else { return nil }
+        let place = parts[1]
+        // In DNS, a machine has its name up to the first dot.
+        let labelled = memberIDs.map(name).filter { NameLabel(machine: $0)?.description == place }
+        let spellings = [place == Self.groupPrefix + "all" ? "all" : place] + (labelled.count == 1 ? labelled : [])
+        for spelling in spellings {
+            guard let host = try? machines(spelling) else { continue }
+            return (
+                .container(parts[0], on: host), place.hasPrefix(Self.groupPrefix) || NodeID(hexadecimal: place) != nil
+            )
+        }
+        return nil
+    }
+
+    /// The word for a container that no machine's name can take.
+    func exactWord(forContainer name: String, on host: AllowRule.Party) -> String {
+        if case .machine(let node) = host { return "\(name).\(node)" }
+        return "\(name).\(Self.groupPrefix)\(AccessPolicy().name(of: host))"
+    }
+
+    func ambiguity(_ text: String, between plain: AllowRule.Party, and container: AllowRule.Party) -> ControlError {
+        let exact = exactWord(forContainer: container.container ?? "", on: container.host)
+        return ControlError(
+            .conflict,
+            "\(quoted(text)) names a machine and a container; write \(AccessPolicy().name(of: plain)) for the machine, "
+                + "or \(exact) for the container")
+    }
+
+    /// Refuses a new rule that an earlier release would not follow.
+    /// - Parameter roster: with the rule.
+    func checkSupport(of rule: AllowRule, in roster: Roster) throws(ControlError) {
+        guard rule.to.container != nil else { return }
+        let policy = policy(of: roster)
+        let older = (gossip.ledger?.table.all.map(\.record) ?? []).filter {
+            $0.access?.knowsContainerRules != true && $0.nodeID != nodeID && policy.isCovered($0.nodeID, by: rule)
+        }
+        guard !older.isEmpty else { return }
+        throw ControlError(
+            .conflict,
+            "`\(policy.words(of: rule))` needs release 0.4 at both ends; first upgrade "
+                + older.map(\.name).sorted().listed(8))
+    }
+
+    /// What may surprise an operator who has named a container.
+    /// - Parameter roster: with the rule.
+    func notes(onContainerIn rule: AllowRule, in roster: Roster) -> [String] {
+        guard let container = rule.to.container else { return [] }
+        let policy = policy(of: roster)
+        let word = policy.name(of: rule.to)
+        let hosts = memberIDs.filter { policy.includes(rule.to.host, $0) }.sorted()
+        let nameless = hosts.filter { gossip.ledger?.table[$0]?.record.access?.lacksNames == true }
+        var notes: [String] = []
+        if !nameless.isEmpty {
+            notes.append("it opens nothing on \(nameless.map(name).sorted().listed(8)), because of --no-names there")
+        }
+        let matches = hosts.map { node in (node: node, addresses: addresses(of: container, on: node)) }
+        if readings.directory != nil, nameless.count < hosts.count, matches.allSatisfy(\.addresses.isEmpty) {
+            notes.append("no container or device is called \(word) now; the rule opens it once one is")
+        }
+        for (node, addresses) in matches where addresses.count > 1 {
+            let list = addresses.map(\.description).listed(8)
+            notes.append(
+                "\(addresses.count) containers on \(name(of: node)) are called \(container), and all are opened: \(list)"
+            )
+        }
+        let wider = roster.rules.filter {
+            $0.to.container == nil && $0 != .everything && policy.overlap($0, rule, among: memberIDs)
+        }
+        if !wider.isEmpty {
+            notes.append("the whole machine is still open by \(wider.map { "`\(policy.words(of: $0))`" }.listed(4))")
+        }
+        return notes
+    }
+
+    private func addresses(of container: String, on node: NodeID) -> [IPv4Address] {
+        let entries = readings.directory?.listings[node]?.entries ?? []
+        return entries.filter { $0.label.description == container && $0.guest != .client }.compactMap(\.address.v4)
+    }
+
+    /// What the rules allow from here to each address that one of them opens by its name.
+    func containerVerdicts(in subnet: AnyIPBlock?) -> [String: AccessVerdict] {
+        guard let table = gossip.ledger?.table, let policy = table.policy else { return [:] }
+        var verdicts: [String: AccessVerdict] = [:]
+        for (node, listing) in readings.directory?.listings ?? [:] where node != nodeID {
+            guard subnet.map(listing.machine.subnets.contains) ?? true else { continue }
+            let opened = policy.containers(on: node)
+            let entries = listing.entries.filter { opened.contains($0.label.description) && $0.guest != .client }
+            for (address, entries) in Dictionary(grouping: entries, by: \.address) {
+                let rules = policy.rules(from: nodeID, to: node, container: Set(entries.map(\.label.description)))
+                verdicts["\(address)"] = AccessVerdict(rules, in: policy)
+            }
+        }
+        return verdicts
+    }
+}

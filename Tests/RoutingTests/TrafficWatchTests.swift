@@ -16,6 +16,20 @@ import Testing
         }
     }
 
+    @Test(arguments: [false, true])
+    func `the path to a peer that is down dies only if its tunnel is silent, too`(isOnlyStopped: Bool) {
+        var watch = TrafficWatch()
+        _ = watch.watch([node: TrafficWatch.Target(isDown: true)], at: .zero)
+        let effects = (UInt64(1)...600).flatMap { second in
+            // A machine without feltd still answers a handshake every two minutes.
+            let counters = TrafficCounters(sent: second * 30, received: isOnlyStopped ? second / 125 * 92 : 0)
+            return watch.read({ _ in counters }, at: .zero + .seconds(second))
+        }
+        #expect(effects == (isOnlyStopped ? [] : [.activity(.unanswered, of: node)]))
+        let onReturn = watch.watch([node: TrafficWatch.Target()], at: .zero + .seconds(601))
+        #expect(onReturn == (isOnlyStopped ? [] : [.activity(.ordinary, of: node)]))
+    }
+
     @Test func `a path that is held becomes idle only afterwards`() {
         var watch = TrafficWatch()
         _ = watch.notePacket(of: node, at: .zero)

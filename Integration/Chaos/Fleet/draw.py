@@ -19,6 +19,7 @@ class Author:
         self.chance = random.Random(seed)
         # A seed draws the same events whatever traffic is drawn beside them.
         self.traffic = random.Random(f"traffic {seed}")
+        self.extras = random.Random(f"extras {seed}")
         self.has_former = has_former
         self.rules = Rules()
         self.story: Story = []
@@ -169,6 +170,7 @@ class Author:
             for pair in calls:
                 self.add("call", *pair)
             self.check()
+        self.draw_extras()
         if self.one_in(2):
             self.end_faults()
         last = "silence" if self.rules.settling else "sleep"
@@ -179,6 +181,12 @@ class Author:
             self.add("stream", *pair, "off")
         self.add(last, 1300)
         self.check()
+
+    def draw_extras(self) -> None:
+        """Steps that each take long, or need others before them."""
+        pick, rules = self.extras.choice, self.rules
+        if self.extras.randrange(4) == 0 and self.add("reboot-router", pick(list(rules.sites)), 15):
+            self.check()
 
     def end_faults(self) -> None:
         """Only a fleet that has recovered owes a clean `status`."""

@@ -17,7 +17,10 @@ MACHINE_EVENTS = {
     **dict.fromkeys(("flush-routes", "flush-ruleset", "delete-tunnels", "mtu", "arp-ignore"), "kernel"),
     **dict.fromkeys(("firewall", "vpn", "cure"), "kernel"),
 }
-SITE_EVENTS = dict.fromkeys(("uplink", "link", "new-address", "forget-mappings", "renumber"), "uplink")
+SITE_EVENTS = {
+    **dict.fromkeys(("uplink", "link", "new-address", "forget-mappings", "renumber"), "uplink"),
+    "reboot-router": "router",
+}
 # These matter only at a relay. At an end, either nothing is promised afterwards, or nothing is interrupted.
 DEPARTURES = ("stop", "kill", "power-off", "remove", "reinstall")
 ROUND_TRIPS = 12

@@ -267,6 +267,15 @@ class Lab:
     def step_forget_mappings(self, site: str) -> None:
         run(*self.edges[site].prefix, "conntrack", "-F")
 
+    def step_reboot_router(self, site: str, seconds: str) -> None:
+        """It forwards for so long before its NAT rule is loaded."""
+        router = self.edges[site]
+        rules = run(*router.prefix, "nft", "list", "chain", "ip", "nat", "outward")
+        router.nft("flush chain ip nat outward")
+        self.step_forget_mappings(site)
+        time.sleep(int(seconds))
+        router.nft(rules)
+
     def step_renumber(self, site: str) -> None:
         router = self.edges[site]
         assert isinstance(router, Router)

@@ -117,6 +117,8 @@ class Model:
         self.has_narrowed = False
         # Whether a path may have died since then, while it was unused.
         self.has_hidden_fault = False
+        # Whether a router has forwarded without NAT since then.
+        self.has_spoilt_flows = False
 
     @property
     def members(self) -> list[Member]:
@@ -253,7 +255,7 @@ class Model:
     def disturb(self) -> None:
         """Searches repeat every minute, and a narrower path takes up to a minute for each peer. A metered machine is
         missed after five minutes, and hears of that two minutes later."""
-        seconds = 150
+        seconds = 450 if self.has_spoilt_flows else 150
         if any(site.mtu < 1500 for site in self.sites.values()) or any(one.is_narrow_relay for one in self.members):
             seconds += 60 * len(self.members)
             self.has_narrowed = True
@@ -286,6 +288,6 @@ class Model:
     def note_check(self) -> None:
         """All that had to happen has happened."""
         self.settling = 0
-        self.has_narrowed = self.has_hidden_fault = False
+        self.has_narrowed = self.has_hidden_fault = self.has_spoilt_flows = False
         for one in self.machines.values():
             one.may_move = one.may_move and not self.is_whole

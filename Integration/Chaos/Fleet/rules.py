@@ -183,6 +183,13 @@ class Rules(Model):
 
     step_forget_mappings = step_new_address
 
+    def step_reboot_router(self, site: str, seconds: str) -> bool:
+        """The former release does not return from it."""
+        if any(one.is_former for one in self.machines.values()) or self.sites[site].kind == "public":
+            return False
+        self.has_spoilt_flows = True
+        return True
+
     def step_renumber(self, site: str) -> bool:
         """A device would have to be added again, and a token would name the former addresses."""
         is_plain = all(one.has_joined and not one.has_device for one in self.machines.values() if one.site == site)

@@ -31,6 +31,7 @@ STEPS = {
     "group": "MACHINE NAME",
     **dict.fromkeys(("allow", "disallow"), "FROM TO [SERVICE]"),
     **dict.fromkeys(("new-address", "forget-mappings", "renumber"), "SITE"),
+    "reboot-router": "SITE SECONDS",
     "uplink": "SITE down|up",
     "link": "SITE MILLISECONDS PERCENT BYTES",
     "provider": "SITE SITE wireguard|all|nothing",

@@ -31,6 +31,20 @@ import Testing
         #expect(cluster.subnet(fresh) == subnet)
     }
 
+    @Test func `a fresh machine names the shop that has joined since the admin died, and the admin's guests`() throws {
+        let seed = try cluster.invite()
+        cluster.switchOff(0)
+        let late = try cluster.join("shop4", with: seed)
+        #expect(cluster.subnet(late) != nil)
+        let fresh = try cluster.join("hq", with: nil)
+        for isDryRun in [true, false] {
+            let effects = try cluster.recover(on: fresh) { $0.dryRun = isDryRun }.effects ?? []
+            #expect(effects.contains { $0.contains("shop4") && $0.hasSuffix("node approve \(cluster.id(late))") })
+            #expect(effects.contains { $0.contains("clients and devices") })
+        }
+        #expect(try cluster.roster(fresh).machines[cluster.id(late)] == nil)
+    }
+
     @Test func `a machine that hears only half of the members needs force`() throws {
         cluster.switchOff(3)
         let request = RecoveryRequest(recoveryCode: cluster.code.text, dryRun: nil)

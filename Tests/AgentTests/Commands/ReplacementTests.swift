@@ -123,7 +123,8 @@ extension OperatedCluster {
         }
         let before = try cluster.roster(1)
         let effects = try #require(try cluster.remove("shop4").effects)
-        #expect(effects.contains("\(cluster.label(newcomer, "shop5")) is cut off, and waits for approval"))
+        let cure = "if it is yours: leasectl node approve \(cluster.id(newcomer))"
+        #expect(effects.contains("\(cluster.label(newcomer, "shop5")) is cut off, and waits for approval; \(cure)"))
         let event = try cluster.view(1).describeRosterChange(from: before, to: cluster.roster(1))
         #expect(event.hasSuffix(effects.summary))
     }
@@ -387,7 +388,7 @@ extension OperatedCluster {
         cluster.restore(backup, on: 0)
         let result = try cluster.recover(on: 0) { ($0.force, $0.replace) = (true, replace) }
         cluster.wait(30)
-        #expect(result.traffic == [])
+        #expect(result.traffic?.filter { !$0.contains("clients and devices") } == [])
         #expect(cluster.admits(from: 1, to: 0, port: 5432))
         #expect(!cluster.admits(from: 1, to: 0, port: 22))
         #expect(cluster.subnet(0) == subnet)

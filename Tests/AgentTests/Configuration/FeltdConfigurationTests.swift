@@ -78,8 +78,8 @@ import Testing
     }
 
     @Test func `an empty variable counts as not set`() throws {
-        let configuration = try configure(environment: ["FELTD_VNI": "", "FELTD_JOIN": ""])
-        #expect(configuration.request.vni == nil && configuration.joins.isEmpty)
+        let configuration = try configure(environment: ["FELTD_VNI": "", "FELTD_IFACE": ""])
+        #expect(configuration.request.vni == nil && configuration.interfaces.isEmpty)
     }
 
     @Test(arguments: [("true", true), ("TRUE", true), ("1", true), ("false", false), ("0", false)])
@@ -190,6 +190,6 @@ import Testing
         try files.keep(flags, joins: [.token(token)])
         #expect(try !files.keep(flags, joins: [.token(token)]))
         files.eraseInvitation()
-        #expect(try files.keep(flags, joins: [.token(token)], isListed: isListed) == !isListed)
+        #expect(try files.keep(flags, joins: [.token(token)], standing: isListed ? .listed : .outside) == !isListed)
     }
 }

@@ -1,0 +1,121 @@
+import Addressing
+import Glibc
+import LeaseLedger
+import POSIX
+import Testing
+
+@testable import Agent
+
+extension ServiceFiles {
+    /// Edits and writes the files, as `feltd up` does.
+    /// - Returns: whether a file has changed.
+    @discardableResult func keep(
+        _ flags: [Setting: [String]], unset: Set<Setting> = [], joins: [FeltdConfiguration.JoinTarget],
+        standing: Standing = .outside
+    ) throws -> Bool {
+        let before = contents
+        let edit = try edit(flags, unset: unset, joins: joins, standing: standing)
+        try write(edit)
+        #expect(edit.settings.isEmpty == (contents == before) || before.isEmpty)
+        return contents != before
+    }
+}
+
+/// The files of a machine that is set up from git.
+@Suite final class ServiceFilesTests {
+    private let folder: String
+    private let files: ServiceFiles
+    private let key = ClusterKey()
+
+    init() {
+        var template = Array("/tmp/felt-service-files.XXXXXX".utf8CString)
+        folder = String(cString: mkdtemp(&template))
+        files = ServiceFiles(directory: folder)
+    }
+
+    deinit {
+        for name in Files.entries(of: folder) { unlink("\(folder)/\(name)") }
+        rmdir(folder)
+    }
+
+    private func write(_ text: String, to name: String = "feltd.json") throws {
+        try Files.write(Array(text.utf8), to: "\(folder)/\(name)")
+    }
+
+    private func read(_ name: String = "feltd.json") throws -> String {
+        String(decoding: try Files.read("\(folder)/\(name)"), as: UTF8.self)
+    }
+
+    private func invitation(seed: UInt8, at address: String = "192.0.2.1") throws -> JoinToken {
+        var token = JoinToken(
+            key: key, clusterID: 7, seeds: [Endpoint(address: try AnyIPAddress(parsing: address), port: 8473)])
+        token.invitation = JoinToken.Invitation(anchor: NodeID(bits: 1), seed: Array(repeating: seed, count: 32))
+        return token
+    }
+
+    private func newMachine(environment: [String: String] = [:], unset: Set<Setting> = []) throws -> FeltdConfiguration
+    {
+        try FeltdConfiguration(
+            flags: [.config: [files.settings], .stateDir: [folder]], environment: environment, hostName: nil,
+            unset: unset)
+    }
+
+    @Test func `flags that mean what the files say leave them as they are`() throws {
+        let token = try invitation(seed: 1)
+        try write(#"{"ip-masq": "true", "metered": false, "mtu": "1400", "join": "file:\#(folder)/token"}"#)
+        try write("# from git\n\(token.text)", to: "token")
+        let flags: [Setting: [String]] = ["ip-masq": ["true"], "metered": ["false"], "mtu": ["1400"], .join: ["-"]]
+        #expect(try !files.keep(flags, joins: [.token(token)]))
+        #expect(try files.keep(["mtu": ["1300"]], joins: []))
+    }
+
+    @Test func `a member that hears its cluster stores no further token of it`() throws {
+        try write("{}")
+        let (first, second) = (try invitation(seed: 1), try invitation(seed: 2, at: "192.0.2.2"))
+        #expect(try !files.keep([.join: ["-"]], joins: [.token(first)], standing: .inTouch))
+        #expect(try files.keep([.join: ["-"]], joins: [.token(first)]))
+        files.eraseInvitation()
+        #expect(try !files.keep([.join: ["-"]], joins: [.token(second)], standing: .inTouch))
+        #expect(try files.keep([.join: ["-"]], joins: [.token(second)], standing: .listed))
+    }
+
+    @Test func `a setting can be removed, also one that feltd refuses`() throws {
+        try write(#"{"iface": 5, "mtu": 1400}"#)
+        #expect(throws: ConfigurationError.self) { try self.newMachine() }
+        #expect(try newMachine(unset: ["iface"]).mtu == 1_400)
+        #expect(try files.keep([:], unset: ["iface"], joins: []))
+        #expect(try newMachine().mtu == 1_400)
+        #expect(try !files.keep([:], unset: ["iface"], joins: []))
+    }
+
+    @Test(arguments: [#"{"join": ""}"#, #"{"join": []}"#, #"{"join": null}"#, #"{"key-file": ""}"#])
+    func `a new machine refuses an empty value with which it would found a cluster`(text: String) throws {
+        try write(text)
+        #expect(try #require(throws: ConfigurationError.self) { try self.newMachine() }.problem.contains("found"))
+        #expect(try newMachine(environment: ["FELTD_JOIN": invitation(seed: 1).text]).token != nil)
+        try write("{}")
+        #expect(throws: ConfigurationError.self) { try self.newMachine(environment: ["FELTD_JOIN": ""]) }
+        try write("", to: "felt.db")
+        #expect(try newMachine(environment: ["FELTD_JOIN": ""]).warnings == [])
+    }
+
+    @Test func `the service erases only the invitation that it has used`() throws {
+        let token = try invitation(seed: 1)
+        try write("# from git\n\(token.text)\n", to: "token")
+        files.eraseInPlace(try invitation(seed: 2))
+        #expect(try JoinToken(foundIn: read("token")) == token)
+        files.eraseInPlace(token)
+        #expect(try JoinToken(foundIn: read("token")).isRecoveryLine)
+        #expect(try read("token").hasPrefix("# from git\n"))
+    }
+
+    @Test func `an edit is undone only to settings that have worked, and is kept`() throws {
+        try write(#"{"mtu": 1400}"#)
+        #expect(!files.undoEdit())
+        files.noteSuccess()
+        try write(#"{"iface": "eth9"}"#)
+        #expect(files.undoEdit())
+        #expect(try read() == #"{"mtu": 1400}"#)
+        #expect(try read("feltd.json.refused") == #"{"iface": "eth9"}"#)
+    }
+}

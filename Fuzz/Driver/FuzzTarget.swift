@@ -24,6 +24,8 @@ enum FuzzTarget: String, CaseIterable {
     case frame
     case keyring
     case token
+    /// The file of `access apply`.
+    case rules
     case control
     case configuration
     case netconf
@@ -54,6 +56,7 @@ enum FuzzTarget: String, CaseIterable {
         case .report: PathDriver.report(bytes)
         case .frame: PathDriver.frame(bytes)
         case .keyring: Self.keyring(bytes)
+        case .rules: _ = AccessFile(parsing: String(decoding: bytes, as: UTF8.self))
         case .token:
             if let token = try? JoinToken(foundIn: String(decoding: bytes, as: UTF8.self)) {
                 precondition((try? JoinToken(parsing: token.text)) == token)

@@ -68,6 +68,8 @@ enum Seeds {
         }
         let token = JoinToken(key: key, clusterID: 7, seeds: [record.endpoint])
         try write(Array(token.text.utf8), "\(folder)/token", 0)
+        let rules = "group ops = hq mon # all\nallow ops db.hq tcp/5432,53/udp,icmp\nexpect deny ops ops any\n"
+        try write(Array(rules.utf8), "\(folder)/rules", 0)
         try StoreSeeds.write(to: folder)
         try AccessDriver.writeSeeds(to: folder)
     }

@@ -5,6 +5,7 @@ import Glibc
 import LeaseLedger
 import LeaseStore
 import TestSeed
+import TestSupport
 import Testing
 
 @testable import leasectl

@@ -1,6 +1,7 @@
 import Addressing
 import ArgumentParser
 import ControlAPI
+import Inspection
 import Testing
 
 @testable import leasectl

@@ -20,7 +20,7 @@ import Testing
         (["network"], ["docker"]), (["version"], []), (["names", "list"], ["db"]), (["names", "serve"], []),
         (["names", "watch"], ["cni"]),
         (["access", "show"], []), (["access", "enable"], []), (["access", "recover"], ["-"]),
-        (["access", "recovery-line"], []),
+        (["access", "recovery-line"], []), (["access", "apply"], ["/dev/null"]), (["access", "export"], []),
         (["invite", "create"], []), (["invite", "cancel"], ["b53ae5d6"]), (["node", "remove"], ["alpha"]),
         (["node", "approve"], ["alpha"]), (["node", "groups"], ["alpha", "shops"]), (["allow"], ["shops", "hq"]),
         (["device", "list"], []), (["device", "add"], ["printer", "192.168.1.50"]),
@@ -58,13 +58,13 @@ import Testing
     private static let reading: Set = [
         "list", "ping", "members", "status", "graph", "top", "trace", "routes", "explain", "events", "token",
         "key list", "db check", "version", "names list", "names serve", "names watch", "access show", "device list",
-        "client list",
+        "client list", "access export",
     ]
     /// Commands that begin something which other nodes finish.
     private static let waiting: Set = [
         "reserve", "release", "revoke", "move", "leave", "node replace", "node forget", "key add", "key use",
         "key remove", "access enable", "access recover", "invite create", "invite cancel", "node remove",
-        "node approve", "node groups", "allow", "access recovery-line",
+        "node approve", "node groups", "allow", "access recovery-line", "access apply",
     ]
 
     @Test(arguments: commands.indices)

@@ -71,7 +71,7 @@ private final class OperatorYear {
         let other = pick(members.filter { $0 != admin })
         // A restore needs members that still have the newest roster.
         let mayShrink = members.count > 3
-        switch random.next() % 12 {
+        switch random.next() % 15 {
         case 0, 1: try changeRule(for: member)
         case 2:
             let (word, groups) = (word(member), pick([[], ["shops"], ["north", "shops"]]))
@@ -97,8 +97,25 @@ private final class OperatorYear {
             try cluster.runContainers(1, on: member)
         case 9, 10: try restoreAdmin(goesBack: force)
         case 11: try recover(on: other, replace: mayShrink && force ? word(admin) : nil, local: false)
+        case 12...14: try applyFile(force: force)
         default: break
         }
+    }
+
+    private func applyFile(force: Bool) throws {
+        let parties = ["all", "shops", "north", word(pick(members)), word(pick(members))]
+        var lines = ["group shops", pick(["group north", "group north = \(word(pick(members)))"])]
+        for _ in 0..<pick([1, 2, 4]) {
+            let receiver = pick(["", "", "db."]) + pick(parties)
+            lines.append("allow \(pick(parties)) \(receiver) \(pick(["any", "tcp/22", "tcp/22,tcp/80"]))")
+        }
+        let text = lines.shuffled(using: &random).joined(separator: "\n")
+        let result = try run("apply, force: \(force)\n\(text)") {
+            try AccessFileOperations(view: $0).apply(AccessFileRequest(text: text, force: force, dryRun: $1))
+        }
+        if result != nil { #expect(try !cluster.apply(text, on: admin).changed, story) }
+        guard try !cluster.roster(admin).rules.isEmpty else { return }
+        #expect(try !cluster.apply(cluster.export(on: pick(members)), on: admin).changed, story)
     }
 
     private func changeRule(for member: Int) throws {

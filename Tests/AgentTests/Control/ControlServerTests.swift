@@ -84,7 +84,7 @@ import Testing
             client.write([UInt8](repeating: UInt8(ascii: "x"), count: 1 << 20))
             let lines = client.lines()
             #expect(lines.count == 1)
-            #expect(lines.first?.contains("longer than 65536 bytes") == true)
+            #expect(lines.first?.contains("longer than 524288 bytes") == true)
         }
     }
 

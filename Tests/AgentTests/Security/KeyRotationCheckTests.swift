@@ -7,7 +7,8 @@ import Testing
     /// n1 seals with the new key. n2 has it, n3 does not.
     private func ring(_ old: KeyID, _ new: KeyID) -> KeyRingInfo {
         let keys = [("n1", [new, old]), ("n2", [old, new]), ("n3", [old])].map { name, ids in
-            KeyRingInfo.Node(node: name, nodeID: name, liveness: .alive, keys: ids.map { "\($0)" })
+            KeyRingInfo.Node(
+                node: name, nodeID: NodeIdentifier(rawValue: name), liveness: .alive, keys: ids.map { "\($0)" })
         }
         return KeyRingInfo(
             cluster: "1", sealing: "\(new)",

@@ -72,8 +72,9 @@ actor FirewallWorker {
     func containers(in subnet: IPv4Block, besides underlay: String) -> [IPv4Address] {
         guard var socket = try? NetlinkSocket(), let links = try? socket.links() else { return [] }
         let closed = (try? IsolatedNetworks.read(in: AnyIPBlock(subnet)).subnets) ?? []
-        let attached = AttachedAddress.all(in: subnet, links: links, besides: underlay, &socket).outside(closed)
+        let attached = AttachedAddress.all(in: subnet, links: links, besides: underlay, &socket)
         return attached.filter { container in
+            guard !closed.contains(where: { $0.contains(.v4(container.address)) }) else { return false }
             let route = try? socket.lookup(.v4(container.address))
             let device = links.first { $0.index == route?.interfaceIndex }
             return device?.name == container.device && Forwarding(of: container.device) != .off

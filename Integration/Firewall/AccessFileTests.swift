@@ -1,0 +1,88 @@
+internal import Addressing
+internal import ControlAPI
+internal import Glibc
+internal import TestNeeds
+import Testing
+
+extension Company {
+    fileprivate func apply(_ text: String, _ flag: String = "--wait") throws -> Command {
+        try hq.leasectl.run("access", "apply", "-", flag, "--timeout", "50s", "-o", "json", input: text)
+    }
+
+    /// Writes a file in hq's names.d, as a watcher does.
+    fileprivate func name(_ lines: String...) throws {
+        let script = #"printf '%s\n' "$0" >"$1/.new" && mv "$1/.new" "$1/test""#
+        try hq.namespace.run("sh", "-c", script, lines.joined(separator: "\n"), "\(hq.runFolder)/names.d")
+    }
+
+    /// Waits until the first shop's container reaches exactly these of the addresses.
+    fileprivate func awaitOpen(_ open: [String], of addresses: [String]) async throws {
+        try await waitUntil("only \(open) answer") {
+            let answering = try addresses.filter { try pods[1].ping($0, limit: 1).succeeded }
+            return answering == open ? nil : "\(answering)"
+        }
+    }
+}
+
+extension Integration {
+    @Suite(.serialized) struct AccessFileTests {
+        @Test func `packets agree with a file's expectations, and a file that is cut off changes nothing`() async throws
+        {
+            let company = try await Company()
+            try await company.lab.enableRoster()
+            let file = """
+                group shops = n2 n3
+                allow shops n1 tcp/7000,udp/7001
+                allow n1 shops any
+                expect allow shops n1 udp/7001
+                expect allow n1 shops any
+                expect deny shops shops any
+
+                """
+            #expect(try company.apply(String(file.dropLast())).status == .exited(64))
+            #expect(try company.apply(file + "expect deny shops n1 udp\n", "--force").status == .exited(5))
+            #expect(try company.apply(file).output.contains(#""changed": true"#))
+            try await company.expectShopsApart()
+            let export = try company.shop.leasectl.must("access", "export").output
+            #expect(try company.apply(export).output.contains(#""changed": false"#))
+        }
+
+        @Test(arguments: [[], ["--ipv6"]])
+        func `a rule follows its container, and closes what has lost the name`(flags: [String]) async throws {
+            var company = try await Company(flags: flags)
+            let (hq, first) = (company.hq, company.pods[0])
+            let second = try hq.addPod()
+            company.boxes.append(try await company.lab.mailbox(in: second.namespace))
+            let (one, other) = (
+                [first.address, first.ipv6].compactMap(\.self), [second.address, second.ipv6].compactMap(\.self)
+            )
+            let all = one + other
+            func lines(_ addresses: [String], _ name: String, mark: String = "") -> String {
+                addresses.map { "\(mark)\($0) \(name)" }.joined(separator: "\n")
+            }
+            try await company.lab.enableRoster()
+            #expect(try company.apply("group shops = n2 n3\nallow shops db.n1 udp/7001,icmp\n").succeeded)
+            try await company.awaitOpen([], of: all)
+
+            try company.name(lines(one, "db"), lines(other, "web"))
+            try await company.awaitOpen(one, of: all)
+            let sender = company.pods[1].namespace
+            try await company.expect(
+                [company.letter(1, 0)], closed: [sender.letter("web", to: second.address), company.letter(0, 1)])
+            #expect(try !company.pods[1].call(first).succeeded)
+            #expect(try company.shop.leasectl.must("trace", "db.n1").output.contains("allow shops db.n1"))
+            #expect(try company.shop.leasectl.must("trace", "web.n1").output.contains("denied"))
+
+            try company.name(lines(one, "web"), lines(other, "db"))
+            try await company.awaitOpen(other, of: all)
+            try company.name(lines(one, "db", mark: "#unhealthy "))
+            try await company.awaitOpen(one, of: all)
+            #expect(try !company.shop.leasectl.must("names").output.contains("db"))
+            try await hq.restart()
+            try await company.awaitOpen(one, of: all)
+            // A watcher leaves its lock's file behind when it ends.
+            try hq.namespace.run("touch", "\(hq.runFolder)/names.d/.test.lock")
+            try await company.awaitOpen([], of: all)
+        }
+    }
+}

@@ -1,0 +1,132 @@
+import ControlAPI
+import LeaseLedger
+import Simulation
+import Testing
+
+@testable import Agent
+
+extension OperatedCluster {
+    @discardableResult func apply(_ text: String, force: Bool = false, on admin: Int = 0) throws -> AccessResult {
+        try run(on: admin) { try AccessFileOperations(view: $0).apply(AccessFileRequest(text: text, force: force)) }
+    }
+
+    func refusal(ofFile text: String, force: Bool = false) throws -> (code: ControlError.Code, lines: [String]) {
+        let error = try refusal {
+            try AccessFileOperations(view: $0).apply(AccessFileRequest(text: text, force: force))
+        }
+        return (error.code, error.details ?? [])
+    }
+
+    func export(on index: Int = 0) throws -> String { try AccessFileOperations(view: view(index)).export().text }
+}
+
+@Suite struct AccessFileTests {
+    private let cluster: OperatedCluster
+    private let file = """
+        group shops
+        group ops = hq mon
+
+        allow ops shops any
+        allow shops hq tcp/5432
+
+        """
+
+    init() throws {
+        cluster = try OperatedCluster.managed(["hq", "mon"])
+        let seed = try cluster.invite(InvitationRequest(groups: ["shops"], uses: 9))
+        for name in ["shop1", "shop2"] { try cluster.join(name, with: seed) }
+    }
+
+    @Test func `a file is one version, and neither its order nor its spelling makes another`() throws {
+        let version = try cluster.roster().version
+        #expect(try cluster.apply(file).version == version + 1)
+        cluster.wait()
+        #expect(cluster.admits(from: 2, to: 0, port: 5432))
+        #expect(!cluster.admits(from: 2, to: 3, port: 5432))
+        let other = "\u{FEFF}ALLOW\tShops HQ 5432/tcp # db\r\n\r\nAllow ops shops ANY\r\nGroup ops=mon,hq"
+        #expect(try !cluster.apply(other).changed)
+        #expect(
+            try cluster.export(on: 2)
+                == "group ops = hq mon\ngroup shops\n\nallow ops shops any\nallow shops hq tcp/5432\n")
+    }
+
+    @Test func `all errors are listed with their lines, and the form decides the status`() throws {
+        let refusal = try cluster.refusal(
+            ofFile: "allow shops hq\nalow a b any\nallow shpos hq any\ngroup ops = shops\n")
+        #expect(refusal.code == .badRequest)
+        #expect(refusal.lines.map { $0.prefix(7) } == ["line 1:", "line 2:", "line 3:", "line 4:"])
+        #expect(refusal.lines[2].contains("did you mean \"shops\""))
+        #expect(try cluster.refusal(ofFile: "allow shpos hq any").code == .notFound)
+        #expect(try cluster.refusal(ofFile: "# nothing\ngroup ops = hq\n").code == .badRequest)
+    }
+
+    @Test func `a token is refused without being quoted`() throws {
+        let token = JoinToken(key: ClusterKey(), clusterID: 7, seeds: []).text
+        for text in ["allow \(token) hq any", "# \(token)", "\(token.prefix(30))\n\(token.dropFirst(30))"] {
+            let refusal = try cluster.refusal(ofFile: file + text)
+            #expect(refusal.code == .badRequest)
+            #expect(!refusal.lines.joined().contains(token.dropFirst(10).prefix(12)))
+        }
+    }
+
+    @Test(
+        arguments: [
+            ("expect allow ops shops tcp/22", nil), ("expect deny shops shops any", nil),
+            ("expect deny shops mon any", nil),
+            ("expect allow shops hq tcp/5432-5433", "no rule allows all of it"),
+            ("expect deny shops hq tcp", "`allow shops hq tcp/5432` allows it"),
+            (
+                "allow shop1 mon icmp\nallow shop2 mon icmp\nexpect allow shops mon icmp",
+                "from a newcomer in shops to mon"
+            ),
+            ("allow shops till.shops any\nexpect deny shops shops any", "`allow shops till.shops` allows it"),
+            ("allow shops db.mon any\nexpect allow shops db.mon tcp/1\nexpect deny shops web.mon any", nil),
+            ("allow shops db.mon any\nexpect allow shops mon tcp/1", "no rule allows all of it"),
+        ] as [(String, String?)])
+    func `an expectation holds for members and newcomers, whatever the flags`(lines: String, failure: String?) throws {
+        guard let failure else { return #expect(try cluster.apply(file + lines).changed) }
+        let refusal = try cluster.refusal(ofFile: file + lines, force: true)
+        #expect(refusal.code == .conflict)
+        #expect(refusal.lines.joined().contains(failure))
+    }
+
+    @Test func `a file undoes a command only with force, and the first one undoes nothing`() throws {
+        try cluster.allow("shop1 shop2 tcp/1")
+        try cluster.apply(file)
+        try cluster.allow("shop1 mon tcp/22")
+        try cluster.allow("shops hq tcp/5432", remove: true)
+        let refusal = try cluster.refusal(ofFile: file)
+        #expect(refusal.code == .conflict)
+        #expect(refusal.lines.count == 2)
+        #expect(refusal.lines.joined().contains("`allow shop1 mon tcp/22`"))
+        #expect(try cluster.apply(file, force: true).changed)
+        #expect(try cluster.apply(file.replacing("5432", with: "5433")).changed)
+    }
+
+    @Test func `a file isolates or expels a machine only with force`() throws {
+        try cluster.apply(file)
+        #expect(try cluster.refusal(ofFile: "allow shops hq any").lines.joined().contains("connects mon"))
+        let expelling = file.replacing("group shops", with: "group shops = shop1") + "allow shop2 hq any"
+        #expect(try cluster.refusal(ofFile: expelling).lines.joined().contains("expels shop2 from shops"))
+        #expect(try cluster.apply(expelling, force: true).changed)
+    }
+
+    @Test func `a newcomer does not get the rules of a removed machine by taking its name`() throws {
+        try cluster.apply(file)
+        try cluster.remove("mon")
+        #expect(try cluster.refusal(ofFile: file).code == .conflict)
+        let newcomer = try cluster.join("mon", with: cluster.invite())
+        #expect(try cluster.refusal(ofFile: file).lines.joined().contains("\(cluster.id(newcomer))"))
+        #expect(try cluster.apply(file.replacing("mon", with: "\(cluster.id(newcomer))")).changed)
+        #expect(try !cluster.apply(cluster.export()).changed)
+    }
+
+    @Test func `a successor keeps the file valid`() throws {
+        try cluster.apply(file)
+        cluster.switchOff(1)
+        let successor = try cluster.join("mon", with: nil)
+        try cluster.approve(successor) { ($0.replace, $0.force) = ("mon", true) }
+        cluster.wait(15)
+        #expect(try !cluster.apply(file).changed)
+    }
+}

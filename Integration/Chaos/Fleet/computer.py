@@ -39,6 +39,8 @@ class Computer(Machine):
         self.application = subprocess.Popen([*self.container.prefix, "sleep", "infinity"])
         self.root = Path(f"/proc/{self.holder.pid}/root")
         self.socket = f"{self.root}/run/felt/feltd.sock"
+        # See Member.database.
+        self.database = 0
         self.lease_file = self.home / "subnet.env"
         self.lease_file.symlink_to(self.root / "run/flannel/subnet.env")
         self.token_file = self.home / "token"
@@ -127,12 +129,23 @@ class Computer(Machine):
             self.container_ipv6 = gateway.removesuffix("1") + "2"
             self.ip(f"addr add {gateway}/64 dev cni0 nodad")
             self.container.ip(f"addr add {self.container_ipv6}/64 dev eth0 nodad", f"route add ::/0 via {gateway}")
-        names = self.root / "run/felt/names.d"
-        names.mkdir(parents=True, exist_ok=True)
-        (names / ".app").write_text(f"{self.container_address} app\n")
-        (names / ".app").rename(names / "app")
+        self.publish("app", self.container_address)
+        if self.database:
+            self.start_database(self.database)
         if self.dns is None or self.dns.poll() is not None:
             self.dns = self.spawn("leasectl names serve", "dns.log")
+
+    def publish(self, name: str, address: str) -> None:
+        names = self.root / "run/felt/names.d"
+        names.mkdir(parents=True, exist_ok=True)
+        (names / f".{name}").write_text(f"{address} {name}\n")
+        (names / f".{name}").rename(names / name)
+
+    def start_database(self, host: int) -> None:
+        """The container's second address stands for another container. One of the two gets the name db."""
+        self.database = host
+        self.container.ip(f"addr replace {self.address_in_subnet(3)}/24 dev eth0")
+        self.publish("db", self.address_in_subnet(host))
 
     def discard(self) -> None:
         self.kill()

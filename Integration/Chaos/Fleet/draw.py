@@ -187,6 +187,13 @@ class Author:
         pick, rules = self.extras.choice, self.rules
         if self.extras.randrange(4) == 0 and self.add("reboot-router", pick(list(rules.sites)), 15):
             self.check()
+        machine = pick(list(rules.machines))
+        receiver = f"{pick(['db', 'db', 'app', 'printer'])}.{pick(['all', machine, machine])}"
+        if self.extras.randrange(2) == 0 and self.add("allow", "all", receiver, pick(["", "tcp/5432"])):
+            self.add("disallow", "all", "all")
+            for _ in range(2):
+                self.add("swap", machine)
+                self.check()
 
     def end_faults(self) -> None:
         """Only a fleet that has recovered owes a clean `status`."""

@@ -98,12 +98,17 @@ class Judge:
         targets = [(target.container, target.container_address, port, "app") for port in (*PORTS, UDP_PORT)]
         if source.container_ipv6 and target.container_ipv6:
             targets += [(target.container, target.container_ipv6, port, "app") for port in PORTS]
+        subnet = target.container_address.rpartition(".")[0]
+        if callee.database:
+            targets += [(target.container, f"{subnet}.3", port, "other") for port in PORTS]
         if callee.has_device:
             device, number = self.lab.devices[callee.name]
-            address = f"{target.container_address.rpartition('.')[0]}.{number}"
+            address = f"{subnet}.{number}"
             targets += [(device, address, port, "printer") for port in (DEVICE_PORT, PORTS[0])]
         for (who, space), (receiver, address, port, label) in itertools.product(spaces.items(), targets):
-            verdict, is_laptop = self.model.verdict(caller, callee, port), space is not source.container
+            # Only the IPv4 addresses have names.
+            labels = (label,) * (":" not in address) + ("db",) * (address == f"{subnet}.{callee.database}")
+            verdict, is_laptop = self.model.verdict(caller, callee, port, labels), space is not source.container
             if label == "printer" and port != DEVICE_PORT or is_laptop and caller.laptop == "removed":
                 verdict = Verdict.FORBIDDEN
             elif verdict is Verdict.PASSES and (
@@ -113,7 +118,8 @@ class Judge:
             is_named = verdict is Verdict.PASSES and self.model.talk(caller, callee) and ":" not in address
             # The former release may get names across a metered uplink ten minutes late.
             may_lack_names = is_laptop or caller.is_former and caller.is_metered
-            name = f"{label}.{callee.name}.felt.internal" if is_named and not may_lack_names else ""
+            has_name = is_named and label != "other" and not may_lack_names
+            name = f"{label}.{callee.name}.felt.internal" if has_name else ""
             if space is not receiver and not (is_laptop and ":" in address):
                 description = f"{who} to {label}.{callee.name}, {address} port {port}"
                 yield Call(space, receiver, address, port, description, name), verdict

@@ -306,6 +306,11 @@ class Lab:
     def step_disallow(self, *rule: str) -> None:
         self.on(ADMIN, f"leasectl allow {' '.join(rule)} --remove")
 
+    def step_swap(self, name: str) -> None:
+        self.on(name, "rm -f /run/felt/names.d/db")
+        time.sleep(1)
+        self.computers[name].start_database(self.model.machines[name].database)
+
     def word_to_remove(self, name: str) -> str:
         """A successor is removed only by its ID (reference/access.md)."""
         return self.computers[name].node_id if name in self.inherited else name

@@ -22,11 +22,16 @@ class Verdict(Enum):
     OPEN = "may pass"
 
 
+def hosts(rule: tuple[str, str, str]) -> tuple[str, str]:
+    """A rule's machines or groups, without the container."""
+    return rule[0], rule[1].rpartition(".")[2]
+
+
 @dataclass(frozen=True)
 class Policy:
     """A version of the roster, or the bans of an open cluster (guide/allow-rules.md)."""
 
-    # From, to, and a service or "".
+    # From, to, and a service or "". The receiver may be a container: "db.hq".
     rules: frozenset[tuple[str, str, str]] = frozenset({("all", "all", "")})
     # Machine and group.
     groups: frozenset[tuple[str, str]] = frozenset()
@@ -36,22 +41,24 @@ class Policy:
         return {"all", machine} | {group for member, group in self.groups if member == machine}
 
     def mentions(self, machine: str) -> bool:
-        return len(self.names(machine)) > 2 or any(machine in rule[:2] for rule in self.rules)
+        return len(self.names(machine)) > 2 or any(machine in hosts(rule) for rule in self.rules)
 
-    def allows(self, caller: str, callee: str, port: int) -> bool:
+    def allows(self, caller: str, callee: str, port: int, labels: tuple[str, ...] = ("app",)) -> bool:
+        """The labels are the names of the receiving address."""
         if caller == callee:
             return True
         if {caller, callee} & self.removed:
             return False
         transport = "udp" if port in (UDP_PORT, STREAM_PORT) else "tcp"
         services = ("", transport, f"{transport}/{port}")
+        targets = self.names(callee) | {f"{label}.{name}" for label in labels for name in self.names(callee)}
         return any(
-            source in self.names(caller) and target in self.names(callee) and service in services
+            source in self.names(caller) and target in targets and service in services
             for source, target, service in self.rules
         )
 
     def without(self, machine: str) -> "Policy":
-        rules = frozenset(rule for rule in self.rules if machine not in rule[:2])
+        rules = frozenset(rule for rule in self.rules if machine not in hosts(rule))
         return replace(self, rules=rules, groups=frozenset(pair for pair in self.groups if pair[0] != machine))
 
 
@@ -92,6 +99,8 @@ class Member:
     laptop: str = ""
     has_backup: bool = False
     may_move: bool = False
+    # The host part of the address that has the name db: that of app, or a second one. 0 until the first swap.
+    database: int = 0
 
     @property
     def is_metered(self) -> bool:
@@ -192,9 +201,9 @@ class Model:
         is_slow = any(self.sites[one.site].round_trip > 100 for one in self.members)
         return is_slow and any(one.is_former for one in self.members)
 
-    def verdict(self, caller: Member, callee: Member, port: int) -> Verdict:
+    def verdict(self, caller: Member, callee: Member, port: int, labels: tuple[str, ...]) -> Verdict:
         policies = [self.policy, *caller.missed, *callee.missed]
-        if not any(policy.allows(caller.name, callee.name, port) for policy in policies):
+        if not any(policy.allows(caller.name, callee.name, port, labels) for policy in policies):
             return Verdict.FORBIDDEN
         # The owner's rule wins.
         if callee.firewall == "strict" and port == CLOSED_PORT:

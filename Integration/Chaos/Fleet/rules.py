@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from model import ADMIN, Member, Model, Site
+from model import ADMIN, Member, Model, Site, hosts
 
 # These steps give Felt nothing to follow.
 CALM = ("backend", "site", "machine", "check", "sleep", "silence", "backup", "mistake", "cron", "stream", "call")
@@ -227,7 +227,10 @@ class Rules(Model):
 
     def step_allow(self, source: str, target: str, service: str = "") -> bool:
         known = set().union(*(self.policy.names(one.name) for one in self.members))
-        if not self.has_admin or not {source, target} <= known or source == target and source in self.machines:
+        _, host = hosts((source, target, service))
+        if not self.has_admin or not {source, host} <= known or source == host and source in self.machines:
+            return False
+        if host != target and any(one.is_former for one in self.machines.values()):
             return False
         if any(rule[:2] == (source, target) for rule in self.policy.rules):
             return False
@@ -238,6 +241,14 @@ class Rules(Model):
         if not self.has_admin or (source, target, service) not in self.policy.rules:
             return False
         self.change_policy(replace(self.policy, rules=self.policy.rules - {(source, target, service)}))
+        return True
+
+    def step_swap(self, name: str) -> bool:
+        """The container db restarts, and swaps its address with another container."""
+        one = self.machines[name]
+        if not one.is_running or one.may_move:
+            return False
+        one.database = 3 if one.database == 2 else 2
         return True
 
     def step_remove(self, name: str) -> bool:

@@ -21,6 +21,7 @@ STEPS = {
     **dict.fromkeys(("join", "start", "stop", "kill", "power-off", "upgrade", "reinstall", "cron"), "MACHINE"),
     **dict.fromkeys(("flush-routes", "flush-ruleset", "delete-tunnels", "vpn", "arp-ignore", "cure"), "MACHINE"),
     **dict.fromkeys(("remove", "undo-removal", "move", "backup", "restore", "lose-database", "device"), "MACHINE"),
+    "swap": "MACHINE",
     "suspend": "MACHINE SECONDS",
     "disk": "MACHINE full|free",
     "firewall": "MACHINE strict|closed",

@@ -6,7 +6,7 @@
 %global debug_package %{nil}
 # Machines in FIPS mode need SHA-256.
 %global _binary_filedigest_algorithm 8
-%global _binary_payload w9.gzdio
+%global _binary_payload w9.xzdio
 
 Name: felt
 Version: %{felt_version}

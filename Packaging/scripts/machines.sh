@@ -121,15 +121,24 @@ make_image() {
     mkdir -p "$root"
     unshare --mount debootstrap --variant=minbase --include="$packages" "$suite" "$root" "$mirror" >"$work/log" 2>&1 ||
         { tail "$work/log" >&2; exit 1; }
-    rm -f "$root"/var/cache/apt/archives/*.deb "$root"/etc/systemd/system/*.wants/{docker,containerd,podman,firewalld,apt}*
+    rm -f "$root"/var/cache/apt/archives/*.deb
+    apt-get install -y -qq --download-only --no-install-recommends -o Dir::State::status="$root/var/lib/dpkg/status" \
+        -o Dir::Cache="$root/var/cache/apt" "${later[@]}"
+    printf '#!/bin/sh\nexit 101\n' | install -m 755 /dev/stdin "$root/usr/sbin/policy-rc.d"
+    DEBIAN_FRONTEND=noninteractive unshare --mount --net chroot "$root" sh -c 'dpkg -i /var/cache/apt/archives/*.deb' \
+        >"$work/log" 2>&1 || { tail "$work/log" >&2; exit 1; }
+    rm -f "$root/usr/sbin/policy-rc.d" "$root"/var/cache/apt/archives/*.deb "$root"/etc/systemd/system/*.wants/{docker,containerd,podman,firewalld,apt,ssh}*
+    touch "$root/etc/cloud/cloud-init.disabled"
     echo nameserver 127.0.0.1 >"$root/etc/resolv.conf"
     mv "$root" "$image"
 }
 
 packages=systemd,systemd-sysv,libpam-systemd,dbus,iproute2,nftables,iptables,procps,curl,busybox-static
 packages+=,podman,netavark,docker.io,ufw,firewalld,polkitd,dnsmasq-base,rpm
+# These depend on virtual packages, which debootstrap does not resolve.
+later=(cloud-init ansible-core openssh-server openssh-client python3-apt xz-utils)
 suite=$(sed -n 's/^VERSION_CODENAME=//p' /etc/os-release)
-image=$(readlink -m "${BASH_SOURCE[0]}/../../../.build/$suite-$(sha256sum <<<"$packages" | cut -c-8)")
+image=$(readlink -m "${BASH_SOURCE[0]}/../../../.build/$suite-$(sha256sum <<<"$packages ${later[*]}" | cut -c-8)")
 [ -d "$image" ] || make_image
 ip netns add "$name-sw"
 ip -n "$name-sw" link add switch type bridge

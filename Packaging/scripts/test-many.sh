@@ -19,6 +19,10 @@ token=$(on 1 "$(block invite) -o name")
 
 step "the image is sealed, and its first boot starts nothing"
 install -D -m 600 "$work/1/root/.ssh/id_ed25519.pub" "$work/2/root/.ssh/authorized_keys"
+# A first boot enables every unit that no preset names. These would wait for DHCP, or close the machine.
+mkdir -p "$work/2/etc/systemd/system-preset"
+printf 'disable %s\n' 'systemd-networkd*' 'firewalld*' 'ufw*' 'nftables*' 'podman*' \
+    >"$work/2/etc/systemd/system-preset/10-test.preset"
 on 2 "systemctl enable --quiet ssh; $(block seal)"
 power_off 2
 boot 2
@@ -45,7 +49,7 @@ step "it is approved, and has erased the invitation"
 
 block playbook >"$work/1/root/site.yml"
 printf 'allow shops hq icmp\n' >"$work/1/root/access.felt"
-printf 'hq ansible_connection=local\n[shops]\n192.168.60.2 felt_token=%s\n' "$token" >"$work/1/root/hosts"
+printf 'hq ansible_connection=local\n[shops]\n192.168.60.2 ansible_user=root felt_token=%s\n' "$token" >"$work/1/root/hosts"
 play='cd /root; LC_ALL=C.UTF-8 ANSIBLE_HOST_KEY_CHECKING=false ansible-playbook -i hosts site.yml </dev/null 2>&1 | cat'
 on 1 "$play" >"$work/first"
 on 1 "$play" >"$work/second"

@@ -109,6 +109,7 @@ struct ServiceSetup {
         let hasUndoneEdit = isEdited && before.isWorking && files.undoEdit()
         guard hasUndoneEdit || !edit.settings.isEmpty else { return failure }
         try SystemdService.restart()
+        SystemdService.awaitStart()
         let copy = hasUndoneEdit ? ", and the edited file is kept as \(files.refusedSettings)" : ""
         return StartFailure("\(failure); the former settings are in use again\(copy)", status: failure.status)
     }

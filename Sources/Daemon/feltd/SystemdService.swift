@@ -36,6 +36,9 @@ enum SystemdService {
         try run("systemctl", "start", "--no-block", unit)
     }
 
+    /// Returns once a service that is starting runs, or has failed.
+    static func awaitStart() { _ = try? run("systemctl", "start", unit) }
+
     /// Starts the units for containers' names. The network works without them, and doctor reports their faults.
     /// - Parameter anew: whether dnsmasq's settings have changed.
     static func startNames(_ settings: FeltdConfiguration, anew: Bool) {

@@ -92,10 +92,10 @@ struct Up: AsyncParsableCommand {
         try await Feltd.run(settings)
     }
 
-    /// The service runs, but would not start again with its file of settings.
+    /// Restores the last working file of settings if the service would not start with the present one.
     private static func undoUnusableEdit(_ files: ServiceFiles) {
         let stored = try? FeltdConfiguration(flags: [.config: [files.settings]], environment: [:], hostName: nil)
-        guard stored == nil, SystemdService.isInstalled, SystemdService.isActive, files.undoEdit() else { return }
+        guard stored == nil, SystemdService.isInstalled, SystemdService.isInUse, files.undoEdit() else { return }
         let note = "the former settings are back, and the edited file is kept as \(files.refusedSettings)"
         _ = Feltd.end(StartFailure(note), .text)
     }

@@ -31,9 +31,11 @@ struct DocumentationBlock: Sendable, CustomTestStringConvertible {
         var found: [DocumentationBlock] = []
         var rest = page.lines[...]
         while let mark = rest.firstIndex(where: { $0.hasPrefix("<!-- run:") }) {
-            guard mark + 1 < rest.endIndex, rest[mark + 1] == "```sh", rest[mark].hasSuffix("-->"),
+            guard mark + 1 < rest.endIndex, ["```sh", "```yaml"].contains(rest[mark + 1]), rest[mark].hasSuffix("-->"),
                 let end = rest[(mark + 2)...].firstIndex(of: "```")
-            else { throw LabError("\(page.name):\(mark + 1): behind <!-- run: LABEL --> stands no block of sh") }
+            else {
+                throw LabError("\(page.name):\(mark + 1): behind <!-- run: LABEL --> stands no block of sh or yaml")
+            }
             let label = rest[mark].dropFirst("<!-- run:".count).dropLast("-->".count).split(separator: " ")
             found.append(
                 DocumentationBlock(

@@ -4,10 +4,11 @@ extension Integration {
     /// Everything that the documentation names exists, and the commands that it tells readers to run work.
     @Suite(.serialized) struct DocumentationTests {
         /// The labels of runnable blocks. The blocks labelled `lab` run here, the others in the tests in Containers,
-        /// FlannelMoveTests and WalkThroughTests.
+        /// FlannelMoveTests, WalkThroughTests and test-many.sh.
         private static let labels = Set(
             ["lab", "podman", "docker", "nspawn", "hook"] + FlannelMoveTests.Step.allCases.map(\.rawValue)
-                + WalkThrough.Step.allCases.map(\.rawValue))
+                + WalkThrough.Step.allCases.map(\.rawValue)
+                + ["seal", "invite", "user-data", "approve", "playbook"].map { "many \($0)" })
         private static let withoutNode = "lab without "
 
         @Test func `every runnable block has a label that a test runs`() throws {

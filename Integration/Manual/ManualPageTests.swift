@@ -87,18 +87,20 @@ extension Integration {
             }
             #expect(flags.first == ["--backend", "--join", "--name", "--public-ip", "--network", "--ip-masq"])
             #expect(flags.allSatisfy { $0.count < 10 })
-            let expected = Setting.allCases.map(\.flag) + ["--version"]
+            let expected =
+                Setting.allCases.map(\.flag) + ["--version"] + (words[0] == "up" ? ["--dry-run", "--unset"] : [])
             #expect(flags.joined().map(String.init).sorted() == expected.sorted())
         }
 
         @Test func `each option of a program and each key of the configuration file is on its page`() throws {
+            let keys = Setting.allCases.filter { $0 != .config }.map(\.flag)
             for (index, known) in Self.pages.enumerated() {
                 let isFile = known.section == "5"
                 let options = try ProgramHelp(of: known.program).allOptions.subtracting([
                     "--help", "-help", "-h", "--version",
                 ])
                 let text = try Page(index).text
-                for option in options where !isFile || (option != "--config" && option.hasPrefix("--")) {
+                for option in options where !isFile || keys.contains(option) {
                     let word = isFile ? "\(option.dropFirst(2)): " : option
                     #expect(text.contains(word), "\(known.name).\(known.section) does not have \(word)")
                 }

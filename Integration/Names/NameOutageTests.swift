@@ -170,6 +170,24 @@ extension Integration {
             #expect(try !node.namespace.shell("ip route show table all").output.contains("local default"))
         }
 
+        @Test func `a name server that starts before the node is ready finds its folder, and learns the names`()
+            async throws
+        {
+            let lab = try Lab(nodes: 2)
+            let (first, late) = (lab.nodes[0], lab.nodes[1])
+            try await first.bringUp()
+            try lab.partition([first], [late])
+            late.options.join = try first.leasectl.must("token").lines
+            try late.start()
+            let (server, db) = (try late.serveNames(), try first.publish("db"))
+            try await waitUntil("dnsmasq has a folder to follow") {
+                fileExists("\(late.folder)/run/hosts") ? nil : "the folder"
+            }
+            try lab.heal()
+            try await Resolvers(in: lab).expect("db.felt.internal", [db], in: late.namespace)
+            try server.stop()
+        }
+
         @Test func `a query waits for a name only while a container starts, and dnsmasq ends with its helper`()
             async throws
         {

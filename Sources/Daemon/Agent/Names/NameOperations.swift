@@ -43,6 +43,8 @@ struct NameOperations: Sendable {
     /// Starts to divert queries. The status shows when that is done.
     func serve() async throws -> NamesStatus {
         let status = try status()
+        // The thread reports a failure.
+        try? daemon.context.names.makeHostsFolder()
         await daemon.feedRouting(.namePort(status.port))
         return await status.with(daemon.routing.reconciler.firewall)
     }

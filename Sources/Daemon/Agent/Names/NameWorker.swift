@@ -47,6 +47,10 @@ final class NameWorker: Sendable {
     /// is restarted itself.
     var inheritedPort: UInt16? { isEnabled ? files.diverted?.port : nil }
 
+    /// Call this before dnsmasq starts: it never looks again for a folder that was missing, and the thread makes the
+    /// folder only once the node is ready.
+    func makeHostsFolder() throws(SystemFailure) { try Files.makeDirectories(files.hosts) }
+
     /// Starts the thread. With --no-names, only withdraws the names of an earlier instance.
     /// - Parameters:
     ///   - restore: receives the saved lists. No file is changed before the first `update`, which must include them.

@@ -130,6 +130,48 @@ extension Integration {
             try watcher.stop()
         }
 
+        @Test func `a watcher vouches only for its own listing, and drops an ended container while its runtime hangs`()
+            async throws
+        {
+            let lab = try await Lab.cluster(nodes: 1)
+            let node = lab.nodes[0]
+            let files = NameFiles(runDirectory: node.runFolder)
+            let program = try BackgroundProcess(["sleep", "600"], log: "\(lab.folder)/program")
+            let network = #"{"felt": {"IPAddress": "\#(try node.subnetEnv().subnet.base.advanced(by: 9))"}}"#
+            let hang = "\(lab.folder)/hang"
+            let podman = """
+                #!/bin/sh
+                [ $1 = events ] && exit 1
+                while [ -e \(hang) ]; do touch \(hang).seen; sleep 0.1; done
+                echo '[{"Id": "1", "Name": "db", "State": {"Running": true, "Pid": \(program.pid)}, \
+                "NetworkSettings": {"Networks": \(network)}}]'
+                """
+            try makeFolder("\(lab.folder)/bin")
+            try writeText(podman, to: "\(lab.folder)/bin/podman", mode: 0o755)
+            func hangListing() async throws {
+                unlink(hang + ".seen")
+                try await waitUntil("a listing hangs") { fileExists(hang + ".seen") ? nil : "a listing" }
+            }
+            try writeText("", to: hang)
+            let watcher = try BackgroundProcess(
+                node.namespace.inside(
+                    ["env", "PATH=\(lab.folder)/bin:/usr/bin"] + node.leasectl.base + ["names", "watch", "podman"]),
+                log: "\(lab.folder)/watcher")
+            try await hangListing()
+            #expect(files.isAbandoned(source: "podman"))
+
+            unlink(hang)
+            try await node.expectNames("db")
+            #expect(!files.isAbandoned(source: "podman"))
+            try writeText("", to: hang)
+            try await hangListing()
+            try program.stop(SIGKILL)
+            try await waitUntil("the name is gone", within: .seconds(8)) { try node.names().isEmpty ? nil : "db" }
+            unlink(hang)
+            try watcher.stop()
+            #expect(files.isAbandoned(source: "podman"))
+        }
+
         @Test func `CNI's results count while their namespace exists, and doctor misses a dead watcher`() async throws {
             let lab = try Lab(nodes: 1)
             let node = lab.nodes[0]

@@ -77,7 +77,7 @@ import Testing
 
     @Test func `a runtime's name stays one word in a line of its own`() throws {
         let container = NamedAddress(address: "10.244.1.2", names: ["a b\n#c", "bä\u{2028}r", "db.felt.internal"])
-        let text = NameWatcher.text(of: [container], in: [try AnyIPBlock(parsing: "10.244.0.0/16")])
+        let text = WatcherFile.text(of: [container], in: [try AnyIPBlock(parsing: "10.244.0.0/16")])
         #expect(text == "10.244.1.2 a-b--c\n10.244.1.2 bä?r\n10.244.1.2 db.felt.internal\n")
     }
 }

@@ -44,10 +44,18 @@ package struct NameFiles: Sendable {
     /// The file that a runtime's watcher keeps locked while it runs.
     package func lock(of runtime: String) -> String { "\(sources)/.\(runtime).lock" }
 
-    /// Whether a watcher has written the source, and has ended since.
+    /// The file that it keeps locked until it has listed the containers for the first time.
+    package func startLock(of runtime: String) -> String { "\(sources)/.\(runtime).starting" }
+
+    /// Whether the source was written by a watcher that has ended since.
     package func isAbandoned(source: String) -> Bool {
-        guard let file = try? Descriptor(opening: lock(of: source), flags: O_RDONLY | O_NONBLOCK) else { return false }
-        return lockf(file.number, F_TEST, 0) == 0
+        Self.isLocked(lock(of: source)) == false || Self.isLocked(startLock(of: source)) == true
+    }
+
+    /// Nil if there is no such file.
+    private static func isLocked(_ path: String) -> Bool? {
+        guard let file = try? Descriptor(opening: path, flags: O_RDONLY | O_NONBLOCK) else { return nil }
+        return lockf(file.number, F_TEST, 0) != 0
     }
 
     /// Replaces a file unless it has these bytes. The temporary file's name begins with a dot, so readers skip it.

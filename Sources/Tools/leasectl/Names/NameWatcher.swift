@@ -89,9 +89,7 @@ final class Subscription {
 final class NameWatcher {
     private let runtime: String
     private let source: any NameSource
-    private let files: NameFiles
-    private let subnetFile: String
-    private var listed: [NamedAddress] = []
+    private let file: WatcherFile
     private var reported: String?
 
     private static let period = Duration.seconds(30)
@@ -100,11 +98,11 @@ final class NameWatcher {
 
     init(_ runtime: String, source: any NameSource, runDirectory: String) {
         (self.runtime, self.source) = (runtime, source)
-        (files, subnetFile) = (NameFiles(runDirectory: runDirectory), runDirectory + "/subnet.env")
+        file = WatcherFile(of: runtime, runDirectory: runDirectory)
     }
 
     func run() throws {
-        try lock()
+        try file.lock()
         for number in [SIGTERM, SIGINT] {
             signal(number) { _ in
                 Subscription.endChild()
@@ -113,20 +111,8 @@ final class NameWatcher {
         }
         while true {
             if !isStopped { try follow() }
-            dropEnded()
+            file.dropEnded()
             sleep(1)
-        }
-    }
-
-    /// The lock lasts as long as the process. doctor tells by it whether the watcher runs.
-    private func lock() throws {
-        try? Files.makeDirectories(files.sources)
-        let file = open(files.lock(of: runtime), O_RDWR | O_CREAT | O_CLOEXEC, 0o644)
-        guard file >= 0 else {
-            throw ControlError(.failed, "\(files.sources): \(errorText(errno)); run as root, or name feltd's --socket")
-        }
-        guard lockf(file, F_TLOCK, 0) == 0 else {
-            throw ControlError(.conflict, "another process publishes \(runtime)'s names already; one is enough")
         }
     }
 
@@ -146,8 +132,8 @@ final class NameWatcher {
             var pause = Self.period
             do {
                 // A listing can be ahead of the runtime's state, or of the subscription. So each is repeated once.
-                let listing = try source.list()
-                try publish(listing.addresses)
+                let listing = try list()
+                try file.publish(listing.addresses)
                 if listing.changesSilently { pause = .seconds(3) }
                 if age < .milliseconds(500) || listing.isPending && age < Self.timeout { pause = .milliseconds(500) }
                 reported = nil
@@ -158,49 +144,20 @@ final class NameWatcher {
                     Console.note("\(error); running containers keep their names, trying again")
                 }
                 (reported, pause) = ("\(error)", .seconds(1))
-                dropEnded()
+                file.dropEnded()
             }
             // A listing waits for a container that restarts, which would find its former address under its name.
-            guard let hasEvents = events?.wait(atMost: pause, onChange: dropEnded), !isStopped else { return }
+            guard let hasEvents = events?.wait(atMost: pause, onChange: file.dropEnded), !isStopped else { return }
             if hasEvents { lastEvent = .now }
         }
     }
 
-    /// A Docker that shuts down stops answering before it stops its containers.
-    private func dropEnded() {
-        let running = listed.filter { $0.process.map(NamedAddress.isRunning) != false }
-        if running.count < listed.count { try? publish(running) }
-    }
-
-    private func publish(_ containers: [NamedAddress]) throws {
-        let lease = try? LeaseVariables.read(subnetFile)
-        guard let network = lease?.network else {
-            throw ControlError(.unavailable, "feltd has not written \(subnetFile)")
+    /// Keeps dropping the containers that end, because a runtime can take long to answer.
+    private func list() throws -> NameListing {
+        let dropping = Task.detached { [file] in
+            while (try? await Task.sleep(for: .milliseconds(500))) != nil { file.dropEnded() }
         }
-        let networks = [AnyIPBlock(network), lease?.ipv6Network].compactMap(\.self)
-        try NameFiles.replace("\(files.sources)/\(runtime)", with: Array(Self.text(of: containers, in: networks).utf8))
-        listed = containers
-    }
-
-    /// One line for each name of an address in the cluster's network, so that a bad name costs no other.
-    static func text(of containers: [NamedAddress], in networks: [AnyIPBlock]) -> String {
-        let lines = containers.flatMap { container -> [String] in
-            guard let address = try? AnyIPAddress(parsing: container.address),
-                networks[address.family]?.contains(address) == true
-            else { return [] }
-            let mark = container.isWithheld ? NameFiles.unhealthyMark : ""
-            return container.names.filter { !$0.isEmpty }.map { "\(mark)\(address) \(word($0))\n" }
-        }
-        return Set(lines).sorted().joined()
-    }
-
-    /// Users choose names and labels, so each must stay one word. feltd reports those that are not ASCII.
-    private static func word(_ name: String) -> String {
-        String(
-            name.unicodeScalars.prefix(160).map { scalar -> Character in
-                let character = Character(scalar)
-                guard scalar.isASCII else { return character.isLetter ? character : "?" }
-                return character.isOfPlainName || character == "." ? character : "-"
-            })
+        defer { dropping.cancel() }
+        return try source.list()
     }
 }

@@ -47,6 +47,9 @@ import Testing
         try cluster.allow("shop1 db.\(cluster.id(0)) tcp/2")
         #expect(try refusal("shop1", "db.hq").message.contains(cluster.id(2).short))
         #expect(try !cluster.apply(cluster.export()).changed)
+        try cluster.remove(cluster.id(2).short)
+        let refusal = try cluster.refusal(ofFile: "allow shop1 db.hq any", force: true)
+        #expect(refusal.code == .conflict && refusal.lines.joined().contains("db.\(cluster.id(0)) for the container"))
     }
 
     @Test func `a wider rule that still stands is named`() throws {

@@ -32,14 +32,15 @@ package struct AccessFile: Sendable {
 
     package init(parsing text: String) {
         guard text.utf8.count <= AccessFileRequest.longest else {
-            faults = [(0, Self.fault("is longer than 64 KiB; use groups and ranges of ports"))]
+            faults = [(0, Self.fault("the file is longer than 64 KiB; use groups and ranges of ports"))]
             return
         }
         let lines = text.split(omittingEmptySubsequences: false) { ["\n", "\r", "\r\n"].contains($0) }
         // Nothing of such a file is quoted: mail may have wrapped the token into several lines.
-        guard !JoinToken.isMentioned(in: text) else {
-            let line = lines.firstIndex { JoinToken.isMentioned(in: String($0)) }.map { $0 + 1 }
-            faults = [(line ?? 0, Self.fault("holds a token; remove it, and cancel it if others can read the file"))]
+        guard !Self.holdsSecret(text) else {
+            let line = lines.firstIndex { Self.holdsSecret(String($0)) }.map { $0 + 1 }
+            let advice = "remove it, and replace it if others can read the file"
+            faults = [(line ?? 0, Self.fault("the file holds a token or a recovery code; \(advice)"))]
             return
         }
         for (line, text) in zip(1..., lines) {
@@ -47,8 +48,12 @@ package struct AccessFile: Sendable {
             do { try read(words, line) } catch { faults.append((line, error)) }
         }
         if faults.isEmpty, !traffic.contains(where: { $0.kind == .rule }) {
-            faults = [(0, Self.fault("has no rule, and would cut all machines off; write a line with allow"))]
+            faults = [(0, Self.fault("the file has no rule, and would cut all machines off; write a line with allow"))]
         }
+    }
+
+    private static func holdsSecret(_ text: String) -> Bool {
+        JoinToken.isMentioned(in: text) || text.lowercased().contains("felt-recovery-")
     }
 
     private static func fault(_ message: String) -> ControlError { ControlError(.badRequest, message) }

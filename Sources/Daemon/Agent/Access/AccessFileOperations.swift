@@ -28,9 +28,12 @@ struct AccessFileOperations: Sendable {
         let risks = proposal.result.changed ? risks(from: old, to: new) : []
         let refusals = request.force == true ? [] : risks.map { "\($0); to go on, add --force" }
         var faults = failedExpectations(of: wanted, in: new) + refusals.map { (0, ControlError(.conflict, $0)) }
-        for (line, rule) in wanted.rules where rule.to.container != nil && ![rule].subtracting(old.rules).isEmpty {
-            do { try view.checkSupport(of: rule, in: new) } catch { faults.append((line, error)) }
-            proposal.result.notes += view.notes(onContainerIn: rule, in: new).map { "line \(line): \($0)" }
+        for (line, rule) in wanted.rules where rule.to.container != nil {
+            let lack = view.lackOfSupport(of: rule, in: new)
+            let isNew = ![rule].subtracting(old.rules).isEmpty
+            if let lack, isNew { faults.append((line, ControlError(.conflict, lack))) }
+            let notes = [lack].compactMap(\.self) + view.notes(onContainerIn: rule, in: new)
+            proposal.result.notes += notes.map { "line \(line): \($0)" }
         }
         try refuse(faults)
 
@@ -103,7 +106,8 @@ struct AccessFileOperations: Sendable {
                 newcomers[found.receiver] ?? view.name(of: found.receiver)
             )
             let reason = found.rule.map { "`\(policy.words(of: $0))` allows it" } ?? "no rule allows all of it"
-            return (line, ControlError(.conflict, "the expectation fails from \(sender) to \(receiver): \(reason)"))
+            let target = traffic.to.container.map { "\($0) on \(receiver)" } ?? receiver
+            return (line, ControlError(.conflict, "the expectation fails from \(sender) to \(target): \(reason)"))
         }
     }
 
@@ -111,12 +115,11 @@ struct AccessFileOperations: Sendable {
     private func risks(from old: Roster, to new: Roster) -> [String] {
         let difference = RosterDifference(from: old, to: new, table: view.gossip.ledger?.table ?? RecordTable())
         let (before, after) = (view.policy(of: old), view.policy(of: new))
-        let undone = old.editsUndone(by: new)?.compactMap { command(of: $0, before) }
+        let undone = old.editsUndone(by: new).map { Set($0.compactMap { command(of: $0, before) }).sorted() }
+        let since = "given since a file last changed the rules"
         let undoing =
-            undone?.map { "it undoes `\($0)`, which was given since the last apply" }
-            ?? [
-                "so many commands were given since the last apply that it may undo some; compare it with `access export`"
-            ]
+            undone?.map { "it undoes `\($0)`, which was \(since)" }
+            ?? ["so many commands were \(since) that it may undo some; compare it with `access export`"]
         let expelling = old.invitedGroups.sorted().compactMap { group -> String? in
             let expelled = view.memberIDs.filter {
                 before.includes(.group(group), $0) && !after.includes(.group(group), $0)

@@ -21,6 +21,10 @@ struct AccessFileWords {
         do {
             return try view.party(text, isReceiver: isReceiver, isStrict: true) { try machines($0) }
         } catch let error as ControlError where error.code == .notFound {
+            if isReceiver, let guess = view.container(resembling: text) {
+                throw ControlError(
+                    .notFound, "there is no machine or group \(quoted(text)); did you mean \(quoted(guess))?")
+            }
             // The part behind a container's name may have a fault of its own.
             if let dot = text.firstIndex(of: ".") { _ = try machines(String(text[dot...].dropFirst())) }
             throw error

@@ -201,6 +201,9 @@ struct AccessOperations: Sendable {
         var proposal = try RosterProposal(.groups(node, groups), in: view, dryRun: request.dryRun)
         if !lost.isEmpty { proposal.result.notes.append("it leaves \(lost.joined(separator: ","))") }
         proposal.result.notes += view.notes(onGroups: groups)
+        if let new = proposal.roster {
+            proposal.result.notes += new.rules.compactMap { view.lackOfSupport(of: $0, in: new) }
+        }
         let list = groups.isEmpty ? "no group" : groups.joined(separator: ",")
         proposal.result.message = "\(view.label(of: node)) is in \(list)"
         return proposal.decision

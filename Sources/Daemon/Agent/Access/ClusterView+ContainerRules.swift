@@ -16,7 +16,16 @@ extension ClusterView {
     ///   - machines: finds a machine or a group.
     func party(_ text: String, isReceiver: Bool, isStrict: Bool, machines: Resolver) throws -> AllowRule.Party {
         guard let (container, isExact) = container(text, machines: machines) else { return try machines(text) }
-        if !isExact, let plain = try meaning(of: text, machines) {
+        let plain: AllowRule.Party?
+        do {
+            plain = isExact ? nil : try meaning(of: text, machines)
+        } catch let error as ControlError where isReceiver && error.code == .conflict {
+            let exact = exactWord(forContainer: container.container ?? "", on: container.host)
+            throw ControlError(
+                .conflict,
+                "\(quoted(text)) is or was a machine's name too; write that one's ID, or \(exact) for the container")
+        }
+        if let plain {
             let isInRule = roster?.rules.contains { $0.to == container } == true
             guard isReceiver, isStrict || isInRule else { return plain }
             throw ambiguity(text, between: plain, and: container)
@@ -73,16 +82,19 @@ extension ClusterView {
     /// Refuses a new rule that an earlier release would not follow.
     /// - Parameter roster: with the rule.
     func checkSupport(of rule: AllowRule, in roster: Roster) throws(ControlError) {
-        guard rule.to.container != nil else { return }
+        if let lack = lackOfSupport(of: rule, in: roster) { throw ControlError(.conflict, lack) }
+    }
+
+    /// Nil if all machines that the rule covers follow it.
+    func lackOfSupport(of rule: AllowRule, in roster: Roster) -> String? {
+        guard rule.to.container != nil else { return nil }
         let policy = policy(of: roster)
         let older = (gossip.ledger?.table.all.map(\.record) ?? []).filter {
             $0.access?.knowsContainerRules != true && $0.nodeID != nodeID && policy.isCovered($0.nodeID, by: rule)
         }
-        guard !older.isEmpty else { return }
-        throw ControlError(
-            .conflict,
-            "`\(policy.words(of: rule))` needs release 0.4 at both ends; first upgrade "
-                + older.map(\.name).sorted().listed(8))
+        guard !older.isEmpty else { return nil }
+        return "`\(policy.words(of: rule))` needs release 0.4 at both ends; first upgrade "
+            + older.map(\.name).sorted().listed(8)
     }
 
     /// What may surprise an operator who has named a container.
@@ -116,6 +128,12 @@ extension ClusterView {
         return notes
     }
 
+    /// The word for a container that has the text's first label as its name.
+    func container(resembling text: String) -> String? {
+        let label = String(text.lowercased().prefix { $0 != "." })
+        return memberIDs.filter { !addresses(of: label, on: $0).isEmpty }.map { "\(label).\(name(of: $0))" }.min()
+    }
+
     private func addresses(of container: String, on node: NodeID) -> [IPv4Address] {
         let entries = readings.directory?.listings[node]?.entries ?? []
         return entries.filter { $0.label.description == container && $0.guest != .client }.compactMap(\.address.v4)
@@ -127,6 +145,7 @@ extension ClusterView {
         var verdicts: [String: AccessVerdict] = [:]
         for (node, listing) in readings.directory?.listings ?? [:] where node != nodeID {
             guard subnet.map(listing.machine.subnets.contains) ?? true else { continue }
+            guard table[node]?.record.access?.knowsContainerRules == true else { continue }
             let opened = policy.containers(on: node)
             let entries = listing.entries.filter { opened.contains($0.label.description) && $0.guest != .client }
             for (address, entries) in Dictionary(grouping: entries, by: \.address) {

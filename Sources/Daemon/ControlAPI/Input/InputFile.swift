@@ -76,7 +76,8 @@ package enum InputFile {
 
     /// Why a file could not be read, and what to do.
     package static func explain(_ failure: SystemFailure, limit: Int = 1 << 20) -> String {
-        let advice = failure.code == EFBIG ? "of at most \(limit >> 20) MiB" : "that exists and may be read"
+        let size = limit < 1 << 20 ? "\(limit >> 10) KiB" : "\(limit >> 20) MiB"
+        let advice = failure.code == EFBIG ? "of at most \(size)" : "that exists and may be read"
         return "cannot be read: \(failure.reason); name a file \(advice)"
     }
 

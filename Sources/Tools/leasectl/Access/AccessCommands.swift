@@ -288,7 +288,7 @@ struct Allow: ParsableCommand {
     @Flag(help: "Remove the rule.")
     var remove = false
     @Argument(help: "A group, a machine, or all.", completion: Completion.nodes) var from: String
-    @Argument(help: "A group, a machine, or all.", completion: Completion.nodes) var to: String
+    @Argument(help: "The same, or a container such as db.hq.", completion: Completion.nodes) var to: String
     @Argument(help: "Such as tcp/5432,udp/5000-5100,icmp. `any`, or none, is all traffic.")
     var services: [String] = []
 

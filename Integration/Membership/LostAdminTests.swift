@@ -272,5 +272,11 @@ extension Lab {
         try await expectMail(to: admin, from: [member, removed, newer], arrives: [member, newer])
         try admin.leasectl.must("allow", "n1", "n2", "--wait", "--timeout", "30")
         try await expectMail(to: member, from: [admin, removed, newer], arrives: [admin])
+
+        // Its database still has the former identity's claim on the same subnet.
+        let subnet = try admin.leasectl.status().lease
+        try await admin.restart()
+        #expect(try admin.leasectl.status().lease == subnet)
+        try await expectMail(to: admin, from: [member, removed, newer], arrives: [member, newer])
     }
 }

@@ -15,6 +15,19 @@ import Testing
         #expect(try #require(node.claim).subnet != peers[0].claim?.subnet)
     }
 
+    @Test func `a stored rival that is gone before the start takes nothing`() throws {
+        var earlier = try LedgerHarness(1)
+        earlier.start()
+        let subnet = try #require(earlier.claim).subnet
+        var node = try earlier.restarted(runNonce: 7, from: earlier.commits.last)
+        let rival = try LedgerHarness.peer(2, "\(subnet)")
+        node.give(.restored([rival]))
+        node.give(.evicted(rival.nodeID))
+        node.start()
+        node.wait(.seconds(10))
+        #expect(node.claim?.subnet == subnet)
+    }
+
     @Test func `a damaged record is removed completely, and accepted again from a peer`() throws {
         var node = try LedgerHarness(1)
         let (damaged, whole) = (try LedgerHarness.peer(2, "10.244.2.0/24"), try LedgerHarness.peer(3, "10.244.3.0/24"))

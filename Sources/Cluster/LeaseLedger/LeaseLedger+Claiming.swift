@@ -35,6 +35,8 @@ extension LeaseLedger {
 
     /// Does everything that is due. The order matters: each step may depend on the ones before it.
     mutating func advance(_ now: Instant, _ effects: inout [LedgerEffect]) {
+        // Nothing is decided before the start: the stored records arrive before the roster that may void them.
+        guard phase != .stopped else { return }
         if case .listening(let until) = phase, until <= now { endListening(now, &effects) }
         if let ends = inheritanceEnds, ends <= now { inheritedSince = nil }
         sweep(now, &effects)

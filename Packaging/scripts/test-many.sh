@@ -23,9 +23,10 @@ install -D -m 600 "$work/1/root/.ssh/id_ed25519.pub" "$work/2/root/.ssh/authoriz
 mkdir -p "$work/2/etc/systemd/system-preset"
 printf 'disable %s\n' 'systemd-networkd*' 'firewalld*' 'ufw*' 'nftables*' 'podman*' \
     >"$work/2/etc/systemd/system-preset/10-test.preset"
-on 2 "systemctl enable --quiet ssh; $(block seal)"
+on 2 "systemctl enable --quiet ssh; cp /etc/machine-id /root/first-id; $(block seal)"
 power_off 2
 boot 2
+on 2 '! cat /var/lib/dbus/machine-id /etc/machine-id 2>/dev/null | grep -f /root/first-id'
 on 2 'test ! -e /var/lib/felt/identity; test -z "$(systemctl list-unit-files --no-legend --state=enabled "felt*")"'
 
 step "the card boots with its user data, and waits"

@@ -29,7 +29,7 @@ extension ClusterView {
         var status = AccessStatus(
             admin: roster.map { name(of: $0.admin) }, version: gossip.access?.savedStamp?.version, refusal: refusal)
         if refusal != nil { status.cure = cureOfRefusal }
-        if gossip.access?.refusal(at: now)?.reason == .needsApproval { status.approval = approval }
+        if gossip.access?.refusal(at: now)?.reason == .needsApproval { status.approval = approvalAsSuccessor }
         if let rival = gossip.access?.rival(at: now), !gossip.isLive(rival) { status.rival = name(of: rival) }
         if let nodes = gossip.access?.restored, !nodes.isEmpty { status.restored = nodes.sorted().map(\.identifier) }
         guard gossip.access?.isAdmin == true else { return status }
@@ -116,6 +116,11 @@ extension ClusterView {
 
     private var approval: String { commandOnAdmin("node approve \(gossip.nodeID)") }
 
+    /// The same, in the place of the machine that this disk has belonged to, if there is one.
+    private var approvalAsSuccessor: String {
+        approval + (gossip.access?.formerSelf.map { " --replace \($0.short)" } ?? "")
+    }
+
     private var recovery: String {
         ("\(.leasectl) access recover" as Wording).text(for: OperatorShell(instance: setup.configuration.instance))
     }
@@ -146,7 +151,7 @@ extension ClusterView {
             return
                 "\(cause), and the disk was the admin's; to make it the admin again, run here: \(recovery) -"
         }
-        return "\(cause); run on the admin: \(approval)" + (access.formerSelf.map { " --replace \($0.short)" } ?? "")
+        return "\(cause); run on the admin: \(approvalAsSuccessor)"
     }
 
     func describe(_ reason: Refusal.Reason, by member: Endpoint) -> String {

@@ -124,7 +124,9 @@ enum ClusterChecks {
             // systemd-machine-id-setup would take the same ID again, from D-Bus's copy or from the hypervisor.
             let renew = Cure.run(
                 "tr -d - </proc/sys/kernel/random/uuid >/etc/machine-id && rm -f /var/lib/dbus/machine-id && \(.restart)",
-                note: "gives it a new subnet: restart its containers then")
+                note: facts.status?.access == nil
+                    ? "gives it a new subnet: restart its containers then"
+                    : "cuts it off until the admin runs the approval that `leasectl status` then prints there")
             return Finding(
                 .cloneFingerprint, subject: nodes[0],
                 what: "\(nodes.count) nodes have one machine identity: \(nodes.listed(4))",

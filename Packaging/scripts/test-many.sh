@@ -39,7 +39,7 @@ printf 'datasource_list: [NoCloud]\nnetwork: {config: disabled}\n' >"$work/2/etc
 power_off 2
 boot 2
 until_true on 2 'grep "waits for approval" /var/log/cloud-init-output.log'
-on 2 "echo $token | feltd up --join - -o json" >"$work/waiting"
+on 2 "systemctl restart --no-block feltd; sleep 2; echo $token | feltd up --join - -o json" >"$work/waiting"
 grep -q '"awaitsApproval": true' "$work/waiting"
 grep -q '"changed": false' "$work/waiting"
 card=$(sed -n 's/.*"nodeID": "\(.*\)".*/\1/p' "$work/waiting")
@@ -58,8 +58,12 @@ on 1 "$play" >"$work/second"
 [ "$(grep -c 'changed=0 *unreachable=0 *failed=0' "$work/second")" = 2 ] || { cat "$work/second" >&2; exit 1; }
 step "the playbook's second run changes nothing"
 
-refuses 2 'feltd up --iface eth9'
-on 2 '! grep eth9 /etc/felt/feltd.json'
+for interface in eth9 lo; do
+    refuses 2 "feltd up --iface $interface"
+    on 2 '! grep iface /etc/felt/feltd.json && feltd up >/dev/null'
+done
+on 2 'rm /etc/felt/feltd.json.worked'
+install_on 2 "$package"
 on 2 'echo "{\"ifcae\": 1}" >/etc/felt/feltd.json'
 refuses 2 'feltd up'
 on 2 'grep -q ifcae /etc/felt/feltd.json.refused; grep -q token /etc/felt/feltd.json'

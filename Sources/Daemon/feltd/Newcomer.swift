@@ -12,6 +12,7 @@ struct Newcomer {
     /// Whether the operator only changes a setting, at a terminal that others may see. Scripts still get the token.
     private let hidesToken: Bool
     private static let startTimeout = Duration.seconds(60)
+    static let keepsTrying = " feltd keeps trying; `leasectl doctor` finds the cause"
     private static let recoveryGreeting = """
         This machine has NOT joined: it was given the recovery line, which is no invitation.
         To replace a lost admin with this machine, run here:
@@ -56,6 +57,11 @@ struct Newcomer {
         return status.ready || [.joining, .listening].contains(status.state)
     }
 
+    /// Whether the machine holds a subnet, or needs only the admin's approval for one.
+    var isWorking: Bool { status.map { $0.ready || $0.access?.approval != nil } ?? false }
+
+    var hearsPeers: Bool { status?.peers.alive ?? 0 > 0 }
+
     /// Whether the machine holds a subnet in a cluster with others, so that its settings are worth going back to.
     var isMember: Bool {
         guard let status, status.ready, status.lease != nil else { return false }
@@ -80,7 +86,7 @@ struct Newcomer {
     func refusal() -> String? {
         guard !hasRecoveryLine, access?.refusal != nil else { return nil }
         sleep(2)
-        return access?.refusal
+        return access.flatMap { $0.approval == nil ? $0.refusal : nil }
     }
 
     /// The members refuse such a machine until it has been made the admin, so their refusal is no failure.
@@ -98,7 +104,7 @@ struct Newcomer {
             }
             if let failure = failure() { throw StartFailure(failure) }
             guard ContinuousClock.now < deadline else {
-                throw StartFailure("\(problem) feltd keeps trying; `leasectl doctor` finds the cause")
+                throw StartFailure("\(problem)\(Self.keepsTrying)")
             }
             usleep(100_000)
         }

@@ -60,7 +60,7 @@ struct ServiceSetup {
     func run() throws(StartFailure) {
         let before = Before(
             files: files.contents, isInUse: SystemdService.isInUse, isMember: newcomer.isMember,
-            isWorking: newcomer.status?.ready == true)
+            isWorking: newcomer.isWorking, hadPaths: newcomer.hearsPeers && (try? newcomer.look().get()) != nil)
         Self.outlastSignals()
         do { try files.write(edit) } catch { throw StartFailure("\(error)") }
         if restartReasons.isEmpty { try SystemdService.enable() } else { try SystemdService.restart() }
@@ -73,7 +73,9 @@ struct ServiceSetup {
             }
         } catch {
             // If only peers are missing, the new settings stay.
-            guard refusal != nil || before.isWorking && !newcomer.canRun else { throw error }
+            let hasStopped = before.isWorking && !newcomer.canRun
+            let hasLostPaths = before.hadPaths && newcomer.hearsPeers
+            guard refusal != nil || hasStopped || hasLostPaths else { throw error }
             throw try goBack(to: before, after: error)
         }
         if newcomer.access?.version != nil { files.eraseInvitation() }
@@ -90,6 +92,7 @@ struct ServiceSetup {
         let isInUse: Bool
         let isMember: Bool
         let isWorking: Bool
+        let hadPaths: Bool
     }
 
     /// feltd cannot run with these settings, or the cluster refuses this machine.
@@ -111,7 +114,9 @@ struct ServiceSetup {
         try SystemdService.restart()
         SystemdService.awaitStart()
         let copy = hasUndoneEdit ? ", and the edited file is kept as \(files.refusedSettings)" : ""
-        return StartFailure("\(failure); the former settings are in use again\(copy)", status: failure.status)
+        let cause = "\(failure)".replacing("." + Newcomer.keepsTrying, with: "").replacing(
+            Newcomer.keepsTrying, with: "")
+        return StartFailure("\(cause); the former settings are in use again\(copy)", status: failure.status)
     }
 
     /// New settings may cut the operator's own connection, and must then still be taken back.

@@ -20,7 +20,10 @@ enum SystemdService {
 
     static var isEnabled: Bool { (try? run("systemctl", "is-enabled", unit)) == "enabled" }
 
-    static var isActive: Bool { (try? run("systemctl", "is-active", "--quiet", unit)) != nil }
+    /// Whether feltd runs. systemd calls it active only once it has a subnet, or has waited long for one.
+    static var isActive: Bool { (try? run("systemctl", "is-active", "--quiet", unit)) != nil || subState == "start" }
+
+    private static var subState: String? { try? run("systemctl", "show", "--property", "SubState", "--value", unit) }
 
     /// Makes the service start at each boot.
     static func enable() throws(StartFailure) { try run("systemctl", "enable", "--quiet", unit) }
@@ -57,8 +60,7 @@ enum SystemdService {
 
     /// Why the service has ended. Nil if it has not.
     static func failure() -> String? {
-        let state = try? run("systemctl", "show", "--property", "SubState", "--value", unit)
-        guard ["failed", "auto-restart"].contains(state) else { return nil }
+        guard ["failed", "auto-restart"].contains(subState) else { return nil }
         let log = try? run(
             "journalctl", "--identifier", "feltd", "--lines", "1", "--output", "cat", "--priority", "err")
         return log.flatMap { $0.isEmpty ? nil : String($0.trimmingPrefix("feltd: ")) }

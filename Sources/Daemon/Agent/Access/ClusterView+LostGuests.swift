@@ -23,7 +23,7 @@ extension ClusterView {
     }
 
     private func guestsLost(with node: NodeID, in roster: Roster) -> [String] {
-        let machine = roster.removal(of: node)?.name ?? name(of: node)
+        let machine = gossip.ledger?.table[node]?.record.name ?? roster.removal(of: node)?.name ?? name(of: node)
         let successor = roster.successor(of: node)
         if successor == nodeID, gossip.access?.formerSelf == node {
             // This disk has their list, but a client knows its machine by a key of the former identity.
@@ -34,11 +34,11 @@ extension ClusterView {
             guard successor != nil, gossip.ledger?.table[node]?.record.guestMark != 0 else { return [] }
             return [
                 "any clients and devices that \(machine) had are cut off, and this machine has no list of them; add each "
-                    + "again \(place): leasectl client add NAME, or leasectl device add NAME ADDRESS"
+                    + "again \(place): leasectl client add NAME, or leasectl device add NAME ADDRESS PORTS"
             ]
         }
         return guests.map { name, kind in
-            let command = kind == .client ? "leasectl client add \(name)" : "leasectl device add \(name) ADDRESS"
+            let command = kind == .client ? "leasectl client add \(name)" : "leasectl device add \(name) ADDRESS PORTS"
             return "the \(kind.rawValue) \(name) of \(machine) is cut off; to keep it, run \(place): \(command)"
         }
     }

@@ -34,7 +34,9 @@ struct RecoveryOperations: Sendable {
         var proposal = try draft(options, sparesContainers: removed != nil && request.force != true)
 
         var result = proposal.result
-        result.message = "\(view.label(of: view.nodeID)) becomes the admin, with a new key; all invitations are closed"
+        result.message =
+            "\(view.label(of: view.nodeID)) becomes the admin, with a new key; "
+            + "all invitations are closed, except those that need approval"
         let since = plan.local.map { RosterDifference(from: $0, to: plan.newest, table: RecordTable()) }
         if let changes = since?.words().all, !changes.isEmpty { result.changesSinceLocalCopy = changes }
         if since?.grantsAccess == true, !options.usesLocalCopy, removed == nil {

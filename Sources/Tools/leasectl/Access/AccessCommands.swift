@@ -105,9 +105,9 @@ struct RecoverAccess: ParsableCommand {
         commandName: "recover", abstract: "Make this machine the admin, with the recovery code.",
         discussion: """
             Fetches the newest roster from the members first; --dry-run shows what would change. The cluster gets a new \
-            key, and all invitations are closed. On a member, the former admin stays a member too; `leasectl node remove` \
-            shuts it out. A restored machine, or a fresh one that has run the recovery line, takes the former admin's \
-            place. Example: leasectl access recover -
+            key, and invitations are closed unless they need approval. On a member, the former admin stays a member \
+            too; `leasectl node remove` shuts it out. A restored machine, or a fresh one that has run the recovery line, \
+            takes the former admin's place. Example: leasectl access recover -
             """)
     @OptionGroup var operation: OperationOptions
     @Flag(help: "Proceed even if this machine may have missed a removal.")

@@ -159,7 +159,8 @@ def routes(lab):
 
 def with_wireguard(path):
     """A second control socket, whose answers show WireGuard in use. This kernel may not have it."""
-    peer = {"publicKey": "", "endpoint": "", "subnets": [], "handshakeSeconds": 1, "receivedBytes": 1, "sentBytes": 1}
+    peer = {"publicKey": "", "endpoint": "192.0.2.1:8473", "subnets": [], "handshakeSeconds": 1}
+    peer.update(receivedBytes=1, sentBytes=1)
 
     def extend(value):
         if "inSync" in value:

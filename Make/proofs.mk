@@ -96,7 +96,7 @@ chaos: test-deps build $(lastword $(FORMER_FOLDERS))/feltd
 # The stories that have found a fault, and two short ones from fixed seeds.
 chaos-stories: test-deps build
 	$(FLEET) --story Integration/Chaos/Stories/* --replays 0
-	for seed in 6 8; do $(FLEET) --seed $$seed --steps 5 --replays 0 || exit; done
+	printf '%s\n' 6 8 | xargs --max-procs=2 --max-args=1 $(FLEET) --steps 5 --replays 0 --seed
 
 # Injects many faults at once into real daemons on one LAN, in real time. A failing run prints the command that repeats it
 # and leaves .build/chaos/SEED.

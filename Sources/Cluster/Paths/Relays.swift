@@ -22,8 +22,8 @@ struct Relays: Sendable {
         }
     }
 
-    /// The members that may relay to `node`, the best first: those that have worked for this pair, then those with a public
-    /// address, then those that relay packets. A metered member never relays.
+    /// Ranks the possible relays to `node`. A relay that has worked for this pair comes first, then a member with a
+    /// public address, then a member that also relays containers' packets. A metered member never relays.
     func ranked(for node: NodeID, known: [NodeID?], except tried: Set<NodeID>, among peers: PathTable.Rows) -> [NodeID]
     {
         let ranked = reached.compactMap { member -> (order: (Int, UInt64), member: NodeID)? in

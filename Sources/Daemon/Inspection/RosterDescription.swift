@@ -50,7 +50,7 @@ extension AccessInfo {
 }
 
 extension AccessVerdict {
-    /// - Parameter rules: those that allow any traffic between the two ends.
+    /// - Parameter rules: the rules that allow some traffic from the sender to the receiver.
     package init(_ rules: [AllowRule], in policy: AccessPolicy) {
         let unlimited = rules.filter(\.services.isEmpty)
         self.init(rules: (unlimited.isEmpty ? rules : unlimited).map(policy.words), unlimited: !unlimited.isEmpty)

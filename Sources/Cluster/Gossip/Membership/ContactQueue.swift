@@ -68,7 +68,7 @@ struct ContactQueue: Sendable {
 
     // MARK: Batches
 
-    /// The members to ping now. A series skips those that are alive by now. `planNextBatch` must follow.
+    /// Returns the members to ping now. A series skips a member that is alive again. Call `planNextBatch` afterwards.
     mutating func takeBatch(_ members: OverlayDictionary<NodeID, Member>, _ now: Instant) -> [NodeID] {
         while seriesStart <= now, waiting.count < Self.batch, let subject = unasked.popLast() {
             guard let member = members[subject], member.liveness != .alive, !waiting.contains(subject) else { continue }

@@ -171,7 +171,7 @@ package struct ServiceFiles: Sendable {
         }
     }
 
-    /// The value of the key `join`. Adds the token to the edit, unless the machine has one that does the same.
+    /// Returns the value of the key `join`. Adds the given token to the edit, unless the stored token is equivalent.
     private func join(
         _ joins: [FeltdConfiguration.JoinTarget], _ standing: Standing, stored: JSONValue?, _ edit: inout Edit
     ) -> JSONValue? {

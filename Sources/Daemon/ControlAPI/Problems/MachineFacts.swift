@@ -120,7 +120,7 @@ package struct MachineFacts: Sendable {
         containers.filter { container in !closedNetworks.contains { $0.contains(.v4(container.address)) } }
     }
 
-    /// The problems that feltd reports, without those that follow from another.
+    /// The problems that feltd reports. A problem is left out if its cause is reported too.
     package var problems: [Problem] { Detectors.all.filter { $0.isReported(in: self) }.map(\.problem).roots }
 }
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Compares a build with earlier ones: runs the benchmarks of packets, joins and gossip with each in turn, and lists
+"""Compares a build with the last release: runs the benchmarks of packets, joins and gossip with each in turn, and lists
 every figure that is worse than noise explains. Exits with 1 if there is one.
 
 A figure counts as worse if every round of the new build is worse than every round of the other one, and their medians
@@ -182,7 +182,6 @@ def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--programs", type=programs, default=".build/release", metavar="FOLDER", help="the new build")
     parser.add_argument("--former", type=named_build, required=True, metavar="NAME=FOLDER", help="the build before it")
-    parser.add_argument("--gossip-former", type=named_build, metavar="NAME=FOLDER", help="one more, for gossip alone")
     parser.add_argument("--only", nargs="+", choices=("packets", "joins", "gossip"), help="some of the benchmarks")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--nodes", type=int, default=64, help="for gossip")
@@ -191,8 +190,6 @@ def arguments() -> argparse.Namespace:
         parser.error(f"--rounds {options.rounds} cannot tell a change from noise; give at least {LEAST_ROUNDS}")
     if not 2 <= options.nodes <= 250:
         parser.error(f"--nodes {options.nodes} does not fit the test network; give 2 to 250")
-    if options.gossip_former and options.gossip_former.name == options.former.name:
-        parser.error(f"two builds are named {options.former.name}; give each its own name")
     if os.geteuid() != 0:
         parser.error("the benchmarks make network namespaces: run them as root")
     return options
@@ -202,17 +199,16 @@ def main() -> int:
     options = arguments()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     builds = [Build(NEW, options.programs), options.former]
-    gossiping = builds + ([options.gossip_former] if options.gossip_former else [])
     benchmarks: dict[str, tuple[Benchmark, list[Build]]] = {
         "packets": (lambda build: packets(build, options.former), builds[:1]),
         "joins": (joins, builds),
-        "gossip": (lambda build: gossip(build, options.nodes), gossiping),
+        "gossip": (lambda build: gossip(build, options.nodes), builds),
     }
     samples: Samples = defaultdict(lambda: defaultdict(list))
     for name in dict.fromkeys(options.only or benchmarks):
         print(f"{name}, at a load average of {os.getloadavg()[0]:.1f}", file=sys.stderr, flush=True)
         take_turns(*benchmarks[name], options.rounds, samples)
-    print_table(samples, [build.name for build in gossiping[1:]] + [SERF])
+    print_table(samples, [options.former.name, SERF])
     worse = regressions(samples)
     print("\nWorse than noise:\n" + "\n".join(f"- {line}" for line in worse) if worse else "\nNothing is worse.")
     return 1 if worse else 0

@@ -17,17 +17,14 @@ bench-dataplane: build
 bench-join: build
 	Benchmarks/join.py --feltd $(RELEASE)/feltd --json .build/bench-join.json
 
-# Compares this build with the last release, and its gossip also with an earlier one, in turns. Fails if a figure is worse
-# than noise. Takes about 15 minutes.
-BENCH_FORMER = $(lastword $(FORMER))
-BENCH_GOSSIP_FORMER = d6ac7d0
+# Compares this build with the last release, and its gossip with serf, in turns. Fails if a figure is worse than the
+# release's by more than noise. Takes about 15 minutes.
 BENCH_ROUNDS = 5
-bench-release: build $(foreach commit,$(BENCH_FORMER) $(BENCH_GOSSIP_FORMER),.build/former/$(commit)/.build/release/feltd)
+bench-release: build $(lastword $(FORMER_FOLDERS))/feltd
 	@{ $(call INSTALLED,$(BENCH_PACKAGES) gcc libc6-dev serf python3-msgpack); } || { apt-get update -qq && \
 	    apt-get install -y -qq --no-install-recommends $(BENCH_PACKAGES) gcc libc6-dev serf python3-msgpack; }
 	/usr/bin/python3 Benchmarks/release.py --programs $(RELEASE) --rounds $(BENCH_ROUNDS) \
-	    --former $(BENCH_FORMER)=.build/former/$(BENCH_FORMER)/.build/release \
-	    --gossip-former $(BENCH_GOSSIP_FORMER)=.build/former/$(BENCH_GOSSIP_FORMER)/.build/release
+	    --former $(lastword $(FORMER))=$(lastword $(FORMER_FOLDERS))
 
 # Measures what containers' names cost and how fast they spread, on 30 machines.
 bench-names: build

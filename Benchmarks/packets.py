@@ -6,6 +6,7 @@ The setups take turns, and a ratio is the median of the rounds' own ratios. Both
 what a packet costs and not how fast a core wakes up. Needs root, and the packages of `make bench-dataplane`."""
 
 import argparse
+import itertools
 import json
 import os
 import re
@@ -132,10 +133,10 @@ class Pair:
                     self.ip(node, f"neigh add fe80::1 lladdr 02:00:00:00:00:0{other} dev flannel.1 nud permanent")
 
     def add_flannels_rules(self) -> None:
-        """What `flanneld --ip-masq` puts into iptables."""
-        ip, network, multicast = ("ip6", IPV6_NETWORK, "ff00::/8") if self.ipv6 else ("ip", NETWORK, "224.0.0.0/4")
-        for node in (1, 2):
-            own = f"fd00:0:0:{node}::/64" if self.ipv6 else f"10.244.{node}.0/24"
+        """What `flanneld --ip-masq` puts into iptables. With IPv6 it has the rules of both families, as Felt does."""
+        families = [("ip", NETWORK, "224.0.0.0/4"), ("ip6", IPV6_NETWORK, "ff00::/8")][: 1 + self.ipv6]
+        for node, (ip, network, multicast) in itertools.product((1, 2), families):
+            own = f"fd00:0:0:{node}::/64" if ip == "ip6" else f"10.244.{node}.0/24"
             translation = [
                 "-m mark --mark 0x4000/0x4000 -j RETURN",
                 f"-s {own} -d {network} -j RETURN",

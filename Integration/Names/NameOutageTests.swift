@@ -67,9 +67,9 @@ extension Integration {
                 }
             }
             let rules = try node.namespace.shell("nft list table inet felt-names").lines.filter {
-                $0.contains("@th") && !$0.contains("notrack") && !$0.contains("test_calls_out")
+                $0.contains("goto divert")
             }
-            #expect(rules.allSatisfy { $0.contains(" of the name; ") })
+            #expect(!rules.isEmpty && rules.allSatisfy { $0.contains(" of the name; ") })
             try node.namespace.shell("nft list ruleset | nft --check --file -")
             #expect(router.status == nil)
             #expect(server.status == nil)

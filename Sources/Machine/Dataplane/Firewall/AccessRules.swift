@@ -62,7 +62,8 @@ package struct AccessRules: Hashable, Sendable {
         let fromPeers = ingress.ownPrefixes.compactMap { own in
             ingress.networks[own.family].map { network in
                 let ip = own.family.keyword
-                return "ct direction reply \(ip) saddr != \(own) \(ip) daddr \(own) \(ip) saddr \(network) goto answer"
+                let isFromPeer = "\(ip) saddr \(own.quickMatch("!=")) \(ip) saddr \(network)"
+                return "\(ip) daddr \(own.quickMatch()) \(isFromPeer) ct direction reply goto answer"
             }
         }
         arriving.rules.insert(contentsOf: fromPeers, at: 0)
@@ -110,7 +111,7 @@ package struct AccessRules: Hashable, Sendable {
     }
 
     private func matching(_ field: String, _ blocks: [AnyIPBlock], _ rest: String) -> [String] {
-        blocks.map { "\($0.family.keyword) \(field) \($0) \(rest)" }
+        blocks.map { "\($0.family.keyword) \(field) \($0.quickMatch()) \(rest)" }
     }
 
     /// Tells plain routes from this machine's containers, which may use only their own addresses.
@@ -156,7 +157,8 @@ package struct AccessRules: Hashable, Sendable {
     /// The condition that an address lies in the network, but not in this node's subnet.
     private func isForeign(_ field: String, in network: AnyIPBlock) -> String {
         let address = "\(network.family.keyword) \(field)"
-        return "\(address) \(network)" + (ingress.ownPrefixes[network.family].map { " \(address) != \($0)" } ?? "")
+        let isNotOwn = ingress.ownPrefixes[network.family].map { " \(address) \($0.quickMatch("!="))" }
+        return "\(address) \(network)" + (isNotOwn ?? "")
     }
 
     private var betweenForeignSubnets: [String] {
@@ -167,8 +169,10 @@ package struct AccessRules: Hashable, Sendable {
     private var answering: Chain {
         Chain(
             name: "answering", hook: "filter hook postrouting priority srcnat + 5",
-            rules: ingress.ownPrefixes.map {
-                "\($0.family.keyword) saddr \($0) ct direction reply \($0.family.keyword) daddr != \($0) goto to_peer"
+            rules: ingress.ownPrefixes.map { own in
+                let ip = own.family.keyword
+                return
+                    "\(ip) saddr \(own.quickMatch()) ct direction reply \(ip) daddr \(own.quickMatch("!=")) goto to_peer"
             })
     }
 
@@ -180,7 +184,7 @@ package struct AccessRules: Hashable, Sendable {
             let (ip, peer) = (network.family.keyword, "\(network.family.keyword) \(way.peerAddress)")
             if let own = ingress.ownPrefixes[network.family] {
                 rules += lookup(peer, in: network, grants, chains: "\(way)").map {
-                    "\(ip) \(way.ownAddress) \(own) \($0)"
+                    "\(ip) \(way.ownAddress) \(own.quickMatch()) \($0)"
                 }
             }
             guard way == .from else { continue }

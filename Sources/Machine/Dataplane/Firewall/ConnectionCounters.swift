@@ -49,6 +49,10 @@ package struct ConnectionCounters: Hashable, Sendable {
         excluded = ["\(subnet.trialAddress)"] + (guests.map { ["\($0.block)"] } ?? [])
     }
 
+    /// These two flags of TCP. As raw bytes they can be tested before the protocol, which costs the kernel more.
+    private static let synAndReset = "@th,104,8 & 6"
+    /// The condition for the packets that no `entries` lead anywhere.
+    static let isEstablished = "\(synAndReset) == 0 meta l4proto 6"
     private static let isCall = "tcp flags & (syn | ack) == syn"
     private static let isAnswer = "tcp flags & (syn | ack) == syn | ack"
     private static let isDatagram = "meta l4proto 17"
@@ -85,8 +89,8 @@ package struct ConnectionCounters: Hashable, Sendable {
     /// The rules for a base chain. They accept nothing, and an established TCP connection meets no others.
     func entries(_ stage: Stage) -> [String] {
         [
-            "tcp flags & (syn | rst) != 0 jump \(stage)",
-            "\(Self.isDatagram) ip saddr \(network) jump \(stage)",
+            "\(Self.synAndReset) != 0 meta l4proto 6 jump \(stage)",
+            "ip saddr \(network) \(Self.isDatagram) jump \(stage)",
         ]
     }
 

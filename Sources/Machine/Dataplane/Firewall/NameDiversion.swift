@@ -106,11 +106,12 @@ package struct NameDiversion: Hashable, Sendable {
             .init(name: "containers", rules: containers),
             .init(
                 name: "pre", hook: ConnectionCounters.earlyHook,
-                rules: untracking.incoming + entries + ["udp dport 53 goto containers"],
-                notes: untracking.incoming.map { _ in Self.untrackingNote }),
+                rules: ([ConnectionCounters.isEstablished] + untracking.incoming).map { "\($0) accept" } + entries
+                    + ["udp dport 53 goto containers"],
+                notes: ["TCP within a connection"] + untracking.incoming.map { _ in Self.untrackingNote }),
             .init(
                 name: "outgoing", hook: "filter hook output priority raw",
-                rules: untracking.outgoing + ["udp dport 53 goto queries"],
+                rules: untracking.outgoing.map { "\($0) accept" } + ["udp dport 53 goto queries"],
                 notes: untracking.outgoing.map { _ in Self.untrackingNote }),
             .init(name: "queries", rules: ["jump reverse", "jump suffix"]),
             .init(
@@ -131,7 +132,7 @@ package struct NameDiversion: Hashable, Sendable {
             // Behind other firewalls, so that it counts only the queries which those have passed.
             .init(
                 name: "incoming", hook: "filter hook input priority 450",
-                rules: ["udp", "tcp"].map { "\($0) dport \(port) goto server" }),
+                rules: ["th dport \(port) meta l4proto { 6, 17 } goto server"]),
             Self.chain("reverse", diverting: reverse),
             Self.chain("suffix", diverting: QueryPattern.all(ofSuffix: suffix)),
         ]

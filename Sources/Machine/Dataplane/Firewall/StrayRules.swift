@@ -41,8 +41,9 @@ struct StrayRules {
         func number(_ address: AnyIPAddress) -> String {
             "0x" + address.networkBytes.prefix(8).map(\.hexadecimal).joined()
         }
-        let start =
-            block.family == .v4 ? "meta l4proto 1 @th,0,8 5 @th,192,32" : "meta l4proto 58 @th,0,8 137 @th,192,64"
-        return "\(start) & \(number(block.family.mask(block.prefixLength))) == \(number(block.base))"
+        let (icmp, type, bits) = block.family == .v4 ? (1, 5, 32) : (58, 137, 64)
+        let isInBlock = "@th,192,\(bits) & \(number(block.family.mask(block.prefixLength))) == \(number(block.base))"
+        // The type comes first, because it is the cheapest test that most packets fail.
+        return "@th,0,8 \(type) meta l4proto \(icmp) \(isInBlock)"
     }
 }

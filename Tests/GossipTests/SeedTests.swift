@@ -17,11 +17,14 @@ import Testing
         #expect((9...12).contains(node.greetings), "\(node.greetings) greetings")
     }
 
-    @Test func `a seed that does not answer gets a join request every few seconds`() throws {
+    @Test func `a seed that does not answer gets a join request every few seconds, and later every minute`() throws {
         var node = try Node(answersFrom: nil)
-        node.run(for: .seconds(600))
+        node.run(for: .seconds(180))
+        #expect(node.greetings > 25, "\(node.greetings) greetings")
+        let before = node.greetings
+        node.run(for: .seconds(1_200))
         #expect(node.isPeerLive)
-        #expect(node.greetings > 60, "\(node.greetings) greetings")
+        #expect((14...30).contains(node.greetings - before), "\(node.greetings - before) greetings")
     }
 
     @Test func `once the member that answered is dead, its seed address gets a join request every few seconds`() throws

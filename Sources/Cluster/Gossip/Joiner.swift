@@ -77,6 +77,8 @@ struct Joiner: Sendable {
     private var seeds: [Endpoint] = []
     private var seedMembers: [Endpoint: SeedMember] = [:]
     private var nextSeedCheck: Instant?
+    /// Since when each check has found a seed without a live member.
+    private var seedsMissedSince: Instant?
     /// The seed that got the last join request and has not answered yet.
     private var askedSeed: Endpoint?
     /// The peer that has sent a welcome before its record arrived.
@@ -85,14 +87,16 @@ struct Joiner: Sendable {
     /// When a machine beyond the LAN last asked to join at an address that its operator gave it.
     private var calledAt: Instant?
 
-    /// Such machines repeat their request after `seedAnswered`.
+    /// Such machines repeat their request after `seedPause`.
     private static let callLifetime = Duration.seconds(600)
     /// A member that has just started or returned sends join requests on the paths that it had.
     private static let settlingTime = Duration.seconds(30)
     /// From a welcome until the table of a small cluster is read.
     private static let roundTripsForTable = 6
-    /// How long a seed gets no join request after a live member has answered for it.
-    private static let seedAnswered = Duration.seconds(60)
+    /// For so long a silent seed is asked at every check. After that it may well be gone for good.
+    private static let eagerTime = Duration.seconds(180)
+    /// How long a seed gets no join request after a live member has answered for it, or once `eagerTime` is over.
+    private static let seedPause = Duration.seconds(60)
 
     init(_ configuration: GossipConfiguration) {
         nodeID = configuration.identity.nodeID
@@ -179,7 +183,11 @@ struct Joiner: Sendable {
         guard let due = nextSeedCheck, due <= now else { return [] }
         nextSeedCheck = now + random.jittered(timing.reconnect)
         guard search == nil else { return [] }
-        return seeds.isEmpty || unknownSeed(detector, now, using: &random) != nil ? [.resolveSeeds] : []
+        let isMissing = seeds.isEmpty || unknownSeed(detector, now, using: &random) != nil
+        seedsMissedSince = isMissing ? seedsMissedSince ?? now : nil
+        guard let since = seedsMissedSince else { return [] }
+        if now - since >= Self.eagerTime { nextSeedCheck = now + random.jittered(Self.seedPause) }
+        return [.resolveSeeds]
     }
 
     /// The names of the seeds resolve to these addresses.
@@ -219,7 +227,7 @@ struct Joiner: Sendable {
     private mutating func isLiveMember(at endpoint: Endpoint, _ detector: FailureDetector, _ now: Instant) -> Bool {
         if let known = seedMembers[endpoint], let current = detector.endpoint(ofLive: known.nodeID) {
             if current == endpoint { return true }
-            if let welcomed = known.welcomed, now - welcomed < Self.seedAnswered { return true }
+            if let welcomed = known.welcomed, now - welcomed < Self.seedPause { return true }
         }
         guard let node = detector.liveMember(at: endpoint) else { return false }
         seedMembers[endpoint] = SeedMember(nodeID: node)

@@ -67,7 +67,7 @@ final class Transport: Sendable {
     {
         let sealed = sealer.withLock { $0 }.seal(plaintext, with: nil)
         countOnUplink(sealed.count, for: .paths, at: endpoint.address)
-        Threads.start { [self] in
+        _ = Threads.startIfPossible { [self] in
             let number = Socket.open(endpoint.address.family == .v4 ? AF_INET : AF_INET6, SOCK_DGRAM)
             guard number >= 0 else { return }
             defer { close(number) }

@@ -406,7 +406,8 @@ package struct PathTable: Sendable {
         if record.endpoints != surroundings.endpoints || record.isBehindNAT != surroundings.isBehindNAT {
             planReview(now)
         }
-        (surroundings.endpoints, surroundings.overlay) = (record.endpoints, overlay)
+        surroundings.publish(record.endpoints, at: now)
+        surroundings.overlay = overlay
         (surroundings.isBehindNAT, surroundings.offersWireGuard) = (record.isBehindNAT, record.wireGuard != nil)
         if record.contact != surroundings.contact || record.pausesPaths != surroundings.pausesPaths {
             surroundings.contact = record.contact
@@ -989,6 +990,7 @@ package struct PathTable: Sendable {
 
     /// The peer sees this node at `endpoint`.
     private mutating func noteSeen(at endpoint: Endpoint, by node: NodeID, _ now: Instant) {
+        guard !surroundings.hasJustLeft(endpoint.address, now) else { return }
         let previous = findings[node]?.seenAs
         findings[node, default: .init()].seenAs = endpoint
         if previous != endpoint { effects.append(.changed(node)) }

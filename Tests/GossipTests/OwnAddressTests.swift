@@ -1,0 +1,30 @@
+import Addressing
+import LeaseLedger
+import Testing
+
+@testable import Gossip
+@testable import Paths
+
+/// A node whose public address has changed is probed at the former one.
+@Suite struct OwnAddressTests {
+    @Test(arguments: [(1, false), (60, true)])
+    func `a former address is a router's only once the peers have had time to follow`(
+        seconds: Int, isTranslated: Bool
+    ) throws {
+        var own = NodeRecord.ofTest(0)
+        let (peer, former) = (NodeRecord.ofTest(1), own.endpoint)
+        let overlay = try IPv4Block(parsing: "10.244.0.0/16")
+        var paths = PathTable(
+            identity: try GossipConfiguration(ofTest: own, hasSeeds: false).identity, verify: { _, _, _ in true },
+            seed: 1)
+        _ = paths.handle(.own(own, overlay: overlay), at: .zero)
+        _ = paths.handle(.record(peer), at: .zero)
+        own.endpoints = [NodeRecord.ofTest(2).endpoint]
+        _ = paths.handle(.own(own, overlay: overlay), at: .zero)
+        let probe = PathChallenge(number: 1, target: own.nodeID, sentTo: former, candidates: [])
+        let effects = paths.handle(
+            .message(.probe(probe), by: peer.nodeID, from: Destination(peer.endpoint), isSeed: false),
+            at: .zero + .seconds(seconds))
+        #expect(effects.contains(.translated(former)) == isTranslated)
+    }
+}

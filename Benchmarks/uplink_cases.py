@@ -54,11 +54,15 @@ def idle(_world: World, seconds: float) -> None:
     time.sleep(seconds)
 
 
-def health_check(world: World, seconds: float) -> None:
+def health_check(world: World, seconds: float, pause: float = 60) -> None:
     office, site = world.machines[-2:]
     passed: list[bool] = []
-    repeat(lambda: passed.append(office.sends_to(site, b"x")), 60, seconds)
+    repeat(lambda: passed.append(office.sends_to(site, b"x")), pause, seconds)
     print(f"{sum(passed)} of {len(passed)} health checks have passed")
+
+
+def rare_call(world: World, seconds: float) -> None:
+    health_check(world, seconds, pause=300)
 
 
 def page(world: World, seconds: float) -> None:
@@ -144,5 +148,5 @@ def names(world: World, seconds: float) -> None:
 
 CASES: dict[str, Callable[[World, float], None]] = {
     case.__name__.replace("_", "-"): case
-    for case in (idle, health_check, page, askers, doctor, in_use, public_off, new_address, narrower, names)
+    for case in (idle, health_check, rare_call, page, askers, doctor, in_use, public_off, new_address, narrower, names)
 }

@@ -37,8 +37,25 @@ import Testing
         }
     }
 
-    @Test func `a path is quiet three minutes after its last packet, and one packet in either direction ends that`() {
-        #expect(changes([20: (96, 0), 300: (0, 80)]) == [200, 300, 480])
+    @Test func `a path is quiet 20 seconds after its last packet, and one packet in either direction ends that`() {
+        #expect(changes([170: (96, 0), 300: (0, 80)]) == [190, 300, 320])
+    }
+
+    @Test func `a stream that probes hide keeps its path from becoming quiet`() {
+        let stream = Dictionary(uniqueKeysWithValues: (0...600).map { ($0, (sent: UInt64(96), received: UInt64(96))) })
+        #expect(changes(stream, probes: Set(300...360)) == [])
+        #expect(changes(stream, test: 300..<360) == [])
+    }
+
+    @Test func `a path is known to be unused only if its counters are watched, and not just after a packet`() {
+        var watch = TrafficWatch()
+        #expect(!watch.isUnused(node, at: .zero))
+        _ = watch.watch([node: target], at: .zero)
+        _ = watch.read({ _ in TrafficCounters() }, at: .zero)
+        #expect(watch.isUnused(node, at: .zero))
+        _ = watch.read({ _ in TrafficCounters(sent: 148) }, at: .zero + .seconds(2))
+        #expect(!watch.isUnused(node, at: .zero + .seconds(21)))
+        #expect(watch.isUnused(node, at: .zero + .seconds(22)))
     }
 
     @Test func `probes, and the handshakes and keepalives that they draw, are no use`() {
@@ -49,14 +66,14 @@ import Testing
 
     @Test func `a probe that has waited for a slow handshake is no use`() {
         let bytes: [Int: (sent: UInt64, received: UInt64)] = [300: (148, 0), 304: (96, 92), 306: (0, 96), 400: (96, 0)]
-        #expect(changes(bytes, probes: [300, 306], test: 300..<306) == [180, 400, 580])
+        #expect(changes(bytes, probes: [300, 306], test: 300..<306) == [180, 400, 420])
     }
 
     @Test func `a witness's probe may wait for a handshake, but excuses only itself`() {
         var bytes: [Int: (sent: UInt64, received: UInt64)] = [302: (148, 0), 306: (148, 0), 308: (96, 92)]
         #expect(changes(bytes, sent: [300]) == [180])
         bytes[312] = (96, 0)
-        #expect(changes(bytes, sent: [300]) == [180, 312, 492])
+        #expect(changes(bytes, sent: [300]) == [180, 312, 332])
     }
 
     @Test func `the handshakes after a lost keepalive are no use, even if they cross`() {
@@ -64,7 +81,7 @@ import Testing
     }
 
     @Test func `a handshake that no probe has caused shows a container's call on a dead path`() {
-        #expect(changes([300: (148, 0)]) == [180, 300, 480])
+        #expect(changes([300: (148, 0)]) == [180, 300, 320])
     }
 
     @Test func `only a path that has passed its test is quiet`() {
@@ -96,6 +113,6 @@ import Testing
 
     @Test func `the end of a flow leaves a quiet path quiet`() {
         // The probe at second 100 keeps the flow going until the path is quiet.
-        #expect(changes([20: (96, 96), 100: (96, 96)], probes: [100]) == [200])
+        #expect(changes([20: (96, 96), 100: (96, 96)], probes: [100]) == [180])
     }
 }

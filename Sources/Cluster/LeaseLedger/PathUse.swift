@@ -4,7 +4,7 @@ package enum PathActivity: Hashable, Sendable {
     case ordinary
     /// A packet has woken the path while it was idle, and packets have arrived ever since.
     case woken
-    /// The path passes NAT and works. For minutes no container has used it, and nothing about it has changed.
+    /// The path passes NAT and works. No container uses it, and for minutes nothing about it has changed.
     case quiet
     /// The peer is down, and for minutes nothing has arrived through its tunnel either.
     case unanswered

@@ -545,10 +545,14 @@ package struct PathTable: Sendable {
     private mutating func endQuiet(of node: NodeID, _ peer: PathTableRow, _ now: Instant) {
         noteMinorChange(of: node)
         endRest(of: node)
-        restOffers.remove(node)
+        restOffers.noteWaking(of: node, at: now)
         guard peer.isLive, !peer.isLost else { return }
         check(node, now)
-        if peer.path.relay != nil { search(for: node, now) }
+        guard peer.path.relay != nil else { return }
+        guard searches[node] != nil else { return search(for: node, now) }
+        // Brings one search forward. Nothing has changed, so the pauses stay long.
+        searches[node]?.join(peer.roundTrip, now)
+        nextSearch = now
     }
 
     private mutating func endRest(of node: NodeID) {

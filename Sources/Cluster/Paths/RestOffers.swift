@@ -8,6 +8,8 @@ internal import LeaseLedger
 struct RestOffers: Sendable {
     /// The offers to each peer since its path became quiet.
     private var offers: [NodeID: (count: Int, sentAt: Instant)] = [:]
+    /// When each path last stopped being quiet.
+    private var wokenAt: [NodeID: Instant] = [:]
 
     /// Up to so many machines behind NAT, a mapping to each costs little. It keeps their paths direct, also while feltd
     /// is stopped.
@@ -15,6 +17,8 @@ struct RestOffers: Sendable {
     /// So that one relay's failure stops no new call.
     static let minRelays = 2
     private static let pauses = Backoff(first: .seconds(10), limit: .seconds(3_600))
+    /// A path that wakes more often than this stays direct, because each end of a rest costs a search.
+    private static let wakingPause = Duration.seconds(180)
     private static let offersAtOnce = 16
     /// An offer that arrives within this time after the own one may be the answer to that.
     private static let crossingTime = RoundTrip.limit * 2
@@ -42,7 +46,7 @@ struct RestOffers: Sendable {
     /// The peers whose turn it is for an offer. One that declines gets it ever less often.
     func due(among peers: PathTable.Rows, _ surroundings: Surroundings, at now: Instant) -> [NodeID] {
         let due = peers.all.filter { node, peer in
-            guard peer.use == .quiet else { return false }
+            guard peer.use == .quiet, wokenAt[node].map({ now - $0 >= Self.wakingPause }) ?? true else { return false }
             guard let last = offers[node] else { return true }
             return now - last.sentAt >= Self.pauses.delay(after: last.count - 1)
         }
@@ -62,5 +66,7 @@ struct RestOffers: Sendable {
         return earlier
     }
 
-    mutating func remove(_ node: NodeID) { offers[node] = nil }
+    mutating func noteWaking(of node: NodeID, at now: Instant) { (offers[node], wokenAt[node]) = (nil, now) }
+
+    mutating func remove(_ node: NodeID) { (offers[node], wokenAt[node]) = (nil, nil) }
 }

@@ -13,6 +13,8 @@ struct TrafficFilter: Sendable {
 
     /// The kernel may count a probe this long after feltd has sent it.
     private static let countingDelay = Duration.seconds(1)
+    /// So long after the last probe, several readings would have shown a stream.
+    private static let clearTime = Duration.seconds(4)
     /// How long a probe can cause handshakes. Its keepalive follows after ten seconds, and may renew the session. If that
     /// or the answer is lost, WireGuard begins a handshake after 15 seconds, and repeats it every five.
     private static let handshakeTime = Duration.seconds(40)
@@ -20,6 +22,9 @@ struct TrafficFilter: Sendable {
     private static let handshakes = [
         TrafficCounters.initiation, TrafficCounters.response, TrafficCounters.initiation + TrafficCounters.response,
     ]
+
+    /// Whether no probe has hidden the containers' packets lately.
+    func hasClearView(at now: Instant) -> Bool { probedAt.map { now - $0 >= Self.clearTime } ?? true }
 
     mutating func noteReceivedProbe(at now: Instant) { probedAt = now }
 

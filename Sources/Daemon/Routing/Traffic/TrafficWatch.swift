@@ -4,10 +4,10 @@ internal import LeaseLedger
 
 /// Reads WireGuard's counters, and decides each path's `PathActivity`.
 ///
-/// A path through NAT becomes quiet when it has been unused and unchanged for three minutes, and any packet or change
-/// ends that. A path on demand is woken by its first packet, which passes through feltd. Later ones do not, so their
-/// end shows only in the counters. While containers use a path of either kind, a `Flow` looks for signs of trouble.
-/// The path to a peer that is down is dead once nothing has arrived for the same three minutes.
+/// A path through NAT becomes quiet when it has been unchanged for three minutes and unused for 20 seconds, and any
+/// packet or change ends that. A path on demand is woken by its first packet, which passes through feltd. Later ones
+/// do not, so their end shows only in the counters. While containers use a path of either kind, a `Flow` looks for signs
+/// of trouble. The path to a peer that is down is dead once nothing has arrived for three minutes.
 struct TrafficWatch: Sendable {
     /// What the watch is told of a path.
     struct Target {
@@ -32,8 +32,10 @@ struct TrafficWatch: Sendable {
         var isOnDemand = false
         /// Nil unless the path may become quiet.
         var filter: TrafficFilter?
-        /// When that path was last used or changed.
-        var activeAt = Instant.zero
+        /// When that path last changed, or failed a test.
+        var changedAt = Instant.zero
+        /// When containers were last seen to use it.
+        var usedAt: Instant?
         /// Since when the path has been idle, and what had arrived at the last reading. Nil unless it is idle.
         var idle: (since: Instant, received: UInt64?)?
         /// Nil unless containers use the path.
@@ -43,6 +45,14 @@ struct TrafficWatch: Sendable {
 
         var needsReadings: Bool { filter != nil || absence != nil }
         var isWatched: Bool { isOnDemand || needsReadings || flow != nil }
+
+        func isUnused(_ now: Instant) -> Bool {
+            filter != nil && usedAt.map { now - $0 >= TrafficWatch.lingerTime } ?? true
+        }
+
+        func mayBecomeQuiet(_ now: Instant) -> Bool {
+            isUnused(now) && now - changedAt >= TrafficWatch.unusedTime && filter?.hasClearView(at: now) == true
+        }
 
         /// Whether packets may pass the idle path without passing through feltd. The kernel may still have the direct
         /// endpoint, after a restart or because the peer has sent from there. That ends when the peer's path is idle too.
@@ -58,8 +68,11 @@ struct TrafficWatch: Sendable {
     private var effects: [Effect] = []
     private(set) var nextDeadline: Instant?
 
-    /// After so long without containers' packets, a path is quiet or idle.
+    /// After so long without containers' packets a path on demand is idle, and after so long without a change another
+    /// may be quiet.
     private static let unusedTime = Duration.seconds(180)
+    /// How long a call keeps a path from being quiet. Waking it costs about as much as this time does.
+    private static let lingerTime = Duration.seconds(20)
     /// While no path has a flow.
     private static let readInterval = Duration.seconds(2)
 
@@ -68,6 +81,9 @@ struct TrafficWatch: Sendable {
         guard let peer = peers[node] else { return PathUse.steady.policy }
         return PathUse(peer.activity, isOnDemand: peer.isOnDemand).policy
     }
+
+    /// Whether the counters show that no container has used the path lately. False unless it may become quiet.
+    func isUnused(_ node: NodeID, at now: Instant) -> Bool { peers[node]?.isUnused(now) == true }
 
     // MARK: Inputs
 
@@ -90,7 +106,7 @@ struct TrafficWatch: Sendable {
     }
 
     mutating func noteChange(of node: NodeID, at now: Instant) -> [Effect] {
-        endQuiet(of: node, now)
+        change(node, now)
         return takeEffects()
     }
 
@@ -146,7 +162,7 @@ struct TrafficWatch: Sendable {
     }
 
     private mutating func update(_ node: NodeID, to target: Target, _ now: Instant) {
-        if target.probeAddress == nil { endQuiet(of: node, now) }
+        if target.probeAddress == nil { endQuiet(of: node) }
         if !target.isDown, peers[node]?.activity == .unanswered { setActivity(.ordinary, of: node) }
         var peer = peers[node] ?? Peer()
         peer.absence = target.isDown ? peer.absence ?? (received: nil, since: now) : nil
@@ -155,7 +171,7 @@ struct TrafficWatch: Sendable {
             peer.filter = nil
         } else if peer.filter == nil {
             peer.filter = TrafficFilter()
-            peer.activeAt = now
+            peer.changedAt = now
         }
         if target.use != .idle {
             peer.idle = nil
@@ -171,15 +187,19 @@ struct TrafficWatch: Sendable {
         effects.append(.activity(activity, of: node))
     }
 
-    private mutating func endQuiet(of node: NodeID, _ now: Instant) {
-        peers[node]?.activeAt = now
+    private mutating func change(_ node: NodeID, _ now: Instant) {
+        peers[node]?.changedAt = now
+        endQuiet(of: node)
+    }
+
+    private mutating func endQuiet(of node: NodeID) {
         guard peers[node]?.activity == .quiet else { return }
         setActivity(.ordinary, of: node)
         effects.append(.quietEnded(node))
     }
 
     private mutating func wake(_ node: NodeID, _ now: Instant) {
-        if peers[node]?.activity == .quiet { endQuiet(of: node, now) }
+        if peers[node]?.activity == .quiet { change(node, now) }
         var flow = peers[node]?.flow ?? Flow(at: now)
         flow.notePacket(at: now)
         peers[node, default: Peer()].flow = flow
@@ -194,12 +214,13 @@ struct TrafficWatch: Sendable {
         let wasUsed = peers[node]?.filter?.read(counters, at: now) == true
         if wasUsed, !isTesting {
             if peer.flow == nil { peers[node]?.flow = Flow(since: peer.filter?.counters, at: now) }
-            return endQuiet(of: node, now)
+            peers[node]?.usedAt = now
+            return endQuiet(of: node)
         }
         guard let outcome else { return }
         if !outcome.hasPassed {
-            endQuiet(of: node, now)
-        } else if peer.activity != .quiet, now - peer.activeAt >= Self.unusedTime {
+            change(node, now)
+        } else if peer.activity != .quiet, !isTesting, peer.mayBecomeQuiet(now) {
             setActivity(.quiet, of: node)
         }
     }

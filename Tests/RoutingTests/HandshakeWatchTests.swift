@@ -30,7 +30,19 @@ import Testing
         #expect(restarts(at: lower, .none, [0, 0]) == [false, false])
     }
 
+    @Test func `an end where only probes wait starts a lost handshake again, six times in a minute`() {
+        var watch = HandshakeWatch(nodeID: higher)
+        let lost = TunnelSession(.expired, receivedBytes: 0)
+        let restarts = [0, 1, 2, 3, 4, 5, 6, 59, 60].filter {
+            watch.note(lost, with: lower, mayHurry: true, at: .zero + .seconds($0))
+        }
+        #expect(restarts == [0, 1, 2, 3, 4, 5, 60])
+    }
+
     @Test func `a current session is never ended`() {
+        var watch = HandshakeWatch(nodeID: lower)
+        let isEnded = watch.note(TunnelSession(.current, receivedBytes: 0), with: higher, mayHurry: true, at: .zero)
+        #expect(!isEnded)
         #expect(restarts(at: lower, .current, [148, 296]) == [false, false])
     }
 

@@ -127,10 +127,7 @@ package struct Routing: Sendable {
             awaitsFrameSocket = false
         case .packet(let node): carryOut(traffic.notePacket(of: node, at: now), moment)
         case .counters(let counters): read(counters, moment)
-        case .session(let session, let node):
-            if handshakes.note(session, with: node, at: now), let key = wireGuardKey(of: node, moment) {
-                effects.append(.restartHandshake(key: key))
-            }
+        case .session(let session, let node): review(session, with: node, moment)
         case .probe(let probe, let source): receive(probe, from: source, moment)
         case .kernelAnswer(let probe, let answer): receive(answer, to: probe, moment)
         case .heard(let node, let source): feedUnderlayTrial(.heard(node, from: source), moment)
@@ -719,10 +716,23 @@ package struct Routing: Sendable {
 
     /// Packets may be waiting for a handshake. On a LAN, two of them hardly ever cross.
     private mutating func readSession(with node: NodeID, _ moment: Moment) {
-        guard moment.gossip.roundTrip(to: node).isDistant, peerPath(to: node, moment)?.route?.isEncrypted == true,
-            let key = wireGuardKey(of: node, moment)
+        guard moment.gossip.roundTrip(to: node).isDistant || mayHurryHandshake(with: node, moment),
+            peerPath(to: node, moment)?.route?.isEncrypted == true, let key = wireGuardKey(of: node, moment)
         else { return }
         effects.append(.readSession(with: node, key: key))
+    }
+
+    private mutating func review(_ session: TunnelSession, with node: NodeID, _ moment: Moment) {
+        let mayHurry = mayHurryHandshake(with: node, moment)
+        guard handshakes.note(session, with: node, mayHurry: mayHurry, at: moment.now),
+            let key = wireGuardKey(of: node, moment)
+        else { return }
+        effects.append(.restartHandshake(key: key))
+    }
+
+    private func mayHurryHandshake(with node: NodeID, _ moment: Moment) -> Bool {
+        traffic.isUnused(node, at: moment.now) && moment.gossip.path(to: node, at: moment.now)?.isProven == true
+            && moment.gossip.roundTrip(to: node).timeout <= HandshakeWatch.maxTimeoutForHurry
     }
 
     private func wireGuardKey(of node: NodeID, _ moment: Moment) -> [UInt8]? {

@@ -1,14 +1,14 @@
 # Searches, simulations and labs that run outside the Swift tests.
 
 .PHONY: deep check-ledger check-mutants check-restore sim sim-quick fuzz path-matrix fleet-paths former-paths \
-    busy-machine-deps busy-machine busy-machine-quick chaos chaos-stories chaos-deps storm chaos-quick outsider soak \
-    cold-demo release-demo
+    busy-machine-deps busy-machine busy-machine-quick chaos chaos-stories long-stories chaos-deps storm chaos-quick \
+    outsider soak cold-demo release-demo
 
 # The long proofs, in three lanes: those that wait for real time-outs, those that can bear a busy machine, and those that
 # only compute. All of them run, even if one fails, and a second run goes on where the first ended.
 DEEP_TIMED = test-deb newer-firewalls-test oldest-programs-test applications-test device-programs-test \
     firewall-programs-test fresh-seeds crash-test busy-machine
-DEEP_PATIENT = chaos arm64-test former-release-test former-paths fleet-paths storm path-matrix
+DEEP_PATIENT = chaos long-stories arm64-test former-release-test former-paths fleet-paths storm path-matrix
 DEEP_COMPUTED = sim fuzz check-restore check-mutants cold-demo
 deep: ci-deps build build-tests former-programs
 	@MAKEFLAGS="$$MAKEFLAGS MINUTES=10 FUZZ_SECONDS=20 SEEDS=200" .ci/deep '$(DEEP_TIMED)' '$(DEEP_PATIENT)' '$(DEEP_COMPUTED)'
@@ -92,6 +92,9 @@ FLEET = Integration/with-wireguard Integration/Chaos/Fleet/fleet.py --programs $
 FLEETS = 5
 chaos: test-deps build $(lastword $(FORMER_FOLDERS))/feltd
 	$(FLEET) --former $(lastword $(FORMER_FOLDERS)) $(if $(STORY),--story $(STORY),--seed $(SEED) --seeds $(FLEETS))
+
+long-stories: test-deps build
+	$(FLEET) --story Integration/Chaos/LongStories/* --replays 0
 
 # The stories that have found a fault, and two short ones from fixed seeds.
 chaos-stories: test-deps build

@@ -23,6 +23,8 @@ NUMBERS = itertools.count()
 PAYLOAD = os.urandom(1 << 20)
 # Bytes 2 to 4 are zero in WireGuard's packets, and never in Felt's own.
 WIREGUARD = "meta l4proto udp @th,64,8 1-4 @th,72,24 0"
+# What a router of each kind passes to its host 10.
+FORWARDS = {"cloud": "iifname eth0", "forward": "iifname eth0 udp dport 8473"}
 
 
 class Space:
@@ -96,7 +98,8 @@ class Host(Space):
 
 class Router(Host):
     """A filtering router keeps one port for all destinations; a symmetric one does not. Both admit only answers, forget
-    a mapping after 30 seconds and do not hairpin. A cloud's router passes everything to host 10."""
+    a mapping after 30 seconds and do not hairpin. A cloud's router passes everything to host 10, and a port
+    forward only gossip's port."""
 
     def __init__(self, world: "World", kind: str, lan: str = "192.168.1", behind: "Router | None" = None) -> None:
         super().__init__(world, behind, 2)
@@ -105,7 +108,7 @@ class Router(Host):
         self.nft(f"""table ip nat {{
             chain inward {{
                 type nat hook prerouting priority dstnat
-                {f"iifname eth0 dnat to {lan}.10" if kind == "cloud" else ""}
+                {f"{FORWARDS[kind]} dnat to {lan}.10" if kind in FORWARDS else ""}
             }}
             chain outward {{
                 type nat hook postrouting priority srcnat

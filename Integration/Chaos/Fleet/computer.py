@@ -30,7 +30,8 @@ FIREWALLS = {
 class Computer(Machine):
     def __init__(self, world: World, name: str, *flags: str, router: Router | None, host: int, former: bool) -> None:
         super().__init__(world, name, *flags, router=router, host=host, former=former)
-        script = f"{MOUNTS} && echo && exec sleep infinity"
+        world.hosts.touch()
+        script = f"{MOUNTS} && mount --bind {shlex.quote(str(world.hosts))} /etc/hosts && echo && exec sleep infinity"
         self.holder = subprocess.Popen(["unshare", "--mount", "sh", "-c", script], stdout=subprocess.PIPE)
         assert self.holder.stdout
         if not self.holder.stdout.readline():
@@ -47,6 +48,9 @@ class Computer(Machine):
         self.dns: subprocess.Popen[bytes] | None = None
         # The owner's rules, which a boot loads.
         self.firewall = ""
+        self.public_ip = ""
+        # An address to join, beside the token.
+        self.seed = ""
         self.node_id = ""
         self.container_ipv6 = ""
         if "--ipv6" in flags:
@@ -69,7 +73,8 @@ class Computer(Machine):
     @property
     def daemon(self) -> str:
         joining = f" --join file:{self.token_file}" if self.token_file.exists() else ""
-        flags = " ".join(["--backend", self.world.backend, "--ip-masq", *self.flags])
+        optional = [f"--{name} {value}" for name, value in (("public-ip", self.public_ip), ("join", self.seed)) if value]
+        flags = " ".join(["--backend", self.world.backend, "--ip-masq", *self.flags, *optional])
         return f"feltd --name {self.name} {flags}{joining}"
 
     def start(self) -> None:

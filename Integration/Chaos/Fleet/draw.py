@@ -10,7 +10,7 @@ from model import ADMIN
 from rules import Rules
 from story import Story
 
-# A path is quiet or idle after three minutes without traffic (internals/paths.md).
+# A path is quiet or idle at the latest after three minutes without traffic (internals/paths.md).
 QUIET_TIME = 240
 
 
@@ -20,6 +20,7 @@ class Author:
         # A seed draws the same events whatever traffic is drawn beside them.
         self.traffic = random.Random(f"traffic {seed}")
         self.extras = random.Random(f"extras {seed}")
+        self.addresses = random.Random(f"addresses {seed}")
         self.has_former = has_former
         self.rules = Rules()
         self.story: Story = []
@@ -51,7 +52,9 @@ class Author:
             name, flags = f"m{number}" if number else ADMIN, list(common)
             if not is_one_lan and (number == 0 or backend == "vxlan" or number == 1 and self.one_in(3)):
                 site = f"net{number}"
-                self.add("site", site, "public")
+                kind, publishes = self.public_site(number)
+                self.add("site", site, kind)
+                flags.append(publishes)
             elif routed and (is_one_lan or self.one_in(3)):
                 site = pick(routed)
             else:
@@ -75,6 +78,15 @@ class Author:
         if self.one_in(2):
             self.add("enable-access")
             self.check()
+
+    def public_site(self, number: int) -> tuple[str, str]:
+        """Its kind, and what its machine publishes. VXLAN needs a fixed address, and all of its port."""
+        if not self.rules.encrypts:
+            return self.addresses.choice([("public", ""), ("public", ""), ("cloud", "address")])
+        kind = self.addresses.choice(["public", "public", "cloud", "forward"])
+        # Only the first machine is called without its flag: the others join there.
+        may_omit = kind == "public" or number == 0
+        return kind, self.addresses.choice(["address", "name"] + [""] * may_omit)
 
     def link(self, site: str) -> list[object]:
         pick = self.chance.choice
@@ -187,6 +199,7 @@ class Author:
         pick, rules = self.extras.choice, self.rules
         if self.extras.randrange(4) == 0 and self.add("reboot-router", pick(list(rules.sites)), 15):
             self.check()
+        self.draw_new_public_address()
         machine = pick(list(rules.machines))
         receiver = f"{pick(['db', 'db', 'app', 'printer'])}.{pick(['all', machine, machine])}"
         if self.extras.randrange(2) == 0 and self.add("allow", "all", receiver, pick(["", "tcp/5432"])):
@@ -194,6 +207,15 @@ class Author:
             for _ in range(2):
                 self.add("swap", machine)
                 self.check()
+
+    def draw_new_public_address(self) -> None:
+        one = self.rules.machines[ADMIN]
+        if not self.rules.encrypts or self.addresses.randrange(2):
+            return
+        if self.add("publish", ADMIN, "name"):
+            self.check()
+        if one.publishes == "name" and self.add("new-address", one.site):
+            self.check()
 
     def end_faults(self) -> None:
         """Only a fleet that has recovered owes a clean `status`."""
@@ -206,6 +228,8 @@ class Author:
             self.add("start", name)
             self.add("disk", name, "free")
             self.add("printer", name, "on")
+            if rules.lacks_public_ip(rules.machines[name]):
+                self.add("publish", name, "address")
         for name in rules.machines:
             if rules.settling:
                 self.check()

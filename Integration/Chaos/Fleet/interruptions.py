@@ -13,7 +13,7 @@ TABLE = {
 }
 # The row of each step that happens to a machine, or to a site.
 MACHINE_EVENTS = {
-    **dict.fromkeys(("start", "upgrade", "suspend", "restore", "lose-database"), "start"),
+    **dict.fromkeys(("start", "upgrade", "publish", "suspend", "restore", "lose-database"), "start"),
     **dict.fromkeys(("flush-routes", "flush-ruleset", "delete-tunnels", "mtu", "arp-ignore"), "kernel"),
     **dict.fromkeys(("firewall", "vpn", "cure"), "kernel"),
 }

@@ -92,9 +92,12 @@ class Judge:
 
     def calls_to(self, callee: Member, caller: Member) -> Iterator[tuple[Call, Verdict]]:
         source, target = self.lab.computers[caller.name], self.lab.computers[callee.name]
-        spaces = {caller.name: source.container}
-        if caller.laptop:
-            spaces[f"the laptop of {caller.name}"] = self.lab.laptops[caller.name]
+        spaces = {f"app.{caller.name}": source.container}
+        laptop = self.lab.laptops[caller.name] if caller.laptop else None
+        if laptop:
+            spaces[f"the laptop of {caller.name}"] = laptop
+        if caller is not callee:
+            spaces[f"{caller.name} itself"] = source
         targets = [(target.container, target.container_address, port, "app") for port in (*PORTS, UDP_PORT)]
         if source.container_ipv6 and target.container_ipv6:
             targets += [(target.container, target.container_ipv6, port, "app") for port in PORTS]
@@ -106,9 +109,12 @@ class Judge:
             address = f"{subnet}.{number}"
             targets += [(device, address, port, "printer") for port in (DEVICE_PORT, PORTS[0])]
         for (who, space), (receiver, address, port, label) in itertools.product(spaces.items(), targets):
+            # The containers' calls try the other ports.
+            if space is source and port not in (PORTS[0], DEVICE_PORT):
+                continue
             # Only the IPv4 addresses have names.
             labels = (label,) * (":" not in address) + ("db",) * (address == f"{subnet}.{callee.database}")
-            verdict, is_laptop = self.model.verdict(caller, callee, port, labels), space is not source.container
+            verdict, is_laptop = self.model.verdict(caller, callee, port, labels), space is laptop
             if label == "printer" and port != DEVICE_PORT or is_laptop and caller.laptop == "removed":
                 verdict = Verdict.FORBIDDEN
             elif verdict is Verdict.PASSES and (
@@ -189,12 +195,18 @@ class Judge:
                 return Failure("silent", f"{asker.name} shows no problem of {one.name}: {row}")
             if one.has_vpn and is_current and self.model.is_whole and not ended.returncode:
                 return Failure("silent", f"`status --all` on {asker.name} exits with 0: {row}")
+            if self.model.must_name_public_ip(one) and is_current and not self.names_public_ip(row):
+                return Failure("silent", f"{asker.name} does not show that {one.name} lacks --public-ip: {row}")
             if self.model.is_healthy and row.get("liveness") != "alive" and not self.has_rough_former():
                 return Failure("alarm", f"{asker.name} misses {one.name}: {row}")
         if self.model.is_healthy and ended.returncode and is_current and not self.has_rough_former():
             shown = "\n".join(f"  {row}" for row in rows.values() if row.get("problems") or not row["answered"])
             return Failure("alarm", f"all works, but `status --all` fails on {asker.name}:\n{shown}")
         return None
+
+    @staticmethod
+    def names_public_ip(row: dict[str, object]) -> bool:
+        return "public-ip-missing" in json.dumps(row.get("problems"))
 
     def has_rough_former(self) -> bool:
         return self.model.is_mixed_and_slow or any(map(self.model.is_rough_for_former, self.model.members))

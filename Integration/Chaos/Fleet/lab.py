@@ -107,7 +107,7 @@ class Lab:
 
     def step_site(self, name: str, kind: str) -> None:
         if kind != "public":
-            router = Router(self.world, kind)
+            router = Router(self.world, kind, lan="172.31.0" if kind == "cloud" else "192.168.1")
             self.edges[name], self.strangers[name] = router, Host(self.world, router, 99)
 
     def step_machine(self, name: str, site: str, *_: str) -> None:
@@ -119,10 +119,24 @@ class Lab:
             self.world, name, *member.flags, router=router, host=host, former=member.is_former
         )
         self.edges.setdefault(site, self.computers[name])
+        self.set_public_ip(name)
+
+    def set_public_ip(self, name: str) -> None:
+        one = self.model.machines[name]
+        values = {"": "", "address": self.edges[one.site].address, "name": f"{name}.felt.example"}
+        self.computers[name].public_ip = values[one.publishes]
+        self.update_names()
+
+    def update_names(self) -> None:
+        """As dynamic DNS would."""
+        named = [one for one in self.model.machines.values() if one.publishes == "name"]
+        self.world.hosts.write_text("".join(f"{self.edges[one.site].address} {one.name}.felt.example\n" for one in named))
 
     def step_join(self, name: str) -> None:
-        computer = self.computers[name]
+        computer, admin = self.computers[name], self.model.machines[ADMIN]
         if name != ADMIN:
+            # As the error of a join advises.
+            computer.seed = self.edges[admin.site].address if self.model.lacks_public_ip(admin) else ""
             computer.token_file.touch(0o600)
             computer.token_file.write_text(self.on(ADMIN, "leasectl token"))
         self.step_start(name)
@@ -156,6 +170,13 @@ class Lab:
             if (cost := costs[site]) > limit:
                 return Failure("budget", f"the silent {site} uses {cost / 1e6:.1f} MB a day, not {limit / 1e6:g}")
         return None
+
+    def step_resting(self, one: str, other: str) -> None:
+        """The two routers need no mapping for a resting path."""
+        edges = [self.edges[self.model.machines[name].site] for name in (one, other)]
+        for edge, far in (edges, edges[::-1]):
+            if flows := run(*edge.prefix, "conntrack", "-L", "-d", far.address).strip():
+                raise Failure("rest", f"the path between {one} and {other} does not rest: {flows}")
 
     # Machines
 
@@ -206,6 +227,11 @@ class Lab:
         if laptop := self.laptops.get(name):
             peer = run(*laptop.prefix, "wg", "show", "wg0", "peers").strip()
             run(*laptop.prefix, "wg", "set", "wg0", "peer", peer, "persistent-keepalive", "25")
+
+    def step_publish(self, name: str, _what: str) -> None:
+        self.step_stop(name)
+        self.set_public_ip(name)
+        self.step_start(name)
 
     def step_disk(self, name: str, state: str) -> None:
         self.on(name, f"! cat /dev/zero >{STATE}/filler" if state == "full" else f"rm {STATE}/filler")
@@ -262,6 +288,7 @@ class Lab:
     def step_new_address(self, site: str) -> None:
         self.edges[site].host += 1
         self.edges[site].configure()
+        self.update_names()
         self.step_forget_mappings(site)
 
     def step_forget_mappings(self, site: str) -> None:
@@ -373,7 +400,8 @@ class Lab:
         if state == "removed":
             self.on(name, "leasectl client remove laptop")
             return
-        lines = self.on(name, f"leasectl client add laptop --endpoint {self.computers[name].address}").splitlines()
+        endpoint = self.edges[self.model.machines[name].site].address
+        lines = self.on(name, f"leasectl client add laptop --endpoint {endpoint}").splitlines()
         settings = dict(line.split(" = ") for line in lines if " = " in line)
         laptop = self.laptops[name] = Host(self.world, Router(self.world, "filtering"), 10)
         laptop.ip(f"link add wg0 mtu {settings['MTU']} up type wireguard", f"addr add {settings['Address']} dev wg0")

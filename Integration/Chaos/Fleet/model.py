@@ -64,13 +64,17 @@ class Policy:
 
 @dataclass
 class Site:
-    """A public site has one machine and no router."""
+    """A site that others can call has one machine. It has no router, or a cloud's, or one with a port forward."""
 
     kind: str
     has_uplink: bool = True
     round_trip: int = 0
     loss: int = 0
     mtu: int = 1500
+
+    @property
+    def is_reachable(self) -> bool:
+        return self.kind in ("public", "cloud", "forward")
 
 
 @dataclass
@@ -79,6 +83,8 @@ class Member:
     site: str
     flags: tuple[str, ...]
     is_former: bool
+    # What it gives to --public-ip: "", "address" or "name".
+    publishes: str = ""
     has_joined: bool = False
     has_power: bool = False
     is_running: bool = False
@@ -143,7 +149,16 @@ class Model:
         return self.backend == "auto" or all("--require-encryption" in one.flags for one in self.machines.values())
 
     def is_public(self, one: Member) -> bool:
-        return self.sites[one.site].kind == "public"
+        return self.sites[one.site].is_reachable
+
+    def lacks_public_ip(self, one: Member) -> bool:
+        """It is called at an address that it does not know for its own."""
+        return self.sites[one.site].kind in ("cloud", "forward") and not one.publishes
+
+    def must_name_public_ip(self, one: Member) -> bool:
+        """feltd knows that from the sites, which keep asking to join at that address."""
+        others = [other for other in self.members if other is not one]
+        return self.lacks_public_ip(one) and self.is_whole and bool(others) and not any(map(self.is_public, others))
 
     def is_online(self, one: Member) -> bool:
         return one.is_running and self.sites[one.site].has_uplink
@@ -177,7 +192,7 @@ class Model:
         return self.is_whole and not any(map(self.has_fault, self.members))
 
     def has_fault(self, one: Member) -> bool:
-        return self.is_blocked(one) or one.has_full_disk or one.is_device_off
+        return self.is_blocked(one) or one.has_full_disk or one.is_device_off or self.lacks_public_ip(one)
 
     @staticmethod
     def is_blocked(one: Member) -> bool:
@@ -243,7 +258,7 @@ class Model:
     def daily_bytes(self, name: str) -> float | None:
         """What the site's uplink may carry while its containers are silent. None if the manual promises nothing."""
         site = self.sites[name]
-        if site.kind == "public" or not site.has_uplink or self.providers:
+        if site.is_reachable or not site.has_uplink or self.providers:
             return None
         streaming = [end for stream in self.streams if self.machines[stream[0]].has_power for end in stream]
         if any(self.machines[end].site == name for end in streaming):

@@ -5,7 +5,9 @@ from dataclasses import replace
 from model import ADMIN, Member, Model, Site, hosts
 
 # These steps give Felt nothing to follow.
-CALM = ("backend", "site", "machine", "check", "sleep", "silence", "backup", "mistake", "cron", "stream", "call")
+CALM = (
+    "backend", "site", "machine", "check", "sleep", "silence", "backup", "mistake", "cron", "stream", "call", "resting"
+)
 SABOTAGES = ("expect", "cut", "chatter")
 
 
@@ -45,7 +47,11 @@ class Rules(Model):
         return True
 
     def step_machine(self, name: str, site: str, *flags: str) -> bool:
-        self.machines[name] = Member(name, site, tuple(flag for flag in flags if flag != "former"), "former" in flags)
+        publishes = next((word for word in flags if word in ("address", "name")), "")
+        if publishes and not self.sites[site].is_reachable:
+            return False
+        options = tuple(flag for flag in flags if flag not in ("former", publishes))
+        self.machines[name] = Member(name, site, options, "former" in flags, publishes)
         return True
 
     def step_join(self, name: str) -> bool:
@@ -74,6 +80,10 @@ class Rules(Model):
         return True
 
     step_silence = step_sleep
+
+    def step_resting(self, one: str, other: str) -> bool:
+        ends = (self.machines[one], self.machines[other])
+        return ends[0].site != ends[1].site and not any(map(self.is_public, ends))
 
     # Traffic
 
@@ -122,6 +132,13 @@ class Rules(Model):
             return False
         self.machines[name].is_former = False
         return self.step_stop(name) and self.step_start(name)
+
+    def step_publish(self, name: str, what: str) -> bool:
+        one = self.machines[name]
+        if not self.obeys(name) or not self.is_public(one) or one.publishes == what:
+            return False
+        one.publishes = what
+        return True
 
     def step_disk(self, name: str, state: str) -> bool:
         one = self.machines[name]
@@ -179,13 +196,19 @@ class Rules(Model):
         return True
 
     def step_new_address(self, site: str) -> bool:
-        return self.sites[site].kind != "public"
+        """Sites follow a public machine only by its name. They must have heard of that, and so must a laptop."""
+        if not self.sites[site].is_reachable:
+            return True
+        residents = [one for one in self.machines.values() if one.site == site]
+        has_name = all(one.publishes == "name" and one.has_power and not one.laptop for one in residents)
+        return has_name and self.is_ready
 
-    step_forget_mappings = step_new_address
+    def step_forget_mappings(self, site: str) -> bool:
+        return self.sites[site].kind != "public"
 
     def step_reboot_router(self, site: str, seconds: str) -> bool:
         """The former release does not return from it."""
-        if any(one.is_former for one in self.machines.values()) or self.sites[site].kind == "public":
+        if any(one.is_former for one in self.machines.values()) or self.sites[site].is_reachable:
             return False
         self.has_spoilt_flows = True
         return True
@@ -193,11 +216,11 @@ class Rules(Model):
     def step_renumber(self, site: str) -> bool:
         """A device would have to be added again, and a token would name the former addresses."""
         is_plain = all(one.has_joined and not one.has_device for one in self.machines.values() if one.site == site)
-        return self.sites[site].kind != "public" and is_plain
+        return not self.sites[site].is_reachable and is_plain
 
     def step_provider(self, one: str, other: str, dropped: str) -> bool:
         pair = frozenset((one, other))
-        if len(pair) < 2 or any(self.sites[site].kind == "public" for site in pair):
+        if len(pair) < 2 or any(self.sites[site].is_reachable for site in pair):
             return False
         if dropped == "nothing":
             return self.providers.pop(pair, None) is not None
@@ -327,7 +350,7 @@ class Rules(Model):
         one = self.machines[name]
         if not self.obeys(name) or one.may_move or not self.is_public(one):
             return False
-        if one.laptop != {"added": "", "removed": "added"}[state]:
+        if self.sites[one.site].kind == "forward" or one.laptop != {"added": "", "removed": "added"}[state]:
             return False
         one.laptop = state
         return True

@@ -12,12 +12,13 @@ Story = list[list[str]]
 # The arguments of each step.
 STEPS = {
     "backend": "auto|wireguard|vxlan|host-gw",
-    "site": "NAME public|filtering|symmetric",
-    "machine": "NAME SITE [former|FLAG...]",
+    "site": "NAME public|cloud|forward|filtering|symmetric",
+    "machine": "NAME SITE [former|address|name|FLAG...]",
     **dict.fromkeys(("check", "enable-access", "rotate-key"), ""),
     **dict.fromkeys(("sleep", "silence"), "SECONDS"),
     "stream": "MACHINE MACHINE on|off",
-    "call": "MACHINE MACHINE",
+    **dict.fromkeys(("call", "resting"), "MACHINE MACHINE"),
+    "publish": "MACHINE address|name",
     **dict.fromkeys(("join", "start", "stop", "kill", "power-off", "upgrade", "reinstall", "cron"), "MACHINE"),
     **dict.fromkeys(("flush-routes", "flush-ruleset", "delete-tunnels", "vpn", "arp-ignore", "cure"), "MACHINE"),
     **dict.fromkeys(("remove", "undo-removal", "move", "backup", "restore", "lose-database", "device"), "MACHINE"),

@@ -101,6 +101,15 @@ def public_off(world: World, seconds: float) -> None:
     world.machines[0].power_on()
 
 
+def alone(world: World, seconds: float) -> None:
+    """All other machines are off."""
+    for machine in world.machines[:-1]:
+        machine.power_off()
+    time.sleep(seconds)
+    for machine in world.machines[:-1]:
+        machine.power_on()
+
+
 def move_site(world: World) -> None:
     router = world.machines[-1].router
     assert router
@@ -148,5 +157,7 @@ def names(world: World, seconds: float) -> None:
 
 CASES: dict[str, Callable[[World, float], None]] = {
     case.__name__.replace("_", "-"): case
-    for case in (idle, health_check, rare_call, page, askers, doctor, in_use, public_off, new_address, narrower, names)
+    for case in (
+        idle, health_check, rare_call, page, askers, doctor, in_use, public_off, alone, new_address, narrower, names
+    )
 }

@@ -165,9 +165,9 @@ struct FailureDetector: Sendable {
     private static let maxClients = 512
     /// Routers remember a connection for at least 30 seconds.
     private static let keepaliveInterval = Duration.seconds(20)
-    /// A member that returns calls by itself. So a guarded node takes only one in so many turns to contact a member that
-    /// has been down for long.
-    private static let guardedContactShare = 12
+    /// A member that returns calls by itself. So a node behind NAT takes only one in so many turns to contact a member
+    /// that has been down for long.
+    private static let absentContactShare = 12
     private static let longAbsence = Duration.seconds(180)
     private static let viewLength = 48
     private static let viewPause = Duration.seconds(2)
@@ -847,9 +847,8 @@ struct FailureDetector: Sendable {
     }
 
     private mutating func isWorthContacting(_ subject: NodeID, _ now: Instant) -> Bool {
-        guard let member = members[subject], now - member.since >= Self.longAbsence, guardians.isGuarded(members)
-        else { return true }
-        return Int.random(in: 0..<Self.guardedContactShare, using: &random) == 0
+        guard let member = members[subject], now - member.since >= Self.longAbsence, isBehindNAT else { return true }
+        return Int.random(in: 0..<Self.absentContactShare, using: &random) == 0
     }
 
     /// Has all suspect and down members contacted. A member has recovered, or peers had declared this node down, so this

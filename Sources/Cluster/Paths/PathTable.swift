@@ -102,6 +102,8 @@ package struct PathTable: Sendable {
     private var nextSearch: Instant?
     private var rounds = WorkBudget(burst: 16, interval: .microseconds(1_250))
     private var nextReconnect: Instant?
+    /// Since when each of its rounds has found no peer beyond the LAN.
+    private var cutOffSince: Instant?
     /// When all paths are tested, because this node has moved, and when that last happened.
     private var nextReview: Instant?
     private var lastReview: Instant?
@@ -109,6 +111,8 @@ package struct PathTable: Sendable {
     private var effects: [Effect] = []
 
     private static let reconnectInterval = Duration.seconds(2)
+    /// After so long, the others may be off for the night, while this node's uplink works and costs money.
+    private static let longCutOff = Duration.seconds(180)
     private static let reviewPause = Duration.seconds(1)
     private static let sourcePause = Duration.milliseconds(250)
     private static let roundPause = Duration.milliseconds(20)
@@ -1020,14 +1024,19 @@ package struct PathTable: Sendable {
     }
 
     /// No peer can tell a node behind NAT that its uplink is back. So while it reaches no peer beyond its LAN, it keeps
-    /// trying a few, above all those with a public address.
+    /// trying a few, above all those with a public address. Later it tries half as often, and only one of those.
     private mutating func reconnect(_ now: Instant) {
         let lost = reachesBeyondLAN ? [:] : peers.all.filter { !$0.value.works && !hasMeteredEnd($0.value) }
         let missing = lost.keys.sorted().shuffled(using: &random)
-        nextReconnect = missing.isEmpty ? nil : now + Self.reconnectInterval
-        let open = missing.filter { peers[$0]?.published.isBehindNAT == false }.prefix(2)
-        let others = missing.filter { !open.contains($0) && peers[$0]?.lastDirect != nil }.prefix(3 - open.count)
-        for node in open + others { contact(node, now) }
+        cutOffSince = missing.isEmpty ? nil : cutOffSince ?? now
+        let isLong = cutOffSince.map { now - $0 >= Self.longCutOff } ?? false
+        nextReconnect = missing.isEmpty ? nil : now + Self.reconnectInterval * (isLong ? 2 : 1)
+        let open = missing.filter { lost[$0]?.published.isBehindNAT == false }.prefix(isLong ? 1 : 2)
+        let others = missing.filter { node in
+            guard !open.contains(node), let peer = lost[node], let last = peer.lastDirect else { return false }
+            return !isLong || open.isEmpty || isOnLAN(.direct(last), to: peer)
+        }
+        for node in open + others.prefix(3 - open.count) { contact(node, now) }
     }
 
     private var reachesBeyondLAN: Bool {

@@ -21,7 +21,7 @@ import Testing
         test: Range<Int> = 0..<0,
         outcome: (_ second: Int) -> ProbeOutcome? = { _ in .passed(at: .zero) }
     ) -> [Int] {
-        var watch = TrafficWatch()
+        var watch = TrafficWatch(nodeID: NodeID(bits: 0))
         _ = watch.watch([node: target], at: .zero)
         var counters = TrafficCounters()
         return stride(from: 0, through: 600, by: 2).filter { second in
@@ -47,8 +47,19 @@ import Testing
         #expect(changes(stream, test: 300..<360) == [])
     }
 
+    @Test func `the session of the last call is renewed once`() {
+        var watch = TrafficWatch(nodeID: NodeID(bits: 0))
+        _ = watch.watch([node: target], at: .zero)
+        let renewals = stride(from: 0, through: 900, by: 2).filter { second in
+            let counters = TrafficCounters(sent: second < 300 ? 0 : 96)
+            return watch.read({ _ in counters }, at: .zero + .seconds(second), outcome: { _ in .passed(at: .zero) })
+                .contains(.sessionAging(node))
+        }
+        #expect(renewals == [460])
+    }
+
     @Test func `a path is known to be unused only if its counters are watched, and not just after a packet`() {
-        var watch = TrafficWatch()
+        var watch = TrafficWatch(nodeID: NodeID(bits: 0))
         #expect(!watch.isUnused(node, at: .zero))
         _ = watch.watch([node: target], at: .zero)
         _ = watch.read({ _ in TrafficCounters() }, at: .zero)
@@ -90,7 +101,7 @@ import Testing
     }
 
     @Test func `a quiet path that is no longer watched is no longer quiet`() {
-        var watch = TrafficWatch()
+        var watch = TrafficWatch(nodeID: NodeID(bits: 0))
         _ = watch.watch([node: target], at: .zero)
         let later = Instant.zero + .seconds(180)
         let effects = watch.read({ _ in nil }, at: later, outcome: { _ in .passed(at: later) })
@@ -101,7 +112,7 @@ import Testing
     }
 
     @Test func `a crossing shows in the reading that ends a path's quiet`() {
-        var watch = TrafficWatch()
+        var watch = TrafficWatch(nodeID: NodeID(bits: 0))
         _ = watch.watch([node: target], at: .zero)
         let later = Instant.zero + .seconds(180)
         _ = watch.read(

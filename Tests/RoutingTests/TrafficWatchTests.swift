@@ -9,7 +9,7 @@ import Testing
     /// Reads the counters every second for ten minutes.
     /// - Returns: the effects, by the second.
     private func watch(_ counters: (_ second: UInt64) -> TrafficCounters) -> [(UInt64, TrafficWatch.Effect)] {
-        var watch = TrafficWatch()
+        var watch = TrafficWatch(nodeID: NodeID(bits: 0))
         _ = watch.notePacket(of: node, at: .zero)
         return (UInt64(1)...600).flatMap { second in
             watch.read({ _ in counters(second) }, at: .zero + .seconds(second)).map { (second, $0) }
@@ -18,7 +18,7 @@ import Testing
 
     @Test(arguments: [false, true])
     func `the path to a peer that is down dies only if its tunnel is silent, too`(isOnlyStopped: Bool) {
-        var watch = TrafficWatch()
+        var watch = TrafficWatch(nodeID: NodeID(bits: 0))
         _ = watch.watch([node: TrafficWatch.Target(isDown: true)], at: .zero)
         let effects = (UInt64(1)...600).flatMap { second in
             // A machine without feltd still answers a handshake every two minutes.
@@ -31,14 +31,14 @@ import Testing
     }
 
     @Test func `a path that is held becomes idle only afterwards`() {
-        var watch = TrafficWatch()
+        var watch = TrafficWatch(nodeID: NodeID(bits: 0))
         _ = watch.notePacket(of: node, at: .zero)
         #expect(watch.read({ _ in nil }, at: .zero + .seconds(600), isHeld: { _ in true }) == [])
         #expect(watch.read({ _ in nil }, at: .zero + .seconds(601)) == [.activity(.ordinary, of: node)])
     }
 
     @Test func `data that bypass feltd wake an idle path, and a keepalive does not`() {
-        var watch = TrafficWatch()
+        var watch = TrafficWatch(nodeID: NodeID(bits: 0))
         _ = watch.watch([node: TrafficWatch.Target(use: .idle)], at: .zero)
         let effects = [UInt64(5_000), 5_032, 5_200].enumerated().map { second, received in
             let now = Instant.zero + .seconds(second)
@@ -48,7 +48,7 @@ import Testing
     }
 
     @Test func `the counters of an idle path are read for only three minutes`() {
-        var watch = TrafficWatch()
+        var watch = TrafficWatch(nodeID: NodeID(bits: 0))
         _ = watch.watch([node: TrafficWatch.Target(use: .idle)], at: .zero)
         _ = watch.watch([node: TrafficWatch.Target(use: .idle)], at: .zero + .seconds(100))
         #expect(watch.advance(.zero + .seconds(179)) == [.readCounters])
@@ -57,7 +57,7 @@ import Testing
     }
 
     @Test(arguments: [false, true]) func `a busy path is tested by only one of its ends`(peerTests: Bool) {
-        var watch = TrafficWatch()
+        var watch = TrafficWatch(nodeID: NodeID(bits: 0))
         _ = watch.notePacket(of: node, at: .zero)
         let effects = (UInt64(1)...60).flatMap { second in
             if peerTests, second.isMultiple(of: 18) { watch.noteTest(by: node) }
@@ -103,7 +103,7 @@ import Testing
 
     @Test(arguments: [Int64(1_000), 1_500, 2_000])
     func `a steady stream draws no ping, and its end one within a reading of the next packet`(period: Int64) {
-        var watch = TrafficWatch()
+        var watch = TrafficWatch(nodeID: NodeID(bits: 0))
         _ = watch.notePacket(of: node, at: .zero)
         var stalls: [Int64] = []
         while let now = watch.nextDeadline, now < .zero + .seconds(70) {

@@ -206,7 +206,8 @@ package struct Prober: Sendable {
             }
         case .asked(let node):
             skipQueue(node, now)
-            reschedule(node, now)
+            // Leaves a moment to read the tunnel's counters first.
+            reschedule(node, now + Self.shortPause)
             callWitnesses(besides: node, now)
         case .reported(let node, let here, let there): acceptReport(of: node, here, there, policy(node), now)
         case .tick: advance(now, roundTrip, policy)

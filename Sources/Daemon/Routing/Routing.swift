@@ -36,7 +36,7 @@ package struct Routing: Sendable {
     @Indirect private var underlayTrial: UnderlayTrial
     private var pathMemory: PathMemory
     private var names = PublicNames()
-    private var traffic = TrafficWatch()
+    private var traffic: TrafficWatch
     private(set) var permits = TestPermits()
     /// The same routes as in the router that the frames pass, so that it gives each peer the same address.
     @Indirect private var frames: FrameRouter
@@ -87,6 +87,7 @@ package struct Routing: Sendable {
         lanes = LaneChooser(nodeID: nodeID, states: left.plainRoutes, seed: random.next())
         judge = PathJudge(seed: random.next())
         handshakes = HandshakeWatch(nodeID: nodeID)
+        traffic = TrafficWatch(nodeID: nodeID)
         underlayTrial = UnderlayTrial(nodeID: nodeID)
         pathMemory = PathMemory(stored: left.paths)
         frames = FrameRouter(nodeID: nodeID, relays: false)
@@ -393,6 +394,8 @@ package struct Routing: Sendable {
                 if hasChoiceOfUnderlay { feedUnderlayTrial(.peersChanged, moment) }
             case .requested(.reportPathEnd, let number, let node):
                 wakeIdlePath(to: node, moment)
+                // Looks for the containers' waiting packets before this end's probes hide them.
+                if traffic.isUnused(node, at: moment.now) { effects.append(.readCounters) }
                 feedProber(.asked(by: node), moment)
                 begin(PathEndQuery(node: node, purpose: .answer(number)), moment)
             case .requested(.avoidPath(let seconds), let number, let node):
@@ -516,6 +519,9 @@ package struct Routing: Sendable {
             case .quietEnded(let node):
                 feedProber(.woke(node), moment)
                 feedJudge(.policyChanged, moment)
+            case .sessionAging(let node):
+                guard let (probe, endpoint) = prober.probe(for: node, number: 0) else { continue }
+                send(probe, to: endpoint, moment)
             case .sign(.stalled, let node): effects.append(.gossip(.invalidatePath(node)))
             case .sign(.unanswered, let node):
                 effects.append(.gossip(.invalidatePath(node)))

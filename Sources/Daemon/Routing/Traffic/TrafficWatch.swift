@@ -24,6 +24,8 @@ struct TrafficWatch: Sendable {
         case activity(PathActivity, of: NodeID)
         /// Follows `activity` if the path was quiet.
         case quietEnded(NodeID)
+        /// A quiet path was used not long ago, and its session is about to expire. Any packet renews it.
+        case sessionAging(NodeID)
         case sign(Flow.Sign, on: NodeID)
     }
 
@@ -36,6 +38,8 @@ struct TrafficWatch: Sendable {
         var changedAt = Instant.zero
         /// When containers were last seen to use it.
         var usedAt: Instant?
+        /// When the session of that use is renewed. Nil once that has happened.
+        var renewAt: Instant?
         /// Since when the path has been idle, and what had arrived at the last reading. Nil unless it is idle.
         var idle: (since: Instant, received: UInt64?)?
         /// Nil unless containers use the path.
@@ -62,6 +66,7 @@ struct TrafficWatch: Sendable {
         }
     }
 
+    private let nodeID: NodeID
     private var peers: [NodeID: Peer] = [:]
     /// By the address at which they are probed.
     private var owners: [AnyIPAddress: NodeID] = [:]
@@ -73,8 +78,14 @@ struct TrafficWatch: Sendable {
     private static let unusedTime = Duration.seconds(180)
     /// How long a call keeps a path from being quiet. Waking it costs about as much as this time does.
     private static let lingerTime = Duration.seconds(20)
+    /// WireGuard renews a session that is two to three minutes old with the next packet. So a call within five minutes of
+    /// the last one needs no handshake, which could be lost or cross the peer's.
+    /// Both ends renew it, because the probes of the first that wakes may hide the call from the other. They take turns.
+    private static let renewalTimes = (lower: Duration.seconds(160), higher: Duration.seconds(170))
     /// While no path has a flow.
     private static let readInterval = Duration.seconds(2)
+
+    init(nodeID: NodeID) { self.nodeID = nodeID }
 
     /// The policy for the tests of a path. It becomes that of a path on demand only together with the tests' targets.
     func policy(for node: NodeID) -> PathPolicy {
@@ -215,7 +226,12 @@ struct TrafficWatch: Sendable {
         if wasUsed, !isTesting {
             if peer.flow == nil { peers[node]?.flow = Flow(since: peer.filter?.counters, at: now) }
             peers[node]?.usedAt = now
+            peers[node]?.renewAt = now + (nodeID < node ? Self.renewalTimes.lower : Self.renewalTimes.higher)
             return endQuiet(of: node)
+        }
+        if peer.activity == .quiet, let due = peer.renewAt, due <= now {
+            peers[node]?.renewAt = nil
+            effects.append(.sessionAging(node))
         }
         guard let outcome else { return }
         if !outcome.hasPassed {

@@ -53,12 +53,13 @@ fuzz: deps
 	    echo "$$target: $$(sed -n 's/^stat::number_of_executed_units: *//p' .build/fuzz/$$target.log) executions"; \
 	done
 
-# Real daemons in many topologies, through many outages. ROWS selects topologies.
+# Real daemons in many topologies, through many outages. ROWS selects topologies, and OUTAGES outages.
 MATRIX = Integration/PathMatrix/matrix.py --programs $(RELEASE)
 ROWS = '^(?!former|fleet)'
 KIBIBYTES = 1024
 path-matrix: test-deps build
-	Integration/with-wireguard $(MATRIX) $(ROWS) --seed $(SEED) --kibibytes $(KIBIBYTES) --jobs 4
+	Integration/with-wireguard $(MATRIX) $(ROWS) --seed $(SEED) --kibibytes $(KIBIBYTES) --jobs 4 \
+	    $(OUTAGES:%=--outages %)
 
 # So many sites that their idle paths rest on relays.
 fleet-paths: test-deps build
@@ -98,7 +99,7 @@ long-stories: test-deps build
 
 # The stories that have found a fault, and two short ones from fixed seeds.
 chaos-stories: test-deps build
-	$(FLEET) --story Integration/Chaos/Stories/* --replays 0
+	printf '%s\n' Integration/Chaos/Stories/* | xargs --max-procs=2 --max-args=10 $(FLEET) --replays 0 --story
 	printf '%s\n' 6 8 | xargs --max-procs=2 --max-args=1 $(FLEET) --steps 5 --replays 0 --seed
 
 # Injects many faults at once into real daemons on one LAN, in real time. A failing run prints the command that repeats it

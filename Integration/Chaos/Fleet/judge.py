@@ -11,6 +11,7 @@ from pathlib import Path
 from calls import Call, outcomes
 from computer import STATE
 from feltlab.commands import run
+from interruptions import TABLE
 from lab import Failure, Lab
 from model import DEVICE_PORT, PORTS, UDP_PORT, Member, Verdict
 
@@ -36,7 +37,9 @@ class Judge:
         self.model.catch_up()
         passed: set[Call] = set()
         self.await_no(lambda: self.judge_packets(passed, closed_by), deadline)
-        self.await_no(self.judge_reports, deadline)
+        # `status --all` waits five seconds, in which a lossy link may lose each repetition of a question.
+        patience = TABLE["loss"][0] if self.is_lossy else 0
+        self.await_no(self.judge_reports, max(deadline, time.monotonic() + patience))
         # A call that was lost by chance proves nothing, so the forbidden ones are placed once more.
         self.await_no(lambda: self.judge_packets(passed, closed_by), deadline)
         self.judge_cleartext()

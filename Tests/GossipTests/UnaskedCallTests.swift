@@ -5,16 +5,15 @@ import Testing
 @testable import Gossip
 
 @Suite struct UnaskedCallTests {
-    private func isCalled(from address: String, by member: Member?, after seconds: Int = 1) throws -> Bool {
+    private func isCalled(from address: String, by member: Member?) throws -> Bool {
         var joiner = Joiner(try GossipConfiguration(ofTest: .ofTest(99), hasSeeds: false))
         let source = Endpoint(address: try AnyIPAddress(parsing: address), port: 8473)
         joiner.noteJoinRequest(from: source, by: member, .zero + .seconds(100))
-        return joiner.isCalledUnasked(at: .zero + .seconds(100 + seconds))
+        return joiner.isCalledUnasked
     }
 
-    @Test func `only a recent join request from beyond the LAN shows that a machine can be called`() throws {
+    @Test func `only a join request from beyond the LAN shows that a machine can be called`() throws {
         #expect(try isCalled(from: "8.8.4.4", by: nil))
-        #expect(try !isCalled(from: "8.8.4.4", by: nil, after: 700))
         #expect(try !isCalled(from: "192.168.1.7", by: nil))
     }
 

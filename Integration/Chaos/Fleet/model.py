@@ -85,6 +85,10 @@ class Member:
     is_former: bool
     # What it gives to --public-ip: "", "address" or "name".
     publishes: str = ""
+    # Whether a machine has joined here since its feltd has started.
+    has_been_called: bool = False
+    # It was the first to join, so its token lacked the address that it has in --join.
+    keeps_asking: bool = False
     has_joined: bool = False
     has_power: bool = False
     is_running: bool = False
@@ -156,9 +160,10 @@ class Model:
         return self.sites[one.site].kind in ("cloud", "forward") and not one.publishes
 
     def must_name_public_ip(self, one: Member) -> bool:
-        """feltd knows that from the sites, which keep asking to join at that address."""
+        """feltd knows that it is reached unasked once a site has asked to join."""
         others = [other for other in self.members if other is not one]
-        return self.lacks_public_ip(one) and self.is_whole and bool(others) and not any(map(self.is_public, others))
+        is_called = one.has_been_called or any(other.keeps_asking for other in others)
+        return self.lacks_public_ip(one) and self.is_whole and is_called and not any(map(self.is_public, others))
 
     def is_online(self, one: Member) -> bool:
         return one.is_running and self.sites[one.site].has_uplink

@@ -59,6 +59,7 @@ class Rules(Model):
         is_near = one.site == admin.site or self.is_online(admin) and self.sites[one.site].has_uplink
         if one.has_joined or name != ADMIN and not (self.obeys(ADMIN) and is_near):
             return False
+        one.keeps_asking, admin.has_been_called = len(self.members) == 1, name != ADMIN
         one.has_joined = one.has_power = one.is_running = one.may_move = True
         # Those that are away have to hear of the newcomer.
         self.change_policy(self.policy)
@@ -111,7 +112,7 @@ class Rules(Model):
         one = self.machines[name]
         if one not in self.members or one.is_running or one.awaits_disk:
             return False
-        one.has_power = True
+        one.has_power, one.has_been_called = True, False
         one.is_running, one.awaits_disk = not one.has_full_disk, one.has_full_disk
         return True
 
@@ -309,7 +310,8 @@ class Rules(Model):
         if name == ADMIN or not self.is_ready or not self.runs(name) or one.laptop or one.has_device:
             return False
         self.change_policy(self.policy.without(name))
-        one.has_vpn = one.has_backup = False
+        one.has_vpn = one.has_backup = one.keeps_asking = False
+        self.machines[ADMIN].has_been_called = True
         one.may_move = True
         return True
 
@@ -323,7 +325,10 @@ class Rules(Model):
         return self.machines[name].has_backup and self.step_lose_database(name)
 
     def step_lose_database(self, name: str) -> bool:
-        return self.is_ready and self.runs(name)
+        if not self.is_ready or not self.runs(name):
+            return False
+        self.machines[name].has_been_called = False
+        return True
 
     def step_device(self, name: str) -> bool:
         one = self.machines[name]

@@ -54,8 +54,8 @@ package struct Gossip: Sendable {
         return !CheckIns.Situation(of: nodeID, table, storage.parts.detector, storage.parts.paths).candidates.isEmpty
     }
     /// The address at which peers reach this node unasked, if no member publishes a public address. Otherwise nil.
-    package func unpublishedAddress(at now: Instant) -> AnyIPAddress? {
-        guard storage.parts.joiner.isCalledUnasked(at: now), let ledger, ledger.own.isBehindNAT else { return nil }
+    package var unpublishedAddress: AnyIPAddress? {
+        guard storage.parts.joiner.isCalledUnasked, let ledger, ledger.own.isBehindNAT else { return nil }
         let records = ledger.table.all.map(\.record).filter { $0.role != .departed }
         let hasPublicMember = records.contains { !$0.isBehindNAT && !$0.endpoint.address.isPrivate }
         return hasPublicMember ? nil : observedEndpoints.first?.address

@@ -84,11 +84,10 @@ struct Joiner: Sendable {
     /// The peer that has sent a welcome before its record arrived.
     private var welcomedBy: NodeID?
 
-    /// When a machine beyond the LAN last asked to join at an address that its operator gave it.
-    private var calledAt: Instant?
+    /// Whether a machine beyond the LAN has asked to join before this node had written to it. One that took the address
+    /// from a token does not ask again.
+    private(set) var isCalledUnasked = false
 
-    /// Such machines repeat their request after `seedPause`.
-    private static let callLifetime = Duration.seconds(600)
     /// A member that has just started or returned sends join requests on the paths that it had.
     private static let settlingTime = Duration.seconds(30)
     /// From a welcome until the table of a small cluster is read.
@@ -242,11 +241,8 @@ struct Joiner: Sendable {
         if let member {
             guard member.liveness == .alive, member.hasAnswered, now - member.since >= Self.settlingTime else { return }
         }
-        calledAt = now
+        isCalledUnasked = true
     }
-
-    /// Whether machines beyond the LAN reach this node before it has written to them.
-    func isCalledUnasked(at now: Instant) -> Bool { calledAt.map { now - $0 < Self.callLifetime } ?? false }
 
     /// Decides between the offers of two nodes. Settings in use win; otherwise those with more explicitly chosen
     /// values, then those of the lower nodeID.

@@ -321,7 +321,7 @@ struct ClusterView: Sendable {
         if case let guests = guests(), !guests.isEmpty || guests.problem != nil { status.guests = guests }
         if isAlone { status.alone = true }
         if setup.configuration.isNamedByHost { status.namedByHost = true }
-        status.unpublishedAddress = gossip.unpublishedAddress(at: now)
+        status.unpublishedAddress = gossip.unpublishedAddress
         if status.access?.refusal != nil { (status.ready, status.state) = (false, .refused) }
         return status
     }

@@ -222,6 +222,9 @@ class Model:
         return is_slow and any(one.is_former for one in self.members)
 
     def verdict(self, caller: Member, callee: Member, port: int, labels: tuple[str, ...]) -> Verdict:
+        # Neither may have heard of the other's removal, and no member lies on their path.
+        if {caller.name, callee.name} <= self.policy.removed and caller is not callee:
+            return Verdict.OPEN
         policies = [self.policy, *caller.missed, *callee.missed]
         if not any(policy.allows(caller.name, callee.name, port, labels) for policy in policies):
             return Verdict.FORBIDDEN

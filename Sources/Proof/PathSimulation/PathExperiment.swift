@@ -503,10 +503,13 @@ package final class PathExperiment {
         let usual = SlowLink(roundTrip: .milliseconds(60))
         var congested = usual
         congested.backlog = .milliseconds(2_800)
-        // Before the paths become quiet.
+        // The calls keep the path from becoming quiet.
         func cost() -> [Int] {
             for machine in machines { machine.site.uplinkBytes = [:] }
-            world.run(for: .seconds(170))
+            for _ in 0..<34 {
+                _ = network.connects(healthy, to: slow)
+                world.run(for: .seconds(5))
+            }
             return machines.map { $0.site.uplinkBytes.values.reduce(0, +) }
         }
         slow.site.link = usual

@@ -7,11 +7,10 @@ import Testing
 
 /// A node whose public address has changed is probed at the former one.
 @Suite struct OwnAddressTests {
-    @Test(arguments: [(1, false), (60, true)])
-    func `a former address is a router's only once the peers have had time to follow`(
-        seconds: Int, isTranslated: Bool
-    ) throws {
+    @Test(arguments: ["hq.example.org", nil])
+    func `a former address is a router's, unless the node's name has led there`(name: String?) throws {
         var own = NodeRecord.ofTest(0)
+        own.publicName = name
         let (peer, former) = (NodeRecord.ofTest(1), own.endpoint)
         let overlay = try IPv4Block(parsing: "10.244.0.0/16")
         var paths = PathTable(
@@ -24,7 +23,7 @@ import Testing
         let probe = PathChallenge(number: 1, target: own.nodeID, sentTo: former, candidates: [])
         let effects = paths.handle(
             .message(.probe(probe), by: peer.nodeID, from: Destination(peer.endpoint), isSeed: false),
-            at: .zero + .seconds(seconds))
-        #expect(effects.contains(.translated(former)) == isTranslated)
+            at: .zero + .seconds(3_600))
+        #expect(effects.contains(.translated(former)) == (name == nil))
     }
 }

@@ -113,22 +113,9 @@ struct Surroundings: Sendable {
     var overlay: IPv4Block?
     /// The translated endpoints at which peers see this node, the latest first.
     private(set) var observed: [Endpoint] = []
-    /// The addresses that the record has lost at its last change of endpoints.
-    private var withdrawn: (addresses: [AnyIPAddress], at: Instant)?
-
-    /// Until all peers have the new record, some call at the former address, which may still lead here.
-    private static let spreadingTime = Duration.seconds(30)
-
-    mutating func publish(_ new: [Endpoint], at now: Instant) {
-        guard new != endpoints else { return }
-        withdrawn = (endpoints.map(\.address).filter { !new.map(\.address).contains($0) }, now)
-        endpoints = new
-    }
-
-    /// Whether the address was this node's a moment ago. A peer that sees it there has not seen a router.
-    func hasJustLeft(_ address: AnyIPAddress, _ now: Instant) -> Bool {
-        withdrawn.map { $0.addresses.contains(address) && now - $0.at < Self.spreadingTime } ?? false
-    }
+    /// The last address to which this node's public name led before its present one. It may lead here for a while yet, so
+    /// a peer that sees the node there has not seen a router.
+    var formerNamedAddress: AnyIPAddress?
 
     func isOwn(_ address: AnyIPAddress) -> Bool {
         endpoints.contains { $0.address == address } || addresses.contains { $0.address == address }

@@ -410,8 +410,10 @@ package struct PathTable: Sendable {
         if record.endpoints != surroundings.endpoints || record.isBehindNAT != surroundings.isBehindNAT {
             planReview(now)
         }
-        surroundings.publish(record.endpoints, at: now)
-        surroundings.overlay = overlay
+        if record.publicName != nil, let last = surroundings.endpoints.first?.address, last != record.endpoint.address {
+            surroundings.formerNamedAddress = last
+        }
+        (surroundings.endpoints, surroundings.overlay) = (record.endpoints, overlay)
         (surroundings.isBehindNAT, surroundings.offersWireGuard) = (record.isBehindNAT, record.wireGuard != nil)
         if record.contact != surroundings.contact || record.pausesPaths != surroundings.pausesPaths {
             surroundings.contact = record.contact
@@ -998,7 +1000,7 @@ package struct PathTable: Sendable {
 
     /// The peer sees this node at `endpoint`.
     private mutating func noteSeen(at endpoint: Endpoint, by node: NodeID, _ now: Instant) {
-        guard !surroundings.hasJustLeft(endpoint.address, now) else { return }
+        guard endpoint.address != surroundings.formerNamedAddress else { return }
         let previous = findings[node]?.seenAs
         findings[node, default: .init()].seenAs = endpoint
         if previous != endpoint { effects.append(.changed(node)) }

@@ -116,7 +116,8 @@ newer-firewalls-test: test-deps build build-tests
 	    /RuntimeTests /Device\w*Tests /Name\w+Tests)
 
 # The filter, names, CNI and the runtimes with the oldest programs that can be had (micromamba). .ci/run takes a sample
-# with the old nft.
+# with the old nft. The suites with the old firewalld use five times the processor time, so fewer run at once.
+oldest-programs-test: JOBS ?= 3
 oldest-programs-test: test-deps build build-tests
 	Integration/Containers/unpack-oldest .build/oldest
 	FELT_RUNTIMES=$(CURDIR)/.build/oldest/bin $(call TESTS,test test-all,/FilterTests /AllowRuleTests /Name\w*Tests \

@@ -1,8 +1,8 @@
 """What `leasectl status --all` must say about the packets that pass and those that do not.
 
-It must fail if all TCP or all UDP from other members to the machine's containers is dropped, also to an arbitrary port.
-It must not fail if calls pass in both directions, or an arbitrary port is open. The reference promises neither result
-for a firewall in between. feltd counts only IPv4.
+It must fail if all TCP or all UDP from other members to the machine's containers is dropped, or all TCP from those to
+other members, also to an arbitrary port. It must not fail if calls pass in both directions, or an arbitrary port is open.
+The reference promises neither result for a firewall in between. feltd counts only IPv4.
 """
 
 from dataclasses import dataclass, field, replace
@@ -45,6 +45,18 @@ def is_incoming(flow: Flow) -> bool:
     return flow.client.space in ("peer", "remote")
 
 
+def is_closed(calls: list[Case]) -> bool:
+    """A packet cannot show where it was lost, so the model tells whether the first one has passed."""
+    return all(expect(replace(case, is_start=True))[0] <= STOPPED for case in calls)
+
+
+def is_open(calls: list[Case], results: dict[Flow, str]) -> bool:
+    """Whether one of the machine's containers has an arbitrary port open with both the peer and its container."""
+    passed = [case.flow for case in calls if not is_watched(case.flow) and results[case.flow] not in STOPPED]
+    containers = [flow.server if is_incoming(flow) else flow.client for flow in passed]
+    return any(containers.count(container) == 2 for container in containers)
+
+
 def is_closed_for_incomplete_rule(case: Case) -> bool:
     """Whether nothing else explains that the flow has stopped."""
     incomplete = case.firewall.incomplete_rules
@@ -65,13 +77,13 @@ def expect_alarms(cases: list[Case], results: dict[Flow, str]) -> Alarms:
         if len(directions) == 2:
             continue
         alarms.are_in_doubt = True
-        # A packet cannot show where it was lost, so the model tells whether the first one has passed.
-        starts = [replace(case, is_start=True) for case in calls if is_incoming(case.flow)]
-        arbitrary = [flow.server for flow in passed if not is_watched(flow)]
-        is_open = any(arbitrary.count(server) == 2 for server in arbitrary)
-        if all(expect(start)[0] <= STOPPED for start in starts):
+        incoming = [case for case in calls if is_incoming(case.flow)]
+        outgoing = [case for case in calls if not is_incoming(case.flow)]
+        # feltd tests the way out only for TCP, and only with a container that its test has reached.
+        tested = [incoming, outgoing] if protocol == "tcp" and is_open(incoming, results) else [incoming]
+        if any(is_closed(way) for way in tested):
             alarms.required.add(DROPS)
-        elif not is_open:
+        elif not all(is_open(way, results) for way in tested):
             alarms.tolerated.add(DROPS)
     if drops_queries(ipv4[0].setup, ipv4[0].firewalls):
         alarms.required.add(NO_NAMES)

@@ -2,7 +2,7 @@
 
 import ipaddress
 import itertools
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum, auto
 
 import addresses as a
@@ -115,8 +115,10 @@ def list_flows(setup: Setup) -> list[Flow]:
     add(Kind.UNRELATED, [(visitor, machine), (laptop, machine), (machine, internet), (machine, branch)], both)
     add(Kind.BETWEEN_MEMBERS, [(web, remote), (db, remote), (remote, web), (remote, db)], containers)
     add(Kind.BETWEEN_MEMBERS, [(peer, web)], (4,))
-    for client, server, protocol in itertools.product((peer, remote), (web, db), ("tcp", "udp")):
-        flows.append(Flow(Kind.BETWEEN_MEMBERS, client, server, 4, protocol, a.ARBITRARY_PORT))
+    for member, container, protocol in itertools.product((peer, remote), (web, db), ("tcp", "udp")):
+        flows.append(Flow(Kind.BETWEEN_MEMBERS, member, container, 4, protocol, a.ARBITRARY_PORT))
+    for container, member in itertools.product((web, db), (replace(peer, address=a.PEER_GATEWAY), remote)):
+        flows.append(Flow(Kind.BETWEEN_MEMBERS, container, member, 4, "tcp", a.ARBITRARY_PORT))
     add(Kind.BETWEEN_LOCAL_CONTAINERS, [(web, db), (db, web)], containers)
     add(Kind.PUBLISHED_PORT, [(visitor, web), (stranger, web), (office, web), (laptop, web)], containers, a.MACHINE)
     add(Kind.WAY_OUT, [(web, internet), (db, internet), (web, printer), (db, visitor), (web, branch)], containers)

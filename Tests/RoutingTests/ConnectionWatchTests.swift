@@ -51,7 +51,7 @@ import Testing
     @Test(arguments: [
         (ConnectionCounters.Flow.callsIn, ConnectionCounters.Flow.testCalls), (.callsOut, .testCalls),
         (.answersIn, .testCalls), (.answersOut, .testCalls), (.datagramsIn, .testDatagrams),
-        (.datagramsOut, .testDatagrams),
+        (.datagramsOut, .testDatagrams), (.newDatagramsIn, .testDatagrams),
     ])
     func `a flow is cut if its test is dropped too, until one of its packets passes`(
         flow: ConnectionCounters.Flow, test: ConnectionCounters.Flow
@@ -78,6 +78,16 @@ import Testing
             $0.count(.testCalls, .tried, .passed)
         }
         #expect(bench.problems == (isCut ? [.forwardDrop] : []))
+    }
+
+    @Test func `answers to the containers' datagrams do not hide that all new ones are dropped`() {
+        var bench = Bench()
+        bench.count(.newDatagramsIn, .tried)
+        bench.count(.datagramsIn, .tried, .passed)
+        bench.wait(30)
+        bench.test { $0.count(.testDatagrams, .tried) }
+        bench.count(.datagramsIn, .tried, .passed)
+        #expect(bench.problems == [.forwardDrop])
     }
 
     @Test func `a narrower rule is the owner's choice`() {

@@ -13,7 +13,10 @@ package struct ConnectionWatch: Sendable {
         case tcp, udp
 
         fileprivate var flows: [Flow] {
-            self == .tcp ? [.callsIn, .callsOut, .answersIn, .answersOut] : [.datagramsIn, .datagramsOut]
+            switch self {
+            case .tcp: [.callsIn, .callsOut, .answersIn, .answersOut]
+            case .udp: [.datagramsIn, .datagramsOut, .newDatagramsIn]
+            }
         }
 
         fileprivate var test: Flow { self == .tcp ? .testCalls : .testDatagrams }

@@ -6,7 +6,8 @@ package import Netlink
 /// difference shows what those drop, whichever program has written them.
 ///
 /// TCP is counted by the packets of its handshake. A UDP flow has no visible start before connection tracking, so each
-/// of its packets counts.
+/// of its packets counts. Incoming ones that start a flow are also counted apart, behind connection tracking: a stateful
+/// firewall may drop all of those while the answers to the containers' own datagrams pass.
 package struct ConnectionCounters: Hashable, Sendable {
     /// Packets between this machine's containers and those of other machines, unless a case says otherwise.
     package enum Flow: String, CaseIterable, Sendable {
@@ -16,6 +17,7 @@ package struct ConnectionCounters: Hashable, Sendable {
         case answersOut = "answers_out"
         case datagramsIn = "datagrams_in"
         case datagramsOut = "datagrams_out"
+        case newDatagramsIn = "new_datagrams_in"
         /// Packets to the port of `TestTraffic`.
         case testCalls = "test_calls"
         case testDatagrams = "test_datagrams"
@@ -36,6 +38,8 @@ package struct ConnectionCounters: Hashable, Sendable {
 
     /// Before iptables' table raw, and behind all usual filters but before sources are translated.
     static let earlyHook = "filter hook prerouting priority raw - 1"
+    /// Behind connection tracking, and before destinations are translated.
+    static let trackedHook = "filter hook prerouting priority dstnat - 10"
     static let lateHook = "filter hook postrouting priority srcnat - 10"
 
     private let network: IPv4Block
@@ -64,6 +68,7 @@ package struct ConnectionCounters: Hashable, Sendable {
         ("udp dport \(TestTraffic.port)", .testDatagrams), (isDatagram, .datagramsIn),
         ("\(isCall) tcp dport \(TestTraffic.port)", .testCalls), (isCall, .callsIn), (isAnswer, .answersIn),
     ]
+    private static let starting: Sorting = [("udp dport \(TestTraffic.port)", nil), (isDatagram, .newDatagramsIn)]
     private static let outgoing: Sorting = [
         ("udp dport \(TestTraffic.port)", nil), (isDatagram, .datagramsOut), ("tcp dport \(TestTraffic.port)", nil),
         (isCall, .callsOut), (isAnswer, .answersOut),
@@ -94,29 +99,44 @@ package struct ConnectionCounters: Hashable, Sendable {
         ]
     }
 
-    /// The chains to which `entries` lead.
+    /// The chains to which `entries` lead. Those of `tried` come too early to count new datagrams.
     func chains(_ stage: Stage) -> [TableContents.Chain] {
-        func chain(_ name: String, _ sorting: Sorting, ownSide side: String, tests: [String] = [])
-            -> TableContents.Chain
-        {
-            let skips = excluded.map { "ip \(side) \($0) return" } + ["fib \(side) type local return"]
-            let counts = sorting.map { condition, flow in
-                flow.map { "\(condition) counter name \"\($0.counter(stage))\" return" } ?? "\(condition) return"
-            }
-            return .init(name: name, rules: skips + tests + counts)
-        }
         let ways = [
-            "ip daddr \(subnet) ip saddr \(network) ip saddr != \(subnet) goto \(stage)_in",
+            "ip daddr \(subnet) \(isFromPeer) goto \(stage)_in",
             "ip saddr \(subnet) ip daddr \(network) ip daddr != \(subnet) goto \(stage)_out",
         ]
-        return [
-            .init(name: "\(stage)", rules: ways), chain("\(stage)_in", Self.incoming, ownSide: "daddr"),
-            chain("\(stage)_out", Self.outgoing, ownSide: "saddr", tests: Self.testOfWayOut(stage)),
+        let counting = [
+            chain("in", stage, Self.incoming, ownSide: "daddr"),
+            chain("out", stage, Self.outgoing, ownSide: "saddr", tests: Self.testOfWayOut(stage)),
         ]
+        guard stage != .tried else { return [.init(name: "\(stage)", rules: ways)] + counting }
+        let new = newDatagrams(stage)
+        return [.init(name: "\(stage)", rules: [new.entry] + ways), new.chain] + counting
     }
 
     /// The counters that `chains` use.
-    func names(_ stage: Stage) -> [String] { Flow.allCases.filter { $0 != .queries }.map { $0.counter(stage) } }
+    func names(_ stage: Stage) -> [String] {
+        let others: [Flow] = stage == .tried ? [.queries, .newDatagramsIn] : [.queries]
+        return Flow.allCases.filter { !others.contains($0) }.map { $0.counter(stage) }
+    }
+
+    /// The chain that counts `newDatagramsIn`, and the rule that leads there.
+    func newDatagrams(_ stage: Stage) -> (entry: String, chain: TableContents.Chain) {
+        let isNew = "ip daddr \(AnyIPBlock(subnet).quickMatch()) \(Self.isDatagram) ct state new"
+        return ("\(isNew) \(isFromPeer) jump \(stage)_new", chain("new", stage, Self.starting, ownSide: "daddr"))
+    }
+
+    private var isFromPeer: String { "ip saddr \(network) ip saddr != \(subnet)" }
+
+    private func chain(
+        _ name: String, _ stage: Stage, _ sorting: Sorting, ownSide side: String, tests: [String] = []
+    ) -> TableContents.Chain {
+        let skips = excluded.map { "ip \(side) \($0) return" } + ["fib \(side) type local return"]
+        let counts = sorting.map { condition, flow in
+            flow.map { "\(condition) counter name \"\($0.counter(stage))\" return" } ?? "\(condition) return"
+        }
+        return .init(name: "\(stage)_\(name)", rules: skips + tests + counts)
+    }
 }
 
 /// One reading of the counters, or the growth between two.

@@ -195,7 +195,7 @@ package struct PacketFilter: Hashable, Sendable {
         direct.append("meta iifkind \"bridge\" accept")
         direct += own.map { "\(ip) saddr \($0) fib saddr . iif oif exists accept" } + ["goto outside"]
         return [
-            Chain(name: "arriving", hook: "filter hook prerouting priority dstnat - 10", rules: all),
+            Chain(name: "arriving", hook: ConnectionCounters.trackedHook, rules: all),
             Chain(name: "untunnelled", rules: direct), outside,
         ]
     }

@@ -62,20 +62,28 @@ package struct TrafficRules: Hashable, Sendable {
         ].flatMap(\.self)
         return TableContents(
             network: identity,
-            counters: PacketFilter.Drop.allCases.map(\.rawValue) + stages.flatMap { counters?.names($0) ?? [] },
+            counters: PacketFilter.Drop.allCases.map(\.rawValue) + counterNames,
             sets: filter?.sets ?? [],
             chains: chains.merging("forged", into: "untracked_prerouting").merging("redirects", into: "outer")
                 .merging("untracked_output", into: "wireguard_out").merging("early", into: "untracked_prerouting")
-                .merging("late", into: "strays").merging("late", into: "leaving"), family: ip)
+                .merging("late", into: "strays").merging("late", into: "leaving")
+                .merging("tracked", into: "arriving"), family: ip)
     }
 
     private var stages: [ConnectionCounters.Stage] { countsTries ? [.tried, .passed] : [.passed] }
+
+    private var counterNames: [String] {
+        guard let counters else { return [] }
+        return [ConnectionCounters.Flow.newDatagramsIn.counter(.tried)] + stages.flatMap(counters.names)
+    }
 
     private var counting: [Chain] {
         guard let counters else { return [] }
         let early = Chain(name: "early", hook: ConnectionCounters.earlyHook, rules: counters.entries(.tried))
         let late = Chain(name: "late", hook: ConnectionCounters.lateHook, rules: counters.entries(.passed))
-        return (countsTries ? [early, late] : [late]) + stages.flatMap(counters.chains)
+        let new = counters.newDatagrams(.tried)
+        let tracked = Chain(name: "tracked", hook: ConnectionCounters.trackedHook, rules: [new.entry])
+        return (countsTries ? [early] : []) + [tracked, new.chain, late] + stages.flatMap(counters.chains)
     }
 
     /// Without a subnet the kernel may send from a temporary address, by which no peer knows this machine.

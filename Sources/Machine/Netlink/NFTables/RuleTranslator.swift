@@ -36,6 +36,7 @@ struct RuleTranslator {
         ("ct direction original", [.connection(NFT_CT_DIRECTION), .compare([0])]),
         ("ct direction reply", [.connection(NFT_CT_DIRECTION), .compare([1])]),
         ("ct state related", [.connection(NFT_CT_STATE)] + hasAny(of: 0x04)),
+        ("ct state new", [.connection(NFT_CT_STATE)] + hasAny(of: 0x08)),
         ("ct status dnat", [.connection(NFT_CT_STATUS)] + hasAny(of: 0x20)),
         ("ct status snat,dnat", [.connection(NFT_CT_STATUS)] + hasAny(of: 0x30)),
         ("ct status & dnat == 0", [.connection(NFT_CT_STATUS)] + hasNone(of: 0x20)),

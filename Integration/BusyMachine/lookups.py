@@ -26,6 +26,9 @@ RESOLVERS = {
     "nss-resolve with DNSSEC=allow-downgrade": [*NSS, str(RESOLVED)],
     "c-ares": [f"{PYCARES}/bin/python", f"{HERE}/ask-c-ares.py", a.ROUTER],
 }
+# On a shared socket, glibc's second query is a new flow only if it overtakes the first one's answer. The model of the
+# forward chain knows only new flows and their answers.
+SOCKET_FOR_EACH_QUERY = ["env", "RES_OPTIONS=single-request-reopen"]
 
 
 @dataclass(frozen=True)
@@ -60,7 +63,8 @@ def try_lookups(shell: Shell, lookups: list[Lookup]) -> dict[Lookup, str]:
     """Each resolver asks for its names in turn, since an answer may change how it treats the next."""
 
     def ask(resolver: str, flow: Flow) -> dict[Lookup, str]:
-        lines = shell.read(flow.client.space, *RESOLVERS[resolver], *NAMES).splitlines()
+        prefix = [] if flow.client.space == "machine" else SOCKET_FOR_EACH_QUERY
+        lines = shell.read(flow.client.space, *prefix, *RESOLVERS[resolver], *NAMES).splitlines()
         return {Lookup(resolver, flow, name): line or NO_ADDRESS for name, line in zip(NAMES, lines, strict=True)}
 
     askers = {(lookup.resolver, lookup.flow) for lookup in lookups}

@@ -122,6 +122,8 @@ class Judge:
                 verdict = Verdict.FORBIDDEN
             elif verdict is Verdict.PASSES and (
                 is_laptop and not self.model.is_online(caller) or label == "printer" and callee.is_device_off
+                # The cure accepts only the cluster's network, not the LAN's addresses (reference/firewalls.md).
+                or space is source and self.model.backend == "host-gw" and callee.firewall == "cured"
             ):
                 verdict = Verdict.OPEN
             is_named = verdict is Verdict.PASSES and self.model.talk(caller, callee) and ":" not in address

@@ -202,6 +202,8 @@ class Judge:
                 return Failure("silent", f"`status --all` on {asker.name} exits with 0: {row}")
             if self.model.must_name_public_ip(one) and is_current and not self.names_public_ip(row):
                 return Failure("silent", f"{asker.name} does not show that {one.name} lacks --public-ip: {row}")
+            if self.names_public_ip(row) and self.model.sites[one.site].kind in ("filtering", "symmetric"):
+                return Failure("alarm", f"{asker.name} advises --public-ip for {one.name}, behind NAT: {row}")
             if self.model.is_healthy and row.get("liveness") != "alive" and not self.has_rough_former():
                 return Failure("alarm", f"{asker.name} misses {one.name}: {row}")
         if self.model.is_healthy and ended.returncode and is_current and not self.has_rough_former():

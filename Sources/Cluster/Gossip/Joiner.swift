@@ -237,7 +237,10 @@ struct Joiner: Sendable {
 
     /// - Parameter member: nil if the sender is unknown.
     mutating func noteJoinRequest(from source: Endpoint, by member: Member?, _ now: Instant) {
-        guard !source.address.isPrivate, !source.address.isLoopback else { return }
+        func isDistant(_ endpoint: Endpoint) -> Bool { !endpoint.address.isPrivate && !endpoint.address.isLoopback }
+        // A node that joins through a distant member is one of the callers. Requests reach it on paths that it has
+        // opened itself, as when a reinstalled machine answers the pings for its former self.
+        guard isDistant(source), !seedMembers.keys.contains(where: isDistant) else { return }
         if let member {
             guard member.liveness == .alive, member.hasAnswered, now - member.since >= Self.settlingTime else { return }
         }

@@ -193,6 +193,8 @@ class Judge:
         is_current = not asker.is_metered
         for one in self.model.members:
             row = rows.get(self.lab.computers[one.name].node_id, {})
+            if one.may_be_unlisted and not row and not self.model.is_whole:
+                continue
             if self.model.is_cut_off(one, asker) and row.get("liveness") in ("alive", None):
                 return Failure("silent", f"{asker.name} does not miss {one.name}: {row}")
             has_fault = one.has_vpn or one.is_device_off and not one.is_former

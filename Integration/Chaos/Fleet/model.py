@@ -90,6 +90,8 @@ class Member:
     # It was the first to join, so its token lacked the address that it has in --join.
     keeps_asking: bool = False
     has_joined: bool = False
+    # Its removal is undone, but not all machines may have heard from it since (reference/access.md).
+    may_be_unlisted: bool = False
     has_power: bool = False
     is_running: bool = False
     # Whether nothing has happened since its feltd has stopped.
@@ -323,3 +325,4 @@ class Model:
         self.has_narrowed = self.has_hidden_fault = self.has_spoilt_flows = False
         for one in self.machines.values():
             one.may_move = one.may_move and not self.is_whole
+            one.may_be_unlisted = one.may_be_unlisted and not self.is_whole

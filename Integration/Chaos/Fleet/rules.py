@@ -290,7 +290,7 @@ class Rules(Model):
         if not self.has_admin or name not in self.policy.removed or one.laptop or one.has_device:
             return False
         self.change_policy(replace(self.policy, removed=self.policy.removed - {name}))
-        one.missed, one.may_move = [self.policy], True
+        one.missed, one.may_move, one.may_be_unlisted = [self.policy], True, True
         return True
 
     def step_rotate_key(self) -> bool:

@@ -26,9 +26,9 @@ import Testing
         var use: PathUse
         private(set) var sent = 0
 
-        init(relays: UInt128 = 5, isMetered: Bool = false) {
+        init(relays: Int = 5, isMetered: Bool = false) {
             use = isMetered ? .active : .steady
-            paths = [Self.direct] + (0..<relays).map { Path.relayed(by: NodeID(bits: 2 + $0)) }
+            paths = [Self.direct] + (0..<relays).map { Path.relayed(by: NodeID(bits: UInt128(2 + $0))) }
             showTarget()
         }
 
@@ -99,8 +99,8 @@ import Testing
         #expect(bench.changes <= 8)
     }
 
-    @Test(arguments: [UInt128(0), 5])
-    func `a lossy path is not measured while it is quiet, but at once when it wakes`(relays: UInt128) {
+    @Test(arguments: [0, 5])
+    func `a lossy path is not measured while it is quiet, but at once when it wakes`(relays: Int) {
         let bench = Bench(relays: relays)
         bench.lost = (4, 4)
         bench.feed(.missed(bench.node))

@@ -134,6 +134,30 @@ extension Integration {
             #expect(try await Mailbox.deliver(letters, to: boxes, awaiting: ["in", "out"]) == ["in", "out"])
         }
 
+        @Test func `a cure for a rule against UDP leaves later rules for TCP in force`() async throws {
+            let lab = try await Lab.cluster(nodes: 2)
+            let node = lab.nodes[0]
+            let (pod, other) = (try node.addPod(), try lab.nodes[1].addPod())
+            let box = try await lab.mailbox(in: pod.namespace)
+            let listener = try pod.answerCallers(log: "\(lab.folder)/callers")
+            defer { withExtendedLifetime(listener) {} }
+            let chain = "type filter hook forward priority 5; meta l4proto udp drop; tcp dport 7000 drop;"
+            var walls = [("nft 'table inet mine { chain f { \(chain) }; }'", "nft delete table inet mine")]
+            for program in ["iptables -t mangle", "iptables-legacy -t mangle"] {
+                let rules = ["udp", "tcp --dport 7000"].map { "\(program) -A FORWARD -p \($0) -j DROP" }
+                walls.append((rules.joined(separator: "; "), "\(program) -F"))
+            }
+            for (wall, undo) in walls {
+                try await waitUntil("TCP passes without rules", other.call(pod)) { !$0.lines.isEmpty }
+                try node.namespace.run("sh", "-euc", wall)
+                try await lab.administrator.carryOut(lab.administrator.find("forward-drop").fix)
+                let letter = other.namespace.letter("in", to: pod.address)
+                #expect(try await Mailbox.deliver([letter], to: [box], awaiting: ["in"]) == ["in"], "\(wall)")
+                #expect(try other.call(pod).lines.isEmpty, "\(wall)")
+                try node.namespace.run("sh", "-euc", undo)
+            }
+        }
+
         @Test func `doctor names the owner's rule, also if a packet ends in its copy`() async throws {
             let lab = try await Lab.cluster(nodes: 2)
             let node = lab.nodes[0]

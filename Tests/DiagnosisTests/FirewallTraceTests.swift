@@ -72,6 +72,23 @@ import Testing
         #expect(position(ahead: nil, among: legacy) == .end)
     }
 
+    private static let protocols: [(rule: String, transport: String?)] = [
+        ("meta l4proto udp drop", "udp"), ("ip protocol tcp drop", "tcp"), ("ip6 nexthdr udp drop", "udp"),
+        ("udp dport != 53 drop", "udp"), ("tcp flags syn / fin,syn,rst,ack drop", "tcp"),
+        ("-s 10.0.0.0/8 -p tcp -j REJECT --reject-with tcp-reset", "tcp"),
+        ("-p udp -m udp ! --dport 53 -j DROP", "udp"),
+        ("drop", nil), ("meta l4proto != tcp drop", nil), ("meta l4proto { tcp, udp } drop", nil),
+        (#"drop comment "not only tcp dport 80""#, nil), (#"log prefix "no protocol udp " drop"#, nil),
+        ("! -p tcp -j DROP", nil), (#"-m comment --comment "was -p udp once" -j DROP"#, nil),
+    ]
+
+    @Test(arguments: protocols)
+    func `a cure names a protocol if the rule drops no other`(rule: String, transport: String?) {
+        let isLegacy = rule.contains("-j ")
+        let drop = FirewallDrop(traffic: .toContainers, chain: "ip filter FORWARD", rule: rule, isLegacy: isLegacy)
+        #expect(drop.transport == transport)
+    }
+
     @Test func `policies and rules of iptables-legacy that drop packets are counted`() {
         let counts = LegacyCounters.parse(
             """

@@ -98,6 +98,20 @@ struct FirewallDrop: Equatable {
         return concernsTunnel || isFirewalld || isIPv6 ? [] : [facts.instance.clientDevice]
     }
 
+    /// The only protocol of containers' packets that the rule drops. Nil if it may drop several. A cure names it too,
+    /// because the packets that it accepts skip the owner's later rules.
+    var transport: String? {
+        guard traffic.isForwarded, let rule else { return nil }
+        let words = rule.split(separator: " ").prefix { $0 != "comment" && $0 != "log" }
+        let conditions = " \(words.joined(separator: " ")) "
+        return ["tcp", "udp"].first { name in
+            if isLegacy { return conditions.contains(" -p \(name) ") && !conditions.contains(" ! -p ") }
+            // nft leaves the protocol out if a field of its header implies it.
+            return ["l4proto", "protocol", "nexthdr"].contains { conditions.contains(" \($0) \(name) ") }
+                || ["sport", "dport", "flags"].contains { conditions.contains(" \(name) \($0) ") }
+        }
+    }
+
     /// The conditions of one rule. An empty list or nil is no condition.
     private struct Match {
         var sources: [String] = []
@@ -237,7 +251,8 @@ struct FirewallDrop: Equatable {
         let words = [
             match.input.map { "iifname \(match.excludesInput ? "!= " : "")\"\($0)\"" },
             match.output.map { "oifname \"\($0)\"" }, addresses("saddr", match.sources),
-            addresses("daddr", match.destinations), match.port.map { "udp dport \($0)" }, "accept",
+            addresses("daddr", match.destinations), match.port.map { "udp dport \($0)" },
+            transport.map { "meta l4proto \($0)" }, "accept",
         ]
         return "\(nftInsert) \(words.compactMap(\.self).joined(separator: " ").asShellWord)"
     }
@@ -271,7 +286,8 @@ struct FirewallDrop: Equatable {
         let words = [
             iptablesInsert, addresses("-s", match.sources), addresses("-d", match.destinations),
             match.input.map { "\(match.excludesInput ? "! " : "")-i \($0.asShellWord)" },
-            match.output.map { "-o \($0.asShellWord)" }, match.port.map { "-p udp --dport \($0)" }, "-j ACCEPT",
+            match.output.map { "-o \($0.asShellWord)" }, match.port.map { "-p udp --dport \($0)" },
+            transport.map { "-p \($0)" }, "-j ACCEPT",
         ]
         return words.compactMap(\.self).joined(separator: " ")
     }
@@ -279,7 +295,7 @@ struct FirewallDrop: Equatable {
     private func ufw(_ match: Match) -> [String] {
         let way = match.output.map { " out on \($0.asShellWord)" } ?? match.input.map { " in on \($0.asShellWord)" }
         let start = "ufw \(traffic.isForwarded ? "route " : "")prepend allow\(match.excludesInput ? "" : way ?? "")"
-        let end = match.port.map { " port \($0) proto udp" } ?? ""
+        let end = match.port.map { " port \($0) proto udp" } ?? transport.map { " proto \($0)" } ?? ""
         return (match.sources.isEmpty ? ["any"] : match.sources).flatMap { source in
             (match.destinations.isEmpty ? ["any"] : match.destinations).map { "\(start) from \(source) to \($0)\(end)" }
         }
@@ -290,6 +306,7 @@ struct FirewallDrop: Equatable {
         let rule = "rule priority=-1 family=\(isIPv6 ? "ipv6" : "ipv4")"
         guard let port = match.port else {
             let ends = zip(match.sources, match.destinations).map { "source address=\($0) destination address=\($1)" }
+            let accept = transport.map { "protocol value=\($0) accept" } ?? "accept"
             let policy = "firewall-cmd --permanent --policy=felt"
             // firewalld 2 skips such a policy for packets between two interfaces that are in the default zone only by
             // default. This names one of them there.
@@ -299,7 +316,7 @@ struct FirewallDrop: Equatable {
             return [binding].compactMap(\.self) + [
                 "firewall-cmd --permanent --new-policy=felt",
                 "\(policy) --add-ingress-zone=ANY", "\(policy) --add-egress-zone=ANY",
-            ] + ends.map { "\(policy) --add-rich-rule='\(rule) \($0) accept' && firewall-cmd --reload" }
+            ] + ends.map { "\(policy) --add-rich-rule='\(rule) \($0) \(accept)' && firewall-cmd --reload" }
         }
         let zone = "firewall-cmd --get-zone-of-interface=\((match.input ?? match.output ?? "").asShellWord) 2>/dev/null"
         let starts = match.sources.isEmpty ? ["rule priority=-1"] : match.sources.map { "\(rule) source address=\($0)" }

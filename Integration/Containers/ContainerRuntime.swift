@@ -47,8 +47,14 @@ final class ContainerRuntime {
                 environment: machine.node.options.environment.merging(["DOCKER_DRIVER": "vfs"]) { $1 },
                 log: "\(folder)/log")
         case .lxd:
-            let script = "mkdir -p /var/log/\(name); echo $$ >/run/lxd.pid; exec \(name == "lxd" ? "lxd" : "incusd")"
-            daemon = try machine.start(["sh", "-c", script], log: "\(folder)/log")
+            // LXD starts a container from /var/log/lxd/NAME/lxc.conf, and other machines use the same names.
+            let script = """
+                mkdir -p /var/log/\(name) /var/lib/\(name)-log
+                mount --bind /var/lib/\(name)-log /var/log/\(name)
+                echo $$ >/run/lxd.pid
+                exec \(name == "lxd" ? "lxd" : "incusd")
+                """
+            daemon = try machine.start(["sh", "-euc", script], log: "\(folder)/log")
         }
         try await waitUntil("\(kind) of \(machine.node.name) answers") {
             let answer = try run(["info"])
@@ -143,7 +149,9 @@ final class ContainerRuntime {
                 ["run", "--detach", "--name", name, "--network", network] + more + ["busybox", "sleep", "3600"])
         case .lxd:
             let options = ["--storage", "default", "--network", "felt0", "--config", "security.privileged=true"]
-            try mustRun(["launch", "busybox", name] + options + more)
+            // A killed container leaves its cgroups behind. Under this name, the lab finds and removes them.
+            let cgroup = ["--config", "raw.lxc=lxc.cgroup.dir=\(machine.node.namespace)"]
+            try mustRun(["launch", "busybox", name] + options + cgroup + more)
         }
     }
 

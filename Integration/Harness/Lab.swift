@@ -258,6 +258,7 @@ final class Lab {
             }
             for space in lab.others + [lab.fabric] { space.remove() }
             _ = try? Command.run(["rm", "-rf", lab.folder])
+            Leftovers.removeCgroups { $0.hasPrefix("\(lab.prefix)-") }
         }
         open = []
     }
@@ -280,13 +281,24 @@ struct LabScope: SuiteTrait, TestTrait, TestScoping {
     }
 }
 
-/// The namespaces and folders of crashed runs. Their names contain the number of a process that no longer exists.
+/// The namespaces, folders and cgroups of crashed runs. Their names contain the number of a process that has ended.
 enum Leftovers {
     static let prefix = "ft"
 
     static func sweep() {
         for name in folderNames("/run/netns") where isAbandoned(name) { NetworkNamespace(name: name).remove() }
         for name in folderNames("/tmp") where isAbandoned(name) { _ = try? Command.run(["rm", "-rf", "/tmp/\(name)"]) }
+        removeCgroups(where: isAbandoned)
+    }
+
+    /// Looks at the top of each hierarchy: cgroup v2 has one, and v1 has one for each controller.
+    static func removeCgroups(where isUnwanted: (String) -> Bool) {
+        let root = "/sys/fs/cgroup"
+        for hierarchy in [root] + folderNames(root).map({ "\(root)/\($0)" }) {
+            for name in folderNames(hierarchy) where isUnwanted(name) {
+                _ = try? Command.run(["find", "\(hierarchy)/\(name)", "-type", "d", "-delete"])
+            }
+        }
     }
 
     /// Names have the form ft<process>-<number>…

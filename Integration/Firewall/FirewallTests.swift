@@ -205,6 +205,41 @@ extension Integration {
                 try await Mailbox.deliver(letters, to: boxes, awaiting: ["in", "out"]) == ["in", "out"], "\(fixes)")
         }
 
+        @Test(.needs(.firewalls))
+        func `a cure for an early firewalld policy against UDP leaves its rule for TCP in force`() async throws {
+            let lab = try await Lab.cluster(nodes: 2) { $0.extra = ["--no-runtime-rules"] }
+            let node = lab.nodes[0]
+            let (pod, other) = (try node.addPod(), try lab.nodes[1].addPod())
+            let box = try await lab.mailbox(in: pod.namespace)
+            let listener = try pod.answerCallers(log: "\(lab.folder)/callers")
+            try await waitUntil("TCP passes without rules", other.call(pod)) { !$0.lines.isEmpty }
+            let machine = try await Machine(node)
+            Firewall.prepare(machine)
+            let services = try await Firewall.firewalld.start(on: machine)
+            defer { withExtendedLifetime((listener, services)) {} }
+            let wall = """
+                firewall-cmd --permanent --add-port=8472-8473/udp
+                firewall-cmd --permanent --zone=trusted --add-interface=flannel.1 --add-interface=cni0
+                firewall-cmd --permanent --new-policy=a_wall
+                for option in --set-priority=-100 --add-ingress-zone=ANY --add-egress-zone=ANY \
+                '--add-rich-rule=rule priority=-5 protocol value=udp drop' \
+                '--add-rich-rule=rule port port=7000 protocol=tcp drop'
+                do firewall-cmd --permanent --policy=a_wall "$option"; done
+                firewall-cmd --reload
+                """
+            try machine.mustRun(["sh", "-euc", wall], environment: node.options.environment)
+            var fix: String?
+            try await waitUntil("doctor names the policy", within: Firewall.timeout) {
+                let report = try node.doctor()
+                fix = report.finding("forward-drop")?.fix
+                return fix == nil ? "\(report)" : nil
+            }
+            try machine.mustRun(["sh", "-euc", #require(fix)], environment: node.options.environment)
+            let letter = other.namespace.letter("in", to: pod.address)
+            #expect(try await Mailbox.deliver([letter], to: [box], awaiting: ["in"]) == ["in"])
+            #expect(try other.call(pod).lines.isEmpty)
+        }
+
         @Test func `a drop rule that Docker adds, removes and adds again never cuts a container off for long`()
             async throws
         {

@@ -301,13 +301,24 @@ struct FirewallDrop: Equatable {
         }
     }
 
+    /// The firewalld policy that the chain belongs to. Nil for the chain of a zone.
+    private var firewalldPolicy: String? {
+        let prefix = "filter_FWD_policy_"
+        guard name.hasPrefix(prefix) else { return nil }
+        let suffix = ["_pre", "_deny", "_post"].first(where: name.hasSuffix) ?? ""
+        return String(name.dropFirst(prefix.count).dropLast(suffix.count))
+    }
+
     /// A source in the zone `trusted` would also reach the machine's own services. A policy concerns only forwarding.
     private func firewalld(_ match: Match) -> [String] {
-        let rule = "rule priority=-1 family=\(isIPv6 ? "ipv6" : "ipv4")"
+        let rule = "rule priority=\(firewalldPolicy == nil ? -1 : Int16.min) family=\(isIPv6 ? "ipv6" : "ipv4")"
         guard let port = match.port else {
             let ends = zip(match.sources, match.destinations).map { "source address=\($0) destination address=\($1)" }
             let accept = transport.map { "protocol value=\($0) accept" } ?? "accept"
-            let policy = "firewall-cmd --permanent --policy=felt"
+            // A new policy might run after the owner's, so the cure goes into the policy that drops the packets.
+            let policy = "firewall-cmd --permanent --policy=\((firewalldPolicy ?? "felt").asShellWord)"
+            let rules = ends.map { "\(policy) --add-rich-rule='\(rule) \($0) \(accept)' && firewall-cmd --reload" }
+            if firewalldPolicy != nil { return rules }
             // firewalld 2 skips such a policy for packets between two interfaces that are in the default zone only by
             // default. This names one of them there.
             let binding = (match.input ?? match.output).map(\.asShellWord).map {
@@ -316,7 +327,7 @@ struct FirewallDrop: Equatable {
             return [binding].compactMap(\.self) + [
                 "firewall-cmd --permanent --new-policy=felt",
                 "\(policy) --add-ingress-zone=ANY", "\(policy) --add-egress-zone=ANY",
-            ] + ends.map { "\(policy) --add-rich-rule='\(rule) \($0) \(accept)' && firewall-cmd --reload" }
+            ] + rules
         }
         let zone = "firewall-cmd --get-zone-of-interface=\((match.input ?? match.output ?? "").asShellWord) 2>/dev/null"
         let starts = match.sources.isEmpty ? ["rule priority=-1"] : match.sources.map { "\(rule) source address=\($0)" }

@@ -75,10 +75,12 @@ extension Integration {
 
     /// doctor finds out why a peer is not heard, or only in part.
     @Suite(.serialized) struct DoctorGossipTests {
-        @Test func `a machine that has lost its address is told so, and does not blame its peers`() async throws {
+        @Test(arguments: ["up", "down"])
+        func `a machine that has lost its address is told so, and does not blame its peers`(link: String) async throws {
             let lab = try await Lab.cluster(nodes: 2)
             let node = lab.nodes[0]
             try node.namespace.ip("addr flush dev eth0")
+            try node.namespace.ip("link set eth0 \(link)")
             try await waitUnreachable(node)
             try await lab.administrator.cure("address-lost", of: "eth0", saying: [node.address], isAlone: true)
             try await waitUntil("the peers are back", node.doctor()) { $0.ids.isEmpty }

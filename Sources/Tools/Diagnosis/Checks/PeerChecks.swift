@@ -106,10 +106,13 @@ enum PeerChecks {
             return nil
         }
         let address = "\(lost)" + (facts.underlayPrefixLength.map { "/\($0)" } ?? "")
+        let device = interface.asShellWord
         return Finding(
             .addressLost, subject: interface, what: "\(interface) has lost the address \(address)",
             why: "This machine reaches no other one, and neither do its containers.",
-            cure: .run("ip address add \(address) dev \(interface.asShellWord)", note: "and find out what removed it"))
+            cure: .run(
+                "ip link set dev \(device) up && ip address add \(address) dev \(device)",
+                note: "and find out what removed it"))
     }
 
     /// No machine beyond the LAN is heard. Some answer pings, and none of them shows that a datagram has arrived.

@@ -2,7 +2,7 @@
 """Builds a busy machine from each seed, and compares it before feltd, with it, and after `leasectl cleanup`.
 
 Only the differences in differences.py may show, and `status` must say what alarms.py expects. A failure prints the
-set-up as shell commands, the flows, and their three results.
+set-up as shell commands, the programs' logs, the flows, and their three results.
 """
 
 import argparse
@@ -35,6 +35,10 @@ def describe(failures: list[Failure]) -> list[str]:
     return lines
 
 
+def logs(folder: Path) -> list[str]:
+    return [f"--- {log.parent.name}/{log.name}\n{log.read_text()[-3000:]}" for log in sorted(folder.glob("*/*.log"))]
+
+
 def play(setup: Setup, folder: Path, programs: str, former: str | None) -> tuple[bool, str]:
     """Returns whether the seed has passed, and its report."""
     if INTERRUPTED.is_set():
@@ -49,11 +53,10 @@ def play(setup: Setup, folder: Path, programs: str, former: str | None) -> tuple
                 return True, f"seed {setup.seed}: {setup}: {', '.join(facts)}"
             details = ["--- the table filter with feltd", trial.rules_with_felt, *describe(failures)]
         except (RuntimeError, OSError, ValueError, subprocess.TimeoutExpired) as error:
-            logs = sorted(shell.folder.glob("*/*.log"))
-            details = [f"--- {log.parent.name}/{log.name}\n{log.read_text()[-3000:]}" for log in logs]
-            details.append(f"--- could not go on: {error}")
+            details = [f"--- could not go on: {error}"]
         verdict = f"seed {setup.seed} FAILED: {setup}"
-        return False, "\n".join([verdict, "--- set-up", shell.transcript, *details, f"--- end of seed {setup.seed}"])
+        report = [verdict, "--- set-up", shell.transcript, *logs(shell.folder), *details]
+        return False, "\n".join([*report, f"--- end of seed {setup.seed}"])
 
 
 def main() -> int:

@@ -50,6 +50,31 @@ extension OperatedCluster {
                 == "group ops = hq mon\ngroup shops\n\nallow ops shops any\nallow shops hq tcp/5432\n")
     }
 
+    @Test func `a file is refused at once if its second run would be`() throws {
+        try cluster.apply(file)
+        let namesake = cluster.id(try cluster.join("shops", with: cluster.invite(InvitationRequest(groups: []))))
+        cluster.wait()
+        #expect(try !cluster.apply(file).changed)
+
+        let naming = file + "allow mon \(namesake) tcp/22\n"
+        let refusal = try cluster.refusal(ofFile: naming, force: true)
+        #expect(refusal.code == .conflict)
+        #expect(refusal.lines.map { $0.prefix(7) } == ["line 4:", "line 5:"])
+        #expect(refusal.lines.allSatisfy { $0.contains("write group:shops for the group") })
+
+        let cured = naming.replacing("ops shops any", with: "ops group:shops any")
+            .replacing("allow shops", with: "allow group:shops")
+        #expect(try cluster.apply(cured).changed)
+        #expect(try !cluster.apply(cured).changed)
+    }
+
+    @Test func `a file cannot expect something of a group that it ends`() throws {
+        try cluster.apply(file + "group north\nallow north hq any\n")
+        let refusal = try cluster.refusal(ofFile: file + "expect deny north hq any\n")
+        #expect(refusal.code == .notFound)
+        #expect(refusal.lines.first?.contains("declare the group") == true)
+    }
+
     @Test func `all errors are listed with their lines, and the form decides the status`() throws {
         let refusal = try cluster.refusal(
             ofFile: "allow shops hq\nalow a b any\nallow shpos hq any\ngroup ops = shops\n")

@@ -113,9 +113,17 @@ private final class OperatorYear {
         let result = try run("apply, force: \(force)\n\(text)") {
             try AccessFileOperations(view: $0).apply(AccessFileRequest(text: text, force: force, dryRun: $1))
         }
-        if result != nil { #expect(try !cluster.apply(text, on: admin).changed, story) }
+        if result != nil { try expectNoChange(from: text) }
         guard try !cluster.roster(admin).rules.isEmpty else { return }
-        #expect(try !cluster.apply(cluster.export(on: pick(members)), on: admin).changed, story)
+        try expectNoChange(from: cluster.export(on: pick(members)))
+    }
+
+    private func expectNoChange(from file: String) throws {
+        do {
+            #expect(try !cluster.apply(file, on: admin).changed, "\(story)\napplied:\n\(file)")
+        } catch let refusal as ControlError {
+            Issue.record("\(story)\napplied:\n\(file)\nrefused: \(refusal.details ?? [refusal.message])")
+        }
     }
 
     private func changeRule(for member: Int) throws {

@@ -21,10 +21,13 @@ struct AccessFileOperations: Sendable {
     func apply(_ request: AccessFileRequest) throws -> Decision<AccessResult> {
         try view.checkAdmin()
         guard let old = view.roster else { throw view.describe(AccessError.notManaged) }
-        let wanted = try resolve(AccessFile(parsing: request.text), in: old)
+        let file = AccessFile(parsing: request.text)
+        let wanted = try resolve(file, in: old)
         var proposal = try RosterProposal(
             .apply(wanted.rules.map(\.rule), members: wanted.members), in: view, dryRun: request.dryRun)
         let new = proposal.roster ?? old
+        // The next run reads the file against the new roster. A word that is in doubt there is refused now.
+        _ = try resolve(file, in: new)
         let risks = proposal.result.changed ? risks(from: old, to: new) : []
         let refusals = request.force == true ? [] : risks.map { "\($0); to go on, add --force" }
         var faults = failedExpectations(of: wanted, in: new) + refusals.map { (0, ControlError(.conflict, $0)) }

@@ -34,7 +34,7 @@ struct AccessFileWords {
     private func machines(_ text: String) throws(ControlError) -> AllowRule.Party {
         let word = text.lowercased()
         let group = String(word.trimmingPrefix(ClusterView.groupPrefix))
-        if word == "all" || names.isGroup(group) { return try view.party(word) }
+        if word == "all" || names.isGroup(group) { return try view.party(word, in: roster) }
         guard declared.contains(group) else { return .machine(try machine(text)) }
         guard group != word || view.namesakes(ofGroup: group).isEmpty else { throw view.ambiguity(group) }
         return .group(group)
@@ -43,7 +43,7 @@ struct AccessFileWords {
     func machine(_ text: String) throws(ControlError) -> NodeID {
         let node: NodeID
         do {
-            node = try view.machine(text)
+            node = try view.machine(text, in: roster)
         } catch {
             throw error.code == .notFound ? unknown(text) : error
         }

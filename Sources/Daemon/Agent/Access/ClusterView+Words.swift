@@ -133,8 +133,9 @@ extension ClusterView {
     }
 
     /// The parties that a word may mean, a group first. Never empty.
-    func meanings(of text: String) throws(ControlError) -> [AllowRule.Party] {
-        guard let roster else { throw describe(AccessError.notManaged) }
+    /// - Parameter given: by default this node's roster.
+    func meanings(of text: String, in given: Roster? = nil) throws(ControlError) -> [AllowRule.Party] {
+        guard let roster = given ?? roster else { throw describe(AccessError.notManaged) }
         let (word, names) = (text.trimmed.lowercased(), RosterNames(roster))
         if word == "all" { return [.all] }
         if names.isGroup(word) { return [.group(word)] + namesakes(ofGroup: word).sorted().map { .machine($0) } }
@@ -144,7 +145,7 @@ extension ClusterView {
             return [.group(group)]
         }
         do throws(ControlError) {
-            return [.machine(try machine(text))]
+            return [.machine(try machine(text, in: roster))]
         } catch {
             guard error.code == .notFound else { throw error }
             throw ControlError(
@@ -156,11 +157,13 @@ extension ClusterView {
 
     /// The party of a new rule. A word that names a group and a machine means the group only if it has done so in the
     /// rules so far, or if the group holds nothing but that machine.
-    func party(_ text: String) throws(ControlError) -> AllowRule.Party {
-        let meanings = try meanings(of: text)
-        guard let roster, meanings.count > 1, case .group(let group) = meanings[0] else { return meanings[0] }
+    /// - Parameter given: by default this node's roster.
+    func party(_ text: String, in given: Roster? = nil) throws(ControlError) -> AllowRule.Party {
+        guard let roster = given ?? roster else { throw describe(AccessError.notManaged) }
+        let meanings = try meanings(of: text, in: roster)
+        guard meanings.count > 1, case .group(let group) = meanings[0] else { return meanings[0] }
         let machines = namesakes(ofGroup: group)
-        let inGroup = Set((gossip.ledger?.table.policy?.groups ?? [:]).filter { $0.value.contains(group) }.keys)
+        let inGroup = Set(policy(of: roster).groups.filter { $0.value.contains(group) }.keys)
         let namesMachine = roster.rules.contains { rule in machines.contains(where: rule.names) }
         guard !namesMachine, roster.groupsInRules.contains(group) || inGroup == machines else { throw ambiguity(group) }
         return meanings[0]

@@ -137,6 +137,42 @@ import Testing
         #expect(try contact(of: shop, in: cluster) == 0)
     }
 
+    @Test(arguments: [1, 2, 3] as [UInt64])
+    func `a seed behind NAT introduces a machine whose contact is gone`(seed: UInt64) throws {
+        var cluster = try chain(seed: seed) { $0.addSite([0], behind: .oneToOne) }
+        #expect(try contact(of: shop, in: cluster) == 1)
+        cluster.kill(1, power: true)
+        cluster.run(for: .seconds(420))
+        #expect(cluster.deliversAll)
+    }
+
+    @Test func `a machine that has done without its contact is as cheap as before on the day after`() throws {
+        var cluster = try chain { $0.refuseRelaying(1) }
+        let before = bytesSent(by: shop, in: &cluster, over: .seconds(3_600))
+        cluster.kill(0, power: true)
+        cluster.run(for: .seconds(600))
+        cluster.start(0, seeds: [])
+        cluster.run(for: .seconds(86_400))
+        #expect(bytesSent(by: shop, in: &cluster, over: .seconds(3_600)) <= before * 11 / 10)
+    }
+
+    /// The firewall admits only answers, and forgets a flow 30 seconds after the contact's last datagram.
+    @Test(arguments: [false, true]) func `a contact behind a firewall keeps its machines`(isSeedBehindNAT: Bool) throws
+    {
+        var cluster = try chain {
+            if isSeedBehindNAT { $0.addSite([0], behind: .oneToOne) } else { $0.refuseRelaying(0) }
+            $0.addSite([1], behind: .firewall)
+        }
+        for _ in 0..<2 {
+            cluster.run(for: .seconds(420))
+            #expect(try contact(of: shop, in: cluster) == 1)
+            let wasCutOff = cluster.run(for: .seconds(1_800), grain: .seconds(5)) { !$0.deliversAll }
+            #expect(!wasCutOff)
+            #expect(bytesSent(by: shop, in: &cluster, over: .seconds(3_600)) * 24 < 1_000_000)
+            cluster.restartRouter(try #require(cluster.nodes[shop].router), renumbered: true)
+        }
+    }
+
     @Test func `a power cut is noticed after five minutes, and the return at once`() throws {
         var cluster = try chain()
         cluster.kill(shop, power: true)

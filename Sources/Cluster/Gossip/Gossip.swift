@@ -49,10 +49,7 @@ package struct Gossip: Sendable {
     package var isSynchronised: Bool { storage.parts.isSynchronised }
     /// The contact of this metered node. Nil if it has none, or is not metered.
     package var contact: NodeID? { storage.parts.contact }
-    package var hasContactCandidate: Bool {
-        guard let table = ledger?.table else { return false }
-        return !CheckIns.Situation(of: nodeID, table, storage.parts.detector, storage.parts.paths).candidates.isEmpty
-    }
+    package var hasContactCandidate: Bool { storage.parts.checkInSituation?.candidates.isEmpty == false }
     /// The address at which peers reach this node unasked, if no member publishes a public address. Otherwise nil.
     package var unpublishedAddress: AnyIPAddress? {
         guard storage.parts.joiner.isCalledUnasked, let ledger, ledger.own.isBehindNAT else { return nil }

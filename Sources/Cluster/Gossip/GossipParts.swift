@@ -120,6 +120,10 @@ struct GossipParts: ~Copyable, Sendable {
     var isSynchronised: Bool { sync.isSynchronised }
     var liveCount: Int { ledger?.live.count ?? 0 }
     var contact: NodeID? { metered.contact }
+    var checkInSituation: CheckIns.Situation? {
+        guard let table = ledger?.table else { return nil }
+        return CheckIns.Situation(of: nodeID, table, detector, paths, joiner)
+    }
     var counters: [GossipCounter: UInt64] {
         let parts = [detector.counters, sync.counters, inbox.counters, verifier.counters, writer.counters]
         return parts.reduce(counted) { $0.merging($1, uniquingKeysWith: +) }
@@ -191,8 +195,8 @@ struct GossipParts: ~Copyable, Sendable {
         }
         let seedChecks = joiner.checkSeeds(detector, now, using: &random)
         if contact == nil { carryOut(seedChecks, now) }
-        if metered.isCheckInDue(now), let table = ledger?.table {
-            carryOut(metered.checkIn(table, detector, paths, now, using: &random), now)
+        if metered.isCheckInDue(now), let situation = checkInSituation {
+            carryOut(metered.checkIn(situation, paths, now, using: &random), now)
         }
         for node in relay.failingTargets(now) where !isWatched(node) {
             feedDetector(.unanswered(node), now)

@@ -6,9 +6,9 @@ internal import Paths
 /// and relays the first packets of each call.
 ///
 /// The node pings its contact every two minutes, and gets a `Roll` in return. While the contact does not answer, the
-/// node also pings other candidates, ever less often, and takes the first that answers. If only public members that
-/// cannot be contacts answer, it does without one, and works like any other node. Members behind NAT are no reason for
-/// that: no new path to them can be found either way.
+/// node also pings other candidates, ever less often, and takes the first that answers. If only an *introducer* answers,
+/// it does without a contact, and works like any other node. That is a member which cannot be a contact, but which all
+/// nodes can call: it is not behind NAT, or it is a seed. Other members are no reason to spend those bytes.
 struct CheckIns: Sendable {
     /// What the node knows when it calls.
     struct Situation {
@@ -18,7 +18,9 @@ struct CheckIns: Sendable {
         var others: [NodeID] = []
         /// Those of them with a working path. Without a contact to vouch for the node, they have to hear it themselves.
         var connected: [NodeID] = []
-        /// When one of them that is not behind NAT was last heard.
+        /// The introducers among them, the one that was heard last first.
+        var introducers: [NodeID] = []
+        /// When an introducer was last heard.
         var lastHeard: Instant?
         /// The longest wait for a candidate's answer.
         var timeout = Duration.zero
@@ -44,16 +46,22 @@ struct CheckIns: Sendable {
     /// The pause after a roll that was outdated or incomplete.
     private var recheckPause = rechecks.first
     private var nextSecondOpinion = Instant.zero
+    private var shortIntervalEnd = Instant.zero
     private var called: [NodeID: Instant] = [:]
     /// Rotates through the members that are called beside the contact.
     private var turn = 0
 
     static let interval = Duration.seconds(120)
+    /// A contact that was given up may have a firewall that stays open only for 30 seconds after its last answer. It
+    /// answers again as soon as it has been introduced. So the node checks in more often for a while.
+    private static let shortInterval = Duration.seconds(20)
+    private static let shortIntervalSpan = Duration.seconds(86_400)
     /// The pause after each unanswered round. The last one repeats.
     private static let pauses: [Duration] = [3, 3, 4, 10, 10, 15, 30, 60, 120].map { .seconds($0) }
     /// So many rounds go to the contact alone. They last ten seconds, in which its feltd can restart.
     private static let patientRounds = 3
     private static let roundsUntilCutOff = 5
+    private static let introducersPerRound = 2
     /// Shorter than the time for which peers wait for a node whose contact is down.
     private static let longestWithoutContact = Duration.seconds(240)
     /// A contact that was removed from the cluster may not say so. So another candidate is asked now and then.
@@ -107,6 +115,7 @@ struct CheckIns: Sendable {
         called = called.filter { now - $0.value < Self.hasteLimit }
         nextDeadline = now + max(Self.pauses[min(misses, Self.pauses.count - 1)], situation.timeout)
         if contact != nil, situation.candidates.isEmpty || isBetterOffAlone(situation, now) {
+            if !situation.candidates.isEmpty { shortIntervalEnd = now + Self.shortIntervalSpan }
             contact = nil
             return [.adopt(nil)]
         }
@@ -137,7 +146,9 @@ struct CheckIns: Sendable {
         } else if misses > Self.patientRounds {
             nodes += next(spare)
             if misses >= Self.roundsUntilCutOff {
-                nodes += situation.connected + next(situation.others.filter { !situation.connected.contains($0) })
+                nodes += situation.connected
+                nodes += situation.introducers.prefix(Self.introducersPerRound).filter { !nodes.contains($0) }
+                nodes += next(situation.others.filter { !nodes.contains($0) })
             }
         } else if misses == 0, isInMinority || nextSecondOpinion <= now {
             nextSecondOpinion = now + Self.secondOpinionInterval
@@ -171,15 +182,17 @@ struct CheckIns: Sendable {
         answeredAt = now
         liveCount = Int(roll.liveCount)
         isInMinority = 2 * liveCount < members
-        nextDeadline = now + (isComplete ? Self.interval : recheckPause)
+        let interval = now < shortIntervalEnd ? Self.shortInterval : Self.interval
+        nextDeadline = now + (isComplete ? interval : min(recheckPause, interval))
         recheckPause = isComplete ? Self.rechecks.first : Self.rechecks.next(after: recheckPause)
     }
 }
 
 extension CheckIns.Situation {
     /// Live candidates come first, then those with a public address. Among equals, the order is that of the fixed helpers.
-    init(of nodeID: NodeID, _ table: RecordTable, _ detector: FailureDetector, _ paths: PathTable) {
+    init(of nodeID: NodeID, _ table: RecordTable, _ detector: FailureDetector, _ paths: PathTable, _ joiner: Joiner) {
         var ranked: [(order: (Int, Int, UInt64), node: NodeID)] = []
+        var open: [(heard: Instant, node: NodeID)] = []
         for (node, member) in detector.members.all where member.contact == nil {
             guard let record = table[node]?.record, let endpoint = paths.directEndpoint(of: node) else { continue }
             if record.canBeContact {
@@ -188,10 +201,13 @@ extension CheckIns.Situation {
                 ranked.append(((member.liveness.isLive ? 0 : 1, endpoint.address.isPrivate ? 1 : 0, rank), node))
             } else {
                 others.append(node)
-                if !record.isBehindNAT { lastHeard = [lastHeard, member.lastHeard].compactMap(\.self).max() }
+                guard !record.isBehindNAT || joiner.isSeed(endpoint) else { continue }
+                open.append((member.lastHeard ?? .zero, node))
+                lastHeard = [lastHeard, member.lastHeard].compactMap(\.self).max()
             }
         }
         candidates = ranked.sorted { $0.order < $1.order }.map(\.node)
+        introducers = open.sorted(by: >).map(\.node)
         others.sort()
         connected = others.filter(paths.works)
     }

@@ -79,12 +79,11 @@ struct MeteredLinks: Sendable {
     func isCheckInDue(_ now: Instant) -> Bool { checkIns?.nextDeadline.map { $0 <= now } ?? false }
 
     mutating func checkIn(
-        _ table: RecordTable, _ detector: FailureDetector, _ paths: PathTable, _ now: Instant,
-        using random: inout SplitMix64
+        _ situation: CheckIns.Situation, _ paths: PathTable, _ now: Instant, using random: inout SplitMix64
     ) -> [Effect] {
         let hasMissed = checkIns?.hasMissed == true
         var effects: [Effect] = []
-        for effect in checkIns?.advance(CheckIns.Situation(of: nodeID, table, detector, paths), now) ?? [] {
+        for effect in checkIns?.advance(situation, now) ?? [] {
             switch effect {
             case .call(let node):
                 guard let destination = destination(of: node, paths, now) else { continue }

@@ -197,11 +197,14 @@ extension Integration {
                 }
             }
             let old = ["PATH": "\(lab.folder):/usr/sbin:/usr/bin"]
-            try writeText("#!/bin/sh\necho Dnsmasq version 2.80\n", to: "\(lab.folder)/dnsmasq", mode: 0o755)
-            _ = try node.doctor(files: ["etc/resolv.conf": Lab.resolvConf])
-            administrator.examine = { try $0.doctor(environment: old) }
+            let (version, dnsmasq) = ("echo Dnsmasq version 2.80\n", "\(lab.folder)/dnsmasq")
+            // As slow as on an overloaded machine.
+            try writeText("#!/bin/sh\nsleep 6\n" + version, to: dnsmasq, mode: 0o755)
             #expect(
                 try node.leasectl.run(["names", "serve"], environment: old).errors.contains("2.80 is too old; install"))
+            try writeText("#!/bin/sh\n" + version, to: dnsmasq, mode: 0o755)
+            _ = try node.doctor(files: ["etc/resolv.conf": Lab.resolvConf])
+            administrator.examine = { try $0.doctor(environment: old) }
             let db = try peer.publish("db")
             func expectResolved() async throws {
                 try await resolvers.expect("db.felt.internal", [db], in: node.namespace)

@@ -44,7 +44,9 @@ package enum Requirement: String, CaseIterable, Sendable {
     }
 
     /// The version on this machine. Nil if the program is missing, or names none.
-    package var installed: ProgramVersion? {
+    package var installed: ProgramVersion? { installed(waitingAtMost: .seconds(5)) }
+
+    package func installed(waitingAtMost limit: Duration) -> ProgramVersion? {
         let command: [String]
         switch self {
         case .linux:
@@ -58,7 +60,7 @@ package enum Requirement: String, CaseIterable, Sendable {
         case .nft, .dnsmasq, .podman, .incus: command = [rawValue, "--version"]
         }
         guard let program = Self.path(of: command[0]),
-            let run = try? ChildProcess.run([program] + command.dropFirst(), limit: .seconds(5)),
+            let run = try? ChildProcess.run([program] + command.dropFirst(), limit: limit),
             run.end == .exited(status: 0)
         else { return nil }
         return ProgramVersion(in: run.output)

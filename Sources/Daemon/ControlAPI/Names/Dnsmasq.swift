@@ -7,14 +7,14 @@ package enum Dnsmasq {
     package static var absence: String? { Requirement.path(of: "dnsmasq") == nil ? "dnsmasq is not installed" : nil }
 
     /// Why it cannot be used. Nil if it can.
-    package static var problem: String? {
+    package static var problem: String? { problem(with: Requirement.dnsmasq.installed) }
+
+    package static func problem(with version: ProgramVersion?) -> String? {
         if let absence { return absence }
-        guard let version = Requirement.dnsmasq.installed else { return "`dnsmasq --version` names no version" }
+        guard let version else { return "`dnsmasq --version` names no version" }
         return version < Requirement.dnsmasq.oldest ? "dnsmasq \(version) is too old" : nil
     }
 
     /// Whether --hostsdir works. Releases before 2.88 never remove a name, and 2.88 corrupts its cache when it does.
-    package static var followsHostsFolder: Bool {
-        Requirement.dnsmasq.installed.map { $0 >= ProgramVersion(2, 89) } ?? true
-    }
+    package static func followsHostsFolder(_ version: ProgramVersion) -> Bool { version >= ProgramVersion(2, 89) }
 }

@@ -8,7 +8,11 @@ struct NameServer {
     let options: GlobalOptions
 
     func run() throws {
-        if let problem = Dnsmasq.problem { throw ControlError(.notFound, "\(problem); \(Dnsmasq.advice)") }
+        // The unit does not start again after this error, so a machine that is overloaded at boot must not cause it.
+        let version = Requirement.dnsmasq.installed(waitingAtMost: .seconds(600))
+        if let problem = Dnsmasq.problem(with: version) {
+            throw ControlError(.notFound, "\(problem); \(Dnsmasq.advice)")
+        }
         let (suffix, port) = try awaitDiversion()
         let hosts = options.nameFiles.hosts
         var arguments = [
@@ -27,7 +31,7 @@ struct NameServer {
             user = "root"
         }
         if let user { arguments.append("--user=\(user)") }
-        if Dnsmasq.followsHostsFolder {
+        if let version, Dnsmasq.followsHostsFolder(version) {
             arguments.append("--hostsdir=\(hosts)")
         } else {
             arguments.append("--addn-hosts=\(hosts)")

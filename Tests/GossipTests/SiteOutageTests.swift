@@ -66,6 +66,19 @@ import Testing
         }
     }
 
+    /// The sites declare each other unreachable, and the seed never hears of that.
+    @Test(arguments: [10, 200], [2, 5])
+    func `a seed behind NAT reunites the sites that have lost each other while it was off`(
+        outage: Int, count: Int
+    ) throws {
+        var cluster = try sites(Array(repeating: .filtering, count: count)) { $0.addSite([0], behind: .oneToOne) }
+        cluster.kill(0, power: true)
+        cluster.restartRouter(1, renumbered: true)
+        cluster.run(for: .seconds(outage))
+        cluster.start(0, seeds: [])
+        expectPackets(&cluster, within: 30)
+    }
+
     @Test func `a direct pair needs no third member, even after both have lost power`() throws {
         var cluster = try sites([.filtering, .filtering])
         cluster.kill(0, power: true)

@@ -722,7 +722,7 @@ struct FailureDetector: Sendable {
         pings[sequence] = OutstandingPing(
             target: target, incarnation: member.incarnation, purpose: purpose, deadline: deadline)
         if !member.isReachable, !purpose.isForOthers {
-            let helper = fixedHelpers(of: target).randomElement(using: &random)
+            let helper = fixedHelpers(of: target).randomElement(using: &random) ?? randomLive(1, except: target).first
             if let helper { return ask(helper, toPing: target, sequence) }
         }
         let rumour = member.liveness == .alive ? nil : update(of: target)

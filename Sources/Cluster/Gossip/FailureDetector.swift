@@ -722,7 +722,9 @@ struct FailureDetector: Sendable {
         pings[sequence] = OutstandingPing(
             target: target, incarnation: member.incarnation, purpose: purpose, deadline: deadline)
         if !member.isReachable, !purpose.isForOthers {
-            let helper = fixedHelpers(of: target).randomElement(using: &random) ?? randomLive(1, except: target).first
+            var helper = fixedHelpers(of: target).randomElement(using: &random)
+            // A public node needs no other helper: the member can call it.
+            if helper == nil, isBehindNAT { helper = randomLive(1, except: target).first }
             if let helper { return ask(helper, toPing: target, sequence) }
         }
         let rumour = member.liveness == .alive ? nil : update(of: target)

@@ -18,7 +18,7 @@ struct CheckIns: Sendable {
         var others: [NodeID] = []
         /// Those of them with a working path. Without a contact to vouch for the node, they have to hear it themselves.
         var connected: [NodeID] = []
-        /// The introducers among them, the one that was heard last first.
+        /// The members in `others` that are seeds or not behind NAT. The most recently heard member comes first.
         var introducers: [NodeID] = []
         /// When an introducer was last heard.
         var lastHeard: Instant?

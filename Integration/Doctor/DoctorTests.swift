@@ -211,6 +211,17 @@ extension Integration {
             }
         }
 
+        @Test func `a firewall is named on a machine where nft takes seconds to begin its trace`() async throws {
+            let lab = try await Lab.cluster(nodes: 2)
+            let node = lab.nodes[0]
+            _ = (try node.addPod(), try lab.nodes[1].addPod())
+            try node.namespace.run("nft", "table inet mine { chain f { type filter hook forward priority 0; drop; }; }")
+            let slow = "#!/bin/sh\n[ \"$1\" != monitor ] || sleep 4\nexec /usr/sbin/nft \"$@\"\n"
+            try writeText(slow, to: "\(lab.folder)/nft", mode: 0o755)
+            lab.administrator.examine = { try $0.doctor(environment: ["PATH": "\(lab.folder):/usr/sbin:/usr/bin"]) }
+            try lab.administrator.find("forward-drop", of: "inet mine f", isAlone: true)
+        }
+
         @Test func `a firewall that accepts containers by the names of their bridges has no finding`() async throws {
             let node = try await Lab.cluster(nodes: 2).nodes[0]
             try node.addPod()

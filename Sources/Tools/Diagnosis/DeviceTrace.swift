@@ -27,7 +27,7 @@ struct DeviceTrace {
     private static let maxCalls = 128
     private static let maxCallsOfDevice = 24
     private static let limit = Duration.seconds(15)
-    /// For nft to listen, and for the devices to answer.
+    /// For the devices to answer.
     private static let pause = Duration.milliseconds(500)
 
     func run(_ devices: [DeviceInfo]) throws -> Outcome {
@@ -41,7 +41,6 @@ struct DeviceTrace {
             }
             let deadline = ContinuousClock.now + Self.limit + delay * 3
             var trace: [TracedPacket] = []
-            try read(for: Self.pause)
             // A packet may be lost, so there are at least three rounds while any is missing.
             for round in 0..<max(3, peers.count) {
                 var peer = peers.isEmpty ? nil : peers[round % peers.count]

@@ -42,6 +42,8 @@ struct FirewallTrace {
     }
 
     static let tableName = "inet felt_doctor"
+    /// A packet to this machine's port `discard` shows when nft listens. It goes no further than doctor's table.
+    private static let marker = (address: IPv4Address(bits: 0x7F00_0001), port: UInt16(9))
 
     let subjects: [Subject]
     /// The interface of the packets whose drop only a counter shows.
@@ -56,12 +58,12 @@ struct FirewallTrace {
             var (drops, legacy): ([FirewallDrop], [FirewallDrop]) = ([], [])
             let deadline = ContinuousClock.now + limit
             while .now < deadline, !signals.isPending, !isExplained(by: drops + legacy) {
-                // nft takes a moment to listen, and a packet may be lost.
+                // A packet may be lost.
+                send()
                 guard !monitor.wait(until: min(deadline, .now + .milliseconds(250))) else {
                     throw DoctorFailure("nft monitor ended: \(monitor.errorText)")
                 }
                 drops = self.drops(in: monitor.text)
-                send()
                 if !before.isEmpty { legacy = LegacyCounters.risen(since: before, of: subjects, on: underlay) }
             }
             return Self.located(drops + legacy)
@@ -78,16 +80,18 @@ struct FirewallTrace {
             target.family == .v6
             ? ["saddr", "daddr"].map { "ip6 \($0) \(target) meta l4proto 58" }
             : ["ip daddr \(target) udp dport \(TestPacket.port)"]
-        let trace = try tracing(conditions, holdsBack: holdsBack) { _, monitor in
-            // nft takes a moment to listen, and to print.
-            _ = monitor.wait(until: .now + .milliseconds(500))
+        var dropped: [TracedPacket] = []
+        try tracing(conditions, holdsBack: holdsBack) { _, monitor in
             send()
-            _ = monitor.wait(until: .now + .milliseconds(250))
-            return TracedPacket.all(in: monitor.text)
+            // nft takes a moment to print.
+            for _ in 0..<10 where dropped.isEmpty {
+                _ = monitor.wait(until: .now + .milliseconds(100))
+                dropped = TracedPacket.all(in: monitor.text).filter {
+                    [$0.source, $0.destination].contains(target) && $0.droppingChain != nil
+                }
+            }
         }
-        let packet = trace.first {
-            [$0.source, $0.destination].contains(target) && $0.droppingChain?.hasPrefix(tableName) == false
-        }
+        let packet = dropped.first { $0.droppingChain?.hasPrefix(tableName) == false }
         guard let packet, let chain = packet.droppingChain else { return [] }
         let drops = [Traffic.toContainers, .fromContainers].map {
             FirewallDrop(
@@ -99,10 +103,12 @@ struct FirewallTrace {
     }
 
     /// Has the kernel trace the packets that meet one of these conditions, while `body` reads `nft monitor trace`.
+    /// That takes seconds to start on a busy machine, so `body` is called once it has printed a packet.
     static func tracing<Result>(
         _ conditions: [String], holdsBack: Bool = false, _ body: (BlockedSignals, inout ChildProcess) throws -> Result
     ) throws -> Result {
-        let rules = conditions.map { "\($0) meta nftrace set 1;" }.joined(separator: " ")
+        let markerRule = "ip daddr \(marker.address) udp dport \(marker.port) meta nftrace set 1 drop;"
+        let rules = ([markerRule] + conditions.map { "\($0) meta nftrace set 1;" }).joined(separator: " ")
         // Before all other chains, even those of iptables' table raw.
         var chains = ["prerouting", "output"].map { hook in
             "chain \(hook) { type filter hook \(hook) priority -450; \(rules) };"
@@ -119,6 +125,11 @@ struct FirewallTrace {
         try FirewallCommand.apply("\(table); delete \(table); \(table) { \(chains) }")
         defer { try? FirewallCommand.apply("delete \(table)") }
         var monitor = try ChildProcess(["nft", "monitor", "trace"])
+        let deadline = ContinuousClock.now + .seconds(10)
+        while monitor.text.isEmpty, .now < deadline, !signals.isPending {
+            TestPacket.call(marker.port, isTCP: false, of: marker.address)
+            if monitor.wait(until: .now + .milliseconds(50)) { break }
+        }
         return try body(signals, &monitor)
     }
 

@@ -19,7 +19,6 @@ enum WayOut {
         let trace = try? FirewallTrace.tracing(["ip daddr \(target) tcp dport \(port)"], holdsBack: true) {
             _, monitor in
             var trace: [TracedPacket] = []
-            // nft takes a moment to listen.
             for _ in 0..<maxTries where !isComplete(trace) {
                 guard container.enter({ _ in TestPacket.call(port, isTCP: true, of: target) }) == true else { break }
                 _ = monitor.wait(until: .now + .milliseconds(100))

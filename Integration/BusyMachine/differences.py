@@ -58,6 +58,11 @@ class Case:
         return self.setup.attachment in ("cni", "by-hand")
 
     @property
+    def is_opened_internal(self) -> bool:
+        """Whether the owner accepts this flow of an internal network. Felt's drop may still come first."""
+        return self.flow.kind is Kind.INTERNAL and self.stop(lambda _: True) is None
+
+    @property
     def skippable_rules(self) -> list[Rule]:
         """The incomplete rules that match the flow, although Felt's rules may have to stand before them: between
         members, and if a rule that acts as a policy comes first."""
@@ -109,9 +114,17 @@ def between_local_containers(case: Case) -> Results:
     return between_members(case) if case.is_opened_by_felt else between_members(case) | STOPPED
 
 
+def is_accepted_call(case: Case) -> bool:
+    """Whether the flow's first packet passes, and none but a runtime's drop is in the way of the others."""
+    is_refused = case.stop(lambda trail: not is_policy(trail) and trail[-1].is_owners) is not None
+    return not is_refused and replace(case, is_start=True).stop(lambda _: True) is None
+
+
 def at_the_edge(case: Case) -> Results:
     rule = case.stop(lambda trail: not is_policy(trail))
     if rule is not None:
+        if is_accepted_call(case):
+            return case.arrival | STOPPED
         is_same_rule = case.setup.is_router and rule == case.stop(lambda _: True)
         return {case.before} if is_same_rule else STOPPED
     if case.before not in STOPPED:
@@ -158,8 +171,8 @@ DIFFERENCES = [
     Difference(
         [Kind.PUBLISHED_PORT, Kind.WAY_OUT, Kind.SIDEWAYS],
         "to a published port, or from a container out of the cluster",
-        "On a bridge that Felt opens, it passes where only a policy or `ip_forward` stopped it. `--ip-masq` and "
-        "`--ipv6` masquerade the way out.",
+        "On a bridge that Felt opens, it passes where only a policy or `ip_forward` stopped it. If the owner accepts "
+        "the call, its answers may pass a runtime's drop. `--ip-masq` and `--ipv6` masquerade the way out.",
         at_the_edge,
     ),
     Difference(
@@ -187,8 +200,7 @@ def expect(case: Case) -> tuple[Results, str]:
             rest = replace(case.firewalls, filter=case.firewall.without(case.skippable_rules))
             return difference.results(case) | difference.results(replace(case, firewalls=rest)), str(difference)
     if case.flow.kind is Kind.INTERNAL:
-        is_opened_by_owner = case.stop(lambda _: True) is None
-        return case.arrival | STOPPED if is_opened_by_owner else STOPPED, "an internal network stays closed."
+        return case.arrival | STOPPED if case.is_opened_internal else STOPPED, "an internal network stays closed."
     return {case.before}, "Felt has no part in this flow."
 
 

@@ -140,7 +140,7 @@ class Trial:
             owner.add_idle_rules()
         self.wait_until_followed()
         # An idle refusal moves the place at which members pass early, which may then be before such a rule.
-        exempt = {case.flow for case in cases if case.skippable_rules}
+        exempt = {case.flow for case in cases if case.skippable_rules or case.is_opened_internal}
 
         def is_same(flow: Flow, result: str) -> bool:
             return result == with_felt[flow] or {result, with_felt[flow]} <= STOPPED or flow in exempt

@@ -98,6 +98,20 @@ import Testing
         }
     }
 
+    @Test(arguments: [[], ["FORWARD -s 192.0.2.9/32 -j REJECT"], ["FORWARD -i eth9 -g mine"]])
+    func `an ACCEPT for the overlay between Docker's chains opens no internal network`(above: [String]) throws {
+        let model = try model(
+            above + [
+                "FORWARD -j DOCKER-USER", "FORWARD -i flannel.1 -j ACCEPT", "FORWARD -o flannel.1 -j ACCEPT",
+                "FORWARD -j DOCKER-ISOLATION-STAGE-1", "DOCKER-ISOLATION-STAGE-1 ! -s 10.244.7.192/27 -o br-1 -j DROP",
+                "DOCKER-ISOLATION-STAGE-1 ! -d 10.244.7.192/27 -i br-1 -j DROP",
+            ])
+        let (peer, inner) = ("10.244.9.2", "10.244.7.194")
+        #expect(model.accepts(Self.member))
+        #expect(!model.accepts(Packet(input: "flannel.1", output: "br-1", source: peer, destination: inner)))
+        #expect(!model.accepts(Packet(input: "br-1", output: "flannel.1", source: inner, destination: peer)))
+    }
+
     @Test func `Felt's rules stand behind an incomplete rule, so the kernel decides`() throws {
         let rules = Self.docker(on: "docker0") + ["nft FORWARD -p tcp -j DROP", "nft FORWARD -j DROP"]
         let model = try model(rules)

@@ -2,6 +2,7 @@ import Addressing
 import LeaseLedger
 import Testing
 
+@testable import Gossip
 @testable import Paths
 
 @Suite struct FlowRenewalTests {
@@ -38,6 +39,26 @@ import Testing
         try #require(changes.count >= 2)
         #expect(changes[1] - changes[0] == 200)
         #expect(changes[1] - start < 290)
+    }
+
+    @Test(arguments: [true, false])
+    func `a path to another site does not stand in for one to a public peer`(publicPeerAnswers: Bool) throws {
+        var (own, site, office) = (NodeRecord.ofTest(0), NodeRecord.ofTest(1), NodeRecord.ofTest(2))
+        (own.isBehindNAT, site.isBehindNAT) = (true, true)
+        site.endpoints = [Endpoint(address: try AnyIPAddress(parsing: "198.18.1.2"), port: 8473)]
+        office.endpoints = [Endpoint(address: try AnyIPAddress(parsing: "198.18.2.2"), port: 8473)]
+        var paths = PathTable(
+            identity: try GossipConfiguration(ofTest: own, hasSeeds: false).identity, verify: { _, _, _ in true },
+            seed: 1)
+        _ = paths.handle(.own(own, overlay: try IPv4Block(parsing: "10.244.0.0/16")), at: .zero)
+        for peer in [site, office] { _ = paths.handle(.record(peer), at: .zero) }
+        for peer in publicPeerAnswers ? [site, office] : [site] {
+            _ = paths.handle(.pinged(peer.nodeID, sequence: 1), at: .zero)
+            _ = paths.handle(.acknowledged(sequence: 1, by: peer.nodeID, from: Destination(peer.endpoint)), at: .zero)
+        }
+        let effects = (1...20).flatMap { paths.handle(.tick, at: .zero + .seconds($0)) }
+        #expect(paths.works(site.nodeID))
+        #expect(effects.contains(.pingFromSparePort(office.nodeID, to: office.endpoint)) != publicPeerAnswers)
     }
 
     @Test func `an answer at the usual port prevents the silence`() {

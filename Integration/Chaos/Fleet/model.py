@@ -138,7 +138,7 @@ class Model:
         self.has_narrowed = False
         # Whether a path may have died since then, while it was unused.
         self.has_hidden_fault = False
-        # Whether a router has forwarded without NAT since then.
+        # Whether a router has forwarded without NAT, and its flows may not have been renewed yet.
         self.has_spoilt_flows = False
 
     @property
@@ -322,7 +322,9 @@ class Model:
     def note_check(self) -> None:
         """All that had to happen has happened."""
         self.settling = 0
-        self.has_narrowed = self.has_hidden_fault = self.has_spoilt_flows = False
+        self.has_narrowed = self.has_hidden_fault = False
+        # A spoilt flow is renewed only once its peer answers.
+        self.has_spoilt_flows = self.has_spoilt_flows and not self.is_whole
         for one in self.machines.values():
             one.may_move = one.may_move and not self.is_whole
             one.may_be_unlisted = one.may_be_unlisted and not self.is_whole

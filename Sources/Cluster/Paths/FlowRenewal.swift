@@ -4,7 +4,7 @@ internal import LeaseLedger
 /// Brings a site back whose router or provider has spoilt its UDP flows, although new flows would pass.
 ///
 /// A router that has forwarded a flow before its NAT rule was loaded never translates that flow, and every retry keeps it
-/// alive. So while a node behind NAT reaches nobody beyond its LAN, it pings a public peer from a spare port now and then.
+/// alive. So while a node behind NAT reaches no public peer, it pings one from a spare port now and then.
 /// If that is answered and the usual port still is not, the node sends nothing to that peer until the flow has expired.
 struct FlowRenewal: Sendable {
     struct Target: Equatable, Sendable {
@@ -27,7 +27,7 @@ struct FlowRenewal: Sendable {
         case silent(Target)
     }
 
-    /// Nil while the node is known to reach a peer beyond its LAN.
+    /// Nil while the node is known to reach a public peer.
     private(set) var nextDeadline: Instant?
     private var state = State.waiting
     private var pings = 0
@@ -44,7 +44,7 @@ struct FlowRenewal: Sendable {
     /// A path is lost, or none has been proven yet.
     mutating func noteDoubt(_ now: Instant) { nextDeadline = nextDeadline ?? now + Self.pingPauses.first }
 
-    /// The usual port reaches a peer beyond the LAN.
+    /// The usual port reaches a public peer.
     mutating func noteContact() -> [Effect] {
         let changed = silenced.map { [Effect.changed($0.node)] } ?? []
         self = FlowRenewal()
@@ -57,7 +57,7 @@ struct FlowRenewal: Sendable {
         nextDeadline = now
     }
 
-    /// Call this at the deadline, if the node still reaches no peer beyond its LAN.
+    /// Call this at the deadline, if the node still reaches no public peer.
     /// - Parameter targets: the public peers.
     mutating func advance(among targets: [Target], _ now: Instant) -> [Effect] {
         switch state {

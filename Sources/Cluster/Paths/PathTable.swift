@@ -711,8 +711,12 @@ package struct PathTable: Sendable {
         if peer.isLive, !peer.isResting, searches[node] == nil, !isBest(peer) || peer.lacksDetour {
             search(for: node, now)
         }
+        if isReachedPublicPeer(peer) {
+            carryOut(renewal.noteContact(), now)
+        } else if surroundings.isBehindNAT, !carriesPackets(peer) {
+            renewal.noteDoubt(now)
+        }
         guard path.endpoint != nil else { return loseRelay(node, now) }
-        if !isOnLAN(path, to: peer) { carryOut(renewal.noteContact(), now) }
         // Restarts the searches that lack a relay, because this peer may be one.
         guard relays.add(node), previous.isLost || relays.reached.count <= Self.relaysPerRound else { return }
         for (other, waiting) in searches where waiting.round == 0 && peers[other]?.needsRelay == true {
@@ -1045,8 +1049,13 @@ package struct PathTable: Sendable {
         relays.reached.contains { node in peers[node].map { !isOnLAN($0.path, to: $0) } == true }
     }
 
+    private func isReachedPublicPeer(_ peer: PathTableRow) -> Bool {
+        !peer.published.isBehindNAT && carriesPackets(peer) && !isOnLAN(peer.path, to: peer)
+    }
+
     private mutating func renewFlows(_ now: Instant) {
-        guard !reachesBeyondLAN else { return carryOut(renewal.noteContact(), now) }
+        // A path to another site is not enough, because that site may be unable to relay.
+        if peers.all.values.contains(where: isReachedPublicPeer) { return carryOut(renewal.noteContact(), now) }
         let publicPeers = peers.all.filter { !$0.value.published.isBehindNAT }.keys.sorted()
         let targets = publicPeers.compactMap { node in
             directEndpoint(of: node).map { FlowRenewal.Target(node: node, endpoint: $0) }

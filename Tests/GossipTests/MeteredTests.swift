@@ -204,6 +204,38 @@ import Testing
         #expect(cluster.isConverged)
     }
 
+    @Test(arguments: [1, 2, 3] as [UInt64])
+    func `a machine that lost power before it had stored its peers returns with its uplink`(seed: UInt64) throws {
+        var cluster = try chain(seed: seed)
+        let router = try #require(cluster.nodes[shop].router)
+        cluster.routers[router].hasUplink = false
+        cluster.kill(shop, power: true)
+        var disk = cluster.nodes[shop].disk
+        (disk.peers, disk.paths) = ([], [:])
+        cluster.setDisk(shop, disk)
+        cluster.start(shop, seeds: [0])
+        cluster.run(for: .seconds(600))
+        cluster.routers[router].hasUplink = true
+        cluster.run(for: .seconds(20))
+        #expect(sees(shop, from: 0, in: cluster))
+        #expect(cluster.nodes[shop].gossip?.contact != nil)
+    }
+
+    @Test(arguments: [600, 900, 1_200, 1_500], [false, true])
+    func `a machine follows its seed's name to a new address within ten minutes`(after: Int, boots: Bool) throws {
+        var cluster = try chain()
+        for index in [0, 1] { cluster.kill(index, power: true) }
+        if boots {
+            cluster.kill(shop, power: true)
+            cluster.start(shop, seeds: [0])
+        }
+        cluster.run(for: .seconds(after))
+        cluster.move(0, to: Endpoint(address: .v4(IPv4Address(bits: 0xC613_0001)), port: 8473))
+        cluster.start(0, seeds: [])
+        cluster.run(for: .seconds(610))
+        #expect(sees(shop, from: 0, in: cluster))
+    }
+
     @Test func `the contact finds a router's new address within twenty seconds`() throws {
         var cluster = try chain()
         for _ in 0..<3 {

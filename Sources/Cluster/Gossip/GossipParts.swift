@@ -185,7 +185,7 @@ struct GossipParts: ~Copyable, Sendable {
     private mutating func advance(_ now: Instant) {
         if let deadline = access?.nextDeadline, deadline <= now { feedAccess(.tick, now) }
         carryOut(joiner.checkTimeout(now), now)
-        carryOut(joiner.advance(isSyncing: sync.isActive, now, using: &random), now)
+        carryOut(joiner.advance(isSyncing: sync.isActive, hasContact: contact != nil, now, using: &random), now)
         guard ledger != nil else { return }
         if let deadline = ledger?.nextDeadline, deadline <= now { feedLedger(.tick, now) }
         if let deadline = detector.nextDeadline, deadline <= now { feedDetector(.tick, now) }
@@ -544,7 +544,7 @@ struct GossipParts: ~Copyable, Sendable {
             case .cutOff:
                 feedDetector(.cutOff, now)
                 if let contact { feedPaths(.contacted(contact), now) }
-            case .askSeeds: if configuration.hasSeeds, !joiner.isSearching { effects.append(.resolveSeeds) }
+            case .askSeeds: if configuration.hasSeeds { effects.append(.resolveSeeds) }
             }
         }
     }

@@ -64,8 +64,6 @@ struct Joiner: Sendable {
     private var startedAt = Instant.zero
     private let hasSeeds: Bool
     private let founding: Founding
-    /// Whether the last instance was metered and had a contact. Then `CheckIns` looks for the cluster, too.
-    private let isSparing: Bool
     private let tokenSeeds: [Endpoint]
     /// Whether a member of the token's cluster has answered.
     private var hasUsedToken = false
@@ -103,7 +101,6 @@ struct Joiner: Sendable {
         timeout = configuration.joinTimeout
         verifyRecord = configuration.verifyRecord
         hasSeeds = configuration.hasSeeds
-        isSparing = configuration.own.contact != nil
         timing = configuration.timing
         differences = configuration.differences
         (founding, tokenSeeds) = (configuration.founding, configuration.tokenSeeds)
@@ -163,10 +160,13 @@ struct Joiner: Sendable {
     }
 
     /// - Parameter isSyncing: this node is reading a peer's table, so seeds that have answered get no further request.
-    mutating func advance(isSyncing: Bool, _ now: Instant, using random: inout SplitMix64) -> [Effect] {
+    /// - Parameter hasContact: this node is metered, and `CheckIns` looks for the cluster, too.
+    mutating func advance(
+        isSyncing: Bool, hasContact: Bool, _ now: Instant, using random: inout SplitMix64
+    ) -> [Effect] {
         guard var search, let next = search.nextAttempt, next <= now else { return [] }
         search.attempts += 1
-        let backoff = Backoff(first: timing.joinRetry, doublings: isSparing ? 13 : mustWait ? 6 : 7)
+        let backoff = Backoff(first: timing.joinRetry, doublings: hasContact ? 14 : mustWait ? 6 : 7)
         let wait = backoff.delay(after: search.attempts - 1)
         search.nextAttempt = now + random.jittered(wait)
         self.search = search

@@ -98,6 +98,25 @@ import Testing
         }
     }
 
+    @Test(
+        arguments: [
+            [], ["FORWARD -s 10.0.0.0/8 -j ACCEPT"], ["FORWARD -p tcp -j RETURN"], ["FORWARD -i cni0 -g mine"],
+            ["FORWARD -j mine", "mine -p tcp -j ACCEPT"],
+        ], [[], ["FORWARD --dport 9 -j REJECT"]])
+    func `ufw route stops a packet that a runtime accepts, unless the owner lets it skip ufw`(
+        exception: [String], unrelated: [String]
+    ) throws {
+        let podman = ["FORWARD -j NETAVARK_FORWARD", "NETAVARK_FORWARD -s 10.244.7.0/24 -j ACCEPT"]
+        let ufw = [
+            "FORWARD -j ufw-before-forward", "ufw-before-forward -j ufw-user-forward",
+            "ufw-user-forward -p tcp -j DROP",
+        ]
+        let call = Packet(input: "cni0", output: "flannel.1", source: "10.244.7.2", destination: "10.244.9.2")
+        for runtime in [podman, Self.docker(on: "cni0")] {
+            #expect(try model(runtime + exception + ufw + unrelated).accepts(call) == !exception.isEmpty)
+        }
+    }
+
     @Test(arguments: [[], ["FORWARD -s 192.0.2.9/32 -j REJECT"], ["FORWARD -i eth9 -g mine"]])
     func `an ACCEPT for the overlay between Docker's chains opens no internal network`(above: [String]) throws {
         let model = try model(

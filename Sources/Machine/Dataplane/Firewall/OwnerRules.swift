@@ -34,6 +34,7 @@ struct OwnerRules {
         case all
         case betweenMembers
         case allButPolicy
+        case ofUFWRoute
     }
 
     /// A copied rule, without the name of its chain.
@@ -49,10 +50,14 @@ struct OwnerRules {
     /// Whether a rule names something of Felt's, and so wins between members.
     private let namesFelt: (IPTables.Rule) -> Bool
     private var authors: RuleAuthors
-    /// The winning chains that are called after a runtime's first rule, and also judge the packets that it accepts.
-    private var winnersBehindRuntimes: [Substring] = []
+    /// The position of the first rule that a runtime has generated.
+    private var runtimesStart = 0
+    /// Whether a winning chain is called behind that rule. It also judges the packets that the runtime accepts.
+    private var hasWinnerBehindRuntimes = false
     /// Whether another refusal of the owner's stands there. If not, no copy needs the runtimes' rules.
     private var hasRefusalBehindRuntimes = false
+    /// What stands for ACCEPT in the copies of the runtimes' rules, once it is needed.
+    private var runtimesAcceptance: String?
     private var copiedChains: [Selection: [Substring: Copy?]] = [:]
 
     /// The comment of a copy's first rule. The name of the original follows.
@@ -68,16 +73,14 @@ struct OwnerRules {
         self.namesFelt = namesFelt
         dropsByDefault = tables.chains[table]?[base] == "DROP"
         authors = RuleAuthors(of: table, tables)
-        var isBehindRuntimes = false
-        for rule in rules {
+        runtimesStart = rules.firstIndex { authors.summary(of: $0).isGenerated } ?? rules.count
+        for rule in rules.dropFirst(runtimesStart) {
             let summary = authors.summary(of: rule)
-            if summary.isGenerated { isBehindRuntimes = true }
-            guard isBehindRuntimes else { continue }
             if rule.target == "DOCKER-USER", summary.hasOwnersRefusal {
                 // Another runtime has put its rules above Docker's, so the packets that it accepts never get there.
                 hasRefusalBehindRuntimes = true
-            } else if let target = rule.target, rule.callsWinningChain {
-                winnersBehindRuntimes.append(target)
+            } else if rule.callsWinningChain {
+                hasWinnerBehindRuntimes = true
             } else if summary.hasOwnersRefusal, summary.hasWrittenRule {
                 hasRefusalBehindRuntimes = true
             }
@@ -160,8 +163,8 @@ struct OwnerRules {
     /// On the way out, a packet that a runtime accepts passes no chain behind that runtime's rules, as without Felt.
     private var forWayOut: OwnerRules {
         var outward = self
-        outward.hasRefusalBehindRuntimes = hasRefusalBehindRuntimes || !winnersBehindRuntimes.isEmpty
-        outward.winnersBehindRuntimes = []
+        outward.hasRefusalBehindRuntimes = hasRefusalBehindRuntimes || hasWinnerBehindRuntimes
+        outward.hasWinnerBehindRuntimes = false
         outward.copiedChains = [:]
         return outward
     }
@@ -212,7 +215,7 @@ struct OwnerRules {
         func decides(_ rule: IPTables.Rule) -> Bool {
             let isolates = packets.isolated.contains(rule.conditions.joined(separator: " "))
             // A runtime that accepts a packet would keep it from the winning chains behind.
-            let skipsWinners = !winnersBehindRuntimes.isEmpty && rule.target == "ACCEPT"
+            let skipsWinners = hasWinnerBehindRuntimes && rule.target == "ACCEPT"
             return authors.isGenerated(rule) && !isolates && (rule.refuses || skipsWinners)
         }
         return packets.ways.contains { way in
@@ -290,16 +293,17 @@ struct OwnerRules {
             case .all: true
             case .betweenMembers: namesFelt(rule)
             case .allButPolicy: !rule.isUnconditional || rule.refuses && !rule.actsAsPolicy
+            case .ofUFWRoute: false
             }
         let selection = wins ? .all : selection
         let words = rule.words.dropFirst()
         guard let callee = authors.callee(of: rule) else {
-            if authors.isGenerated(rule) { return copy(generated: rule, &wanted) }
+            if authors.isGenerated(rule) { return selection == .ofUFWRoute ? nil : copy(generated: rule, &wanted) }
             if rule.refuses && selection != .all || words.isEmpty { return nil }
             return Copy(text: words.joined(separator: " "), mayRefuse: rule.refuses)
         }
         // The copy calls such a chain itself.
-        if rule.callsWinningChain {
+        if rule.callsWinningChain, selection != .ofUFWRoute || callee != "DOCKER-USER" {
             return Copy(text: words.joined(separator: " "), mayRefuse: true)
         }
         guard let chain = copy(chain: callee, selection, &wanted) else {
@@ -310,15 +314,14 @@ struct OwnerRules {
         return Copy(text: words.dropLast().joined(separator: " ") + " " + chain.text, mayRefuse: chain.mayRefuse)
     }
 
-    /// A packet that a runtime accepts still has to pass the winning chains behind that runtime's rules.
+    /// A packet that a runtime accepts still has to pass `ufw route`, unless the owner's rules let it skip that.
     private mutating func copy(generated rule: IPTables.Rule, _ wanted: inout IPTables.Wanted) -> Copy? {
         guard hasRefusalBehindRuntimes, authors.mayShadowOwnersRules(rule) else { return nil }
         var words = rule.words.dropFirst().map(String.init)
-        guard rule.target == "ACCEPT", !winnersBehindRuntimes.isEmpty else {
-            return Copy(text: words.joined(separator: " "), mayRefuse: false)
+        if rule.target == "ACCEPT", hasWinnerBehindRuntimes {
+            let target = runtimesAcceptance ?? acceptance(from: runtimesStart, .ofUFWRoute, &wanted)
+            (words[words.count - 1], runtimesAcceptance) = (target, target)
         }
-        let calls = (winnersBehindRuntimes + ["ACCEPT"]).map { [mark = wanted.mark] in "\(mark) -j \($0)" }
-        words[words.count - 1] = wanted.chain(calls, of: table)
         return Copy(text: words.joined(separator: " "), mayRefuse: false)
     }
 

@@ -306,6 +306,11 @@ class Lab:
     def step_renumber(self, site: str) -> None:
         router = self.edges[site]
         assert isinstance(router, Router)
+        # A machine forwards the VXLAN packets that a neighbour still sends to its former address (reference/limits.md).
+        former = f"{router.lan}.0/24"
+        router.nft(f"""table ip renumbered {{ chain c {{
+            type filter hook forward priority 0; oifname eth0 ip saddr {former} ip daddr {former} udp dport 8472 drop
+        }}; }}""")
         router.lan = f"192.168.{int(router.lan.split('.')[2]) + 1}"
         router.ip("addr flush dev lan", f"addr add {router.lan}.1/24 dev lan")
         for host in [self.strangers[site], *self.computers.values()]:

@@ -93,6 +93,7 @@ extension Integration {
             try await waitUnreachable(node)
             try await lab.administrator.cure("gossip-blocked", of: "n2", isAlone: true)
             try peer.stop(SIGKILL)
+            try await waitUnreachable(node)
             try await lab.administrator.cure("peer-daemon-down", of: "n2")
             try peer.namespace.ip("link set eth0 down")
             try await waitUnreachable(node)

@@ -140,6 +140,36 @@ extension OperatedCluster {
         #expect(cluster.subnet(2) == awaited)
     }
 
+    @Test func `a replacement names each machine that follows into a subnet that is left`() throws {
+        let subnets = try (0...3).map { try #require(cluster.subnet($0)) }
+        for (name, awaited) in [("shop1", subnets[2]), ("hq", subnets[1])] {
+            let wish = LeaseRequest(node: name, subnet: "\(awaited)", force: true)
+            try cluster.run { try LeaseOperations(view: $0).reserve(wish) }
+            cluster.wait()
+        }
+        cluster.switchOff(3)
+        let effects = try #require(try cluster.approve(2) { $0.replace = "shop3" }.effects)
+        cluster.wait(40)
+        for (index, name) in ["hq", "shop1", "shop2"].enumerated() {
+            let (left, taken) = (subnets[index], subnets[index + 1])
+            #expect(cluster.subnet(index) == taken)
+            #expect(effects.contains("\(cluster.label(index, name)) moves from \(left) to \(taken)"))
+        }
+    }
+
+    @Test func `two machines that wait for each other's subnets stay`() throws {
+        let subnets = try (0...2).map { try #require(cluster.subnet($0)) }
+        for (name, awaited) in [("shop1", subnets[2]), ("shop2", subnets[1])] {
+            let wish = LeaseRequest(node: name, subnet: "\(awaited)", force: true)
+            try cluster.run { try LeaseOperations(view: $0).reserve(wish) }
+            cluster.wait()
+        }
+        let effects = try #require(try cluster.remove("shop3").effects)
+        cluster.wait(40)
+        #expect((0...2).map(cluster.subnet) == subnets)
+        #expect(!effects.contains { $0.contains("moves") })
+    }
+
     @Test func `closing one port of a rule names only that port`() throws {
         #expect(
             try cluster.allow("shops hq tcp/22", remove: true).effects == [

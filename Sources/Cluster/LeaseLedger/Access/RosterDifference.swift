@@ -72,27 +72,45 @@ package struct RosterDifference: Sendable {
     package var grantsAccess: Bool { !arrivals.isEmpty || !traffic.gains.isEmpty }
 
     package var moves: [Move] {
-        new.machines.sorted { $0.key < $1.key }.compactMap { node, machine in
-            let previous = old.machines[node]
-            let listed = previous?.subnet ?? (old.hasRemoved(node) ? old.removal(of: node)?.machine.subnet : nil)
-            guard let held = table.standingClaim(of: node)?.claim.subnet ?? listed else { return nil }
-            if !machine.isMoving, let awaited = table[node]?.record.pin, awaited != held, frees(awaited) {
-                return Move(node: node, from: held, to: awaited)
+        var moves: [NodeID: Move] = [:]
+        // A machine that is pinned to a subnet moves there as soon as its holder has left, and so frees its own.
+        var waitingFor: [NodeID: [Move]] = [:]
+        for (node, machine) in new.machines {
+            guard let held = heldSubnet(of: node) else { continue }
+            moves[node] = move(of: node, from: held, listedAs: machine)
+            if !machine.isMoving, let pin = table[node]?.record.pin, pin != held,
+                let holder = table.owner(of: pin)?.nodeID ?? table.reservation(of: pin)
+            {
+                waitingFor[holder, default: []].append(Move(node: node, from: held, to: pin))
             }
-            guard held != machine.subnet else { return nil }
-            if machine.isMoving {
-                let wasOnItsWay = previous?.isMoving == true && previous?.subnet == machine.subnet
-                return wasOnItsWay ? nil : Move(node: node, from: held, to: machine.subnet)
-            }
-            let returnsTooLate = before[node] == nil && new.machines.values.contains { $0.subnet == held }
-            return returnsTooLate ? Move(node: node, from: held, to: nil) : nil
         }
+        var leaving = waitingFor.keys.filter { after[$0] == nil || moves[$0] != nil }
+        while let holder = leaving.popLast() {
+            for move in waitingFor.removeValue(forKey: holder) ?? [] {
+                let isTaken = new.machines.contains { $1.subnet == move.to && moves[$0]?.from != move.to }
+                guard !isTaken else { continue }
+                moves[move.node] = move
+                leaving.append(move.node)
+            }
+        }
+        return moves.values.sorted { $0.node < $1.node }
     }
 
-    /// A machine that is pinned to a subnet moves there as soon as it is free.
-    private func frees(_ subnet: IPv4Block) -> Bool {
-        guard let holder = table.owner(of: subnet)?.nodeID ?? table.reservation(of: subnet) else { return false }
-        return after[holder] == nil && !new.machines.values.contains { $0.subnet == subnet }
+    private func heldSubnet(of node: NodeID) -> IPv4Block? {
+        let listed = old.machines[node]?.subnet ?? (old.hasRemoved(node) ? old.removal(of: node)?.machine.subnet : nil)
+        return table.standingClaim(of: node)?.claim.subnet ?? listed
+    }
+
+    /// The move that the new roster itself asks of a machine.
+    private func move(of node: NodeID, from held: IPv4Block, listedAs machine: Roster.Machine) -> Move? {
+        guard held != machine.subnet else { return nil }
+        if machine.isMoving {
+            let previous = old.machines[node]
+            let wasOnItsWay = previous?.isMoving == true && previous?.subnet == machine.subnet
+            return wasOnItsWay ? nil : Move(node: node, from: held, to: machine.subnet)
+        }
+        let returnsTooLate = before[node] == nil && new.machines.values.contains { $0.subnet == held }
+        return returnsTooLate ? Move(node: node, from: held, to: nil) : nil
     }
 
     /// - Parameter losses: what the running containers lose, for machines that are cut off or move.

@@ -275,9 +275,11 @@ private final class OperatorYear {
             let id = cluster.id(index).short
             // The name of a machine that was no member is the one that it had when it last was.
             let listed = cluster.simulation.roster(of: admin)?.machines[cluster.id(index)]?.names ?? []
-            return text.split(separator: ", ").contains {
-                $0.contains(id) || (listed + [name(index)]).contains(String($0))
-            }
+            let (names, shown) = (listed + [name(index)], text.replacing(#/ and \d+ more$/#, with: ""))
+            let entries = shown.split(separator: ", ").map(String.init)
+            // A long list omits the names that sort last.
+            let isOmitted = shown != text && names.contains { name in entries.allSatisfy { $0 < "\(name) (\(id))" } }
+            return isOmitted || entries.contains { $0.contains(id) || names.contains($0) }
         }
         return effects.contains { line in
             guard let match = line.wholeMatch(of: /(.*) (gain|lose)s? (.*) to (.*)/), match.2 == verb else {

@@ -57,7 +57,7 @@ extension Integration {
             try shop.namespace.ip("link delete br-lan", "addr add \(ShopLAN.machine)/24 dev lan0")
             try await pod.namespace.expectAnswer(lan.answer, from: address)
             try await expect(nil, on: shop)
-            #expect(try !readText("\(shop.stateFolder)/guests-seen").contains(mac))
+            try await waitUntil("it is stored", readText("\(shop.stateFolder)/guests-seen")) { !$0.contains(mac) }
         }
 
         @Test func `a device's name omits the machine that has lost it`() async throws {

@@ -61,6 +61,26 @@ import Testing
         #expect(effects.contains(.pingFromSparePort(office.nodeID, to: office.endpoint)) != publicPeerAnswers)
     }
 
+    @Test(arguments: [true, false])
+    func `a peer behind NAT is pinged if a seed leads to it, even one that resolves late`(isSeed: Bool) throws {
+        var (own, office) = (NodeRecord.ofTest(0), NodeRecord.ofTest(1))
+        (own.isBehindNAT, office.isBehindNAT) = (true, true)
+        let forward = Endpoint(address: try AnyIPAddress(parsing: "198.18.2.2"), port: 8473)
+        let elsewhere = Endpoint(address: try AnyIPAddress(parsing: "198.18.3.2"), port: 8473)
+        var paths = PathTable(
+            identity: try GossipConfiguration(ofTest: own, hasSeeds: false).identity, verify: { _, _, _ in true },
+            seed: 1)
+        _ = paths.handle(.own(own, overlay: try IPv4Block(parsing: "10.244.0.0/16")), at: .zero)
+        _ = paths.handle(.record(office, stored: forward), at: .zero)
+        func pings(during seconds: Range<Int>) -> Bool {
+            let effects = seconds.flatMap { paths.handle(.tick, at: .zero + .seconds($0)) }
+            return effects.contains(.pingFromSparePort(office.nodeID, to: forward))
+        }
+        #expect(!pings(during: 0..<60))
+        _ = paths.handle(.seeds([isSeed ? forward : elsewhere]), at: .zero + .seconds(60))
+        #expect(pings(during: 60..<80) == isSeed)
+    }
+
     @Test func `an answer at the usual port prevents the silence`() {
         var renewal = FlowRenewal()
         renewal.noteDoubt(.zero)

@@ -151,6 +151,7 @@ struct GossipParts: ~Copyable, Sendable {
         case .beacon(let beacon, let source): if isRunning { feedPaths(.beacon(beacon, from: source), now) }
         case .answeredAtSparePort(let node, let source): feedPaths(.answeredAtSparePort(node, from: source), now)
         case .seeds(let endpoints):
+            feedPaths(.seeds(endpoints), now)
             carryOut(joiner.resolved(endpoints, detector, hasStarted: isRunning, now, using: &random), now)
         case .ledger(let input): feedLedger(input, now)
         case .carry(let messages, let endpoint):

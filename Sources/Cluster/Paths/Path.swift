@@ -111,6 +111,8 @@ struct Surroundings: Sendable {
     var contact: NodeID?
     /// The cluster's network. No path may lead through the overlay itself.
     var overlay: IPv4Block?
+    /// Where the operator has said that the cluster can be called.
+    var seeds: Set<Endpoint> = []
     /// The translated endpoints at which peers see this node, the latest first.
     private(set) var observed: [Endpoint] = []
     /// The last address to which this node's public name led before its present one. It may lead here for a while yet, so

@@ -28,6 +28,7 @@ package struct PathTable: Sendable {
         /// This node's record has changed.
         case own(NodeRecord, overlay: IPv4Block)
         case addresses([LocalAddress])
+        case seeds([Endpoint])
         case liveness(NodeID, isLive: Bool)
         /// The failure detector has sent a ping on the peer's path.
         case pinged(NodeID, sequence: UInt32)
@@ -145,6 +146,9 @@ package struct PathTable: Sendable {
             }
             surroundings.addresses = addresses
             reviewMetering(now)
+        case .seeds(let endpoints):
+            surroundings.seeds = Set(endpoints)
+            if surroundings.isBehindNAT { renewal.noteDoubt(now) }
         case .liveness(let node, let isLive): setLiveness(of: node, isLive: isLive, now)
         case .pinged(let node, let sequence): pinged(node, sequence, now)
         case .contacted(let node): contact(node, now)
@@ -1049,14 +1053,19 @@ package struct PathTable: Sendable {
         relays.reached.contains { node in peers[node].map { !isOnLAN($0.path, to: $0) } == true }
     }
 
+    /// Whether a new flow reaches the peer. Behind a port forward, only its place among the seeds may show that.
+    private func isPublic(_ peer: PathTableRow) -> Bool {
+        !peer.published.isBehindNAT || peer.lastDirect.map(surroundings.seeds.contains) == true
+    }
+
     private func isReachedPublicPeer(_ peer: PathTableRow) -> Bool {
-        !peer.published.isBehindNAT && carriesPackets(peer) && !isOnLAN(peer.path, to: peer)
+        isPublic(peer) && carriesPackets(peer) && !isOnLAN(peer.path, to: peer)
     }
 
     private mutating func renewFlows(_ now: Instant) {
         // A path to another site is not enough, because that site may be unable to relay.
         if peers.all.values.contains(where: isReachedPublicPeer) { return carryOut(renewal.noteContact(), now) }
-        let publicPeers = peers.all.filter { !$0.value.published.isBehindNAT }.keys.sorted()
+        let publicPeers = peers.all.filter { isPublic($0.value) }.keys.sorted()
         let targets = publicPeers.compactMap { node in
             directEndpoint(of: node).map { FlowRenewal.Target(node: node, endpoint: $0) }
         }

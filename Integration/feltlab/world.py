@@ -104,7 +104,9 @@ class Router(Host):
     def __init__(self, world: "World", kind: str, lan: str = "192.168.1", behind: "Router | None" = None) -> None:
         super().__init__(world, behind, 2)
         self.lan = lan
-        self.ip("link add lan up type bridge", f"addr add {lan}.1/24 dev lan")
+        # Without an address of its own, a bridge takes the lowest of its ports', so a new host could change it.
+        mac = "02:00:" + next(NUMBERS).to_bytes(4, "big").hex(":")
+        self.ip(f"link add lan address {mac} up type bridge", f"addr add {lan}.1/24 dev lan")
         self.nft(f"""table ip nat {{
             chain inward {{
                 type nat hook prerouting priority dstnat

@@ -22,7 +22,7 @@ COMMANDS = [
 ]
 MANAGED_COMMANDS = [
     "status", "access", "invite --dry-run", "allow n3 n4 udp/53 --dry-run", "node groups n4 spares --dry-run",
-    "node remove n4 --dry-run --force", "trace n4",
+    "node remove n4 --dry-run --force", "trace n4", "access export", "invite --needs-approval --dry-run",
 ]
 # Those of `client` that have more to say need a kernel with WireGuard.
 GUEST_COMMANDS = [
@@ -125,6 +125,14 @@ def managed_answers(lab):
     if (3, "feltd") in lab.running:
         for command in MANAGED_COMMANDS:
             yield from keys(f"json managed leasectl {command} $", lab.json(3, *command.split()))
+        applied = lab.leasectl(3, "access", "apply", "-", "--dry-run", "-o", "json", text="allow n3 db.n4 tcp/80\n")
+        yield from keys("json managed leasectl access apply --dry-run $", json.loads(applied))
+
+
+def up_answers(lab):
+    folders = [f"FELTD_RUN_DIR={lab.socket(1).parent}", f"FELTD_STATE_DIR={lab.state(1)}"]
+    answer = run(*lab.on(1, "env", *folders, lab.programs / "feltd", "up", "--dry-run", "-o", "json"))
+    return keys("json feltd up $", json.loads(answer))
 
 
 def guest_answers(lab):
@@ -217,7 +225,7 @@ def observe(lab, has_web, has_access, has_guests):
         wait_until("n1 has the name", lambda: "db" in lab.leasectl(1, "names"))
         start_managed_cluster(lab)
     if has_guests:
-        lines.update(guest_answers(lab))
+        lines.update(guest_answers(lab), up_answers(lab))
     # So that doctor has a finding.
     run(*lab.on(1, "sysctl", "-qw", "net.ipv4.ip_forward=0"))
     return lines.union(answers(lab), managed_answers(lab))

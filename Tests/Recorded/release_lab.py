@@ -12,7 +12,7 @@ from feltlab.namespaces import enter
 
 MACHINE = """
     [ ! -e /etc/machine-id ] || mount --bind /dev/null /etc/machine-id
-    for firmware in /sys/class/dmi /sys/firmware; do [ ! -d $firmware ] || mount -t tmpfs none $firmware; done
+    for folder in /sys/class/dmi /sys/firmware /run/systemd; do [ ! -d $folder ] || mount -t tmpfs none $folder; done
 """
 
 

@@ -1,4 +1,4 @@
-"""What a release stored in a managed cluster: the state of its admin and of a member, a backup, an open invitation and
+"""What a release stored in a managed cluster: the state of its admin and of a member, a backup, open invitations and
 the recovery code."""
 
 import json
@@ -34,6 +34,9 @@ def record(lab, folder):
     for command in ["node groups n1 hq", "node groups n2 shops", "allow shops hq icmp,tcp/5432",
                     "allow all all --remove", "node remove n3 --force"]:
         lab.leasectl(1, *command.split(), "--wait")
+    rules = lab.leasectl(1, "access", "export") + "allow shops db.n1 tcp/6379\n"
+    lab.leasectl(1, "access", "apply", "-", "--wait", text=rules)
+    lab.leasectl(1, "invite", "--needs-approval", "--wait")
     token = lab.json(1, "invite", "--group", "shops", "--uses", "2", "--wait")["token"]
     known = {name: knowledge(lab, node) for node, name in MACHINES.items()}
     folder.mkdir(parents=True, exist_ok=True)

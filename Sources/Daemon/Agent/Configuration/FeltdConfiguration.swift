@@ -187,7 +187,7 @@ extension FeltdConfiguration {
             throw ConfigurationError(input(of: error, chosen), error.description)
         }
         // A joining node without --network uses the cluster's, which is not known yet.
-        if request.network != nil || joins.isEmpty {
+        if request.network != nil || chosen[.join] == nil {
             try checkPinnedSubnet(in: settings, named: chosen[.subnet]?.input)
         }
         if isObserver, pinnedSubnet != nil {

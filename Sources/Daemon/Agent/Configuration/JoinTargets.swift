@@ -12,7 +12,9 @@ extension ConfigurationReader {
         for entry in try entries(of: try values.map(withoutSurroundingText)) {
             let target: FeltdConfiguration.JoinTarget
             if entry == "-" || entry.hasPrefix("file:") {
-                target = .token(try token(inFile: String(entry.trimmingPrefix("file:")), stateDirectory))
+                let path = String(entry.trimmingPrefix("file:"))
+                guard let token = try token(inFile: path, stateDirectory) else { continue }
+                target = .token(token)
             } else if JoinToken.isToken(entry) {
                 target = .token(try token(in: entry))
             } else {
@@ -53,7 +55,16 @@ extension ConfigurationReader {
     }
 
     /// A file or standard input keeps the token out of the process's arguments, which every user can read.
-    private func token(inFile path: String, _ stateDirectory: String) throws(ConfigurationError) -> JoinToken {
+    /// - Returns: nil if a member's file is lost or damaged, as after a power cut. A member needs no token.
+    private func token(inFile path: String, _ stateDirectory: String) throws(ConfigurationError) -> JoinToken? {
+        func damaged(_ problem: String) throws(ConfigurationError) -> JoinToken? {
+            let hasJoined = Files.exists(stateDirectory + "/cluster")
+            guard hasJoined, !InputFile.isStream(path), (try? KeyRingFile.read(in: stateDirectory)) != nil else {
+                throw fail(problem)
+            }
+            object(problem)
+            return nil
+        }
         guard !JoinToken.isToken(path) else { throw fail("file: takes the path of a file that holds the token") }
         let name = path == "-" ? "standard input" : shownPath(path)
         let advice = "it should hold what `leasectl token` prints on a member (or on the admin), in at most 64 KiB"
@@ -63,9 +74,9 @@ extension ConfigurationReader {
         } catch {
             let problem = SecretFileError(path: name, error.problem)
             if case .exposed = error.problem { throw fail("\(problem)") }
-            throw fail("\(problem); \(advice)")
+            return try damaged("\(problem); \(advice)")
         }
-        guard !text.trimmed.isEmpty else { throw fail("\(name) is empty; \(advice)") }
+        guard !text.trimmed.isEmpty else { return try damaged("\(name) is empty; \(advice)") }
         let found = Result { () throws(JoinTokenError) in try JoinToken(foundIn: text) }
         // Earlier releases took the first token, even from a comment. A node that joined with it stays in its cluster.
         if let first = JoinToken.all(in: text).first, first.clusterID != (try? found.get())?.clusterID,
@@ -74,6 +85,6 @@ extension ConfigurationReader {
             object("in \(name), the token of this node's cluster is behind # or is not the only one; keep it alone")
             return first
         }
-        do { return try found.get() } catch { throw fail("\(name): \(error)") }
+        do { return try found.get() } catch { return try damaged("\(name): \(error)") }
     }
 }

@@ -20,7 +20,7 @@ test-deb: programs deb-deps rpm-deps
 	    apt-get install -y -qq --no-install-recommends debootstrap systemd-container procps
 	Packaging/scripts/test-deb.sh $(RELEASE)
 	Packaging/scripts/deb.sh $(RELEASE) $(DEB_OUTPUT)
-	for part in up service boot names many rpm; do \
+	for part in up changes service boot names many rpm; do \
 	    Packaging/scripts/test-$$part.sh $(DEB_OUTPUT)/felt_"$$($(RELEASE)/leasectl --version)"_*.deb || exit; \
 	done
 

@@ -1,4 +1,5 @@
 internal import ControlAPI
+internal import Glibc
 import TestSupport
 import Testing
 
@@ -9,7 +10,7 @@ extension Integration {
         private func paste(_ command: String, on machine: Machine, startsFeltd: Bool = true) throws -> Command {
             let tools = "\(machine.node.folder)/tools"
             let confinement = try SystemdUnit("feltd.service").confinement.joined(separator: " ")
-            let feltd = startsFeltd ? "\(confinement) feltd --config /etc/felt/feltd.json" : "true"
+            let feltd = startsFeltd ? "env FELTD_CONFIG=/etc/felt/feltd.json \(confinement) feltd" : "true"
             let systemctl = """
                 #!/bin/sh
                 case "$*" in
@@ -52,6 +53,115 @@ extension Integration {
             }
             #expect(try lab.nodes[0].leasectl.members().map(\.node) == ["till"])
             #expect(try !machine.mustRun(["cat", "/etc/felt/feltd.json"]).output.contains("metered"))
+        }
+
+        /// A cluster of one, and a second machine that has joined it with `feltd up`.
+        private func member(_ flags: String = "") async throws -> (Lab, Machine) {
+            let lab = try await Lab.cluster(nodes: 1)
+            let machine = try await Machine(lab.addNode())
+            let token = try lab.nodes[0].leasectl.must("token").lines[0]
+            let up = try paste("echo \(token) | feltd up --join - --name shop \(flags)", on: machine)
+            try #require(up.succeeded, "\(up)")
+            return (lab, machine)
+        }
+
+        private func stored(on machine: Machine) throws -> String {
+            try machine.mustRun(["sh", "-c", "cat /etc/felt/*"]).output
+        }
+
+        @Test func `a setting that can be seen to fail is refused, and feltd is left alone`() async throws {
+            let (lab, machine) = try await member()
+            let other = try machine.start(["socat", "-u", "UDP6-RECV:9000", "-"], log: "\(lab.folder)/socat")
+            try await waitUntil("the port is taken", machine.mustRun(["ss", "-lun"]).output) { $0.contains(":9000") }
+            let before = try stored(on: machine)
+            let wrong = [
+                "--iface eth9", "--iface-regex ^wlan", "--backend host-gw", "--vni 7", "--subnet 10.9.0.0/24",
+                "--bind 192.168.50.99", "--bind :9000", "--key-file /etc/felt/none",
+            ]
+            for flags in wrong + ["--iface eth9 --dry-run"] {
+                let up = try paste("feltd up \(flags)", on: machine)
+                #expect(up.status == .exited(1), "\(up)")
+                #expect(up.errors.hasSuffix("; feltd was not restarted\n"), "\(up)")
+            }
+            #expect(try stored(on: machine) == before)
+            #expect(try starts(on: machine) == 1)
+            try other.stop(SIGKILL)
+
+            // An interface may get its address later, and feltd's own port is not taken.
+            try machine.node.namespace.shell("ip link add wlan0 type bridge")
+            for flags in ["--iface wlan0", "--iface-regex ^wlan", "--bind \(machine.node.address)"] {
+                let up = try paste("feltd up --dry-run \(flags)", on: machine)
+                #expect(up.output.contains("would: restart feltd"), "\(up)")
+            }
+        }
+
+        @Test func `an edited file is never restored, and status warns if it is wrong`() async throws {
+            let (lab, machine) = try await member("--allow-from 192.168.50.200 --ip-forward")
+            let (host, pod) = (try lab.addHost(), try machine.node.addPod())
+            try host.run("ip", "route", "add", pod.address, "via", machine.node.address)
+            func hostReachesPod() throws -> Bool {
+                try Command.run(host.inside(["ping", "-c", "1", "-w", "2", pod.address])).succeeded
+            }
+            try await waitUntil("the host is let in", hostReachesPod()) { $0 }
+            func edit(_ members: String) throws {
+                let text = #"{"name": "shop", "join": "file:/etc/felt/token"\#(members)}"#
+                try writeText(text, to: "\(machine.node.folder)/etc/felt/feltd.json")
+            }
+            try edit("")
+            try #require(
+                try paste("systemctl stop feltd.service; systemctl start feltd.service", on: machine).succeeded)
+            try await waitUntil("the host is shut out", hostReachesPod()) { !$0 }
+
+            for wrong in [#", "ifcae": "eth0""#, #", "iface": "eth9""#, #", "vni": 7"#] {
+                try edit(wrong)
+                let up = try paste("feltd up", on: machine)
+                #expect(up.status == .exited(64), "\(up)")
+                #expect(try stored(on: machine).contains(wrong))
+                let status = try machine.run(["leasectl", "status"])
+                #expect(status.succeeded, "\(status)")
+                #expect(status.output.contains("/etc/felt/feltd.json stops feltd at its next start"), "\(status)")
+            }
+            #expect(try starts(on: machine) == 2)
+            #expect(try !hostReachesPod())
+            try edit(#", "iface": "eth0", "mtu": 1400"#)
+            #expect(try !machine.mustRun(["leasectl", "status"]).output.contains("next start"))
+        }
+
+        @Test func `two commands at once both store their setting`() async throws {
+            let (_, machine) = try await member()
+            let both = try paste("feltd up --mtu 1400 & feltd up --ip-masq && wait $!", on: machine)
+            #expect(both.succeeded, "\(both)")
+            let file = try readText(machine.node.subnetFile)
+            #expect(file.contains("FLANNEL_MTU=1400"))
+            #expect(file.contains("FLANNEL_IPMASQ=true"))
+        }
+
+        @Test func `a member needs no token, and a new machine does`() async throws {
+            let (lab, machine) = try await member()
+            let pod = try lab.nodes[0].addPod()
+            for damage in [": >/etc/felt/token", "head -c 90 /dev/zero >/etc/felt/token", "rm /etc/felt/token"] {
+                let up = try paste("\(damage); systemctl stop feltd.service; feltd up", on: machine)
+                #expect(up.succeeded, "\(up)")
+                #expect(up.output.contains(#"Note: "join" in /etc/felt/feltd.json"#), "\(up)")
+                try machine.mustRun(["ping", "-c", "1", "-w", "10", pod.address])
+            }
+            let fresh = try paste("systemctl stop feltd.service; rm /var/lib/felt/*; feltd up", on: machine)
+            #expect(fresh.status == .exited(64), "\(fresh)")
+        }
+
+        @Test func `a running machine that has left joins another cluster`() async throws {
+            let (lab, machine) = try await member()
+            let other = try lab.addNode()
+            other.options = DaemonOptions()
+            try await other.bringUp()
+            let join = "echo \(try other.leasectl.must("token").lines[0]) | feltd up --join -"
+            let early = try paste(join, on: machine)
+            #expect(early.errors.contains("leasectl leave"), "\(early)")
+            let moved = try paste("leasectl leave --wait && \(join) --dry-run && \(join)", on: machine)
+            #expect(moved.succeeded, "\(moved)")
+            #expect(try starts(on: machine) == 2)
+            try machine.mustRun(["ping", "-c", "1", "-w", "10", other.addPod().address])
+            #expect(try lab.nodes[0].leasectl.must("list").lines.allSatisfy { !$0.contains("shop") })
         }
 
         @Test func `a member that pastes an invitation is told how to get its groups`() async throws {

@@ -62,11 +62,9 @@ for interface in eth9 lo; do
     refuses 2 "feltd up --iface $interface"
     on 2 '! grep iface /etc/felt/feltd.json && feltd up >/dev/null'
 done
-on 2 'rm /etc/felt/feltd.json.worked'
-install_on 2 "$package"
-on 2 'echo "{\"ifcae\": 1}" >/etc/felt/feltd.json'
+on 2 'cp /etc/felt/feltd.json /root; echo "{\"ifcae\": 1}" >/etc/felt/feltd.json'
 refuses 2 'feltd up'
-on 2 'grep -q ifcae /etc/felt/feltd.json.refused; grep -q token /etc/felt/feltd.json'
+on 2 'grep -q ifcae /etc/felt/feltd.json; leasectl status | grep -q "next start.*ifcae"; cp /root/feltd.json /etc/felt'
 on 2 'feltd up --mtu 1400 --dry-run | grep -q "would: store --mtu"; ! grep mtu /etc/felt/feltd.json'
 on 2 'feltd up --mtu 1400 >/dev/null; feltd up --unset mtu >/dev/null; ! grep mtu /etc/felt/feltd.json'
 on 2 'hostname till; feltd up | grep -q "now called till"'

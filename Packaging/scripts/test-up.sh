@@ -63,7 +63,7 @@ step "the pod on shop1 reaches the one on shop2"
 on 2 'leasectl list'
 if [ -z "$former" ]; then
     refusal=$(on 2 'feltd up --backend host-gw 2>&1 || true')
-    [[ $refusal == *contradict*"the former settings are in use again" ]] || { echo "$refusal" >&2; exit 1; }
+    [[ $refusal == *contradict*"feltd was not restarted" ]] || { echo "$refusal" >&2; exit 1; }
     until_true on 2 'leasectl status'
     on 2 'echo FELTD_BACKEND=host-gw >>/etc/default/feltd'
     refuses 2 'feltd up'

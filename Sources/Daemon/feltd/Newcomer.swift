@@ -12,7 +12,6 @@ struct Newcomer {
     /// Whether the operator only changes a setting, at a terminal that others may see. Scripts still get the token.
     private let hidesToken: Bool
     private static let startTimeout = Duration.seconds(60)
-    static let keepsTrying = " feltd keeps trying; `leasectl doctor` finds the cause"
     private static let recoveryGreeting = """
         This machine has NOT joined: it was given the recovery line, which is no invitation.
         To replace a lost admin with this machine, run here:
@@ -35,9 +34,6 @@ struct Newcomer {
 
     var status: StatusInfo? { try? connect().call(ControlMethods.status) }
     var isRunning: Bool { (try? connect()) != nil }
-    var access: AccessStatus? { status?.access }
-    /// An edit with which the running feltd would not start again.
-    var fatalSetting: StatusInfo.Note? { status?.settingWarnings?.first(where: \.isFatal) }
 
     var runsThisRelease: Bool { (try? connect().call(ControlMethods.version))?.version == ControlProtocol.release }
 
@@ -49,23 +45,6 @@ struct Newcomer {
         let isListed = info.machines.contains { $0.nodeID == status.nodeID && [.listed, .admin].contains($0.state) }
         if status.peers.alive > 0, isListed || !info.managed { return .inTouch }
         return isListed ? .listed : .outside
-    }
-
-    /// Whether feltd lacks nothing but, perhaps, an answer from its cluster.
-    var canRun: Bool {
-        guard let status else { return false }
-        return status.ready || [.joining, .listening].contains(status.state)
-    }
-
-    /// Whether the machine holds a subnet, or needs only the admin's approval for one.
-    var isWorking: Bool { status.map { $0.ready || $0.access?.approval != nil } ?? false }
-
-    var hearsPeers: Bool { status?.peers.alive ?? 0 > 0 }
-
-    /// Whether the machine holds a subnet in a cluster with others, so that its settings are worth going back to.
-    var isMember: Bool {
-        guard let status, status.ready, status.lease != nil else { return false }
-        return status.peers.alive + status.peers.suspect + status.peers.unreachable + status.peers.left > 0
     }
 
     /// Waits until feltd has looked for its cluster, and ends an earlier `leasectl leave`.
@@ -82,82 +61,107 @@ struct Newcomer {
         _ = try? connect().call(ControlMethods.reserve, LeaseRequest(subnet: "any"))
     }
 
-    /// Why the cluster does not let this machine in. The first answer may come from a member that is behind.
-    func refusal() -> String? {
-        guard !hasRecoveryLine, access?.refusal != nil else { return nil }
-        sleep(2)
-        return access.flatMap { $0.approval == nil ? $0.refusal : nil }
-    }
-
     /// The members refuse such a machine until it has been made the admin, so their refusal is no failure.
     private var hasRecoveryLine: Bool { isJoining && settings.token?.isRecoveryLine == true }
 
-    /// - Parameter failure: why feltd cannot start. Nil if it runs or may still start.
-    /// - Returns: what the operator should know now.
-    func awaitPeers(failure: () -> String? = { nil }) throws(StartFailure) -> String {
-        let deadline = ContinuousClock.now + Self.startTimeout
+    /// Asks feltd until the goal is reached, the cluster refuses the machine, or a minute is over.
+    /// - Parameter end: another reason to stop waiting. Nil if there is none.
+    /// - Returns: the last answer.
+    func wait(end: () -> UpSnapshot? = { nil }, until isReached: (UpSnapshot) -> Bool) -> UpSnapshot {
+        let start = ContinuousClock.now
+        var notRefusedAt = start
+        var hasExplained = false
         while true {
-            let problem: StartFailure
-            switch look(awaitsTests: ContinuousClock.now < deadline - Self.startTimeout * 0.75) {
-            case .success(let greeting): return greeting
-            case .failure(let missing): problem = missing
+            let now = ContinuousClock.now
+            let seen = snapshot(awaitsTests: now - start < Self.startTimeout / 4)
+            if isReached(seen) { return seen }
+            if let last = end() { return last }
+            // The first refusal may come from a member that is behind.
+            if seen.state != .refused { notRefusedAt = .now }
+            if now - notRefusedAt > .seconds(2) || now - start > Self.startTimeout { return seen }
+            if now - start > .seconds(5), !hasExplained {
+                Self.explain("waiting for up to a minute: \(problem(seen))")
+                hasExplained = true
             }
-            if let failure = failure() { throw StartFailure(failure) }
-            guard ContinuousClock.now < deadline else {
-                throw StartFailure("\(problem)\(Self.keepsTrying)")
-            }
+            if let status = seen.status { rejoin(status) }
             usleep(100_000)
         }
     }
 
-    /// What the operator should know, or what is still missing.
-    /// - Parameter awaitsTests: whether a path that is still being tested counts as missing.
-    func look(awaitsTests: Bool = false) -> Result<String, StartFailure> {
-        do throws(ControlClientError) {
-            let client = try connect()
-            let status = try client.call(ControlMethods.status)
-            if hasRecoveryLine, let access = status.access,
-                access.refusal != nil || access.version == nil && !awaitsTests
-            {
-                return .success(Self.recoveryGreeting)
-            }
-            if let approval = status.access?.approval {
-                return .success("This machine waits for approval. To let it in, run on the admin:\n  \(approval)")
-            }
-            rejoin(status)
-            let leases = try client.call(ControlMethods.list)
-            let peers = leases.filter { !$0.isSelf && $0.liveness == .alive }
-            let invitation = Invitation(status) { try? client.call(ControlMethods.token).token }
-            if peers.isEmpty, let problem = invitation.problem(joining: settings.joins, status) {
-                return .failure(StartFailure(problem))
-            }
-            if let missing = missing(status, peers) { return .failure(StartFailure(missing)) }
-            if awaitsTests, let peer = peers.first(where: { $0.path?.cause == .testing }) {
-                return .failure(StartFailure("the path to \(peer.node.shown) is being tested."))
-            }
-            let reach = Reach(peers, members: (try? client.call(ControlMethods.members)) ?? [])
-            if let problem = reach.problem { return .failure(StartFailure(problem)) }
-            var unusedInvitation: String?
-            if isJoining, let id = settings.token?.invitationID {
-                unusedInvitation = Invitation.warning(about: id, status, try client.call(ControlMethods.access))
-            }
-            return .success(greeting(status, reach, invitation, warning: unusedInvitation))
-        } catch {
-            return .failure(StartFailure("\(error)."))
+    /// Tells a person at a terminal what takes so long.
+    static func explain(_ delay: String) {
+        if isatty(STDERR_FILENO) == 1 { _ = Feltd.end(StartFailure(delay), .text) }
+    }
+
+    /// Why the wait has failed, as a sentence.
+    func problem(_ last: UpSnapshot) -> String {
+        guard case .failure(let failure) = last.report else { return silence }
+        let text = failure.description
+        return text.hasSuffix(".") || text.hasSuffix("?") ? text : text + "."
+    }
+
+    /// The problem, and what feltd does about it.
+    func outlook(_ last: UpSnapshot) -> String {
+        switch last.state {
+        case .interrupted, .exited: problem(last)
+        case .refused: "\(problem(last)) feltd keeps asking, and joins once it is approved"
+        default: "\(problem(last)) feltd keeps trying; `leasectl doctor` finds the cause"
         }
     }
 
+    private var silence: String {
+        "no machine of the cluster answers; is UDP port \(settings.bindPort) open between the machines?"
+    }
+
+    /// Asks feltd, and changes nothing.
+    /// - Parameter awaitsTests: whether a path that is still being tested counts as missing.
+    func snapshot(awaitsTests: Bool = false) -> UpSnapshot {
+        do throws(ControlClientError) {
+            let client = try connect()
+            let status = try client.call(ControlMethods.status)
+            let members = try client.call(ControlMethods.members)
+            return UpSnapshot(status, members: members, report: try report(status, members, client, awaitsTests))
+        } catch {
+            return UpSnapshot(.waiting, "\(error)")
+        }
+    }
+
+    /// What the operator should know, or what is still missing.
+    private func report(_ status: StatusInfo, _ members: [MemberInfo], _ client: ControlClient, _ awaitsTests: Bool)
+        throws(ControlClientError) -> Result<String, StartFailure>
+    {
+        if hasRecoveryLine, let access = status.access, access.refusal != nil || access.version == nil && !awaitsTests {
+            return .success(Self.recoveryGreeting)
+        }
+        if let approval = status.access?.approval {
+            return .success("This machine waits for approval. To let it in, run on the admin:\n  \(approval)")
+        }
+        if let refusal = status.access?.refusal { return .failure(StartFailure(refusal)) }
+        let peers = try client.call(ControlMethods.list).filter { !$0.isSelf && $0.liveness == .alive }
+        let invitation = Invitation(status) { try? client.call(ControlMethods.token).token }
+        if peers.isEmpty, let problem = invitation.problem(joining: settings.joins, status) {
+            return .failure(StartFailure(problem))
+        }
+        if let missing = missing(status, peers, awaitsTests) { return .failure(StartFailure(missing)) }
+        let reach = Reach(peers, members: members)
+        if let problem = reach.problem { return .failure(StartFailure(problem)) }
+        var unusedInvitation: String?
+        if isJoining, let id = settings.token?.invitationID {
+            unusedInvitation = Invitation.warning(about: id, status, try client.call(ControlMethods.access))
+        }
+        return .success(greeting(status, reach, invitation, warning: unusedInvitation))
+    }
+
     /// What keeps this machine's containers from reaching others. Nil if nothing does.
-    private func missing(_ status: StatusInfo, _ peers: [LeaseInfo]) -> String? {
-        guard status.ready else { return "this machine has no subnet yet (\(status.state))." }
+    private func missing(_ status: StatusInfo, _ peers: [LeaseInfo], _ awaitsTests: Bool) -> String? {
+        let isReturning = isJoining && status.state == .departed
+        guard status.ready, !isReturning else { return "this machine has no subnet yet (\(status.state))" }
         if let failure = status.dataplane.failures.first(where: { [.access, .filter].contains($0.subject) }) {
-            return "\(failure.message)."
+            return failure.message
         }
-        guard !settings.joins.isEmpty || !peers.isEmpty else { return nil }
-        guard !peers.isEmpty else {
-            return "no machine of the cluster answers; is UDP port \(settings.bindPort) open between the machines?"
-        }
-        return nil
+        if peers.isEmpty { return settings.joins.isEmpty ? nil : silence }
+        guard awaitsTests, let peer = peers.first(where: { $0.path?.cause == .testing }) else { return nil }
+        return "the path to \(peer.node.shown) is being tested"
     }
 
     private func greeting(_ status: StatusInfo, _ reach: Reach, _ invitation: Invitation, warning: String?) -> String {

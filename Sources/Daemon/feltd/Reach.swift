@@ -24,9 +24,10 @@ struct Reach {
         }
     }
 
-    /// Nil unless there are peers, and nothing suggests that packets reach any of them.
+    /// Nil unless there are peers, and nothing suggests that packets reach any of them. An idle path is no fault.
     var problem: String? {
-        guard reached == 0, !others.contains(where: { $0.path.cause == .filtered }), let (node, path) = others.first
+        guard reached == 0, !others.contains(where: { $0.path.cause == .filtered }),
+            let (node, path) = others.first(where: { $0.path.kind != .idle })
         else { return nil }
         guard path.fault else {
             return "\(node.shown) does not answer through the tunnel; is its UDP port open between the machines?"

@@ -4,20 +4,16 @@ internal import ControlAPI
 internal import Glibc
 internal import Synchronization
 
-/// Brings the systemd service to the state that `feltd up` names, or back to the one that worked.
+/// Carries an `UpPlan` out on the systemd service.
 struct ServiceSetup {
     private let request: UpRequest
-    private let settings: FeltdConfiguration
+    private let next: FeltdConfiguration
+    /// The machine with the new settings, and with the previous ones.
     private let newcomer: Newcomer
+    private let previous: Newcomer
     private let files = ServiceFiles()
     private let edit: ServiceFiles.Edit
-    /// Whether the files have changed since the running feltd read them.
-    private let isEdited: Bool
-    /// The host name's, if the running feltd still has an earlier one.
-    private let newName: String?
-    /// Why feltd has to start anew. Empty if it does not.
-    private var restartReasons: [String] = []
-    private var otherChanges: [String] = []
+    private let plan: UpPlan
 
     private static let isInterrupted = Atomic(false)
 
@@ -28,95 +24,108 @@ struct ServiceSetup {
                 "--instance: feltd up sets up the first network of a machine; for more see man feltd",
                 status: StartFailure.usage)
         }
-        (self.request, self.settings, self.newcomer) = (request, settings, newcomer)
+        if !request.isDryRun { try Self.lock() }
+        (self.request, self.newcomer) = (request, newcomer)
+        let files = ServiceFiles()
         do {
-            edit = try ServiceFiles().edit(
+            next = try files.nextStart(request.given, unset: request.unset, joins: settings.joins)
+            edit = try files.edit(
                 request.given, unset: request.unset, joins: settings.joins, standing: newcomer.standing,
                 environment: ServiceVariables(path: ServiceFiles.environment).environment)
         } catch {
             throw StartFailure("\(error)")
         }
-        let (isActive, status) = (SystemdService.isActive, newcomer.status)
-        isEdited = isActive && !ServiceFiles().areRead(by: settings)
-        newName = status?.namedByHost == true && status?.node != HostName.current ? HostName.current : nil
-        restartReasons = edit.settings.map { "\(request.unset.contains($0) ? "remove" : "store") \($0.flag)" }
-        if !isActive { restartReasons.append("start feltd") }
-        if isEdited { restartReasons.append("apply the edited files") }
-        if isActive, !newcomer.runsThisRelease { restartReasons.append("run release \(ControlProtocol.release)") }
-        if let newName { restartReasons.append("call the machine \(newName.shown), like its host") }
-        if !SystemdService.isEnabled { otherChanges.append("start feltd at each boot") }
-        if request.given[.join] != nil, status?.state == .departed { otherChanges.append("return to the cluster") }
+        let stored = try? files.nextStart()
+        previous = Newcomer(stored ?? settings, given: [:])
+        let before = previous.snapshot()
+        var facts = UpPlan.Request()
+        (facts.changed, facts.unset, facts.isJoining) = (edit.settings, request.unset, request.given[.join] != nil)
+        (facts.next, facts.stored) = (Preflight(next), Preflight(stored))
+        (facts.isActive, facts.isEnabled) = (SystemdService.isActive, SystemdService.isEnabled)
+        facts.isEdited = facts.isActive && files.editedFile(of: stored ?? settings) != nil
+        if facts.isActive, !previous.runsThisRelease { facts.newRelease = ControlProtocol.release }
+        if let status = before.status, status.namedByHost == true, status.node != HostName.current {
+            facts.newName = HostName.current
+        }
+        plan = try UpPlan(facts, before: before)
     }
 
-    private var changes: [String] { restartReasons + otherChanges }
-
     func describe() {
-        let restart = !restartReasons.isEmpty && SystemdService.isActive ? ["restart feltd"] : []
-        let lines = (changes + restart).map { "would: \($0)" }
-        request.report(
-            lines.isEmpty ? "Nothing would change." : lines.joined(separator: "\n"), changes: changes, newcomer.status)
+        let restart = !plan.restartReasons.isEmpty && plan.request.isActive ? ["restart feltd"] : []
+        let lines = (plan.changes + restart).map { "would: \($0)" }
+        let text = lines.isEmpty ? "Nothing would change." : lines.joined(separator: "\n")
+        request.report(text, changes: plan.changes, previous.status)
     }
 
     func run() throws(StartFailure) {
-        let before = Before(
-            files: files.contents, isInUse: SystemdService.isInUse, isMember: newcomer.isMember,
-            isWorking: newcomer.isWorking, hadPaths: newcomer.hearsPeers && (try? newcomer.look().get()) != nil)
         Self.outlastSignals()
-        do { try files.write(edit) } catch { throw StartFailure("\(error)") }
-        if restartReasons.isEmpty { try SystemdService.enable() } else { try SystemdService.restart() }
-        var refusal: String?
-        let greeting: String
-        do throws(StartFailure) {
-            greeting = try newcomer.awaitPeers {
-                refusal = SystemdService.failure() ?? newcomer.refusal()
-                return refusal ?? (Self.isInterrupted.load(ordering: .relaxed) ? "interrupted" : nil)
-            }
-        } catch {
-            // If only peers are missing, the new settings stay.
-            let hasStopped = before.isWorking && !newcomer.canRun
-            let hasLostPaths = before.hadPaths && newcomer.hearsPeers
-            guard refusal != nil || hasStopped || hasLostPaths else { throw error }
-            throw try goBack(to: before, after: error)
-        }
-        if newcomer.access?.version != nil { files.eraseInvitation() }
-        files.noteSuccess()
-        let namesMayDiffer = edit.settings.contains("dns-port") || isEdited || !settings.hasNames
-        SystemdService.startNames(settings, anew: namesMayDiffer && !restartReasons.isEmpty)
-        let renaming = newName.map { "\nThe host name has changed, so this machine is now called \($0.shown)." }
-        let ending = restartReasons.isEmpty ? Up.unchanged : renaming ?? ""
-        request.report(greeting + ending, changes: changes, newcomer.status)
-    }
-
-    private struct Before {
-        let files: [String: [UInt8]]
-        let isInUse: Bool
-        let isMember: Bool
-        let isWorking: Bool
-        let hadPaths: Bool
-    }
-
-    /// feltd cannot run with these settings, or the cluster refuses this machine.
-    /// - Returns: what to tell the operator.
-    private func goBack(to before: Before, after failure: StartFailure) throws(StartFailure) -> StartFailure {
-        guard before.isMember || newcomer.access?.refusal == nil else {
-            return StartFailure("\(failure). feltd keeps asking, and joins once it is approved")
-        }
-        guard !restartReasons.isEmpty else { return failure }
-        guard before.isInUse else {
+        try write(edit)
+        let after = start(newcomer) { plan.verdict(after: $0) == .done }
+        let (problem, flags) = (newcomer.problem(after), edit.settings.map(\.flag).joined(separator: ", "))
+        switch plan.verdict(after: after) {
+        case .done: return finish(try after.report.get())
+        case .keep: throw StartFailure(newcomer.outlook(after))
+        case .abandon:
             // Before the settings are gone: without them, feltd would start a cluster of its own.
             try SystemdService.disable()
-            files.restore(before.files)
-            return failure
+            try write(edit.reversed, after: problem)
+            throw StartFailure("\(problem) Stopped feltd" + (flags.isEmpty ? "" : ", and took back \(flags)"))
+        case .tryPrevious, .takeBack: break
         }
-        if !edit.settings.isEmpty { files.restore(before.files) }
-        let hasUndoneEdit = isEdited && before.isWorking && files.undoEdit()
-        guard hasUndoneEdit || !edit.settings.isEmpty else { return failure }
+        Newcomer.explain("trying the previous settings")
+        try write(edit.reversed, after: problem)
+        let retried = start(previous) { $0.state >= max(plan.expected, .unanswered) }
+        defer { SystemdService.awaitStart() }
+        guard plan.verdict(after: after, retried: retried) == .keep else {
+            throw StartFailure(
+                "\(problem) Took back \(flags): the previous settings are in use again. "
+                    + "To insist, edit \(files.settings) and run `systemctl restart feltd`")
+        }
+        try write(edit, after: problem)
         try SystemdService.restart()
-        SystemdService.awaitStart()
-        let copy = hasUndoneEdit ? ", and the edited file is kept as \(files.refusedSettings)" : ""
-        let cause = "\(failure)".replacing("." + Newcomer.keepsTrying, with: "").replacing(
-            Newcomer.keepsTrying, with: "")
-        return StartFailure("\(cause); the former settings are in use again\(copy)", status: failure.status)
+        throw StartFailure("\(problem) Kept \(flags): the previous settings work no better. See `leasectl doctor`")
+    }
+
+    /// Restarts feltd if the plan says so, and waits for the goal.
+    private func start(_ machine: Newcomer, until isReached: (UpSnapshot) -> Bool) -> UpSnapshot {
+        let began = ContinuousClock.now
+        do {
+            if plan.restartReasons.isEmpty { try SystemdService.enable() } else { try SystemdService.restart() }
+        } catch {
+            return UpSnapshot(.exited, "\(error)")
+        }
+        func end() -> UpSnapshot? {
+            if Self.isInterrupted.load(ordering: .relaxed) { return UpSnapshot(.interrupted, "interrupted") }
+            return SystemdService.failure(since: began).map { UpSnapshot(.exited, $0) }
+        }
+        return machine.wait(end: end, until: isReached)
+    }
+
+    /// - Parameter problem: why the files change again.
+    private func write(_ edit: ServiceFiles.Edit, after problem: String? = nil) throws(StartFailure) {
+        do { try files.write(edit) } catch { throw StartFailure((problem.map { $0 + " " } ?? "") + "\(error)") }
+    }
+
+    private func finish(_ greeting: String) {
+        let (status, hasRestarted) = (newcomer.status, !plan.restartReasons.isEmpty)
+        if status?.access?.version != nil { files.eraseInvitation() }
+        let namesMayDiffer = edit.settings.contains("dns-port") || plan.request.isEdited || !next.hasNames
+        SystemdService.startNames(next, anew: namesMayDiffer && hasRestarted)
+        let renaming = plan.request.newName.map {
+            "\nThe host name has changed, so this machine is now called \($0.shown)."
+        }
+        request.report(greeting + (hasRestarted ? renaming ?? "" : Up.unchanged), changes: plan.changes, status)
+    }
+
+    /// Waits until no other `feltd up` runs. The lock ends with the process.
+    private static func lock() throws(StartFailure) {
+        let file = open("/run/feltd-up.lock", O_RDWR | O_CREAT | O_CLOEXEC, 0o600)
+        for tenths in 0..<3_000 {
+            guard flock(file, LOCK_EX | LOCK_NB) != 0, errno == EWOULDBLOCK else { return }
+            if tenths == 50 { Newcomer.explain("waiting for another `feltd up` to end") }
+            usleep(100_000)
+        }
+        throw StartFailure("another `feltd up` has been running for five minutes; end it, and try again")
     }
 
     /// New settings may cut the operator's own connection, and must then still be taken back.

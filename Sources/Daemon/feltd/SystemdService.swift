@@ -11,19 +11,19 @@ enum SystemdService {
     static var isInstalled: Bool {
         guard Files.exists("/run/systemd/system") else { return false }
         // `cat` fails if a drop-in was deleted since the last reload.
-        return (try? run("systemctl", "cat", unit)) != nil
-            || (try? run("systemctl", "show", "--property", "LoadState", "--value", unit)) == "loaded"
+        return (try? run("systemctl", "cat", unit)) != nil || property("LoadState") == "loaded"
     }
-
-    /// Whether the service runs, or starts at boot.
-    static var isInUse: Bool { isActive || isEnabled }
 
     static var isEnabled: Bool { (try? run("systemctl", "is-enabled", unit)) == "enabled" }
 
     /// Whether feltd runs. systemd calls it active only once it has a subnet, or has waited long for one.
-    static var isActive: Bool { (try? run("systemctl", "is-active", "--quiet", unit)) != nil || subState == "start" }
+    static var isActive: Bool {
+        (try? run("systemctl", "is-active", "--quiet", unit)) != nil || property("SubState") == "start"
+    }
 
-    private static var subState: String? { try? run("systemctl", "show", "--property", "SubState", "--value", unit) }
+    private static func property(_ name: String) -> String? {
+        try? run("systemctl", "show", "--property", name, "--value", unit)
+    }
 
     /// Makes the service start at each boot.
     static func enable() throws(StartFailure) { try run("systemctl", "enable", "--quiet", unit) }
@@ -36,6 +36,8 @@ enum SystemdService {
         try enable()
         // `restart --no-block` would leave the previous process running for a moment, and it would answer.
         try run("systemctl", "stop", unit)
+        // While the start is queued, systemd would still show how the last one ended.
+        _ = try? run("systemctl", "reset-failed", unit)
         try run("systemctl", "start", "--no-block", unit)
     }
 
@@ -58,11 +60,15 @@ enum SystemdService {
     /// Stops a service whose settings were refused, which systemd would otherwise start again, also at the next boot.
     static func disable() throws(StartFailure) { try run("systemctl", "disable", "--now", "--quiet", unit) }
 
-    /// Why the service has ended. Nil if it has not.
-    static func failure() -> String? {
-        guard ["failed", "auto-restart"].contains(subState) else { return nil }
+    /// Why feltd has exited since `start`. Nil if it has not, or was only too slow for systemd, which tries again.
+    static func failure(since start: ContinuousClock.Instant) -> String? {
+        guard ["failed", "auto-restart"].contains(property("SubState")),
+            !["success", "timeout", "watchdog"].contains(property("Result"))
+        else { return nil }
+        let seconds = (ContinuousClock.now - start).components.seconds + 1
         let log = try? run(
-            "journalctl", "--identifier", "feltd", "--lines", "1", "--output", "cat", "--priority", "err")
+            "journalctl", "--identifier", "feltd", "--boot", "--since=-\(seconds)s", "--lines", "1", "--output", "cat",
+            "--priority", "err", "--quiet")
         return log.flatMap { $0.isEmpty ? nil : String($0.trimmingPrefix("feltd: ")) }
             ?? "\(unit) has failed: see journalctl -u feltd"
     }

@@ -11,8 +11,8 @@ struct Up: AsyncParsableCommand {
         abstract: "Run feltd as a service, and wait until containers can reach the other machines.",
         discussion: """
             Stores the given flags in /etc/felt/feltd.json, starts the service now and at each boot, and prints the command \
-            that adds the next machine. With nothing to change, it restarts nothing. If a machine that worked cannot run \
-            with the new settings, the former ones return. Without systemd, feltd runs in the foreground.
+            that adds the next machine. With nothing to change, it restarts nothing. If the new settings break a machine \
+            that worked, the previous ones return. Without systemd, feltd runs in the foreground.
 
             First machine:  feltd up --backend auto
             Next machines:  echo TOKEN | feltd up --join -
@@ -34,31 +34,24 @@ struct Up: AsyncParsableCommand {
             throw Feltd.end(StartFailure("feltd up sets up a service: run it as root"), .text)
         }
         let (files, given) = (ServiceFiles(), request.given)
-        let settings: FeltdConfiguration
-        do {
-            settings = try Self.settings(request, besides: files)
-        } catch {
-            if !request.isDryRun { undoUnusableEdit(files) }
-            throw error
-        }
+        let settings = try Self.settings(request, besides: files)
         // Only values that an earlier release has stored are tolerated.
         if let typed = settings.warnings.first(where: { given.keys.map(\.flag).contains($0.input) }) { throw typed }
         let newcomer = Newcomer(settings, given: given, showsToken: !request.printsJSON)
-        // A machine that is alone, or has left, may follow --join into a cluster with other settings.
-        if given[.join] == nil || newcomer.isMember, let fatal = newcomer.fatalSetting {
-            throw ConfigurationError(fatal.subject.rawValue, "\(fatal.message); feltd was not restarted")
-        }
         let hasService = SystemdService.isInstalled
         // A join that was refused leaves state behind, but no machine whose settings have to be kept.
         if let objection = ServiceVariables(path: ServiceFiles.environment).objections.first, hasService,
-            !newcomer.isRunning, !SystemdService.isInUse
+            !newcomer.isRunning, !SystemdService.isActive, !SystemdService.isEnabled
         {
             throw objection
         }
         let isService = hasService && SystemdService.isActive
-        if given.isEmpty, request.unset.isEmpty, !isService, case .success(let greeting) = newcomer.look() {
+        if given.isEmpty, request.unset.isEmpty, !isService, case .success(let greeting) = newcomer.snapshot().report {
+            if let fatal = newcomer.status?.settingWarnings?.first(where: \.isFatal) {
+                throw ConfigurationError(fatal.subject.rawValue, "\(fatal.message); feltd was not restarted")
+            }
             return request.report(
-                greeting + (files.areRead(by: settings) ? unchanged : ""), changes: [], newcomer.status)
+                greeting + (files.editedFile(of: settings) == nil ? unchanged : ""), changes: [], newcomer.status)
         }
         guard hasService else { return try await runInForeground(request, settings, newcomer) }
         do throws(StartFailure) {
@@ -79,25 +72,17 @@ struct Up: AsyncParsableCommand {
         if request.isDryRun { return request.report("would: \(changes[0])", changes: changes, nil) }
         // The daemon's own thread answers the questions.
         Threads.start {
-            do throws(StartFailure) {
-                request.report(try newcomer.awaitPeers(failure: newcomer.refusal), changes: changes, newcomer.status)
-            } catch {
-                // A former member may stand where nobody can start it again, so it keeps asking.
-                let access = newcomer.access
-                if access?.refusal != nil, access?.admin == nil { _exit(Feltd.end(error, settings.logFormat).rawValue) }
-                print("feltd: \(error)")
+            let last = newcomer.wait { (try? $0.report.get()) != nil }
+            switch last.report {
+            case .success(let greeting): request.report(greeting, changes: changes, last.status)
+            // A former member may stand where nobody can start it again, so it keeps asking.
+            case .failure(let refusal) where last.state == .refused && last.status?.access?.admin == nil:
+                _exit(Feltd.end(refusal, settings.logFormat).rawValue)
+            case .failure: print("feltd: \(newcomer.outlook(last))")
             }
             fflush(nil)
         }
         try await Feltd.run(settings)
-    }
-
-    /// Restores the last working file of settings if the service would not start with the present one.
-    private static func undoUnusableEdit(_ files: ServiceFiles) {
-        let stored = try? FeltdConfiguration(flags: [.config: [files.settings]], environment: [:], hostName: nil)
-        guard stored == nil, SystemdService.isInstalled, SystemdService.isInUse, files.undoEdit() else { return }
-        let note = "the former settings are back, and the edited file is kept as \(files.refusedSettings)"
-        _ = Feltd.end(StartFailure(note), .text)
     }
 }
 
@@ -114,17 +99,14 @@ extension Up {
             return try Feltd.settings(flags, objections: given[.instance] == nil ? unread : [], unset: unset)
         }
         try check(request, besides: files, variables)
-        // The file's settings may contradict the others. A token on standard input can be read only once.
-        if given[.join] == nil, variables[.join] != "-", !variables.environment.isEmpty {
-            let unshadowed = flags.filter { variables[$0.key] == nil }
-            _ = try FeltdConfiguration(
-                flags: unshadowed, environment: variables.environment, hostName: HostName.current, unset: unset)
-        }
         // They say whether the service has run here, and where it answers.
         for folder in [Setting.stateDir, "run-dir"] {
             if let path = variables[folder] { flags[folder] = [path] }
         }
-        return try Feltd.settings(flags, objections: variables.objections, unset: unset)
+        let settings = try Feltd.settings(flags, objections: variables.objections, unset: unset)
+        // The variables may contradict the other settings.
+        _ = try files.nextStart(given, unset: unset, joins: settings.joins)
+        return settings
     }
 
     /// Refuses settings that the service would ignore, or with which it would not start.

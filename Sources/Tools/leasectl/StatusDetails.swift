@@ -119,6 +119,8 @@ struct StatusDetails {
         let skipped: [Table.Fact] = plane.skipped.map { ("No route", "\($0.subject): \($0.message)", .doubtful) }
         // The verdict has the clients' problems.
         let hints = (plane.notes ?? []).filter { $0.subject != .clients }
-        return skipped + hints.map { ("Note", "\($0.subject): \($0.message)", .doubtful) }
+        let fatal = (status.settingWarnings ?? []).filter(\.isFatal)
+        let warnings: [Table.Fact] = fatal.map { ("Warning", "\($0.subject) \($0.message)", .bad) }
+        return warnings + skipped + hints.map { ("Note", "\($0.subject): \($0.message)", .doubtful) }
     }
 }

@@ -7,6 +7,12 @@ import Testing
 @testable import Agent
 
 extension ServiceFiles {
+    /// What the files contain, by name.
+    var contents: [String: [UInt8]] {
+        let folder = Files.parent(of: settings)
+        return Files.entries(of: folder).reduce(into: [:]) { $0[$1] = try? Files.read("\(folder)/\($1)") }
+    }
+
     /// Edits and writes the files, as `feltd up` does.
     /// - Returns: whether a file has changed.
     @discardableResult func keep(
@@ -109,13 +115,29 @@ extension ServiceFiles {
         #expect(try read("token").hasPrefix("# from git\n"))
     }
 
-    @Test func `an edit is undone only to settings that have worked, and is kept`() throws {
-        try write(#"{"mtu": 1400}"#)
-        #expect(!files.undoEdit())
-        files.noteSuccess()
-        try write(#"{"iface": "eth9"}"#)
-        #expect(files.undoEdit())
-        #expect(try read() == #"{"mtu": 1400}"#)
-        #expect(try read("feltd.json.refused") == #"{"iface": "eth9"}"#)
+    @Test(arguments: [nil, "{ \"mtu\":1400 }"]) func `an edit is undone byte for byte`(stored: String?) throws {
+        if let stored { try write(stored) }
+        let before = files.contents
+        let edit = try files.edit([.join: ["-"], "metered": ["true"]], joins: [.token(invitation(seed: 1))])
+        try files.write(edit)
+        let after = files.contents
+        #expect(after.keys.sorted() == ["feltd.json", "token"])
+        // feltd has used the invitation.
+        files.eraseInPlace(try invitation(seed: 1))
+        try files.write(edit.reversed)
+        #expect(files.contents == before)
+        try files.write(edit)
+        #expect(files.contents == after)
+    }
+
+    @Test(arguments: ["feltd.json", "token"])
+    func `nothing is undone after somebody else has edited a file`(name: String) throws {
+        try write(#"{"allow-from": ["192.0.2.9"]}"#)
+        let edit = try files.edit([.join: ["-"]], joins: [.token(invitation(seed: 1))])
+        try files.write(edit)
+        try write(name == "token" ? invitation(seed: 2, at: "192.0.2.2").text : "{}", to: name)
+        let edited = files.contents
+        #expect(throws: ConfigurationError.self) { try self.files.write(edit.reversed) }
+        #expect(files.contents == edited)
     }
 }

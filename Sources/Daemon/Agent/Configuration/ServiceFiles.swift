@@ -9,16 +9,22 @@ package struct ServiceFiles: Sendable {
     private let directory: String
     package var settings: String { directory + "/feltd.json" }
     private var token: String { directory + "/token" }
-    /// A copy of the settings with which `feltd up` has last succeeded.
-    private var workingSettings: String { settings + ".worked" }
-    /// Where an edited file goes that feltd has refused.
-    package var refusedSettings: String { settings + ".refused" }
 
     /// What `feltd up` has to write.
     package struct Edit: Sendable {
         /// The settings whose meaning changes.
         package fileprivate(set) var settings: [Setting] = []
-        fileprivate var files: [(path: String, text: String)] = []
+        /// The bytes of each file before and after. Nil stands for no file.
+        fileprivate var files: [(path: String, old: [UInt8]?, new: [UInt8]?)] = []
+
+        /// The edit that undoes this one.
+        package var reversed: Edit {
+            Edit(settings: settings, files: files.reversed().map { ($0.path, $0.new, $0.old) })
+        }
+
+        fileprivate mutating func replace(_ path: String, with text: String) {
+            files.append((path, try? Files.read(path), Array((text + "\n").utf8)))
+        }
     }
 
     /// How far the machine belongs to the cluster of the given token.
@@ -68,17 +74,39 @@ package struct ServiceFiles: Sendable {
         edit.settings = Setting.allCases.filter { setting in
             file[setting.rawValue] != stored?[setting.rawValue] || setting == .join && hasNewToken
         }
-        if file != stored { edit.files.append((settings, file.pretty)) }
+        if file != stored { edit.replace(settings, with: file.pretty) }
         return edit
     }
 
+    /// Writes nothing if somebody else has changed one of the files meanwhile.
     package func write(_ edit: Edit) throws(ConfigurationError) {
+        for (path, old, _) in edit.files where (try? Files.read(path)) != old {
+            // feltd itself erases an invitation.
+            var expected = try? JoinToken(foundIn: String(decoding: old ?? [], as: UTF8.self))
+            expected?.invitation?.seed = nil
+            if path == token, let expected, expected == storedToken { continue }
+            throw ConfigurationError(shownPath(path), "has been edited meanwhile, so it stays as it is")
+        }
         do throws(SystemFailure) {
             try Files.makeDirectories(directory)
-            for (path, text) in edit.files { try Files.write(Array((text + "\n").utf8), to: path) }
+            for (path, _, new) in edit.files {
+                if let new { try Files.write(new, to: path) } else { unlink(path) }
+            }
         } catch {
             throw ConfigurationError(shownPath(settings), "cannot be written: \(error.reason)")
         }
+    }
+
+    /// The configuration with which the service would start, once these flags are stored.
+    package func nextStart(
+        _ flags: [Setting: [String]] = [:], unset: Set<Setting> = [], joins: [FeltdConfiguration.JoinTarget] = []
+    ) throws(ConfigurationError) -> FeltdConfiguration {
+        var flags = flags
+        flags[.config] = presentSettings.map { [$0] }
+        // Standard input can be read only once.
+        flags[.join] = flags[.join].map { _ in joins.map(\.text) }
+        let variables = ServiceVariables(path: Self.environment).environment.filter { $0.value != "-" }
+        return try FeltdConfiguration(flags: flags, environment: variables, hostName: nil, unset: unset)
     }
 
     /// Nil if feltd refuses the file.
@@ -108,19 +136,19 @@ package struct ServiceFiles: Sendable {
         return meanTheSame(file, without, environment) && meanTheSame(alone, .object([]), [:])
     }
 
-    /// Whether the feltd that runs with this configuration has started after the last change of a file that it reads.
-    package func areRead(by running: FeltdConfiguration) -> Bool {
+    /// A file that has changed since the feltd with this configuration read it. Nil if there is none.
+    package func editedFile(of running: FeltdConfiguration) -> String? {
         func changed(_ path: String) -> (Int, Int)? {
             var status = stat()
             return stat(path, &status) == 0 ? (status.st_ctim.tv_sec, status.st_ctim.tv_nsec) : nil
         }
-        guard let started = changed(running.runDirectory + "/feltd.sock") else { return false }
+        guard let started = changed(running.runDirectory + "/feltd.sock") else { return settings }
         let netConf = try? ConfigurationFile(path: settings).settings()[.netConf]?.values.last
         let imported = "\(running.stateDirectory)/\(FlannelConfiguration.importedFile)"
         // `eraseInvitation` writes the token after the start.
         let tokenFile = storedToken?.isRecoveryLine == true ? nil : token
         let paths: [String?] = [settings, Self.environment, imported, tokenFile, netConf, running.keyFile]
-        return paths.compactMap { $0.flatMap(changed) }.allSatisfy { $0 < started }
+        return paths.compactMap(\.self).first { path in changed(path).map { $0 >= started } ?? false }
     }
 
     private var storedToken: JoinToken? { try? JoinToken(foundIn: InputFile.text(token)) }
@@ -144,33 +172,6 @@ package struct ServiceFiles: Sendable {
         if pwrite(file.number, erased.text, place.count, place.lowerBound) > 0 { fsync(file.number) }
     }
 
-    /// Keeps a copy of the settings, for the day when an edit of the file fails.
-    package func noteSuccess() {
-        guard let bytes = try? Files.read(settings), bytes != (try? Files.read(workingSettings)) else { return }
-        try? Files.write(bytes, to: workingSettings)
-    }
-
-    /// Sets an edited file of settings aside, and puts the last working one in its place.
-    /// - Returns: false if there is none, or the file is that one.
-    package func undoEdit() -> Bool {
-        guard let working = try? Files.read(workingSettings), let edited = try? Files.read(settings), edited != working,
-            (try? Files.write(edited, to: refusedSettings)) != nil
-        else { return false }
-        return (try? Files.write(working, to: settings)) != nil
-    }
-
-    /// What the files contain, by path, to undo a change.
-    package var contents: [String: [UInt8]] {
-        let found = [settings, token].compactMap { path in (try? Files.read(path)).map { (path, $0) } }
-        return Dictionary(uniqueKeysWithValues: found)
-    }
-
-    package func restore(_ previous: [String: [UInt8]]) {
-        for path in [settings, token] {
-            if let bytes = previous[path] { try? Files.write(bytes, to: path) } else { unlink(path) }
-        }
-    }
-
     /// Returns the value of the key `join`. Adds the given token to the edit, unless the stored token is equivalent.
     private func join(
         _ joins: [FeltdConfiguration.JoinTarget], _ standing: Standing, stored: JSONValue?, _ edit: inout Edit
@@ -178,20 +179,19 @@ package struct ServiceFiles: Sendable {
         let previous = stored?[Setting.join.rawValue]
         var alone = JSONValue.object([])
         alone[Setting.join.rawValue] = previous
-        let known = configuration(alone, [:])?.joins ?? []
+        let read = configuration(alone, [:])
+        let known = read?.joins ?? []
         let isKnown =
             known.count == joins.count && joins.allSatisfy { new in known.contains { $0.serves(as: new, standing) } }
         if isKnown { return previous }
         // A file from git may lack the key. Adding it at each run would restart a member for nothing.
-        if standing == .inTouch, known.isEmpty, joins.allSatisfy({ $0.token != nil }) { return previous }
+        let lacksKey = known.isEmpty && read?.warnings.isEmpty != false
+        if standing == .inTouch, lacksKey, joins.allSatisfy({ $0.token != nil }) { return previous }
         let texts = joins.map { target -> String in
-            switch target {
-            case .host(let host): return "\(host)"
-            case .token(let given):
-                let isStored = storedToken.map { FeltdConfiguration.JoinTarget.token($0).serves(as: target, standing) }
-                if isStored != true { edit.files.append((token, given.text)) }
-                return "file:" + token
-            }
+            guard target.token != nil else { return target.text }
+            let isStored = storedToken.map { FeltdConfiguration.JoinTarget.token($0).serves(as: target, standing) }
+            if isStored != true { edit.replace(token, with: target.text) }
+            return "file:" + token
         }
         // The same entries in another spelling stay as they are.
         let isSpeltAlike = texts.count == 1 && previous == .string(texts[0])
@@ -201,6 +201,13 @@ package struct ServiceFiles: Sendable {
 
 extension FeltdConfiguration.JoinTarget {
     fileprivate var token: JoinToken? { if case .token(let token) = self { token } else { nil } }
+
+    fileprivate var text: String {
+        switch self {
+        case .host(let host): "\(host)"
+        case .token(let token): token.text
+        }
+    }
 
     /// Whether a machine with this target would gain nothing by the other.
     fileprivate func serves(as other: Self, _ standing: ServiceFiles.Standing) -> Bool {

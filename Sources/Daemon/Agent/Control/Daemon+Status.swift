@@ -21,7 +21,8 @@ extension Daemon {
         facts.dropsQueries = drops.contains(.namesNotDiverted)
         var status = view.status
         let known = Set((status.settingWarnings ?? []).map(\.subject))
-        let edited = environmentNotes.filter { !known.contains($0.subject) }
+        var edited = environmentNotes.filter { !known.contains($0.subject) }
+        if !edited.contains(where: \.isFatal), let note = obstacleToNextStart(status) { edited.append(note) }
         if !edited.isEmpty { status.settingWarnings = (status.settingWarnings ?? []) + edited }
         facts.status = status
         facts.ownAddresses = (gossip.ledger?.own ?? context.firstRecord).endpoints.map(\.address)
@@ -37,6 +38,25 @@ extension Daemon {
         let file = ServiceVariables(path: String(cString: path))
         return file.unusable(in: gossip.settings).map { .fatal(subject: $0.input, problem: $0.problem) }
             + file.objections.map { .init(subject: $0.input, message: $0.problem) }
+    }
+
+    /// What an edit of the service's files has broken. Nil if the next start would fare like the last one.
+    private func obstacleToNextStart(_ status: StatusInfo) -> StatusInfo.Note? {
+        let (files, running) = (ServiceFiles(), context.configuration)
+        guard getenv(Setting.config.environmentName).map({ String(cString: $0) }) == files.settings,
+            let settings = gossip.settings, let path = files.editedFile(of: running)
+        else { return nil }
+        let mayLeave = status.state == .departed || status.peers == StatusInfo.Peers()
+        func check(_ configuration: FeltdConfiguration) -> Preflight {
+            Preflight(configuration, in: context.clusterID, with: settings, port: running.bindPort, mayLeave: mayLeave)
+        }
+        do {
+            let next = check(try files.nextStart([.stateDir: [running.stateDirectory]]))
+            let networkProblem = check(running).networkProblem == next.networkProblem ? nil : next.networkProblem
+            return (next.objection?.description ?? networkProblem).map { .fatal(subject: path, problem: $0) }
+        } catch {
+            return .fatal(subject: path, problem: "\(error)")
+        }
     }
 
     /// The peers' subnets and the guests' addresses, with which the kernel's routes and containers are compared.

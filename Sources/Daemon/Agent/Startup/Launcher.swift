@@ -50,7 +50,7 @@ package struct Launcher: Sendable {
             socketFailure = error
         }
         // Before the store is opened, so that a unit that restarts without an interface does not wear out the disk.
-        let worker = DataplaneWorker(request: underlayRequest)
+        let worker = DataplaneWorker(request: configuration.underlayRequest)
         let attachment = try await awaitUnderlay(worker, control, stop)
         guard let attachment else { return }
         control.wait(for: ControlProtocol.disk)
@@ -158,17 +158,6 @@ package struct Launcher: Sendable {
         }
     }
 
-    private var underlayRequest: UnderlayRequest {
-        UnderlayRequest(
-            interfaces: configuration.interfaces, patterns: configuration.interfaceExpressions,
-            canReach: configuration.canReach,
-            publicIP: configuration.publicIP ?? configuration.boundAddress?.v6.map { .v6($0) },
-            seeds: seeds.compactMap { try? AnyIPAddress(parsing: $0.host) },
-            ownDevices: [
-                configuration.device, configuration.instance.wireGuardDevice, configuration.instance.clientDevice,
-            ].compactMap { $0 })
-    }
-
     /// Waits for problems that may resolve themselves: an edge machine may boot before its network is up. But at a
     /// node's first start, an interface that does not exist is more often misspelt than late.
     private func awaitUnderlay(
@@ -189,8 +178,8 @@ package struct Launcher: Sendable {
                 control.wait(for: ControlProtocol.disk)
                 kept = await storedUnderlay()
             case .success(let attachment)
-            where attachment.underlay.address.family == .v6 && kept?.family == .v4 && underlayRequest.publicIP == nil
-                && .now < awaitsIPv4Until:
+            where attachment.underlay.address.family == .v6 && kept?.family == .v4
+                && configuration.underlayRequest.publicIP == nil && .now < awaitsIPv4Until:
                 control.wait(for: "an IPv4 address, which this machine had before")
                 try? await Task.sleep(for: .milliseconds(500))
                 if stop.isRaised { return nil }
@@ -199,7 +188,7 @@ package struct Launcher: Sendable {
                 log.info(
                     "the underlay is \(underlay.name) \(underlay.address)", id: "underlay",
                     ["interface": underlay.name, "address": "\(underlay.address)", "mtu": "\(underlay.mtu)"])
-                try await checkMTU(underlay)
+                try configuration.check(underlay, isNew: configuration.wantsIPv6 ? await !hasRunBefore : false)
                 return attachment
             case .failure(.noDefaultRoute) where !knowsPeers:
                 knowsPeers = true
@@ -253,39 +242,10 @@ package struct Launcher: Sendable {
     /// The addresses of the machines that --join names, as far as this machine knows them without a network.
     private func resolvedSeeds() async -> [AnyIPAddress] {
         var addresses: [AnyIPAddress] = []
-        for seed in seeds where (try? AnyIPAddress(parsing: seed.host)) == nil {
+        for seed in configuration.seeds where (try? AnyIPAddress(parsing: seed.host)) == nil {
             addresses += await Resolver.resolve(seed, defaultPort: 0).map(\.address)
         }
         return addresses
-    }
-
-    private func checkMTU(_ underlay: Underlay) async throws(StartFailure) {
-        guard let settings = try? configuration.request.resolved(),
-            configuration.request.backend?.carriesPackets != false
-        else {
-            return
-        }
-        var plan = DataplaneConfiguration(
-            settings: settings, deviceName: configuration.device, mtu: configuration.mtu,
-            vtepMAC: MACAddress(locallyAdministered: 0))
-        if configuration.offersWireGuard(in: settings) {
-            plan.wireGuard = WireGuardOptions(privateKey: [], port: configuration.wireGuardPort)
-        }
-        do {
-            _ = try plan.effectiveMTU(over: underlay)
-            try plan.checkDeviceName(over: underlay)
-        } catch {
-            throw StartFailure("\(error)", status: StartFailure.usage)
-        }
-        // A member goes on with IPv4.
-        if configuration.wantsIPv6, let problem = plan.ipv6MTUProblem(over: underlay), await !hasRunBefore {
-            throw StartFailure("--ipv6: \(problem)", status: StartFailure.usage)
-        }
-        if plan.lacksCommonDevice, let publicIP = configuration.publicIP, publicIP != underlay.address {
-            throw StartFailure(
-                "--public-ip \(publicIP) is not the address of \(underlay.name) (\(underlay.address)): host-gw routes by "
-                    + "the interface's own address; leave --public-ip out or use vxlan", status: StartFailure.usage)
-        }
     }
 }
 
@@ -407,6 +367,10 @@ package struct StartFailure: Error, Hashable, Sendable, CustomStringConvertible 
             log.error(description, id: "start-failed")
         }
     }
+
+    static let otherCluster = StartFailure(
+        "the token in --join is of another cluster than the one this node belongs to; to change clusters, run "
+            + "`leasectl leave` here and join again: the node gets a new subnet", status: usage)
 
     static func contradiction(_ differences: [String]) -> StartFailure {
         StartFailure(

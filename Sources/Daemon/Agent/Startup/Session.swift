@@ -323,12 +323,7 @@ extension Launcher {
         }
         let stored = try await storedKeys(session)
         let known = stored?.clusterID ?? session.state.clusterID
-        if let token, let known, known != token.clusterID {
-            throw StartFailure(
-                "the token in --join is of another cluster than the one this node belongs to; to change clusters, run "
-                    + "`leasectl leave` here and join again: the node gets a new subnet",
-                status: StartFailure.usage)
-        }
+        if let token, let known, known != token.clusterID { throw .otherCluster }
         if let managed = try managedKeys(stored, session) { return managed }
         // Earlier releases kept the keys in the database.
         var state =
@@ -435,14 +430,5 @@ extension Launcher {
     }
 
     private var token: JoinToken? { configuration.token }
-
-    var seeds: [HostPort] {
-        configuration.joins.flatMap { target -> [HostPort] in
-            switch target {
-            case .host(let host): [host]
-            case .token(let token):
-                token.seeds.compactMap { try? HostPort(parsing: $0.description) } + [token.name].compactMap(\.self)
-            }
-        }
-    }
+    private var seeds: [HostPort] { configuration.seeds }
 }

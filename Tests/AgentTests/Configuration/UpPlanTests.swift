@@ -1,0 +1,195 @@
+import Addressing
+import ControlAPI
+import Testing
+
+@testable import Agent
+
+/// What `feltd up` does, and what it takes back, in each situation.
+@Suite struct UpPlanTests {
+    /// What feltd answers.
+    enum Seen: Sendable {
+        case notRunning, exited, interrupted
+        /// It has never met a peer: the first machine, and one whose --join is silent.
+        case alone, joining
+        case working, withoutPaths, withoutAddress, departed
+        /// It knows a peer that does not answer. Without --join, feltd greets nevertheless.
+        case silent, silentHub
+        case hubOfMeteredPeers, meteredSite
+        case refused, awaitingApproval
+    }
+
+    enum Outcome: Equatable, Sendable {
+        /// Nothing is written or restarted.
+        case refuses(status: Int32)
+        case succeeds(restarts: Bool)
+        /// The new settings stay, or return after the previous ones have been tried.
+        case keeps, bringsBack
+        case takesBack, abandons
+    }
+
+    struct Row: Sendable, CustomTestStringConvertible {
+        let testDescription: String
+        var request = UpPlan.Request()
+        /// Before the command, with the new settings, and with the previous ones again.
+        let seen: [Seen]
+        let outcome: Outcome
+
+        init(
+            _ title: String, _ changed: [Setting], _ seen: [Seen], _ outcome: Outcome,
+            _ more: (inout UpPlan.Request) -> Void = { _ in }
+        ) {
+            (testDescription, self.seen, self.outcome) = (title, seen, outcome)
+            request.changed = changed
+            request.isJoining = changed.contains(.join)
+            request.isActive = seen[0] != .notRunning
+            request.isEnabled = request.isActive
+            more(&request)
+        }
+    }
+
+    private static let contradiction = StartFailure.contradiction(["--backend"])
+    private static let restarted = Outcome.succeeds(restarts: true)
+
+    private static let firstJoins = [
+        Row("the first machine", [.backend], [.notRunning, .alone], restarted),
+        Row("the second machine", [.join], [.notRunning, .working], restarted),
+        Row("a missing interface at the first start", ["iface"], [.notRunning, .exited], .abandons),
+        Row("a misspelt variable in the unit", [], [.notRunning, .exited], .abandons),
+        Row("a new machine with another backend", [.backend, .join], [.notRunning, .exited], .abandons),
+        Row("Ctrl-C during a first join", [.join], [.notRunning, .interrupted], .abandons),
+        Row("a first join without an answer", [.join], [.notRunning, .joining], .keeps),
+        Row("a removed machine with its old token", [.join], [.notRunning, .refused], .keeps),
+        Row("a refused machine with an invitation", [.join], [.refused, .working], restarted),
+        Row("a second token that is refused", [.join], [.joining, .refused], .keeps),
+        Row("a card that needs approval", [.join], [.notRunning, .awaitingApproval], restarted),
+        Row("that card again", [], [.awaitingApproval, .awaitingApproval], .succeeds(restarts: false)),
+    ]
+
+    private static let moves = [
+        Row("a move after leave", [.join], [.departed, .working], restarted) { $0.next.changesCluster = true },
+        Row("a move to a silent cluster", [.join], [.departed, .joining], .keeps) { $0.next.changesCluster = true },
+        Row("a move that feltd refuses", [.join], [.departed, .exited], .abandons) { $0.next.changesCluster = true },
+        Row("a lone machine joins", [.join], [.alone, .joining], .keeps) { $0.next.changesCluster = true },
+        Row("a move without leave", [.join], [.working], .refuses(status: 1)) { $0.next.objection = .otherCluster },
+        Row("a return after leave", [], [.departed, .working], .succeeds(restarts: false)) { $0.isJoining = true },
+    ]
+
+    private static let checks = [
+        Row("--iface eth9", ["iface"], [.working], .refuses(status: 1)) { $0.next.networkProblem = "eth9" },
+        Row("--iface eth9 while the address is away", ["iface"], [.withoutAddress], .refuses(status: 1)) {
+            $0.next.networkProblem = "eth9"
+        },
+        Row("another backend", [.backend], [.working], .refuses(status: 1)) { $0.next.objection = contradiction },
+        Row("another backend in the variables", [], [.working], .refuses(status: 64)) {
+            ($0.next.objection, $0.stored.objection, $0.isEdited) = (contradiction, contradiction, true)
+        },
+        Row("eth9 in an edited file", [], [.working], .refuses(status: 64)) {
+            ($0.next.networkProblem, $0.stored.networkProblem, $0.isEdited) = ("eth9", "eth9", true)
+        },
+        Row("--unset mends an edited file", ["iface"], [.working, .working], restarted) {
+            ($0.unset, $0.stored.networkProblem, $0.isEdited) = (["iface"], "eth9", true)
+        },
+        Row("--metered while the modem is unplugged", ["metered"], [.withoutAddress, .notRunning], .keeps) {
+            ($0.next.networkProblem, $0.stored.networkProblem) = ("wwan0", "wwan0")
+        },
+    ]
+
+    private static let changes = [
+        Row("the playbook's second run", [], [.working, .working], .succeeds(restarts: false)),
+        Row("the second of two commands at once", ["mtu"], [.working, .working], restarted),
+        Row("a new host name", [], [.working, .working], restarted) { $0.newName = "till" },
+        Row("a new release", [], [.working, .working], restarted) { $0.newRelease = "0.4.1" },
+        Row("a disabled unit", [], [.working, .working], .succeeds(restarts: false)) { $0.isEnabled = false },
+        Row("an empty token file", [], [.working, .working], restarted) { $0.isEdited = true },
+        Row("an edited file that stops feltd", [], [.working, .exited], .keeps) { $0.isEdited = true },
+        Row("an edited file that cuts the peers off", [], [.working, .silentHub], .keeps) { $0.isEdited = true },
+        Row("--metered", ["metered"], [.working, .meteredSite], restarted),
+        Row("--metered while the address is away", ["metered"], [.withoutAddress, .notRunning], .keeps),
+        Row("the address goes just then", ["metered"], [.working, .notRunning, .notRunning], .bringsBack),
+        Row("each start takes too long", ["mtu"], [.working, .notRunning, .notRunning], .bringsBack),
+        Row("the only peer reboots just then", ["mtu"], [.working, .silent, .silent], .bringsBack),
+        Row("all peers were off before", ["mtu"], [.silent, .silent], .keeps),
+        Row("a hub whose peers are off", ["mtu"], [.silentHub, .silentHub], restarted),
+        Row("a hub whose peers are all metered", ["mtu"], [.hubOfMeteredPeers, .silentHub], restarted),
+        Row("paths that were lost before", ["mtu"], [.withoutPaths, .withoutPaths], .keeps),
+        Row("a blocked port on the hub", [.bind], [.working, .silentHub, .working], .takesBack),
+        Row("a blocked port on a metered site", [.bind], [.meteredSite, .silent, .meteredSite], .takesBack),
+        Row("--iface lo", ["iface"], [.working, .withoutPaths, .working], .takesBack),
+        Row("an interface without an address", ["iface"], [.working, .notRunning, .working], .takesBack),
+        Row("the same on a lone machine", ["iface"], [.alone, .notRunning, .alone], .takesBack),
+        Row("a setting that feltd refuses", ["device"], [.working, .exited, .working], .takesBack),
+        Row("the same while the address is away", ["device"], [.withoutAddress, .exited, .notRunning], .takesBack),
+        Row("a member's token is refused", [.join], [.working, .refused, .working], .takesBack),
+        Row("Ctrl-C", ["mtu"], [.working, .interrupted, .interrupted], .takesBack),
+        Row("Ctrl-C while the previous settings run", [.bind], [.working, .silent, .interrupted], .takesBack),
+    ]
+
+    static let rows = firstJoins + moves + checks + changes
+
+    @Test(arguments: rows) func `feltd up undoes only its own change, and only if that did the harm`(row: Row) throws {
+        var snapshots = row.seen.map(Self.snapshot)[...]
+        func next() throws -> UpSnapshot {
+            let snapshot = snapshots.popFirst()
+            return try #require(snapshot, "feltd is started once too often")
+        }
+        let before = try next()
+        let outcome: Outcome
+        do {
+            let plan = try UpPlan(row.request, before: before)
+            let after = try next()
+            switch plan.verdict(after: after) {
+            case .done: outcome = .succeeds(restarts: !plan.restartReasons.isEmpty)
+            case .keep: outcome = .keeps
+            case .abandon: outcome = .abandons
+            case .tryPrevious, .takeBack:
+                outcome = plan.verdict(after: after, retried: try next()) == .takeBack ? .takesBack : .bringsBack
+            }
+        } catch let refusal as StartFailure {
+            outcome = .refuses(status: refusal.status)
+        }
+        #expect(outcome == row.outcome)
+        #expect(snapshots.isEmpty)
+    }
+
+    @Test func `only a return to the same cluster is called so`() throws {
+        var request = Row("", [.join], [.departed], .keeps).request
+        #expect(try UpPlan(request, before: Self.snapshot(.departed)).changes.last == "return to the cluster")
+        request.next.changesCluster = true
+        #expect(try UpPlan(request, before: Self.snapshot(.departed)).changes == ["store --join"])
+    }
+
+    private static func snapshot(_ seen: Seen) -> UpSnapshot {
+        var status = StatusInfo(
+            cluster: "7", node: "own", nodeID: NodeIdentifier(rawValue: "1"), ready: true, lease: nil, backend: .vxlan,
+            state: NodeState(rawValue: "used"), peers: StatusInfo.Peers(alive: 1), pool: .init(total: 255, used: 2),
+            dataplane: .init(inSync: true, desired: 0), store: .init(path: "", writes: 0))
+        status.codes = ProblemList(seen == .withoutAddress ? [.addressLost] : [])
+        let own = MemberInfo(
+            node: "own", nodeID: status.nodeID, address: nil, liveness: .alive, incarnation: 0, version: "")
+        var peer = own
+        peer.nodeID = NodeIdentifier(rawValue: "2")
+        peer.path = PathInfo(.direct)
+        switch seen {
+        case .notRunning: return UpSnapshot(.waiting, "feltd does not answer")
+        case .exited: return UpSnapshot(.exited, "feltd has exited")
+        case .interrupted: return UpSnapshot(.interrupted, "interrupted")
+        case .working, .withoutPaths, .withoutAddress: break
+        case .alone: status.peers = StatusInfo.Peers()
+        case .joining: (status.peers, status.ready, status.state) = (StatusInfo.Peers(), false, .joining)
+        case .departed: status.state = .departed
+        case .silent, .silentHub: (status.peers, peer.liveness) = (StatusInfo.Peers(unreachable: 1), .unreachable)
+        case .hubOfMeteredPeers: peer.path?.metered = true
+        case .meteredSite:
+            peer.path?.metered = true
+            status.uplink = UplinkInfo(usage: nil)
+            status.uplink?.contactAnswers = true
+        case .refused, .awaitingApproval:
+            (status.ready, status.state) = (false, .refused)
+            status.access = AccessStatus(admin: nil, version: nil, refusal: "it is no member")
+        }
+        let lacksSomething = [.joining, .withoutPaths, .silent, .refused].contains(seen)
+        return UpSnapshot(
+            status, members: status.peers == StatusInfo.Peers() ? [own] : [own, peer],
+            report: lacksSomething ? .failure(StartFailure("something is missing")) : .success("greeting"))
+    }
+}

@@ -71,6 +71,7 @@ import Testing
         Row("a move that feltd refuses", [.join], [.departed, .exited], .abandons) { $0.next.changesCluster = true },
         Row("a lone machine joins", [.join], [.alone, .joining], .keeps) { $0.next.changesCluster = true },
         Row("a move without leave", [.join], [.working], .refuses(status: 1)) { $0.next.objection = .otherCluster },
+        Row("the same just after the join", [.join], [.working], .refuses(status: 1)) { $0.next.changesCluster = true },
         Row("a return after leave", [], [.departed, .working], .succeeds(restarts: false)) { $0.isJoining = true },
     ]
 

@@ -105,6 +105,10 @@ package struct UpPlan: Sendable {
         if let objection = request.next.objection {
             throw refusal("\(objection)", isStored: objection == request.stored.objection)
         }
+        // The store learns of the first peer a moment after feltd.
+        if request.next.changesCluster, before.isMember {
+            throw refusal("\(StartFailure.otherCluster)", isStored: false)
+        }
         if let problem = request.next.networkProblem {
             let isStored = problem == request.stored.networkProblem
             if !isStored || request.isEdited { throw refusal(problem, isStored: isStored) }

@@ -21,7 +21,8 @@ struct DocumentationPage: Sendable {
                 .map { "Documentation\(part)/\($0)" }
         }
         guard !pages.isEmpty else { throw LabError("\(packageFolder)/Documentation holds no pages") }
-        return try (["README.md", "CHANGELOG.md", "CONTRIBUTING.md"] + pages).map(DocumentationPage.init(name:))
+        let topLevel = ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md"]
+        return try (topLevel + pages).map(DocumentationPage.init(name:))
     }
 
     /// The cells of the tables in a section, or on the whole page, without the tables' headers.

@@ -77,8 +77,8 @@ newest-runtimes-test: test-deps build build-tests runtimes
 	FELT_RUNTIME_KIND=podman FELT_RUNTIMES=$(CURDIR)/.build/runtimes/bin $(call TESTS,$@)
 
 # Real applications through a power cut, with Debian's Docker and with Docker 28, and Kubernetes with its pods on Felt.
-# Also all tests of runtimes with the newest podman.
-APPLICATION_PACKAGES = mariadb-server-core mariadb-client-core redis-server nginx-light openssl
+# Also the guide's recipes, and all tests of runtimes with the newest podman.
+APPLICATION_PACKAGES = mariadb-server-core mariadb-client-core redis-server nginx-light openssl caddy
 DOCKER_SUITE = forky
 application-deps: test-deps runtimes
 	@{ $(call INSTALLED,$(APPLICATION_PACKAGES)); } || \
@@ -89,7 +89,9 @@ application-deps: test-deps runtimes
 	ln -sf $(CURDIR)/.build/runtimes/bin/docker-compose .build/new-docker/bin/
 
 applications-test: application-deps build build-tests
-	FELT_RUNTIMES=$(CURDIR)/.build/runtimes/bin $(call TESTS,,ApplicationTests /RuntimeTests /DeviceRuntimeTests)
+	FELT_RUNTIMES=$(CURDIR)/.build/runtimes/bin $(call TESTS,,ApplicationTests RecipeTests /RuntimeTests \
+	    /DeviceRuntimeTests)
+	FELT_RUNTIMES=$(CURDIR)/.build/runtimes/bin Integration/with-wireguard $(call TESTS,,RecipeTests.*proxy)
 	FELT_RUNTIMES=$(CURDIR)/.build/new-docker/bin $(call TESTS,,ApplicationTests ComposeTests)
 	FELT_RUNTIMES=$(CURDIR)/.build/kubernetes/bin $(call TESTS,,KubernetesTests)
 

@@ -25,6 +25,8 @@ extension Need {
     static let systemd = programs("systemd-analyze", from: .testAll)
     static let resolved = programs("\(Machine.resolvedRoot)/lib/systemd/systemd-resolved", from: .testAll)
     static let applications = programs("docker-compose", "mariadbd", "nginx", "redis-server", from: .applications)
+    static let recipePrograms = programs(
+        "caddy", "docker-compose", "nginx", "prometheus", "redis-cli", "redis-server", from: .applications)
     static let devicePrograms = all([
         .programs("cupsd", "gst-launch-1.0", from: .devicePrograms),
         Need("a BACnet stack in FELT_BACNET", from: .devicePrograms) { environmentVariable("FELT_BACNET") != nil },

@@ -4,10 +4,10 @@ extension Integration {
     /// Everything that the documentation names exists, and the commands that it tells readers to run work.
     @Suite(.serialized) struct DocumentationTests {
         /// The labels of runnable blocks. The blocks labelled `lab` run here, the others in the tests in Containers,
-        /// FlannelMoveTests, WalkThroughTests and test-many.sh.
+        /// FlannelMoveTests, WalkThroughTests, RecipeTests and test-many.sh.
         private static let labels = Set(
             ["lab", "podman", "docker", "nspawn", "hook"] + FlannelMoveTests.Step.allCases.map(\.rawValue)
-                + WalkThrough.Step.allCases.map(\.rawValue)
+                + WalkThrough.Step.allCases.map(\.rawValue) + RecipeTests.Step.allCases.map(\.rawValue)
                 + ["seal", "invite", "user-data", "approve", "playbook"].map { "many \($0)" })
         private static let withoutNode = "lab without "
 

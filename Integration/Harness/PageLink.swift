@@ -14,17 +14,20 @@ struct PageLink {
         }
     }
 
+    /// The linked file, relative to the package's folder.
+    var path: String {
+        let file = target.prefix { $0 != "#" }
+        guard !file.isEmpty else { return page }
+        var folders = page.split(separator: "/").dropLast().map(String.init)
+        for step in file.split(separator: "/") {
+            if step == ".." { _ = folders.popLast() } else if step != "." { folders.append(String(step)) }
+        }
+        return folders.joined(separator: "/")
+    }
+
     /// Whether the file and the heading exist.
     func leads(in pages: [DocumentationPage]) -> Bool {
         let parts = target.split(separator: "#", maxSplits: 1, omittingEmptySubsequences: false)
-        var path = page
-        if !parts[0].isEmpty {
-            var folders = page.split(separator: "/").dropLast().map(String.init)
-            for step in parts[0].split(separator: "/") {
-                if step == ".." { _ = folders.popLast() } else if step != "." { folders.append(String(step)) }
-            }
-            path = folders.joined(separator: "/")
-        }
         guard parts.count == 2 else { return fileExists("\(DocumentationPage.packageFolder)/\(path)") }
         guard let linked = pages.first(where: { $0.name == path }) else { return false }
         return linked.lines.contains { $0.hasPrefix("#") && Self.anchor($0) == parts[1] }

@@ -86,11 +86,12 @@ extension Integration {
             }
         }
 
-        @Test func `the README links to every page, and every link between pages has a target`() throws {
+        @Test func `the index links to every page, and every link between pages has a target`() throws {
             let pages = try DocumentationPage.all()
-            let linked = PageLink.all(in: try DocumentationPage(name: "README.md")).map(\.target)
-            for page in pages where page.name != "README.md" {
-                #expect(linked.contains(page.name), "the README does not link to \(page.name)")
+            let index = try DocumentationPage(topic: "README")
+            let linked = PageLink.all(in: index).map(\.path)
+            for page in pages where page.name != index.name {
+                #expect(linked.contains(page.name), "the index does not link to \(page.name)")
             }
             for page in pages {
                 for link in PageLink.all(in: page) where !link.leads(in: pages) {

@@ -66,9 +66,10 @@ enum SystemdService {
             !["success", "timeout", "watchdog"].contains(property("Result"))
         else { return nil }
         let seconds = (ContinuousClock.now - start).components.seconds + 1
+        // Without --lines: beside --since, some versions would print the oldest line.
         let log = try? run(
-            "journalctl", "--identifier", "feltd", "--boot", "--since=-\(seconds)s", "--lines", "1", "--output", "cat",
-            "--priority", "err", "--quiet")
+            "journalctl", "--identifier", "feltd", "--boot", "--since=-\(seconds)s", "--output", "cat", "--priority",
+            "err", "--quiet")
         return log.flatMap { $0.isEmpty ? nil : String($0.trimmingPrefix("feltd: ")) }
             ?? "\(unit) has failed: see journalctl -u feltd"
     }

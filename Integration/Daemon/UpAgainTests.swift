@@ -149,10 +149,12 @@ extension Integration {
             #expect(fresh.status == .exited(64), "\(fresh)")
         }
 
-        @Test func `a running machine that has left joins another cluster`() async throws {
+        @Test(arguments: ["10.244.0.0/16", "10.99.0.0/16"])
+        func `a running machine that has left joins another cluster`(network: String) async throws {
             let (lab, machine) = try await member()
             let other = try lab.addNode()
             other.options = DaemonOptions()
+            other.options.network = network
             try await other.bringUp()
             let join = "echo \(try other.leasectl.must("token").lines[0]) | feltd up --join -"
             let early = try paste(join, on: machine)

@@ -54,6 +54,8 @@ actor DataplaneWorker {
         /// The network that the subnet file names.
         let former: IPv4Block?
         let previousIPv6: AnyIPBlock?
+        /// The networks of clusters that the machine has left. Leaving removes the subnet file, but not the devices.
+        let left: [(network: IPv4Block, ipv6: AnyIPBlock)]
     }
 
     /// The first resource of this network that another program or the LAN uses already. Nil if there is none, or if
@@ -75,6 +77,9 @@ actor DataplaneWorker {
                 .init(
                     network: network, tunnel: configuration.claimedTunnel, bridge: bridge,
                     subnetFile: machine.subnetFile))
+            for left in machine.left where !left.network.overlaps(network) {
+                try driver.removeFormer(left.network, ipv6Network: left.ipv6, of: configuration.instance)
+            }
             // After the claim only this daemon uses the subnet file, so the former network was its own.
             if let former, !former.overlaps(network) {
                 try driver.removeFormer(former, ipv6Network: machine.previousIPv6, of: configuration.instance)
@@ -84,7 +89,8 @@ actor DataplaneWorker {
             if former?.overlaps(network) != true {
                 try driver.checkLeftovers(configuration, isMember: machine.isMember)
             }
-            if let bridge { try driver.checkBridge(bridge, for: [network] + [former].compactMap(\.self)) }
+            let own = [network, former].compactMap(\.self) + machine.left.map(\.network)
+            if let bridge { try driver.checkBridge(bridge, for: own) }
             try driver.checkConflicts(configuration, underlay: machine.underlay)
             try driver.raiseFence(configuration)
             return nil

@@ -1,3 +1,4 @@
+internal import Addressing
 internal import LeaseLedger
 internal import LeaseStore
 internal import Logging
@@ -32,5 +33,17 @@ extension StoredState {
             peers.isEmpty && flannelLeases.isEmpty && own?.claim?.claimClass != .used
             && keys?.access?.unverifiedRoster?.machines.count ?? 0 <= 1
         return isAlone || own?.record?.record.role == .departed
+    }
+}
+
+extension FeltdConfiguration {
+    /// The networks of the clusters that were set aside.
+    var leftNetworks: [(network: IPv4Block, ipv6: AnyIPBlock)] {
+        Files.entries(of: stateDirectory).filter { $0.hasPrefix("former-") }.compactMap { folder in
+            guard let state = try? LeaseStoreReader(stateDirectory: "\(stateDirectory)/\(folder)").readAll(),
+                let settings = state.settings, let clusterID = state.clusterID
+            else { return nil }
+            return (settings.pool.network, IPv6Pool(settings, clusterID: clusterID).network)
+        }
     }
 }

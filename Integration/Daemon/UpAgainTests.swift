@@ -149,12 +149,12 @@ extension Integration {
             #expect(fresh.status == .exited(64), "\(fresh)")
         }
 
-        @Test(arguments: ["10.244.0.0/16", "10.99.0.0/16"])
-        func `a running machine that has left joins another cluster`(network: String) async throws {
+        @Test(arguments: [("10.244.0.0/16", Backend.vxlan), ("10.99.0.0/16", .vxlan), ("10.244.0.0/16", .hostGateway)])
+        func `a running machine that has left joins another cluster`(network: String, backend: Backend) async throws {
             let (lab, machine) = try await member()
             let other = try lab.addNode()
             other.options = DaemonOptions()
-            other.options.network = network
+            (other.options.network, other.options.backend) = (network, backend)
             try await other.bringUp()
             let join = "echo \(try other.leasectl.must("token").lines[0]) | feltd up --join -"
             let early = try paste(join, on: machine)

@@ -73,13 +73,14 @@ actor DataplaneWorker {
             }
             let driver = try openedDriver()
             let network = configuration.settings.pool.network
+            // Before the claim, which would protect the remains of a cluster with the same network.
+            for left in machine.left {
+                try driver.removeFormer(left.network, ipv6Network: left.ipv6, of: configuration.instance)
+            }
             try driver.claim(
                 .init(
                     network: network, tunnel: configuration.claimedTunnel, bridge: bridge,
                     subnetFile: machine.subnetFile))
-            for left in machine.left where !left.network.overlaps(network) {
-                try driver.removeFormer(left.network, ipv6Network: left.ipv6, of: configuration.instance)
-            }
             // After the claim only this daemon uses the subnet file, so the former network was its own.
             if let former, !former.overlaps(network) {
                 try driver.removeFormer(former, ipv6Network: machine.previousIPv6, of: configuration.instance)

@@ -112,7 +112,7 @@ extension Integration {
                 try paste("systemctl stop feltd.service; systemctl start feltd.service", on: machine).succeeded)
             try await waitUntil("the host is shut out", hostReachesPod()) { !$0 }
 
-            for wrong in [#", "ifcae": "eth0""#, #", "iface": "eth9""#, #", "vni": 7"#] {
+            for wrong in [#", "ifcae": "eth0""#, #", "iface": "eth9""#, #", "vni": 7"#, #", "bind": ":80""#] {
                 try edit(wrong)
                 let up = try paste("feltd up", on: machine)
                 #expect(up.status == .exited(64), "\(up)")

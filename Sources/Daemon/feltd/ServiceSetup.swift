@@ -40,7 +40,7 @@ struct ServiceSetup {
         let before = previous.snapshot()
         var facts = UpPlan.Request()
         (facts.changed, facts.unset, facts.isJoining) = (edit.settings, request.unset, request.given[.join] != nil)
-        (facts.next, facts.stored) = (Preflight(next), Preflight(stored))
+        (facts.next, facts.stored) = (Preflight(next), stored.map { Preflight($0) })
         (facts.isActive, facts.isEnabled) = (SystemdService.isActive, SystemdService.isEnabled)
         facts.isEdited = facts.isActive && files.editedFile(of: stored ?? settings) != nil
         if facts.isActive, !previous.runsThisRelease { facts.newRelease = ControlProtocol.release }
@@ -83,7 +83,7 @@ struct ServiceSetup {
         }
         try write(edit, after: problem)
         try SystemdService.restart()
-        throw StartFailure("\(problem) Kept \(flags): the previous settings work no better. See `leasectl doctor`")
+        throw StartFailure("\(problem) Kept \(flags): the previous settings work no better")
     }
 
     /// Restarts feltd if the plan says so, and waits for the goal.

@@ -16,6 +16,8 @@ import Testing
         case silent, silentHub
         case hubOfMeteredPeers, meteredSite
         case refused, awaitingApproval
+        /// It works, and reports an edit with which it would not start again.
+        case warning
     }
 
     enum Outcome: Equatable, Sendable {
@@ -82,16 +84,18 @@ import Testing
         },
         Row("another backend", [.backend], [.working], .refuses(status: 1)) { $0.next.objection = contradiction },
         Row("another backend in the variables", [], [.working], .refuses(status: 64)) {
-            ($0.next.objection, $0.stored.objection, $0.isEdited) = (contradiction, contradiction, true)
+            ($0.next.objection, $0.stored!.objection, $0.isEdited) = (contradiction, contradiction, true)
         },
         Row("eth9 in an edited file", [], [.working], .refuses(status: 64)) {
-            ($0.next.networkProblem, $0.stored.networkProblem, $0.isEdited) = ("eth9", "eth9", true)
+            ($0.next.networkProblem, $0.stored!.networkProblem, $0.isEdited) = ("eth9", "eth9", true)
         },
-        Row("--unset mends an edited file", ["iface"], [.working, .working], restarted) {
-            ($0.unset, $0.stored.networkProblem, $0.isEdited) = (["iface"], "eth9", true)
+        Row("--unset mends an edited file", ["iface"], [.warning, .working], restarted) {
+            ($0.unset, $0.stored!.networkProblem, $0.isEdited) = (["iface"], "eth9", true)
         },
+        Row("--unset mends an unreadable file", ["iface"], [.warning, .working], restarted) { $0.stored = nil },
+        Row("an edit whose fault only feltd sees", ["mtu"], [.warning], .refuses(status: 64)) { $0.isEdited = true },
         Row("--metered while the modem is unplugged", ["metered"], [.withoutAddress, .notRunning], .keeps) {
-            ($0.next.networkProblem, $0.stored.networkProblem) = ("wwan0", "wwan0")
+            ($0.next.networkProblem, $0.stored!.networkProblem) = ("wwan0", "wwan0")
         },
     ]
 
@@ -175,6 +179,7 @@ import Testing
         case .exited: return UpSnapshot(.exited, "feltd has exited")
         case .interrupted: return UpSnapshot(.interrupted, "interrupted")
         case .working, .withoutPaths, .withoutAddress: break
+        case .warning: status.settingWarnings = [.fatal(subject: "feltd.json", problem: "it is wrong")]
         case .alone: status.peers = StatusInfo.Peers()
         case .joining: (status.peers, status.ready, status.state) = (StatusInfo.Peers(), false, .joining)
         case .departed: status.state = .departed

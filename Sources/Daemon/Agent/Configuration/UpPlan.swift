@@ -62,9 +62,10 @@ package struct UpPlan: Sendable {
         package var changed: [Setting] = []
         package var unset: Set<Setting> = []
         package var isJoining = false
-        /// The checks of the new settings, and of the stored ones.
+        /// The checks of the new settings.
         package var next = Preflight()
-        package var stored = Preflight()
+        /// Those of the stored settings. Nil if they cannot be read.
+        package var stored: Preflight? = Preflight()
         package var isActive = false
         package var isEnabled = false
         /// Whether a file has changed since the running feltd read it.
@@ -103,15 +104,21 @@ package struct UpPlan: Sendable {
             StartFailure("\(problem); feltd was not restarted", status: isStored ? StartFailure.usage : 1)
         }
         if let objection = request.next.objection {
-            throw refusal("\(objection)", isStored: objection == request.stored.objection)
+            throw refusal("\(objection)", isStored: objection == request.stored?.objection)
         }
         // The store learns of the first peer a moment after feltd.
         if request.next.changesCluster, before.isMember {
             throw refusal("\(StartFailure.otherCluster)", isStored: false)
         }
         if let problem = request.next.networkProblem {
-            let isStored = problem == request.stored.networkProblem
+            let isStored = problem == request.stored?.networkProblem
             if !isStored || request.isEdited { throw refusal(problem, isStored: isStored) }
+        }
+        // In its sandbox, feltd sees faults that root does not, such as a port below 1024.
+        if let fatal = before.status?.settingWarnings?.first(where: \.isFatal), let stored = request.stored,
+            stored.objection == nil, stored.networkProblem == nil
+        {
+            throw refusal("\(fatal.subject) \(fatal.message)", isStored: true)
         }
         self.request = request
         // Only a member has peers to lose.

@@ -375,6 +375,6 @@ package struct StartFailure: Error, Hashable, Sendable, CustomStringConvertible 
     static func contradiction(_ differences: [String]) -> StartFailure {
         StartFailure(
             "the cluster's network settings contradict this node's: \(differences.joined(separator: "; ")); "
-                + "leave these out to take the cluster's", status: usage)
+                + "leave these out to take the cluster's (`feltd up --unset NAME` removes a stored one)", status: usage)
     }
 }

@@ -17,9 +17,8 @@ package struct Preflight: Sendable {
     init() {}
 
     /// Checks a configuration against the machine's store. Finds nothing on a machine that has never joined.
-    package init(_ configuration: FeltdConfiguration?) {
-        guard let configuration,
-            let state = try? LeaseStoreReader(stateDirectory: configuration.stateDirectory).readAll(),
+    package init(_ configuration: FeltdConfiguration) {
+        guard let state = try? LeaseStoreReader(stateDirectory: configuration.stateDirectory).readAll(),
             state.settingsAgreed, let settings = state.settings
         else {
             self.init()
@@ -61,8 +60,10 @@ package struct Preflight: Sendable {
             throw error
         }
         try configuration.check(underlay, isNew: false)
-        // Port 0 tests only the address.
-        let free = configuration.bindPort == port ? 0 : configuration.bindPort
-        _ = try UDPSocket(binding: Endpoint(address: configuration.listeningAddress(over: underlay), port: free))
+        let endpoint = Endpoint(address: configuration.listeningAddress(over: underlay), port: configuration.bindPort)
+        do { _ = try UDPSocket(binding: endpoint) } catch {
+            // The running feltd holds its own port.
+            guard error.isPortTaken, endpoint.port == port else { throw error }
+        }
     }
 }

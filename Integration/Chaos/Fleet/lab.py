@@ -419,7 +419,7 @@ class Lab:
 
     # Sabotages, which the judge must notice by itself
 
-    def step_cut(self, caller: str, callee: str, seconds: str, period: str) -> None:
+    def step_cut(self, caller: str, callee: str, seconds: str, period: str, match: str = "") -> None:
         """Drops the packets from one container to another for the first seconds of each period."""
         source = f"ip saddr {self.computers[caller].container_address}"
         self.computers[callee].container.nft(f"""table ip sabotage {{
@@ -428,9 +428,20 @@ class Lab:
             chain c {{
                 type filter hook input priority 0
                 {source} ip saddr != @periods add @periods {{ ip saddr }} add @cuts {{ ip saddr }}
-                ip saddr @cuts drop
+                ip saddr @cuts {match} drop
             }}
         }}""")
+
+    def step_cut_large(self, caller: str, callee: str, seconds: str, period: str) -> None:
+        self.step_cut(caller, callee, seconds, period, match="ip length > 200")
+
+    def step_reset(self, name: str) -> None:
+        """The container answers TCP with resets for two seconds."""
+        container = self.computers[name].container
+        rule = "meta l4proto tcp reject with tcp reset"
+        container.nft(f"table ip resets {{ chain c {{ type filter hook input priority 0; {rule}; }}; }}")
+        time.sleep(2)
+        container.nft("delete table ip resets")
 
     def step_chatter(self, name: str) -> None:
         """The machine spends 16 MB a day on pings to the lab's Internet."""

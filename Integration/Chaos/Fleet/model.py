@@ -9,8 +9,9 @@ PORTS = (80, 5432)
 CLOSED_PORT = 5432
 DEVICE_PORT = 9100
 UDP_PORT = 5683
-# Streams take any free port of UDP. All others are ports of TCP.
+# Streams take any free port of UDP, and their connections any of TCP. All others are ports of TCP.
 STREAM_PORT = 0
+CONNECTION_PORT = -1
 # In milliseconds (reference/limits.md). The lab's links add a tenth as jitter.
 MAX_ROUND_TRIP = 3000 / 1.1
 
@@ -243,12 +244,12 @@ class Model:
             return False
         return self.talk(caller, callee) or self.keep_routes(caller, callee)
 
-    def must_flow(self, caller: Member, callee: Member) -> bool:
+    def must_flow(self, caller: Member, callee: Member, port: int = STREAM_PORT) -> bool:
         """Whether the table of interruptions holds for the pair. It does not describe the former release."""
         if any(not one.has_joined or one.may_move or one.is_former for one in (caller, callee)):
             return False
         policies = [self.policy, *caller.missed, *callee.missed]
-        is_allowed = all(policy.allows(caller.name, callee.name, STREAM_PORT) for policy in policies)
+        is_allowed = all(policy.allows(caller.name, callee.name, port) for policy in policies)
         return is_allowed and self.has_path(caller, callee) and not self.is_mixed_and_slow
 
     def has_way_out(self, one: Member) -> bool:

@@ -8,7 +8,7 @@ from model import ADMIN, Member, Model, Site, hosts
 CALM = (
     "backend", "site", "machine", "check", "sleep", "silence", "backup", "mistake", "cron", "stream", "call", "resting"
 )
-SABOTAGES = ("expect", "cut", "chatter")
+SABOTAGES = ("expect", "cut", "cut-large", "reset", "chatter")
 
 
 class Rules(Model):
@@ -371,5 +371,9 @@ class Rules(Model):
     def step_cut(self, caller: str, callee: str, seconds: str, period: str) -> bool:
         return self.runs(caller) and self.runs(callee) and 0 < int(seconds) <= int(period) <= 86_400
 
+    step_cut_large = step_cut
+
     def step_chatter(self, name: str) -> bool:
         return self.runs(name)
+
+    step_reset = step_chatter

@@ -37,8 +37,10 @@ STEPS = {
     "uplink": "SITE down|up",
     "link": "SITE MILLISECONDS PERCENT BYTES",
     "provider": "SITE SITE wireguard|all|nothing",
-    "expect": "gap|first-call|budget",
+    "expect": "gap|late|reset|stall|first-call|budget",
     "cut": "MACHINE MACHINE SECONDS SECONDS",
+    "cut-large": "MACHINE MACHINE SECONDS SECONDS",
+    "reset": "MACHINE",
     "chatter": "MACHINE",
 }
 NUMBERS = ("SECONDS", "MILLISECONDS", "PERCENT", "BYTES")

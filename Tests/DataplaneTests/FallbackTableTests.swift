@@ -34,6 +34,10 @@ import Testing
                 identity: try block("10.244.0.0/17"), network: network, ownSubnet: variant == 5 ? nil : own,
                 keepsSources: true, guardedInterface: "eth0", sharedPort: .init(8473, wireGuard: 61000), filter: filter)
             rules.untracked = machine
+            if isIPv4 {
+                let peer = Endpoint(address: try AnyIPAddress(parsing: "203.0.113.7"), port: 8473)
+                rules.movedFlows = [MovedFlow(to: peer, usualPort: 8473, port: 40_001)]
+            }
             rules.masqueradedNetworks = [try AnyIPBlock(parsing: isIPv4 ? "172.17.0.0/16" : "fd17::/64")]
             rules.published = isIPv4 ? [] : [machine, try AnyIPAddress(parsing: "2001:db8::2")]
             rules.interfaces = Interfaces(

@@ -139,8 +139,6 @@ class Model:
         self.has_narrowed = False
         # Whether a path may have died since then, while it was unused.
         self.has_hidden_fault = False
-        # Whether a router has forwarded without NAT, and its flows may not have been renewed yet.
-        self.has_spoilt_flows = False
 
     @property
     def members(self) -> list[Member]:
@@ -290,7 +288,7 @@ class Model:
     def disturb(self) -> None:
         """Searches repeat every minute, and a narrower path takes up to a minute for each peer. A metered machine is
         missed after five minutes, and hears of that two minutes later."""
-        seconds = 450 if self.has_spoilt_flows else 150
+        seconds = 150
         if any(site.mtu < 1500 for site in self.sites.values()) or any(one.is_narrow_relay for one in self.members):
             seconds += 60 * len(self.members)
             self.has_narrowed = True
@@ -324,8 +322,6 @@ class Model:
         """All that had to happen has happened."""
         self.settling = 0
         self.has_narrowed = self.has_hidden_fault = False
-        # A spoilt flow is renewed only once its peer answers.
-        self.has_spoilt_flows = self.has_spoilt_flows and not self.is_whole
         for one in self.machines.values():
             one.may_move = one.may_move and not self.is_whole
             one.may_be_unlisted = one.may_be_unlisted and not self.is_whole

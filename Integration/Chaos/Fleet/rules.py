@@ -208,11 +208,8 @@ class Rules(Model):
         return self.sites[site].kind != "public"
 
     def step_reboot_router(self, site: str, seconds: str) -> bool:
-        """The former release does not return from it."""
-        if any(one.is_former for one in self.machines.values()) or self.sites[site].is_reachable:
-            return False
-        self.has_spoilt_flows = True
-        return True
+        """The former release takes minutes to return from it."""
+        return not any(one.is_former for one in self.machines.values()) and not self.sites[site].is_reachable
 
     def step_renumber(self, site: str) -> bool:
         """A device would have to be added again, and a token would name the former addresses."""

@@ -110,4 +110,6 @@ package struct Gossip: Sendable {
     package var observedEndpoints: [Endpoint] { storage.parts.paths.observedEndpoints }
     /// The endpoints that searches have found. With them, a restart needs no third member to find its peers.
     package var pathsToStore: [NodeID: Endpoint] { storage.parts.paths.foundEndpoints }
+    /// For each of these endpoints, the kernel has to swap gossip's source port with this one.
+    package var movedPorts: [Endpoint: UInt16] { storage.parts.paths.movedPorts }
 }

@@ -19,6 +19,8 @@ package struct GossipConfiguration: Sendable {
     package var reclaimAfter: Duration? = .seconds(60)
     /// Where the last instance reached peers: its `Gossip.pathsToStore`.
     package var storedPaths: [NodeID: Endpoint] = [:]
+    /// The last instance's `Gossip.movedPorts`.
+    package var movedPorts: [Endpoint: UInt16] = [:]
     package var lifetimes = Lifetimes()
     /// The cluster time when the last instance stopped.
     package var time = ClusterTime.zero

@@ -11,8 +11,8 @@ package enum GossipInput: Sendable {
     /// Nothing listens at this endpoint (ICMP port unreachable).
     case portUnreachable(Endpoint)
     case beacon(Beacon, from: Endpoint)
-    /// The result of `sendFromSparePort`.
-    case answeredAtSparePort(NodeID, from: Endpoint)
+    /// The result of `sendFromPort`.
+    case answeredAtSparePort(UInt16, IncomingDatagram)
     /// The present addresses of the seeds.
     case seeds([Endpoint])
     /// An input for the ledger: a commit, a new address, an operator command.
@@ -79,8 +79,11 @@ package enum GossipEffect: Sendable {
     case rosterChanged(former: Roster?)
     /// A member does not let this node in.
     case refused(Refusal.Reason, by: Endpoint)
-    /// Send this like `send`, but from a new UDP port, and give `answeredAtSparePort` if a member's datagram returns.
-    case sendFromSparePort([UInt8], to: NodeID, at: Endpoint)
+    /// Send this like `send`, but from another socket. Nil: at a spare port, whose first answer goes to
+    /// `answeredAtSparePort`.
+    case sendFromPort(UInt16?, [UInt8], to: Endpoint)
+    /// The endpoint's entry in `Gossip.movedPorts` has changed.
+    case portMoved(Endpoint, to: UInt16?)
     /// Send an empty datagram, or the beacon, so that the routers on the path keep their mappings.
     case keepalive(to: Endpoint, Beacon? = nil)
     /// The path to this peer, or the evidence for it, has changed.

@@ -69,7 +69,8 @@ struct GossipParts: ~Copyable, Sendable {
         verifier = RecordVerifier(configuration)
         writer = DatagramWriter(configuration.identity)
         paths = PathTable(
-            identity: configuration.identity, verify: configuration.verify, seed: Mixing.mix(~configuration.randomSeed))
+            identity: configuration.identity, verify: configuration.verify, seed: Mixing.mix(~configuration.randomSeed),
+            movedPorts: configuration.movedPorts)
         twins = Twins(configuration)
         exchange = DocumentExchange(configuration)
         metered = MeteredLinks(nodeID: configuration.identity.nodeID)
@@ -149,7 +150,9 @@ struct GossipParts: ~Copyable, Sendable {
         case .datagrams(let batch): receive(batch, now)
         case .portUnreachable(let endpoint): feedDetector(.portUnreachable(endpoint), now)
         case .beacon(let beacon, let source): if isRunning { feedPaths(.beacon(beacon, from: source), now) }
-        case .answeredAtSparePort(let node, let source): feedPaths(.answeredAtSparePort(node, from: source), now)
+        case .answeredAtSparePort(let port, let answer):
+            guard isRunning, let sender = try? Datagram(decoding: answer.bytes).header.sender else { break }
+            feedPaths(.answeredAtSparePort(port, by: sender, from: answer.source), now)
         case .seeds(let endpoints):
             feedPaths(.seeds(endpoints), now)
             carryOut(joiner.resolved(endpoints, detector, hasStarted: isRunning, now, using: &random), now)
@@ -437,9 +440,12 @@ struct GossipParts: ~Copyable, Sendable {
                 send([ping], to: destination, piggyback: false)
             case .ask(let member, let peer, let relayed, let number):
                 carryOut([.send(.path(to: peer, relayed: relayed), number: number, to: member)], now)
-            case .pingFromSparePort(let target, let endpoint): pingFromSparePort(target, at: endpoint)
-            case .keepalive(let endpoint, let beacon):
-                if endpoint != paths.silencedEndpoint { effects.append(.keepalive(to: endpoint, beacon)) }
+            case .pingFromPort(let port, let target, let sequence, let endpoint):
+                let ping = GossipMessage.ping(sequence: sequence, target: target, tableHash: tableHash)
+                guard access?.isOutside != true, let plaintext = encodeAlone(ping, to: endpoint) else { break }
+                effects.append(.sendFromPort(port, plaintext, to: endpoint))
+            case .portMoved(let endpoint, let port): effects.append(.portMoved(endpoint, to: port))
+            case .keepalive(let endpoint, let beacon): effects.append(.keepalive(to: endpoint, beacon))
             case .failed(let node):
                 feedDetector(.unanswered(node), now)
                 metered.needContact(now)
@@ -1123,7 +1129,7 @@ struct GossipParts: ~Copyable, Sendable {
     }
 
     private mutating func emit(_ plaintext: [UInt8], to endpoint: Endpoint) {
-        guard access?.isOutside != true, endpoint != paths.silencedEndpoint else { return }
+        guard access?.isOutside != true else { return }
         writer.countSent(plaintext)
         effects.append(.send(plaintext, to: endpoint))
     }
@@ -1135,16 +1141,8 @@ struct GossipParts: ~Copyable, Sendable {
     }
 
     private mutating func sendAtDoor(_ message: DoorMessage, to endpoint: Endpoint) {
-        guard endpoint != paths.silencedEndpoint, let plaintext = encodeAlone(.door(message), to: endpoint) else {
-            return
-        }
+        guard let plaintext = encodeAlone(.door(message), to: endpoint) else { return }
         effects.append(.sendAtDoor(plaintext, to: endpoint))
-    }
-
-    private mutating func pingFromSparePort(_ node: NodeID, at endpoint: Endpoint) {
-        let ping = GossipMessage.ping(sequence: 0, target: node, tableHash: tableHash)
-        guard access?.isOutside != true, let plaintext = encodeAlone(ping, to: endpoint) else { return }
-        effects.append(.sendFromSparePort(plaintext, to: node, at: endpoint))
     }
 
     /// A datagram with this message and no other. It counts as sent.

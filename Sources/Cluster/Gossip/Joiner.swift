@@ -1,5 +1,6 @@
 internal import Addressing
 internal import LeaseLedger
+internal import Paths
 
 /// Finds the cluster, agrees on its network settings, and keeps looking for parts of it that were cut off.
 ///
@@ -90,9 +91,7 @@ struct Joiner: Sendable {
     private static let settlingTime = Duration.seconds(30)
     /// From a welcome until the table of a small cluster is read.
     private static let roundTripsForTable = 6
-    /// For so long a silent seed is asked at every check. After that it may well be gone for good.
-    private static let eagerTime = Duration.seconds(180)
-    /// How long a seed gets no join request after a live member has answered for it, or once `eagerTime` is over.
+    /// How long a seed gets no join request after a live member has answered for it, or in a long outage.
     private static let seedPause = Duration.seconds(60)
 
     init(_ configuration: GossipConfiguration) {
@@ -185,7 +184,7 @@ struct Joiner: Sendable {
         let isMissing = seeds.isEmpty || unknownSeed(detector, now, using: &random) != nil
         seedsMissedSince = isMissing ? seedsMissedSince ?? now : nil
         guard let since = seedsMissedSince else { return [] }
-        if now - since >= Self.eagerTime { nextSeedCheck = now + random.jittered(Self.seedPause) }
+        if now - since >= Reconnection.eagerTime { nextSeedCheck = now + random.jittered(Self.seedPause) }
         return [.resolveSeeds]
     }
 

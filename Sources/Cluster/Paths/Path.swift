@@ -60,8 +60,6 @@ package struct PathStatus: Hashable, Sendable {
     /// The member through which the containers' packets go instead, because they do not arrive on `path`.
     package var detour: NodeID?
     package var use = PathUse.steady
-    /// Whether nothing may be sent to the peer, so that a router forgets a spoilt flow.
-    package var isSilenced = false
 
     package var isOnDemand: Bool { use.policy.isOnDemand }
     package var isProven: Bool { if case .proven = evidence { true } else { false } }

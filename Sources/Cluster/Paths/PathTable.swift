@@ -39,8 +39,8 @@ package struct PathTable: Sendable {
         case beacon(Beacon, from: Endpoint)
         /// The peer has answered a ping.
         case acknowledged(sequence: UInt32, by: NodeID, from: Destination)
-        /// The peer has answered `Effect.pingFromSparePort`.
-        case answeredAtSparePort(NodeID, from: Endpoint)
+        /// The peer has answered `Effect.pingFromPort` at this port.
+        case answeredAtSparePort(UInt16, by: NodeID, from: Endpoint)
         /// A member answers `Effect.ask`.
         case answered(Endpoint, number: UInt64, by: NodeID)
         /// `isSeed`: the operator has named the source.
@@ -61,7 +61,10 @@ package struct PathTable: Sendable {
     package enum Effect: Equatable {
         case send(PathMessage, to: Destination)
         case ping(NodeID, sequence: UInt32, to: Destination)
-        case pingFromSparePort(NodeID, to: Endpoint)
+        /// Ping from another socket than gossip's. Nil: at a spare port.
+        case pingFromPort(UInt16?, NodeID, sequence: UInt32, to: Endpoint)
+        /// The endpoint's entry in `movedPorts` has changed.
+        case portMoved(Endpoint, to: UInt16?)
         /// Ask a member where it sees a peer, or at which port it relays the packets for that peer.
         case ask(NodeID, about: NodeID, relayed: Bool, number: UInt64)
         case keepalive(Endpoint, Beacon? = nil)
@@ -92,7 +95,8 @@ package struct PathTable: Sendable {
     private var lastMinorChanges: [NodeID: UInt64] = [:]
     private var restOffers = RestOffers()
     private var keepalives: Keepalives
-    private var renewal = FlowRenewal()
+    private var reconnection = Reconnection()
+    private var ports: SourcePorts
     private var challenges = Challenges()
     private var pings = SentPings()
     /// When this process last stalled. The answers to earlier questions say nothing about the round trip.
@@ -102,18 +106,12 @@ package struct PathTable: Sendable {
     /// No search is due earlier.
     private var nextSearch: Instant?
     private var rounds = WorkBudget(burst: 16, interval: .microseconds(1_250))
-    private var nextReconnect: Instant?
-    /// Since when each of its rounds has found no peer beyond the LAN.
-    private var cutOffSince: Instant?
     /// When all paths are tested, because this node has moved, and when that last happened.
     private var nextReview: Instant?
     private var lastReview: Instant?
     /// Collected while an input is handled.
     private var effects: [Effect] = []
 
-    private static let reconnectInterval = Duration.seconds(2)
-    /// After so long, the others may be off for the night, while this node's uplink works and costs money.
-    private static let longCutOff = Duration.seconds(180)
     private static let reviewPause = Duration.seconds(1)
     private static let sourcePause = Duration.milliseconds(250)
     private static let roundPause = Duration.milliseconds(20)
@@ -123,7 +121,12 @@ package struct PathTable: Sendable {
     /// Anybody on the way can repeat a beacon, and the probes cost the metered node.
     private static let beaconPause = Duration.seconds(10)
 
-    package init(identity: LeaseLedger.Identity, verify: @escaping SignatureCheck, seed: UInt64) {
+    /// - Parameter movedPorts: those of the last instance.
+    package init(
+        identity: LeaseLedger.Identity, verify: @escaping SignatureCheck, seed: UInt64,
+        movedPorts: [Endpoint: UInt16] = [:]
+    ) {
+        ports = SourcePorts(moved: movedPorts)
         self.identity = identity
         self.verify = verify
         random = SplitMix64(seed: seed)
@@ -146,9 +149,7 @@ package struct PathTable: Sendable {
             }
             surroundings.addresses = addresses
             reviewMetering(now)
-        case .seeds(let endpoints):
-            surroundings.seeds = Set(endpoints)
-            if surroundings.isBehindNAT { renewal.noteDoubt(now) }
+        case .seeds(let endpoints): surroundings.seeds = Set(endpoints)
         case .liveness(let node, let isLive): setLiveness(of: node, isLive: isLive, now)
         case .pinged(let node, let sequence): pinged(node, sequence, now)
         case .contacted(let node): contact(node, now)
@@ -156,8 +157,9 @@ package struct PathTable: Sendable {
         case .beacon(let beacon, let source):
             if let node = keepalives.sender(of: beacon) { heardBeacon(of: node, at: source, now) }
         case .acknowledged(let sequence, let node, let source): acknowledged(sequence, by: node, from: source, now)
-        case .answeredAtSparePort(let node, let endpoint):
-            renewal.noteAnswerAtSparePort(from: FlowRenewal.Target(node: node, endpoint: endpoint), now)
+        case .answeredAtSparePort(let port, let node, let endpoint):
+            guard endpointForSparePort(of: node) == endpoint else { break }
+            effects += ports.noteAnswer(atSparePort: port, by: node, from: endpoint, now)
         case .answered(let endpoint, let number, let node): answered(endpoint, number: number, by: node, now)
         case .message(let message, let node, let source, let isSeed):
             receive(message, by: node, from: source, isSeed: isSeed, now)
@@ -188,8 +190,11 @@ package struct PathTable: Sendable {
         if let due = nextReview, due <= now { review(now) }
         for (node, check) in checks.due(now) { advance(check, of: node, now) }
         if let due = nextSearch, due <= now { advanceSearches(now) }
-        if let due = nextReconnect, due <= now { reconnect(now) }
-        if let due = renewal.nextDeadline, due <= now { renewFlows(now) }
+        if let due = reconnection.nextDeadline, due <= now { reconnect(now) }
+        if let due = ports.nextDeadline, due <= now {
+            let owners = ownersOfMovedEndpoints
+            effects += ports.advance(now) { owners[$0] }
+        }
         if let due = keepalives.nextDeadline, due <= now {
             effects += keepalives.sendRound(to: peers, findings, surroundings, now)
             offerRests(now)
@@ -198,8 +203,10 @@ package struct PathTable: Sendable {
 
     /// The latest time for the next `handle(.tick)`. Nil if only another input can change anything.
     package var nextDeadline: Instant? {
-        [checks.earliestDeadline, nextSearch, keepalives.nextDeadline, nextReconnect, nextReview, renewal.nextDeadline]
-            .lazy.compactMap { $0 }.min()
+        [
+            checks.earliestDeadline, nextSearch, keepalives.nextDeadline, reconnection.nextDeadline, nextReview,
+            ports.nextDeadline,
+        ].lazy.compactMap { $0 }.min()
     }
 
     /// Removes all state of a peer. The paths through it are lost.
@@ -264,8 +271,8 @@ package struct PathTable: Sendable {
         return roundTrip.through(contact.roundTrip)
     }
 
-    /// The endpoint to which nothing may be sent now. See `FlowRenewal`.
-    package var silencedEndpoint: Endpoint? { renewal.silenced?.endpoint }
+    /// The source port for each endpoint that does not get the usual one. See `SourcePorts`.
+    package var movedPorts: [Endpoint: UInt16] { ports.moved }
 
     package func policy(for node: NodeID) -> PathPolicy { peers[node]?.policy ?? PathUse.steady.policy }
 
@@ -310,8 +317,7 @@ package struct PathTable: Sendable {
             path: peer.path, rank: rank, evidence: evidence, lastDirect: peer.lastDirect, seenAs: found?.seenAs,
             isTranslated: rank == .translated || rank != .lan && isSeenElsewhere,
             fallback: carriesPackets(peer) ? nil : found?.relayPort ?? found?.reported.first,
-            detour: peer.avoids(peer.path) ? peer.detour : nil, use: peer.use,
-            isSilenced: renewal.silenced?.node == node)
+            detour: peer.avoids(peer.path) ? peer.detour : nil, use: peer.use)
     }
 
     /// Whether the failure detector should have renewed the proof. It pings each peer at least once in two rounds, one
@@ -425,10 +431,10 @@ package struct PathTable: Sendable {
             reviewMetering(now)
         }
         if record.contact != nil { keepalives.start(at: now) }
+        ports.start(now)
         guard record.isBehindNAT else { return }
         keepalives.start(at: now)
-        renewal.noteDoubt(now)
-        nextReconnect = nextReconnect ?? now + Self.reconnectInterval
+        reconnection.noteLoss(now)
     }
 
     private mutating func setLiveness(of node: NodeID, isLive: Bool, _ now: Instant) {
@@ -655,8 +661,10 @@ package struct PathTable: Sendable {
         effects.append(.changed(node))
         loseRelay(node, now)
         guard surroundings.isBehindNAT else { return }
-        nextReconnect = nextReconnect ?? now + Self.reconnectInterval
-        renewal.noteDoubt(now)
+        reconnection.noteLoss(now)
+        // Checks another public peer: if its path is quiet, its old proof would hide that this node is cut off.
+        guard isPublic(peer), let other = relays.publicOnes(among: peers).min() else { return }
+        if peers[other]?.policy.proofExpires == false { check(other, now) }
     }
 
     private mutating func loseRelay(_ relay: NodeID, _ now: Instant) {
@@ -715,11 +723,7 @@ package struct PathTable: Sendable {
         if peer.isLive, !peer.isResting, searches[node] == nil, !isBest(peer) || peer.lacksDetour {
             search(for: node, now)
         }
-        if isReachedPublicPeer(peer) {
-            carryOut(renewal.noteContact(), now)
-        } else if surroundings.isBehindNAT, !carriesPackets(peer) {
-            renewal.noteDoubt(now)
-        }
+        if surroundings.isBehindNAT, !carriesPackets(peer) { reconnection.noteLoss(now) }
         guard path.endpoint != nil else { return loseRelay(node, now) }
         // Restarts the searches that lack a relay, because this peer may be one.
         guard relays.add(node), previous.isLost || relays.reached.count <= Self.relaysPerRound else { return }
@@ -907,6 +911,7 @@ package struct PathTable: Sendable {
 
     private mutating func acknowledged(_ sequence: UInt32, by node: NodeID, from source: Destination, _ now: Instant) {
         guard let peer = peers[node] else { return }
+        effects += ports.noteAcknowledgement(sequence, by: node, from: source.endpoint, now)
         if let ping = pings.remove(sequence, answeredBy: node, now) {
             guard ping.path == peer.path, source.path.relay == peer.path.relay else { return }
             prove(peer.path, to: node, sentAt: ping.sentAt, now)
@@ -1033,20 +1038,56 @@ package struct PathTable: Sendable {
         findings[node]?.source = nil
     }
 
-    /// No peer can tell a node behind NAT that its uplink is back. So while it reaches no peer beyond its LAN, it keeps
-    /// trying a few, above all those with a public address. Later it tries half as often, and only one of those.
     private mutating func reconnect(_ now: Instant) {
-        let lost = reachesBeyondLAN ? [:] : peers.all.filter { !$0.value.works && !hasMeteredEnd($0.value) }
-        let missing = lost.keys.sorted().shuffled(using: &random)
-        cutOffSince = missing.isEmpty ? nil : cutOffSince ?? now
-        let isLong = cutOffSince.map { now - $0 >= Self.longCutOff } ?? false
-        nextReconnect = missing.isEmpty ? nil : now + Self.reconnectInterval * (isLong ? 2 : 1)
-        let open = missing.filter { lost[$0]?.published.isBehindNAT == false }.prefix(isLong ? 1 : 2)
-        let others = missing.filter { node in
-            guard !open.contains(node), let peer = lost[node], let last = peer.lastDirect else { return false }
-            return !isLong || open.isEmpty || isOnLAN(.direct(last), to: peer)
+        let lost = lostPeers.shuffled(using: &random)
+        let calls = reconnection.advance(among: lost, isMetered: surroundings.contact != nil, now, using: &random)
+        for node in calls.probes { contact(node, now) }
+        for node in calls.sparePings {
+            if let endpoint = endpointForSparePort(of: node) { effects += ports.tryOtherPorts(node, at: endpoint) }
         }
-        for node in open + others.prefix(3 - open.count) { contact(node, now) }
+    }
+
+    /// The peers that are worth a call. A metered peer never is, and a metered node calls only public ones.
+    private var lostPeers: [Reconnection.LostPeer] {
+        let isCutOff = !reachesBeyondLAN
+        // A path to another site is not enough, because that site may be unable to relay.
+        let lacksPublicPeer = !peers.all.values.contains(where: isReachedPublicPeer)
+        guard isCutOff || lacksPublicPeer else { return [] }
+        return peers.all.sorted { $0.key < $1.key }.compactMap { node, peer -> Reconnection.LostPeer? in
+            guard peer.published.contact == nil, isPublic(peer) || peer.lastDirect != nil else { return nil }
+            let isMetered = surroundings.contact != nil
+            let wantsProbe = isCutOff && !peer.works && !isMetered
+            let mayHaveStaleFlow = lacksPublicPeer && !carriesPackets(peer) && endpointForSparePort(of: node) != nil
+            let wantsSparePort = mayHaveStaleFlow && (isPublic(peer) || !isMetered)
+            guard wantsProbe || wantsSparePort else { return nil }
+            return Reconnection.LostPeer(
+                node: node, kind: kind(of: peer), wantsProbe: wantsProbe, wantsSparePort: wantsSparePort)
+        }
+    }
+
+    private func kind(of peer: PathTableRow) -> Reconnection.LostPeer.Kind {
+        if isPublic(peer) { return peer.published.isBehindNAT ? .forwarded : .open }
+        return peer.lastDirect.map { isOnLAN(.direct($0), to: peer) } == true ? .neighbour : .distant
+    }
+
+    /// Where a new flow may reach the peer. Nil for IPv6, which routers do not translate.
+    private func endpointForSparePort(of node: NodeID) -> Endpoint? {
+        guard let peer = peers[node], let last = directEndpoint(of: node), last.address.family == .v4 else {
+            return nil
+        }
+        // Prefers a forwarded port to one that the peer's router has opened for an earlier flow.
+        let forwarded = peer.published.isBehindNAT ? surroundings.seeds.sorted() : peer.published.endpoints
+        return forwarded.contains(last) ? last : forwarded.first { $0.address == last.address } ?? last
+    }
+
+    /// Two machines of one site may have been at the same endpoint. The one that answers counts.
+    private var ownersOfMovedEndpoints: [Endpoint: NodeID] {
+        var owners: [Endpoint: NodeID] = [:]
+        for node in ports.moved.isEmpty ? [] : peers.all.keys.sorted() {
+            guard let endpoint = endpointForSparePort(of: node), ports.moved[endpoint] != nil else { continue }
+            if owners[endpoint] == nil || peers[node]?.worksDirectly == true { owners[endpoint] = node }
+        }
+        return owners
     }
 
     private var reachesBeyondLAN: Bool {
@@ -1060,25 +1101,5 @@ package struct PathTable: Sendable {
 
     private func isReachedPublicPeer(_ peer: PathTableRow) -> Bool {
         isPublic(peer) && carriesPackets(peer) && !isOnLAN(peer.path, to: peer)
-    }
-
-    private mutating func renewFlows(_ now: Instant) {
-        // A path to another site is not enough, because that site may be unable to relay.
-        if peers.all.values.contains(where: isReachedPublicPeer) { return carryOut(renewal.noteContact(), now) }
-        let publicPeers = peers.all.filter { isPublic($0.value) }.keys.sorted()
-        let targets = publicPeers.compactMap { node in
-            directEndpoint(of: node).map { FlowRenewal.Target(node: node, endpoint: $0) }
-        }
-        carryOut(renewal.advance(among: targets, now), now)
-    }
-
-    private mutating func carryOut(_ wanted: [FlowRenewal.Effect], _ now: Instant) {
-        for effect in wanted {
-            switch effect {
-            case .pingFromSparePort(let target): effects.append(.pingFromSparePort(target.node, to: target.endpoint))
-            case .probe(let target): probe(target.node, on: .direct(target.endpoint), now)
-            case .changed(let node): effects.append(.changed(node))
-            }
-        }
     }
 }

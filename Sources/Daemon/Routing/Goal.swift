@@ -111,6 +111,7 @@ package struct Goal: Equatable, Sendable {
             masquerades: options.masquerades, runtimes: runtimes, keepsRuntimes: options.keepsRuntimeRules,
             sharedPort: configuration.wireGuard?.sharing)
         plan.names = names
+        plan.movedFlows = Self.movedFlows(gossip, from: options.port, wireGuard: configuration.wireGuard?.publicPort)
         plan.ipv6 = FirewallPlan.IPv6(configuration, underlay: input.underlay)
         plan.forwardsContainers = configuration.forwardsContainers
         plan.untracked = options.tracksTunnel ? nil : input.underlay.address
@@ -125,6 +126,22 @@ package struct Goal: Equatable, Sendable {
         }
         if let guests { plan.admit(guests) }
         return plan
+    }
+
+    /// WireGuard has a flow of its own unless both nodes use gossip's port for it. That flow takes the adjacent port.
+    private static func movedFlows(_ gossip: Gossip, from port: UInt16, wireGuard: UInt16?) -> [MovedFlow] {
+        var flows: [MovedFlow] = []
+        for (endpoint, moved) in gossip.movedPorts.sorted(by: { $0.key < $1.key }) {
+            flows.append(MovedFlow(to: endpoint, usualPort: port, port: moved))
+            let peer = gossip.ledger?.table.all.filter { $0.record.endpoints.contains(endpoint) }
+                .min { $0.nodeID < $1.nodeID }
+            guard let wireGuard, let offer = peer?.record.wireGuard else { continue }
+            let device = Endpoint(address: endpoint.address, port: offer.port)
+            if device != endpoint || wireGuard != port {
+                flows.append(MovedFlow(to: device, usualPort: wireGuard, port: moved ^ 1))
+            }
+        }
+        return flows
     }
 
     private static func runtimeRules(_ input: PlanInput, _ options: Routing.Options) -> RuntimeRules {

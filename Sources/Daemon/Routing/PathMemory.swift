@@ -9,10 +9,16 @@ package struct StoredPaths: Equatable, Sendable {
     package var endpoints: [NodeID: Endpoint]
     /// The hardware addresses of neighbours, if their records do not tell them.
     package var neighbours: [NodeID: MACAddress]
+    /// See `Gossip.movedPorts`.
+    package var movedPorts: [Endpoint: UInt16]
 
-    package init(endpoints: [NodeID: Endpoint] = [:], neighbours: [NodeID: MACAddress] = [:]) {
+    package init(
+        endpoints: [NodeID: Endpoint] = [:], neighbours: [NodeID: MACAddress] = [:],
+        movedPorts: [Endpoint: UInt16] = [:]
+    ) {
         self.endpoints = endpoints
         self.neighbours = neighbours
+        self.movedPorts = movedPorts
     }
 }
 

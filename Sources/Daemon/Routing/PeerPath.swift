@@ -73,8 +73,6 @@ struct PeerPath {
 
     var carrier: Carrier {
         guard let status else { return .published }
-        // Leads WireGuard's packets to feltd, which drops them.
-        if status.isSilenced, isAttended { return .framed }
         // A neighbour is reached at its address, although gossip may not know it while its feltd is stopped.
         if status.isOnDemand, hasLinkProof { return .published }
         // An idle path leads through feltd, which must see the first packet. The exception is a contact's direct path
@@ -97,7 +95,6 @@ struct PeerPath {
     /// Nil if the peer is no member.
     var frameRoute: FrameRouter.Route? {
         guard let status else { return nil }
-        if status.isSilenced { return .unknown }
         if let relay { return status.path.endpoint.map { .detoured(by: relay, direct: $0) } ?? .relayed(by: relay) }
         let direct = status.lastDirect ?? (peer.isBehindNAT ? nil : peer.endpoints.first)
         return direct.map { .direct($0, isShared: isShared && status.use != .idle) } ?? .unknown
@@ -140,7 +137,7 @@ struct PeerPath {
             path?.isCurrent = status.isProven && status.path == .direct(endpoint)
         case .framed:
             path = frameEndpoint.map { ProvenPath(endpoint: $0, kind: .relayed, mtu: framedMTU) }
-            path?.isCurrent = status.isProven || isOnDemand || status.isSilenced
+            path?.isCurrent = status.isProven || isOnDemand
         case .guessed(let endpoint):
             // Not `.translated`: nothing proves that the address is the peer's.
             path = ProvenPath(endpoint: endpoint, kind: .relayed)

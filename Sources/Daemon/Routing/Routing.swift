@@ -110,6 +110,7 @@ package struct Routing: Sendable {
         case .kernel(.reconciled(let outcome, let mayHaveMissed)): reconciled(outcome, mayHaveMissed, moment)
         case .kernel(.rulesKept(let report)):
             guestKeeper.noteRules(report)
+            showNewPorts(report, moment)
             feedReconciler(.rulesKept(report), moment)
         case .kernel(let input): feedReconciler(input, moment)
         case .attachment(let outcome, let destinations):
@@ -387,6 +388,7 @@ package struct Routing: Sendable {
                 for node in moment.gossip.members.all.keys.sorted() { routeFrames(to: node, moment) }
                 mayHaveNewMark = true
             case .event(.lease(.adopted)): mayHaveNewMark = true
+            case .portMoved: pathMemory.planWrite(at: moment.now)
             case .translated: names.reschedule(moment.gossip.nodeID, at: moment.now)
             case .event(.liveness(let node, _)):
                 reviewPath(to: node, moment)
@@ -458,7 +460,9 @@ package struct Routing: Sendable {
     }
 
     private mutating func storePaths(_ moment: Moment) {
-        let paths = StoredPaths(endpoints: moment.gossip.pathsToStore, neighbours: links.addressesToStore)
+        let paths = StoredPaths(
+            endpoints: moment.gossip.pathsToStore, neighbours: links.addressesToStore,
+            movedPorts: moment.gossip.movedPorts)
         if let unsaved = pathMemory.takeUnsaved(paths, at: moment.now) { effects.append(.storePaths(unsaved)) }
     }
 
@@ -612,6 +616,19 @@ package struct Routing: Sendable {
         effects.append(.placeProbeSocket)
         feedProber(.targetsMayDiffer, moment)
         for peer in reconciler.report?.skipped ?? [] { reviewPath(to: peer.nodeID, moment) }
+    }
+
+    /// Sends a probe through the tunnel of each flow that has just moved. The peer's WireGuard follows that at once, and
+    /// its gossip only after a check.
+    private mutating func showNewPorts(_ report: FirewallReport, _ moment: Moment) {
+        guard let previous = reconciler.firewall?.plan.movedFlows, previous != report.plan.movedFlows else { return }
+        let endpoints = Set(previous).symmetricDifference(report.plan.movedFlows).map(\.peer)
+        for node in planned.keys.sorted() {
+            guard let last = moment.gossip.path(to: node, at: moment.now)?.lastDirect, endpoints.contains(last),
+                let (probe, target) = prober.probe(for: node, number: 0)
+            else { continue }
+            send(probe, to: target, moment)
+        }
     }
 
     private mutating func audit(_ hasSilentFirewall: Bool, _ moment: Moment) {
@@ -956,7 +973,7 @@ extension GossipEffect {
     /// effect cannot be forgotten.
     fileprivate var concernedPeers: PeerScope? {
         switch self {
-        case .send, .sendAtDoor, .sendFromSparePort, .keepalive, .resolveSeeds, .requested, .requestEnded,
+        case .send, .sendAtDoor, .sendFromPort, .keepalive, .resolveSeeds, .requested, .requestEnded,
             .documentsChanged, .keyRing:
             nil
         case .pathChanged(let node), .event(.liveness(let node, _)): PeerScope([node])

@@ -5,7 +5,8 @@ internal import POSIX
 /// The file `paths` beside the database: where peers were last reached, if not at the first endpoint in their records.
 /// One line for each peer: nodeID, address and port. Each path is proven again, so a lost file or line only costs time.
 ///
-/// A line of nodeID, "link" and a hardware address names a neighbour whose record does not. Earlier releases skip it.
+/// A line of nodeID, "link" and a hardware address names a neighbour whose record does not. A line of "port", an
+/// address, its port and a source port names a moved flow. Earlier releases skip both.
 package struct PathsFile: Sendable {
     let path: String
 
@@ -31,10 +32,23 @@ package struct PathsFile: Sendable {
         return neighbours
     }
 
-    package func write(_ paths: [NodeID: Endpoint], neighbours: [NodeID: MACAddress] = [:]) throws {
-        let lines =
-            paths.map { "\($0.key) \($0.value.address) \($0.value.port)\n" }
-            + neighbours.map { "\($0.key) link \($0.value)\n" }
+    package func readMovedPorts() -> [Endpoint: UInt16] {
+        var ports: [Endpoint: UInt16] = [:]
+        for words in lines where words.count >= 4 && words[0] == "port" {
+            guard let address = try? AnyIPAddress(parsing: words[1]), address.family == .v4,
+                let port = UInt16(words[2]), let source = UInt16(words[3]), source != 0
+            else { continue }
+            ports[Endpoint(address: address, port: port)] = source
+        }
+        return ports
+    }
+
+    package func write(
+        _ paths: [NodeID: Endpoint], neighbours: [NodeID: MACAddress] = [:], movedPorts: [Endpoint: UInt16] = [:]
+    ) throws {
+        var lines = paths.map { "\($0.key) \($0.value.address) \($0.value.port)\n" }
+        lines += neighbours.map { "\($0.key) link \($0.value)\n" }
+        lines += movedPorts.map { "port \($0.key.address) \($0.key.port) \($0.value)\n" }
         try Files.write(Array(lines.sorted().joined().utf8), to: path)
     }
 

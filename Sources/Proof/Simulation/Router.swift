@@ -34,6 +34,10 @@ package struct Router: Sendable {
     /// How long a mapping lasts after the last datagram that went out.
     package var lifetime = Duration.seconds(30)
     package var hasUplink = true
+    /// While it boots. The flows that it forwards then are never translated, for as long as they are in use.
+    package var lacksNAT = false
+    /// Whether a firewall lets only the hosts' usual ports out.
+    package var blocksSparePorts = false
     /// The nodes on the LAN. Other LANs use the same addresses.
     package var hosts: [Endpoint: Int] = [:]
     private var ports: [Flow: UInt16] = [:]
@@ -41,6 +45,12 @@ package struct Router: Sendable {
     /// The port that a host gets if it is free.
     private var firstPort: UInt16 = 40_000
     private var mappingsMade: UInt16 = 0
+
+    /// When each untranslated flow was last used.
+    private var staleFlows: [Flow: Instant] = [:]
+
+    /// Hosts take their spare ports from these, and the router keeps the number.
+    static let sparePorts: ClosedRange<UInt16> = 62_000...64_999
 
     package init(_ kind: Kind, address: AnyIPAddress) {
         self.kind = kind
@@ -50,7 +60,17 @@ package struct Router: Sendable {
     /// Forgets all mappings. New ones get other ports.
     package mutating func restart(at address: AnyIPAddress) {
         (self.address, ports, mappings) = (address, [:], [:])
+        staleFlows = [:]
         firstPort = 40_000 + (firstPort + 100) % 10_000
+    }
+
+    /// - Returns: whether the host's datagram is lost on its way out.
+    mutating func loses(from host: Endpoint, to destination: Endpoint, at now: Instant) -> Bool {
+        if blocksSparePorts, Self.sparePorts.contains(host.port) { return true }
+        let flow = Flow(host: host, destination: destination)
+        guard lacksNAT || staleFlows[flow].map({ now - $0 < lifetime }) == true else { return false }
+        staleFlows[flow] = now
+        return true
     }
 
     /// - Returns: the source with which the host's datagram leaves.
@@ -66,12 +86,17 @@ package struct Router: Sendable {
 
     /// The node that gets a datagram for this port. Nil if it is dropped.
     package func receiver(at port: UInt16, from source: Endpoint, at now: Instant) -> Int? {
-        guard hasUplink else { return nil }
-        if kind == .oneToOne { return hosts.first { $0.key.port == port }?.value }
+        socket(at: port, from: source, at: now).flatMap { hosts[$0] }
+    }
+
+    /// The address and port on the LAN to which it passes a datagram for this port.
+    func socket(at port: UInt16, from source: Endpoint, at now: Instant) -> Endpoint? {
+        guard hasUplink, !lacksNAT else { return nil }
+        if kind == .oneToOne { return hosts.keys.min().map { Endpoint(address: $0.address, port: port) } }
         guard isInUse(port, now), let mapping = mappings[port],
             kind == .open || mapping.destinations[source].map({ now - $0 < lifetime }) == true
         else { return nil }
-        return hosts[mapping.host]
+        return mapping.host
     }
 
     private func isInUse(_ port: UInt16, _ now: Instant) -> Bool {
@@ -79,7 +104,7 @@ package struct Router: Sendable {
     }
 
     private mutating func freePort(for host: Endpoint, _ now: Instant) -> UInt16 {
-        if kind == .oneToOne || kind == .firewall { return host.port }
+        if kind == .oneToOne || kind == .firewall || Self.sparePorts.contains(host.port) { return host.port }
         mappingsMade = (mappingsMade + 1) % 10_000
         var port = firstPort + (kind == .symmetric ? mappingsMade : 0)
         while isInUse(port, now) { port += 1 }

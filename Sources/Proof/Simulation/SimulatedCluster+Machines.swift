@@ -79,6 +79,7 @@ extension SimulatedCluster {
         configuration.maxMembers = maxMembers
         configuration.time = node.disk.time
         configuration.storedPaths = node.disk.paths
+        configuration.movedPorts = node.disk.movedPorts
         if hasDoors {
             configuration.access = AccessKeeper(
                 identity: identity, name: own.name, crypto: ModelCryptography(identity, mutant: mutant),

@@ -49,25 +49,38 @@ extension SimulatedCluster {
 
     static func isOnLAN(_ endpoint: Endpoint) -> Bool { endpoint.address.v4.map { $0.bits >> 8 == 0xAC1F01 } == true }
 
-    /// Takes a packet through the routers.
-    /// - Returns: the node that gets it, and the source that it sees. Nil if the packet is dropped.
-    mutating func carry(from index: Int, to destination: Endpoint) -> (target: Int, source: Endpoint)? {
+    /// Takes a packet through the kernels' rules and the routers.
+    /// - Parameter port: nil for gossip's socket.
+    /// - Returns: the node that gets it, the source that it sees, and the port unless that is gossip's. Nil if the
+    ///   packet is dropped.
+    mutating func carry(
+        from index: Int, port: UInt16? = nil, to destination: Endpoint
+    ) -> (target: Int, source: Endpoint, sparePort: UInt16?)? {
         var source = nodes[index].endpoint
+        let moved = nodes[index].disk.movedPorts[destination]
+        if port != moved { source.port = port ?? moved ?? source.port }
+        var socket = destination
         var target = nodes[index].router.flatMap { routers[$0].hosts[destination] }
         if target == nil {
             if let router = nodes[index].router {
                 guard routers[router].hasUplink, !Self.isOnLAN(destination),
-                    destination.address != routers[router].address
+                    destination.address != routers[router].address,
+                    !routers[router].loses(from: source, to: destination, at: now)
                 else {
                     return nil
                 }
                 source = routers[router].send(from: source, to: destination, at: now)
             }
-            let router = routerIndexes[destination.address]
-            target = router.flatMap { routers[$0].receiver(at: destination.port, from: source, at: now) }
+            if let router = routerIndexes[destination.address],
+                let inside = routers[router].socket(at: destination.port, from: source, at: now)
+            {
+                socket = inside
+                target = routers[router].hosts.first { $0.key.address == inside.address }?.value
+            }
         }
         guard let target = target ?? indexes[destination], network.isConnected(index, target) else { return nil }
-        return (target, source)
+        let isForGossip = [nodes[target].endpoint.port, nodes[target].disk.movedPorts[source]].contains(socket.port)
+        return (target, source, isForGossip ? nil : socket.port)
     }
 
     // MARK: The containers' packets
@@ -97,8 +110,8 @@ extension SimulatedCluster {
 
     private func deliversDirectly(from index: Int, to target: Int) -> Bool {
         var copy = self
-        return path(from: index, to: target)?.path.endpoint.flatMap { copy.carry(from: index, to: $0) }?.target
-            == target
+        let arrival = path(from: index, to: target)?.path.endpoint.flatMap { copy.carry(from: index, to: $0) }
+        return arrival?.target == target && arrival?.sparePort == nil
     }
 
     /// Whether packets arrive between all running nodes.

@@ -9,6 +9,7 @@ package struct SimulatedCluster {
     enum Event {
         /// `key`: nil for the key of an open cluster, which becomes the door key.
         case datagram(IncomingDatagram, key: [UInt8]?, from: Int32, to: Int32)
+        case datagramAtSparePort(UInt16, IncomingDatagram, to: Int)
         case savedAccess(Int, run: Int, AccessState)
         case unreachable(at: Int32, from: Endpoint)
         case tick(Int)
@@ -54,6 +55,7 @@ package struct SimulatedCluster {
     var indexes: [Endpoint: Int] = [:]
     var routerIndexes: [AnyIPAddress: Int] = [:]
     var publicAddresses: UInt32 = 0
+    private var lastSparePort = Router.sparePorts.lowerBound
     var census = Census()
     /// Machines that are gone permanently, but may still be known to others.
     var retired: [NodeID] = []
@@ -116,6 +118,9 @@ package struct SimulatedCluster {
         case .datagram(let datagram, let key, let source, let destination):
             if let key, nodes[Int(destination)].isRunning, !keys(of: Int(destination)).contains(key) { return }
             arrive(datagram, from: Int(source), at: Int(destination))
+        case .datagramAtSparePort(let port, let datagram, let index):
+            guard nodes[index].sparePorts.remove(port) != nil, !isPaused(index) else { return }
+            give(.answeredAtSparePort(port, datagram), to: index)
         case .unreachable(let index, let endpoint):
             give(.portUnreachable(endpoint), to: Int(index))
         case .beacon(let beacon, let source, let index):
@@ -165,15 +170,16 @@ package struct SimulatedCluster {
         switch effect {
         case .send(let bytes, let destination): send(bytes, key: keys(of: index).first, from: index, to: destination)
         case .sendAtDoor(let bytes, let destination): send(bytes, key: nil, from: index, to: destination)
-        // No router of this simulation spoils a flow.
-        case .sendFromSparePort(let bytes, _, _): nodes[index].bytesSent += Self.packetOverhead + bytes.count
+        case .sendFromPort(let port, let bytes, let destination):
+            let source = port ?? openSparePort(on: index)
+            send(bytes, key: keys(of: index).first, from: index, port: source, to: destination)
+        case .portMoved(let endpoint, let port): nodes[index].disk.movedPorts[endpoint] = port
         case .saveAccess(let state): queue.add(.savedAccess(index, run: nodes[index].run, state), at: now + commitTime)
         case .keepalive(let destination, let beacon):
             // It costs bytes on the wire, but hardly any work, so it does not count as a datagram.
             nodes[index].bytesSent += Self.packetOverhead + (beacon?.bytes.count ?? 0)
-            guard let (target, source) = carry(from: index, to: destination), let beacon, !network.loses(&random) else {
-                break
-            }
+            guard let (target, source, _) = carry(from: index, to: destination), let beacon, !network.loses(&random)
+            else { break }
             guard let time = arrival(of: beacon.bytes.count, from: index, to: target, at: destination) else { break }
             queue.add(.beacon(beacon, from: source, to: target), at: time)
         case .commit(let commit):
@@ -196,7 +202,15 @@ package struct SimulatedCluster {
         }
     }
 
-    private mutating func send(_ bytes: [UInt8], key: [UInt8]?, from index: Int, to destination: Endpoint) {
+    private mutating func openSparePort(on index: Int) -> UInt16 {
+        lastSparePort = Router.sparePorts.contains(lastSparePort + 1) ? lastSparePort + 1 : Router.sparePorts.lowerBound
+        nodes[index].sparePorts.insert(lastSparePort)
+        return lastSparePort
+    }
+
+    private mutating func send(
+        _ bytes: [UInt8], key: [UInt8]?, from index: Int, port: UInt16? = nil, to destination: Endpoint
+    ) {
         let length = bytes.count + DatagramHeader.sealingOverhead
         datagrams += 1
         nodes[index].datagramsSent += 1
@@ -205,10 +219,12 @@ package struct SimulatedCluster {
         if length > DatagramHeader.longestDatagram {
             invariants.broken("node \(index) sent a datagram of \(length) bytes", at: now)
         }
-        guard let (target, source) = carry(from: index, to: destination) else { return }
+        guard let (target, source, sparePort) = carry(from: index, port: port, to: destination) else { return }
         let datagram = IncomingDatagram(bytes: bytes, source: source, isAtDoor: key == nil)
         for _ in 0..<(network.duplicates(&random) ? 2 : 1) where !network.loses(&random) {
-            let event = Event.datagram(datagram, key: key, from: Int32(index), to: Int32(target))
+            let event =
+                sparePort.map { Event.datagramAtSparePort($0, datagram, to: target) }
+                ?? Event.datagram(datagram, key: key, from: Int32(index), to: Int32(target))
             if let time = arrival(of: length, from: index, to: target, at: destination) { queue.add(event, at: time) }
         }
     }

@@ -13,6 +13,8 @@ package struct SimulatedNode {
         package var time = ClusterTime.zero
         package var settings: NetworkSettings?
         package var paths: [NodeID: Endpoint] = [:]
+        /// The kernel's rules follow these at once.
+        package var movedPorts: [Endpoint: UInt16] = [:]
         package var access: AccessState?
     }
 
@@ -34,6 +36,8 @@ package struct SimulatedNode {
     /// False stands for --no-relay.
     var relaysPackets = true
     var isMetered = false
+    /// The spare ports that wait for an answer.
+    var sparePorts: Set<UInt16> = []
     package internal(set) var process: Process?
     package internal(set) var disk: Disk
     /// Whether the kernel runs and answers. False after a loss of power.

@@ -258,10 +258,13 @@ extension Daemon {
         case .send, .ownersChanged, .documentsChanged: break
         case .sendAtDoor(let plaintext, let endpoint):
             context.transport.send(plaintext, to: endpoint, key: keyKeeper.state?.sealingID)
-        case .sendFromSparePort(let plaintext, let node, let endpoint):
-            context.transport.sendFromSparePort(plaintext, to: endpoint) { [weak self] in
-                await self?.feedGossip(.answeredAtSparePort(node, from: endpoint))
+        case .sendFromPort(let port, let plaintext, let endpoint):
+            context.transport.send(plaintext, to: endpoint, fromPort: port) { [weak self] spare, answer in
+                await self?.feedGossip(.answeredAtSparePort(spare, IncomingDatagram(bytes: answer, source: endpoint)))
             }
+        case .portMoved(let endpoint, let port):
+            let source = port.map { "port \($0), because only new flows are answered" } ?? "the usual port again"
+            log.notice("packets to \(endpoint) leave from \(source)", id: "port-moved", ["endpoint": "\(endpoint)"])
         case .saveAccess(let state): save(state)
         case .rosterChanged(let previous): rosterChanged(from: previous)
         case .refused(let reason, let endpoint): refused(reason, by: endpoint)

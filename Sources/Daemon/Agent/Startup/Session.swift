@@ -89,7 +89,9 @@ extension Launcher {
             storedRevocations: Set(
                 session.state.revocations.filter { StoredRevocation.decode($0.encoded) != nil }.map(\.revocation)),
             storedAbsences: Set(session.state.peers.filter { $0.lastHeard != nil }.map(\.record.nodeID)),
-            storedPaths: StoredPaths(endpoints: pathsFile.read(), neighbours: pathsFile.readNeighbours()),
+            storedPaths: StoredPaths(
+                endpoints: pathsFile.read(), neighbours: pathsFile.readNeighbours(),
+                movedPorts: pathsFile.readMovedPorts()),
             unverified: isKnown(session.state, clusterID)
                 ? Dictionary(
                     session.state.peers.map { ($0.record.nodeID, $0.record.version) }, uniquingKeysWith: { $1 }) : [:])
@@ -212,6 +214,7 @@ extension Launcher {
             NodeIdentity.verify(signature, of: bytes, by: publicKey, clusterID: clusterID)
         }
         gossipConfiguration.storedPaths = context.storedPaths.endpoints
+        gossipConfiguration.movedPorts = context.storedPaths.movedPorts
         let former = formerSelf(session, context, earlier: earlier)
         if let file = context.keyRing, let crypto = context.cryptography {
             var stored = file.access

@@ -128,7 +128,8 @@ actor StoreWriter {
 
     /// If the disk refuses the paths, the next instance searches for them.
     func save(_ paths: StoredPaths) {
-        try? PathsFile(besideDatabase: path).write(paths.endpoints, neighbours: paths.neighbours)
+        try? PathsFile(besideDatabase: path).write(
+            paths.endpoints, neighbours: paths.neighbours, movedPorts: paths.movedPorts)
     }
 
     /// - Returns: whether earlier calls had left something to write.

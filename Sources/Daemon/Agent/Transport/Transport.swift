@@ -62,25 +62,25 @@ final class Transport: Sendable {
         sendAsIs(sealed, to: endpoint)
     }
 
-    /// Sends from a new socket, which waits five seconds for an answer on a thread of its own.
-    func sendFromSparePort(_ plaintext: [UInt8], to endpoint: Endpoint, answered: @escaping @Sendable () async -> Void)
-    {
+    /// Sends over IPv4 from a new socket.
+    /// - Parameter port: nil for a spare one. Then the socket waits five seconds for an answer, on a thread of its own.
+    func send(
+        _ plaintext: [UInt8], to endpoint: Endpoint, fromPort port: UInt16?,
+        answered: @escaping @Sendable (_ port: UInt16, _ plaintext: [UInt8]) async -> Void
+    ) {
+        guard let spare = try? UDPSocket(binding: Endpoint(address: .unspecified, port: port ?? 0)) else { return }
         let sealed = sealer.withLock { $0 }.seal(plaintext, with: nil)
         countOnUplink(sealed.count, for: .paths, at: endpoint.address)
+        guard spare.send(sealed, to: endpoint) == 0, port == nil else { return }
         _ = Threads.startIfPossible { [self] in
-            let number = Socket.open(endpoint.address.family == .v4 ? AF_INET : AF_INET6, SOCK_DGRAM)
-            guard number >= 0 else { return }
-            defer { close(number) }
-            var waited = pollfd(fd: number, events: Int16(POLLIN), revents: 0)
-            guard SocketAddress(endpoint).withPointer({ connect(number, $0, $1) }) == 0,
-                write(number, sealed, sealed.count) > 0, poll(&waited, 1, 5_000) > 0
+            var waited = pollfd(fd: spare.descriptor, events: Int16(POLLIN), revents: 0)
+            guard poll(&waited, 1, 5_000) > 0 else { return }
+            var bytes = [UInt8](repeating: 0, count: UDPSocket.longestDatagram)
+            let count = recv(spare.descriptor, &bytes, bytes.count, 0)
+            let sparePort = spare.localEndpoint.port
+            guard count > 0, let answer = open(ReceivedDatagram(bytes: Array(bytes[..<count]), source: endpoint))
             else { return }
-            var bytes = [UInt8](repeating: 0, count: 2_048)
-            let count = recv(number, &bytes, bytes.count, Int32(MSG_DONTWAIT))
-            guard count > 0, open(ReceivedDatagram(bytes: Array(bytes[..<count]), source: endpoint)) != nil else {
-                return
-            }
-            Task { await answered() }
+            Task { await answered(sparePort, answer.bytes) }
         }
     }
 

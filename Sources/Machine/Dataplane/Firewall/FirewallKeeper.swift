@@ -152,6 +152,7 @@ package struct FirewallKeeper {
             guardedInterface: plan.keepsRuntimes && others.hasFirewalld ? plan.runtimes.underlay : nil,
             sharedPort: plan.sharedPort, filter: plan.filter, interfaces: interfaces)
         if family == .v6 { rules.published = plan.runtimes.pathAddresses }
+        if family == .v4 { rules.movedFlows = plan.movedFlows }
         rules.guests = plan.guests
         rules.counters = plan.counters
         rules.countsTries = untracking == nil

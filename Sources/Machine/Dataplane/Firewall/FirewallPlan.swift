@@ -33,6 +33,7 @@ package struct FirewallPlan: Hashable, Sendable {
     /// False with --no-runtime-rules.
     package var keepsRuntimes: Bool
     package var sharedPort: TrafficRules.SharedPort?
+    package var movedFlows: [MovedFlow] = []
     package var filter: PacketFilter?
     /// Nil in an open cluster.
     package private(set) var access: AccessRules?

@@ -24,6 +24,8 @@ package struct TrafficRules: Hashable, Sendable {
     package var guardedInterface: String?
     /// Nil if WireGuard has a port of its own, or is not used.
     package var sharedPort: SharedPort?
+    /// Empty for IPv6.
+    var movedFlows: [MovedFlow] = []
     var filter: PacketFilter?
     var interfaces = Interfaces()
     /// The address at which VXLAN's own packets stay out of connection tracking. Nil if they are tracked, or if
@@ -56,7 +58,7 @@ package struct TrafficRules: Hashable, Sendable {
 
     var contents: TableContents {
         let chains = [
-            translation, sharing, untracking, besideFirewalld, transit, filter?.chains(on: interfaces) ?? [],
+            translation, sharing, moving, untracking, besideFirewalld, transit, filter?.chains(on: interfaces) ?? [],
             guests.map { GuestRules(guests: $0, network: network, interfaces: interfaces).chains } ?? [],
             steadySource, strays, counting,
         ].flatMap(\.self)
@@ -161,13 +163,8 @@ package struct TrafficRules: Hashable, Sendable {
             }
         }
         let isWireGuard = "udp dport \(port) @th,72,24 0x0 iifname != \"lo\""
-        // `udp dport set` can make the kernel drop the packet. nft before 1.1.1 updates even a checksum of 0, which
-        // means none. A later nft spoils the sum that conntrack has computed where the network card did not.
-        // So IPv4 sets the port as raw bytes and removes the checksum: WireGuard authenticates its packets anyway.
-        // Two bytes at once would be saved as `udp dport set`. IPv6 requires a checksum, so its rule is written
-        // over netlink.
-        let setBytes = "@th,16,8 set \(device >> 8) @th,24,8 set \(device & 0xFF) @th,48,8 set 0 @th,56,8 set 0"
-        let setPort = network.family == .v4 ? setBytes : "udp dport set \(device)"
+        // IPv6 requires a checksum, so its rule is written over netlink.
+        let setPort = network.family == .v4 ? Self.settingDestinationPort(device) : "udp dport set \(device)"
         return [
             Chain(
                 name: network.family == .v4 ? "wireguard_in" : "wireguard_in6",
@@ -176,6 +173,33 @@ package struct TrafficRules: Hashable, Sendable {
             Chain(
                 name: "wireguard_out", hook: "filter hook output priority raw",
                 rules: sources + ["udp sport \(device) oifname != \"lo\" udp sport set \(port)"]),
+        ]
+    }
+
+    /// For IPv4. `udp dport set` can make the kernel drop the packet. nft before 1.1.1 updates even a checksum of 0,
+    /// which means none. A later nft spoils the sum that conntrack has computed where the network card did not.
+    /// So this sets the port as raw bytes and removes the checksum: WireGuard and gossip authenticate their packets.
+    /// Two bytes at once would be saved as `udp dport set`.
+    private static func settingDestinationPort(_ port: UInt16) -> String {
+        "@th,16,8 set \(port >> 8) @th,24,8 set \(port & 0xFF) @th,48,8 set 0 @th,56,8 set 0"
+    }
+
+    /// These chains lie between those of `sharing` and the other firewalls, which see the ports that the router sees.
+    private var moving: [Chain] {
+        guard !movedFlows.isEmpty else { return [] }
+        var incoming: [String] = []
+        var outgoing: [String] = []
+        for flow in movedFlows {
+            let from = "ip saddr \(flow.peer.address) udp sport \(flow.peer.port)"
+            incoming.append("\(from) udp dport \(flow.port) \(Self.settingDestinationPort(flow.usualPort))")
+            for (old, new) in [(flow.usualPort, flow.port), (flow.port, flow.usualPort)] {
+                let to = "ip daddr \(flow.peer.address) udp sport \(old) udp dport \(flow.peer.port)"
+                outgoing.append("\(to) udp sport set \(new) accept")
+            }
+        }
+        return [
+            Chain(name: "moved_in", hook: "filter hook input priority security - 1", rules: incoming),
+            Chain(name: "moved_out", hook: "filter hook output priority raw + 1", rules: outgoing),
         ]
     }
 
@@ -236,5 +260,18 @@ package struct TrafficRules: Hashable, Sendable {
             rules.append("\(from) \(PacketFilter.Drop.transit.verdict)")
         }
         return [Chain(name: "routing", hook: "filter hook forward priority filter - 10", rules: rules)] + exits
+    }
+}
+
+/// UDP over IPv4 to one endpoint, whose source port is swapped with another. Packets from there arrive at both.
+package struct MovedFlow: Hashable, Sendable {
+    package let peer: Endpoint
+    let usualPort: UInt16
+    let port: UInt16
+
+    package init(to peer: Endpoint, usualPort: UInt16, port: UInt16) {
+        self.peer = peer
+        self.usualPort = usualPort
+        self.port = port
     }
 }

@@ -1,0 +1,129 @@
+internal import Addressing
+internal import LeaseLedger
+
+/// Moves the flow to a peer to another source port if a router holds a stale NAT entry for it, and later moves it back.
+///
+/// A router that has forwarded a flow before its NAT rule was loaded never translates that flow, and every retry keeps
+/// it alive. A new flow passes. So when a ping from a spare port is answered, the node pings from the port in use and
+/// from spare ports side by side. One answer at the port in use ends the comparison. After several at the others, the
+/// flow moves.
+///
+/// The kernel then swaps the two ports in all packets to that endpoint. So a ping from the moved port leaves from the
+/// usual one. Its answer moves the flow back, because hole punching needs all peers to see the same port.
+struct SourcePorts: Sendable {
+    private struct Trial: Expiring {
+        let node: NodeID
+        var pingsLeft: Int
+        var deadline: Instant
+        /// Nil once the comparison is over. Further pings only show the peer the new port.
+        var missingAnswers: Int?
+
+        mutating func delay(by span: Duration) { deadline = deadline + span }
+    }
+
+    /// The source port for each endpoint that does not get the usual one.
+    private(set) var moved: [Endpoint: UInt16]
+    private var trials: [Endpoint: Trial] = [:]
+    private var nextReturn: Instant?
+    private var returnPause = returnPauses.first
+
+    /// The sequence numbers of the pings, by the port that they leave from.
+    private static let fromPortInUse = UInt32.max
+    private static let fromUsualPort = UInt32.max - 1
+    private static let fromSparePort = UInt32.max - 2
+
+    private static let answersToMove = 4
+    private static let maxComparisons = 8
+    private static let pingsAfterMove = 4
+    private static let pingPause = Duration.seconds(1)
+    /// A trial outlasts its last ping by this much, so that a late answer does not start another.
+    private static let answerTime = Duration.seconds(5)
+    /// Linux remembers an unused flow for at most 180 seconds.
+    private static let returnPauses = Backoff(first: .seconds(200), limit: .seconds(3_600))
+
+    init(moved: [Endpoint: UInt16]) { self.moved = moved }
+
+    var nextDeadline: Instant? { [trials.earliestDeadline, nextReturn].lazy.compactMap(\.self).min() }
+
+    /// Plans the return of the flows that an earlier instance has moved.
+    mutating func start(_ now: Instant) { if !moved.isEmpty, nextReturn == nil { nextReturn = now + returnPause } }
+
+    /// Pings a lost peer from the ports that are not in use.
+    func tryOtherPorts(_ node: NodeID, at endpoint: Endpoint) -> [PathTable.Effect] {
+        [Self.pingFromSparePort(node, at: endpoint)] + pingFromUsualPort(node, at: endpoint)
+    }
+
+    mutating func noteAnswer(
+        atSparePort port: UInt16, by node: NodeID, from endpoint: Endpoint, _ now: Instant
+    ) -> [PathTable.Effect] {
+        guard let trial = trials[endpoint] else {
+            trials[endpoint] = Trial(
+                node: node, pingsLeft: Self.maxComparisons, deadline: now, missingAnswers: Self.answersToMove)
+            return []
+        }
+        guard let missing = trial.missingAnswers else { return [] }
+        trials[endpoint]?.missingAnswers = missing - 1
+        return missing == 1 ? move(node, at: endpoint, to: port, now) : []
+    }
+
+    mutating func noteAcknowledgement(
+        _ sequence: UInt32, by node: NodeID, from endpoint: Endpoint, _ now: Instant
+    ) -> [PathTable.Effect] {
+        if sequence == Self.fromUsualPort, moved[endpoint] != nil { return move(node, at: endpoint, to: nil, now) }
+        if sequence == Self.fromPortInUse, trials[endpoint]?.missingAnswers != nil {
+            trials[endpoint] = Trial(node: node, pingsLeft: 0, deadline: now + Self.answerTime)
+        }
+        return []
+    }
+
+    /// - Parameter peer: the peer that is called at an endpoint.
+    mutating func advance(_ now: Instant, peer: (Endpoint) -> NodeID?) -> [PathTable.Effect] {
+        var effects: [PathTable.Effect] = []
+        for (endpoint, trial) in trials.due(now) {
+            guard trial.pingsLeft > 0 else {
+                trials[endpoint] = nil
+                continue
+            }
+            trials[endpoint]?.pingsLeft -= 1
+            trials[endpoint]?.deadline = now + (trial.pingsLeft > 1 ? Self.pingPause : Self.answerTime)
+            effects.append(.ping(trial.node, sequence: Self.fromPortInUse, to: Destination(endpoint)))
+            // Uses a spare port once after a move, too. The peer checks its path only for a source that is new to it,
+            // and it has seen the usual port while the path still worked.
+            if trial.missingAnswers != nil || trial.pingsLeft == Self.pingsAfterMove {
+                effects.append(Self.pingFromSparePort(trial.node, at: endpoint))
+            }
+        }
+        guard let due = nextReturn, due <= now else { return effects }
+        for endpoint in moved.keys.sorted() {
+            if let node = peer(endpoint) {
+                effects += pingFromUsualPort(node, at: endpoint)
+            } else {
+                moved[endpoint] = nil
+                effects.append(.portMoved(endpoint, to: nil))
+            }
+        }
+        returnPause = Self.returnPauses.next(after: returnPause)
+        nextReturn = moved.isEmpty ? nil : now + returnPause
+        return effects
+    }
+
+    /// - Parameter port: nil for the usual one.
+    private mutating func move(
+        _ node: NodeID, at endpoint: Endpoint, to port: UInt16?, _ now: Instant
+    ) -> [PathTable.Effect] {
+        moved[endpoint] = port
+        // The first ping leaves the kernel's rules some time to follow.
+        trials[endpoint] = Trial(node: node, pingsLeft: Self.pingsAfterMove, deadline: now + Self.pingPause / 2)
+        returnPause = Self.returnPauses.first
+        nextReturn = moved.isEmpty ? nil : now + returnPause
+        return [.portMoved(endpoint, to: port)]
+    }
+
+    private static func pingFromSparePort(_ node: NodeID, at endpoint: Endpoint) -> PathTable.Effect {
+        .pingFromPort(nil, node, sequence: fromSparePort, to: endpoint)
+    }
+
+    private func pingFromUsualPort(_ node: NodeID, at endpoint: Endpoint) -> [PathTable.Effect] {
+        moved[endpoint].map { [.pingFromPort($0, node, sequence: Self.fromUsualPort, to: endpoint)] } ?? []
+    }
+}

@@ -1,0 +1,167 @@
+import Addressing
+import LeaseLedger
+import Simulation
+import Testing
+
+@testable import Gossip
+@testable import Paths
+
+/// Routers that keep stale NAT entries, and healthy sites that look as if theirs did.
+@Suite struct StaleFlowTests {
+    private let shop = 1
+
+    /// Node 0 is the seed. The shop is behind router 0, and node 2 behind router 1.
+    private func sites(
+        _ kind: Router.Kind = .filtering, seed: UInt64 = 1, _ prepare: (inout SimulatedCluster) -> Void = { _ in }
+    ) throws -> SimulatedCluster {
+        var cluster = SimulatedCluster(seed: seed, settings: try testSettings("10.244.0.0/16"))
+        cluster.network.latency = .milliseconds(5) ... .milliseconds(25)
+        cluster.addNode()
+        cluster.addSite([cluster.addNode()], behind: kind)
+        cluster.addSite([cluster.addNode()], behind: .filtering, firstHost: 11)
+        prepare(&cluster)
+        for index in cluster.nodes.indices { cluster.start(index, seeds: index == 0 ? [] : [0]) }
+        cluster.run(for: .seconds(60))
+        return cluster
+    }
+
+    private func bootRouter(_ cluster: inout SimulatedCluster, seconds: Int = 20) {
+        cluster.restartRouter(0)
+        cluster.routers[0].lacksNAT = true
+        cluster.run(for: .seconds(seconds))
+        cluster.routers[0].lacksNAT = false
+    }
+
+    private func heals(_ cluster: inout SimulatedCluster, within seconds: Int) -> Bool {
+        cluster.run(for: .seconds(seconds), grain: .milliseconds(200)) { $0.deliversAll }
+    }
+
+    private func movedPorts(_ cluster: SimulatedCluster) -> [UInt16] {
+        cluster.nodes[shop].gossip?.movedPorts.values.sorted() ?? []
+    }
+
+    /// A site whose flow to the seed has just moved.
+    private func movedSite() throws -> SimulatedCluster {
+        var cluster = try sites()
+        bootRouter(&cluster)
+        let hasHealed = heals(&cluster, within: 25)
+        try #require(hasHealed)
+        try #require(movedPorts(cluster).count == 1)
+        return cluster
+    }
+
+    @Test(arguments: [Router.Kind.filtering, .symmetric], [20, 95, 400])
+    func `a site is back within 25 seconds after its router has booted without NAT`(
+        kind: Router.Kind, seconds: Int
+    ) throws {
+        var cluster = try sites(kind, seed: UInt64(seconds))
+        bootRouter(&cluster, seconds: seconds)
+        let hasHealed = heals(&cluster, within: 25)
+        #expect(hasHealed)
+        #expect(movedPorts(cluster).count == 1)
+    }
+
+    @Test(arguments: [20, 95, 400]) func `a metered site is back within three minutes`(seconds: Int) throws {
+        var cluster = try sites { $0.meter(shop) }
+        bootRouter(&cluster, seconds: seconds)
+        let hasHealed = heals(&cluster, within: 170)
+        #expect(hasHealed)
+        #expect(movedPorts(cluster).count == 1)
+    }
+
+    @Test func `a site without seeds finds the member behind a cloud's NAT`() throws {
+        var cluster = try sites { $0.addSite([0], behind: .oneToOne) }
+        cluster.kill(shop, power: false)
+        cluster.start(shop, seeds: [])
+        cluster.run(for: .seconds(30))
+        bootRouter(&cluster)
+        let hasHealed = heals(&cluster, within: 25)
+        #expect(hasHealed)
+        #expect(movedPorts(cluster).count == 1)
+    }
+
+    @Test func `the flow returns to the usual port, and hole punching works again`() throws {
+        var cluster = try movedSite()
+        cluster.run(for: .seconds(300))
+        #expect(movedPorts(cluster) == [])
+        #expect(cluster.pathFaults == [])
+    }
+
+    @Test func `a moved flow can move again`() throws {
+        var cluster = try movedSite()
+        let first = movedPorts(cluster)
+        bootRouter(&cluster)
+        let hasHealed = heals(&cluster, within: 25)
+        #expect(hasHealed)
+        #expect(movedPorts(cluster).count == 1)
+        #expect(movedPorts(cluster) != first)
+    }
+
+    @Test func `a moved flow survives a restart of feltd`() throws {
+        var cluster = try movedSite()
+        let before = movedPorts(cluster)
+        cluster.kill(shop, power: false)
+        cluster.start(shop, seeds: [0])
+        cluster.run(for: .seconds(3))
+        #expect(cluster.deliversAll)
+        #expect(movedPorts(cluster) == before)
+    }
+
+    @Test func `a moved flow returns at once on a network that lets only the usual port out`() throws {
+        var cluster = try movedSite()
+        cluster.restartRouter(0)
+        cluster.routers[0].blocksSparePorts = true
+        let hasHealed = heals(&cluster, within: 20)
+        #expect(hasHealed)
+        #expect(movedPorts(cluster) == [])
+    }
+
+    @Test(arguments: [false, true], [10, 47, 200, 413])
+    func `an ordinary outage moves nothing`(blocksSparePorts: Bool, seconds: Int) throws {
+        var cluster = try sites(seed: UInt64(seconds))
+        cluster.routers[0].blocksSparePorts = blocksSparePorts
+        cluster.routers[0].hasUplink = false
+        cluster.run(for: .seconds(seconds))
+        cluster.routers[0].hasUplink = true
+        let hasHealed = heals(&cluster, within: 10)
+        let hasMoved = cluster.run(for: .seconds(60), grain: .seconds(1)) { !movedPorts($0).isEmpty }
+        #expect(hasHealed)
+        #expect(!hasMoved)
+    }
+
+    /// The path to the other public node is idle, so nothing proves it until the check-in.
+    @Test func `a metered site whose contact is off moves nothing when its uplink returns`() throws {
+        var cluster = try sites {
+            $0.addNode()
+            $0.meter(shop)
+        }
+        let contact = cluster.nodes[shop].gossip?.contact
+        let index = try #require(cluster.nodes.firstIndex { $0.identity.nodeID == contact })
+        cluster.kill(index, power: true)
+        cluster.routers[0].hasUplink = false
+        cluster.run(for: .seconds(300))
+        cluster.routers[0].hasUplink = true
+        let hasMoved = cluster.run(for: .seconds(125), grain: .seconds(1)) { !movedPorts($0).isEmpty }
+        #expect(!hasMoved)
+        #expect(cluster.nodes[shop].gossip?.contact == cluster.nodes[3 - index].identity.nodeID)
+    }
+
+    @Test func `one answer at a spare port moves nothing, and its comparison ends`() {
+        let (node, endpoint) = (NodeID(bits: 1), NodeRecord.ofTest(1).endpoint)
+        var ports = SourcePorts(moved: [:])
+        var effects = ports.noteAnswer(atSparePort: 40_000, by: node, from: endpoint, .zero)
+        for second in 0..<20 { effects += ports.advance(.zero + .seconds(second)) { _ in node } }
+        #expect(effects.count == 16)
+        #expect(ports.moved == [:])
+        #expect(ports.nextDeadline == nil)
+    }
+
+    @Test func `a moved port is forgotten once no peer is at its endpoint`() {
+        let endpoint = NodeRecord.ofTest(1).endpoint
+        var ports = SourcePorts(moved: [endpoint: 40_000])
+        ports.start(.zero)
+        let effects = ports.advance(.zero + .seconds(200)) { _ in nil }
+        #expect(effects == [.portMoved(endpoint, to: nil)])
+        #expect(ports.nextDeadline == nil)
+    }
+}

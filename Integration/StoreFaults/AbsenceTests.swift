@@ -49,7 +49,11 @@ extension Integration {
             let before = try owners.map { try $0.leasectl.status().lease }
             for _ in 0..<3 {
                 try lab.partition(owners, [lone])
-                try await waitUntil("the sixth misses all others", lone.leasectl.status().peers.alive) { $0 == 0 }
+                // Its local health sinks until it probes every 9 s. A member's turn may be nine probes away.
+                try await waitUntil("the sixth misses all others", within: .seconds(120)) {
+                    let alive = try lone.leasectl.status().peers.alive
+                    return alive == 0 ? nil : "\(alive) alive"
+                }
                 // Longer than an owner must be absent to lose its claim.
                 try await Task.sleep(for: .seconds(5))
                 try lab.heal()

@@ -75,7 +75,11 @@ extension Integration {
             (member.options.join, member.options.extra) = (["2001:db8:50::1"], ["--ipv6"])
             let runtime = try await ContainerRuntime(kind, on: node)
             func run(_ script: String) throws -> String {
-                try runtime.machine.mustRun(["sh", "-euc", script], environment: node.options.environment).output
+                // Each call of firewall-cmd takes seconds on a busy machine.
+                let command = try runtime.machine.run(
+                    ["sh", "-euc", script], environment: node.options.environment, limit: .seconds(240))
+                guard command.succeeded else { throw LabError(command.report) }
+                return command.output
             }
             Firewall.prepare(runtime.machine)
             var services = try await firewall.start(on: runtime.machine)

@@ -39,6 +39,9 @@ extension Integration {
             }
             try await peer.pods[0].namespace.expectCall(
                 from: node.pods[0].namespace.inside([]), at: address, seenAs: node.pods[0].ipv6, in: lab)
+            for member in lab.nodes { try member.namespace.set("net/bridge/bridge-nf-call-ip6tables", to: "1") }
+            #expect(
+                try node.pods[0].namespace.attempt(["ping", "-c", "1", "-W", "5", "-s", "4000", address]).succeeded)
             try node.leasectl.must("routes", "--diff")
             try node.leasectl.must("trace", address, "--probe")
             #expect(try node.leasectl.must("explain", address).output.contains("n2"))

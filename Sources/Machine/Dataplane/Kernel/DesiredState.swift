@@ -118,11 +118,13 @@ extension NetworkPlan {
         // IPv6 routes have no scope.
         if gateway == nil, prefix.v4 != nil { route.scope = Route.linkScope }
         route.metric = prefix.v4.map(metric) ?? DesiredState.ipv6Metric
+        // With br_netfilter, IPv6 fragments are joined and split anew for this route, and must fit the peer's bridge.
+        let limit = prefix.family == .v6 ? min(path.mtu, mtu) : path.mtu
         if path.isStandby, let lane = path.lane, let host = AnyIPBlock(containing: prefix.base, prefixLength: 32) {
             (route.destination, route.typeOfService) = (host, lane.typeOfService)
-        } else if path.mtu < mtu(of: path.tunnel) {
+        } else if limit < mtu(of: path.tunnel) {
             // Below IPv6's minimum, the tunnel's packets are fragmented.
-            route.limit(toMTU: prefix.family == .v6 ? max(path.mtu, IPFamily.v6.minMTU) : path.mtu)
+            route.limit(toMTU: prefix.family == .v6 ? max(limit, IPFamily.v6.minMTU) : limit)
         }
         return route
     }

@@ -2,6 +2,8 @@
 # Debian machines under systemd on one switch, for the tests of the package. They end with the script that sources this.
 # Uses this machine's own mirror, and keeps the Debian root in .build. Needs root, debootstrap and systemd-container.
 work=$(mktemp -d)
+# The Debian roots lack that folder.
+unset TMPDIR
 name=felt-up-$$
 declare -A leader starter
 began=$EPOCHREALTIME

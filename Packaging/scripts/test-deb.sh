@@ -5,6 +5,8 @@ set -euo pipefail
 binaries=$(readlink -f "$1")
 cd "$(dirname "$0")/../.."
 work=$(mktemp -d)
+# The Debian root lacks that folder.
+unset TMPDIR
 space=felt-deb-$$
 daemon=
 root=$work/root

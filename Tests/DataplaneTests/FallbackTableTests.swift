@@ -51,7 +51,7 @@ import Testing
                 rules.filter?.callers = rules.guests?.callers ?? []
             }
             rules.counters = own.v4.map {
-                ConnectionCounters(network: rules.identity, subnet: $0, guests: rules.guests)
+                ConnectionCounters(network: rules.identity, subnet: $0, ingress: filter.ingress, guests: rules.guests)
             }
             all.append(rules)
         }
@@ -112,6 +112,20 @@ import Testing
             #expect(!listing.contains("type nat"))
             #expect(listing.ranges(of: "drop").count == whole.chains.flatMap(\.rules).count { $0.hasSuffix("drop") })
         }
+    }
+
+    @Test func `a socket table shows the ports that peers can reach`() throws {
+        let table = """
+              sl  local_address rem_address   st
+               0: 00000000:0050 00000000:0000 0A 00000000:00000000
+               1: 0100007F:0051 00000000:0000 0A 00000000:00000000
+               2: 0207F40A:0052 00000000:0000 0A 00000000:00000000
+               3: 0207F40A:0053 0208F40A:9000 01 00000000:00000000
+               0: 00000000000000000000000000000000:0054 00000000000000000000000000000000:0000 0A 00000000:00000000
+               1: 00000000000000000000000001000000:0055 00000000000000000000000000000000:0000 0A 00000000:00000000
+            """
+        let listeners = Listener.all(in: table, at: try IPv4Address(parsing: "10.244.7.2"), isTCP: true)
+        #expect(listeners.map(\.port) == [80, 82, 84])
     }
 
     @Test(arguments: [

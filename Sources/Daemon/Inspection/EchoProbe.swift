@@ -181,13 +181,15 @@ package enum TestPacket {
         call(port, isTCP: false, of: target, from: source)
     }
 
-    /// Sends the text to a UDP port, or one SYN to a TCP port. The socket is closed at once.
+    /// Sends the text to a UDP port, or one SYN to a TCP port. No handshake is completed.
     @discardableResult
     package static func call(_ port: UInt16, isTCP: Bool, of target: IPv4Address, from source: IPv4Address? = nil)
         -> Bool
     {
         let descriptor = Descriptor(owning: Socket.open(AF_INET, isTCP ? SOCK_STREAM : SOCK_DGRAM, isBlocking: false))
         guard descriptor.number >= 0 else { return false }
+        // The kernel then ignores the answer, even if it arrives before the socket is closed.
+        if isTCP { Socket.set(descriptor.number, IPPROTO_IP, IP_MINTTL, 255) }
         if let source {
             Socket.set(descriptor.number, IPPROTO_IP, IP_TRANSPARENT, 1)
             guard AnyIPAddress.v4(source).withSocketAddress({ bind(descriptor.number, $0, $1) }) == 0 else {

@@ -5,118 +5,153 @@ package import LeaseLedger
 
 /// Decides from the `ConnectionCounts` whether another firewall cuts this machine's containers off.
 ///
-/// A flow is in doubt once packets that Felt allows were tried, and none has passed since. That may be a narrow rule and
-/// the owner's choice, so a peer sends test packets to an arbitrary port. If those are dropped too, the flow is cut, until
-/// one of its packets or a later test passes. Queries have only one port, and so need no test.
+/// A flow is in doubt while packets that Felt allows are lost repeatedly, and none passes. The owner may have closed just
+/// their port, so peers send a `ConnectionTest` to the ports on which containers listen. The flow is cut if none of those
+/// packets passes. If the test cannot tell, the doubt is only a warning. Queries have one port, and so need no test.
 package struct ConnectionWatch: Sendable {
-    package enum Transport: CaseIterable, Sendable {
-        case tcp, udp
+    /// What one test examines.
+    package struct Subject: Hashable, Sendable {
+        package let isTCP: Bool
+        package let way: ConnectionCounters.Way
 
-        fileprivate var flows: [Flow] {
-            switch self {
-            case .tcp: [.callsIn, .callsOut, .answersIn, .answersOut]
-            case .udp: [.datagramsIn, .datagramsOut, .newDatagramsIn]
-            }
+        fileprivate static let all = Way.allCases.flatMap { way in [true, false].map { Self(isTCP: $0, way: way) } }
+
+        fileprivate var opening: Key { Key(flow: isTCP ? .callsIn : .newDatagramsIn, way: way) }
+        fileprivate var test: Key { Key(flow: isTCP ? .testCalls : .testDatagrams, way: way) }
+        fileprivate var answer: Key { Key(flow: .answersOut, way: way) }
+        /// The containers' own packets. feltd cannot send those, so no test vouches for them.
+        fileprivate var outgoing: Key { Key(flow: isTCP ? .callsOut : .datagramsOut, way: way) }
+        fileprivate var incoming: [Key] {
+            isTCP ? [opening, answer, Key(flow: .answersIn, way: way)] : [opening, Key(flow: .datagramsIn, way: way)]
         }
+        fileprivate var keys: [Key] { incoming + [outgoing] }
 
-        fileprivate var test: Flow { self == .tcp ? .testCalls : .testDatagrams }
+        /// Whether these packets show that a peer can connect.
+        fileprivate func isOpen(after passed: Set<Key>) -> Bool {
+            !passed.isDisjoint(with: isTCP ? [answer] : [opening, test])
+        }
     }
 
-    fileprivate typealias Flow = ConnectionCounters.Flow
+    fileprivate typealias Way = ConnectionCounters.Way
+
+    fileprivate struct Key: Hashable {
+        let flow: ConnectionCounters.Flow
+        let way: Way
+
+        static let queries = Key(flow: .queries, way: .tunnel)
+    }
+
+    private struct Doubt {
+        let firstLoss: Instant
+        var lastLoss: Instant
+        /// Nil until it has been tested.
+        var problem: Problem?
+
+        var isRepeated: Bool { lastLoss - firstLoss >= .seconds(20) }
+
+        func isCurrent(at now: Instant) -> Bool { now - lastLoss < .seconds(900) }
+    }
 
     private var previous: ConnectionCounts?
-    private var inDoubtSince: [Flow: Instant] = [:]
-    private var cut: Set<Flow> = []
-    /// The transports of the test that runs.
-    private var tested: Set<Transport> = []
-    /// The flows whose test packets were dropped since it began.
-    private var dropped: Set<Flow> = []
+    private var doubts: [Key: Doubt] = [:]
+    /// What was lost and what has passed since the test began. Nil between tests.
+    private var test: (lost: Set<Key>, passed: Set<Key>)?
     private var lastTest: (end: Instant, isMetered: Bool)?
     private var repeats = 0
 
-    /// How long no packet of a flow must have passed.
-    private static let minDoubt = Duration.seconds(30)
     private static let pauses = Backoff(first: .seconds(15), doublings: 5)
     private static let meteredPauses = Backoff(first: .seconds(60), doublings: 8)
-    /// The pause while an operator waits for the result of a cure.
+    /// The pause before a new doubt's test, and while an operator waits for the result of a fix.
     private static let shortPause = Duration.seconds(5)
     private static let day = Duration.seconds(86_400)
 
     package init() {}
 
-    package func problems(at now: Instant) -> [Problem] {
-        (cut.isEmpty ? [] : [.forwardDrop]) + (isDue(.queries, now) ? [.namesNotDiverted] : [])
+    package func problems(at now: Instant) -> Set<Problem> {
+        let current = doubts.filter { $0.value.isCurrent(at: now) && $0.value.isRepeated }
+        return Set(current.compactMap { $0.key == .queries ? .namesNotDiverted : $0.value.problem })
     }
 
-    /// Whether the test that runs needs more packets of this transport.
-    package func needsTest(_ transport: Transport) -> Bool {
-        tested.contains(transport) && transport.flows.contains { inDoubtSince[$0] != nil }
+    /// Whether the test that runs needs more packets.
+    package func needsPackets(for subject: Subject) -> Bool {
+        test.map { !subject.isOpen(after: $0.passed) } == true && subject.keys.contains { doubts[$0] != nil }
     }
 
     package mutating func note(_ counts: ConnectionCounts, at now: Instant) {
         defer { previous = counts }
-        guard let previous else { return }
-        let growth = counts.growth(since: previous)
-        func isLost(_ flow: Flow) -> Bool { growth[flow, .passed] == 0 && growth[flow, .tried] > growth[flow, .denied] }
+        guard let growth = previous.map(counts.growth) else { return }
+        let keys = Subject.all.flatMap { $0.keys + [$0.test] } + [.queries]
+        // Before Linux 5.5, a packet from a tunnel counts as passed on the plain way.
+        let passed = Set(
+            keys.filter { key in
+                growth[key.flow, .passed, key.way] > 0
+                    || growth[key.flow, .passed, key.way.other] > growth[key.flow, .tried, key.way.other]
+            })
+        let lost = Set(keys.filter { growth[$0.flow, .tried, $0.way] > growth[$0.flow, .denied, $0.way] })
+            .subtracting(passed)
 
-        for flow in Transport.allCases.flatMap(\.flows) + [.queries] {
-            if growth[flow, .passed] > 0 { clear([flow]) }
-            if isLost(flow), inDoubtSince[flow] == nil { inDoubtSince[flow] = now }
+        doubts = doubts.filter { $0.value.isCurrent(at: now) && !passed.contains($0.key) }
+        // A test's own packets must not keep a doubt alive.
+        for key in test == nil ? lost.subtracting(Subject.all.map(\.test)) : [] {
+            doubts[key, default: Doubt(firstLoss: now, lastLoss: now)].lastLoss = now
         }
+        test?.lost.formUnion(lost)
+        test?.passed.formUnion(passed)
         // doctor's test packets count, too.
-        for transport in Transport.allCases {
-            if isLost(transport.test) {
-                dropped.formUnion(transport.flows)
-            } else if growth[transport.test, .passed] > 0 {
-                // Only TCP has a test of the way out, which follows that of the way in.
-                let closed: [Flow] = transport == .tcp && isLost(.testCallsOut) ? [.callsOut, .answersOut] : []
-                dropped.formUnion(closed)
-                clear(transport.flows.filter { !closed.contains($0) })
-            }
+        for subject in Subject.all {
+            if passed.contains(subject.test) { doubts[subject.opening] = nil }
+            guard subject.isOpen(after: passed) else { continue }
+            for key in subject.incoming { doubts[key] = nil }
+            if doubts[subject.outgoing]?.problem == .forwardDrop { doubts[subject.outgoing] = nil }
         }
     }
 
     /// feltd has changed rules. Its counters may have begun again, and it may have mended what dropped the packets.
     package mutating func restart(with counts: ConnectionCounts) {
         previous = counts
-        clear([.queries])
+        doubts[.queries] = nil
         if lastTest?.isMetered == false { repeats = 0 }
     }
 
     /// - Parameter isAwaited: whether somebody has asked for the status.
-    /// - Returns: whether the caller has to run a test now, and then to call `endTest`.
-    package mutating func beginTest(at now: Instant, isAwaited: Bool) -> Bool {
-        guard tested.isEmpty else { return false }
+    /// - Returns: what the caller has to test now. It concludes each subject, and then calls `endTest`.
+    package mutating func beginTest(at now: Instant, isAwaited: Bool) -> [Subject] {
+        let due = doubts.filter { $0.key != .queries && $0.value.isRepeated && $0.value.isCurrent(at: now) }
+        guard test == nil, !due.isEmpty else { return [] }
         if let lastTest {
-            if now - lastTest.end > Self.day { repeats = 0 }
+            let isNew = !lastTest.isMetered && due.contains { $0.value.problem == nil }
+            if isNew || now - lastTest.end > Self.day { repeats = 0 }
+            let isUrgent = isNew || isAwaited && !lastTest.isMetered && problems(at: now).contains(.forwardDrop)
             let pause = (lastTest.isMetered ? Self.meteredPauses : Self.pauses).delay(after: repeats - 1)
-            let mayHurry = isAwaited && !lastTest.isMetered && !cut.isEmpty
-            guard now - lastTest.end >= (mayHurry ? Self.shortPause : pause) else { return false }
+            guard now - lastTest.end >= (isUrgent ? Self.shortPause : pause) else { return [] }
         }
-        tested = Set(Transport.allCases.filter { $0.flows.contains { isDue($0, now) } })
-        dropped = []
-        return !tested.isEmpty
+        test = ([], [])
+        return Subject.all.filter { $0.keys.contains { due[$0] != nil } }
     }
 
-    /// A test whose packets have not arrived changes nothing.
-    /// - Parameters:
-    ///   - hasTargets: false if no container runs that a firewall could cut off.
-    ///   - isMetered: whether the test has used a metered uplink.
-    package mutating func endTest(hasTargets: Bool, isMetered: Bool, at now: Instant) {
-        if !hasTargets { clear(tested.flatMap(\.flows)) }
-        let open = tested.filter(needsTest)
-        cut.formUnion(dropped.filter { isDue($0, now) })
-        repeats = open.isEmpty && !isMetered ? 0 : repeats + 1
+    /// No container runs, or no peer takes this way, so nothing is cut off.
+    package mutating func dismiss(_ subject: Subject) { for key in subject.keys { doubts[key] = nil } }
+
+    /// - Parameter triedAllPorts: whether containers listen, and the test has gone to each of their ports.
+    package mutating func conclude(_ subject: Subject, triedAllPorts: Bool) {
+        guard let (lost, passed) = test else { return }
+        let dropped = lost.subtracting(passed)
+        let isClosed =
+            dropped.contains(subject.test) && !passed.contains(subject.opening)
+            || subject.isTCP && dropped.contains(subject.answer)
+        let hasArrived = lost.contains(subject.test) || passed.contains(subject.test)
+        for key in subject.keys {
+            guard let doubt = doubts[key], doubt.isRepeated, hasArrived || doubt.problem == nil else { continue }
+            // No list of ports drops the answer to a connection that it has let through.
+            let isCertain = triedAllPorts || key.flow == .answersIn
+            doubts[key]?.problem = isClosed && isCertain ? .forwardDrop : .connectionsRefused
+        }
+    }
+
+    /// - Parameter isMetered: whether the test has used a metered uplink.
+    package mutating func endTest(isMetered: Bool, at now: Instant) {
+        repeats += 1
         lastTest = (now, isMetered)
-        tested = []
-    }
-
-    private func isDue(_ flow: Flow, _ now: Instant) -> Bool {
-        inDoubtSince[flow].map { now - $0 >= Self.minDoubt } ?? false
-    }
-
-    private mutating func clear(_ flows: [Flow]) {
-        for flow in flows { inDoubtSince[flow] = nil }
-        cut.subtract(flows)
+        test = nil
     }
 }

@@ -16,9 +16,7 @@ extension Daemon {
         if surveys.isDue, let survey = machineSurvey { surveys.start(survey, known: clusterFacts) }
         var facts = await surveys.facts()
         watchConnections(isAwaited: true)
-        let drops = connections.problems(at: clock.now)
-        facts.dropsConnections = drops.contains(.forwardDrop)
-        facts.dropsQueries = drops.contains(.namesNotDiverted)
+        facts.firewallProblems = connections.problems(at: clock.now)
         var status = view.status
         let known = Set((status.settingWarnings ?? []).map(\.subject))
         var edited = environmentNotes.filter { !known.contains($0.subject) }

@@ -8,15 +8,11 @@ internal import Routing
 
 /// Reads the counters for the `ConnectionWatch`, and runs its tests.
 extension Daemon {
-    /// Each test packet comes from another peer and goes to another container, as far as there are any. So a rule against
-    /// a few of them fails no test.
-    private static let testPackets = 2...8
-
     /// - Parameter isAwaited: whether somebody has asked for the status.
     func watchConnections(isAwaited: Bool = false) {
         readConnections()
-        guard !isStopping, connections.beginTest(at: clock.now, isAwaited: isAwaited) else { return }
-        Task { [weak self] in await self?.testConnections() }
+        let subjects = isStopping ? [] : connections.beginTest(at: clock.now, isAwaited: isAwaited)
+        if !subjects.isEmpty { Task { [weak self] in await self?.testConnections(subjects) } }
     }
 
     /// Call this after a check of the firewall. Its reading tells the packets before a change from those after it.
@@ -27,49 +23,67 @@ extension Daemon {
         if afterRepair { connections.restart(with: counts) } else { connections.note(counts, at: clock.now) }
     }
 
-    private func testConnections() async {
-        var targets: [IPv4Address] = []
+    private func testConnections(_ subjects: [ConnectionWatch.Subject]) async {
+        var containers: [IPv4Address] = []
         if let subnet = gossip.ledger?.heldClaim?.subnet {
             let guests = routing.guestPlan(gossip)?.addresses ?? []
             let all = await context.firewall.containers(in: subnet, besides: routing.reconciler.underlay.name)
-            targets = all.filter { !guests.contains($0) }.shuffled()
+            containers = all.filter { !guests.contains($0) }.shuffled()
         }
-        let (senders, isMetered) = targets.isEmpty ? ([], false) : await testSenders()
-        if !senders.isEmpty { await sendTestPackets(from: senders, to: targets) }
-
+        let listeners = await context.firewall.listeners(of: containers)
         let wasCut = connections.problems(at: clock.now).contains(.forwardDrop)
-        connections.endTest(hasTargets: !targets.isEmpty, isMetered: isMetered, at: clock.now)
+        var wasMetered = false
+        for subject in subjects {
+            let peers = livePeers(on: subject.way)
+            if containers.isEmpty || peers.isEmpty {
+                connections.dismiss(subject)
+                continue
+            }
+            let (senders, isMetered) = await testSenders(among: peers)
+            if isMetered { wasMetered = true }
+            let test = ConnectionTest(
+                isTCP: subject.isTCP, from: senders.compactMap { gossip.ledger?.table[$0]?.record }, to: containers,
+                listeners: listeners, rules: routing.reconciler.firewall?.plan.access, isMetered: isMetered)
+            let isSent = await send(test, for: subject)
+            connections.conclude(subject, triedAllPorts: test.triesAllPorts && isSent)
+        }
+        connections.endTest(isMetered: wasMetered, at: clock.now)
         guard !wasCut, connections.problems(at: clock.now).contains(.forwardDrop) else { return }
         log.warning(
             "a firewall on this machine drops its containers' connections; `leasectl doctor` names the rule",
             id: "connections-dropped")
     }
 
+    private func livePeers(on way: ConnectionCounters.Way) -> [NodeID] {
+        (routing.reconciler.report?.plan?.peers ?? []).filter { peer in
+            guard let path = peer.path(for: .v4), gossip.members[peer.nodeID]?.liveness == .alive else { return false }
+            return (path.tunnel == .hostGateway) == (way == .plain)
+        }.map(\.nodeID)
+    }
+
     /// Peers that cost no metered uplink anything, or else one whose budget permits a test.
-    private func testSenders() async -> (senders: [NodeID], isMetered: Bool) {
-        let peers = gossip.members.all.filter { node, member in
-            member.liveness == .alive && gossip.ledger?.table.standingClaim(of: node) != nil
-        }
-        let free = peers.filter(\.value.isWatched).map(\.key).shuffled()
+    private func testSenders(among peers: [NodeID]) async -> (senders: [NodeID], isMetered: Bool) {
+        let free = peers.filter { gossip.members[$0]?.isWatched == true }.shuffled()
         if !free.isEmpty { return (free, context.firstRecord.isMetered) }
-        guard let peer = peers.randomElement()?.key else { return ([], false) }
+        guard let peer = peers.randomElement() else { return ([], false) }
         let isPermitted = await ask(.permitTest(of: peer), of: peer) == .answered(.permit(true))
         return (isPermitted ? [peer] : [], true)
     }
 
-    private func sendTestPackets(from senders: [NodeID], to targets: [IPv4Address]) async {
-        let count = min(max(senders.count, targets.count, Self.testPackets.lowerBound), Self.testPackets.upperBound)
-        for index in 0..<count {
-            let transports = ConnectionWatch.Transport.allCases.filter(connections.needsTest)
-            guard !transports.isEmpty, !isStopping else { return }
-            let (sender, target) = (senders[index % senders.count], targets[index % targets.count])
-            for transport in transports {
-                let call = PeerRequest.callPort(TestTraffic.port, isTCP: true, of: target)
-                _ = await ask(transport == .tcp ? call : .sendPacket(to: target), of: sender)
-            }
+    /// Ends with the first packet that passes.
+    /// - Returns: false if a peer has not sent its packet.
+    private func send(_ test: ConnectionTest, for subject: ConnectionWatch.Subject) async -> Bool {
+        var isSent = true
+        for (index, (sender, target)) in test.packets.enumerated() {
+            guard connections.needsPackets(for: subject), !isStopping else { return false }
+            let isPlainDatagram = !target.isTCP && target.port == TestTraffic.port
+            let call = PeerRequest.callPort(target.port, isTCP: target.isTCP, of: target.address)
+            let answer = await ask(isPlainDatagram ? .sendPacket(to: target.address) : call, of: sender)
+            if answer != .answered(.count(1)), target.port != TestTraffic.port { isSent = false }
             // The peer has sent the packet before its answer, but the tunnel may need a handshake first.
-            try? await Task.sleep(for: index == count - 1 ? .seconds(2) : .milliseconds(250))
+            try? await Task.sleep(for: index == test.packets.count - 1 ? .seconds(2) : .milliseconds(100))
             readConnections()
         }
+        return isSent
     }
 }

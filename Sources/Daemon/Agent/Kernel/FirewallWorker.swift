@@ -63,8 +63,11 @@ actor FirewallWorker {
         namesHaveFailed = report.namesProblem != nil
         // After a failure, the next change of the firewall tries again.
         if !diverts, let network = plan.network.v4 { try? NameDiversion.withdrawUntracking(network, of: instance) }
-        if diverts, let names = plan.names { report.countingTables = [names.kernelTable] }
-        report.countingTables += keeper.countingTables
+        report.countingTables = keeper.countingTables
+        // Without the later counters, every packet that the names' table counts would seem lost.
+        if diverts, let names = plan.names, !report.countingTables.isEmpty || plan.counters == nil {
+            report.countingTables.insert(names.kernelTable, at: 0)
+        }
         return report
     }
 
@@ -79,6 +82,10 @@ actor FirewallWorker {
             let device = links.first { $0.index == route?.interfaceIndex }
             return device?.name == container.device && Forwarding(of: container.device) != .off
         }.map(\.address)
+    }
+
+    func listeners(of containers: [IPv4Address]) -> [Listener] {
+        containers.isEmpty ? [] : Listener.all(of: containers)
     }
 
     /// The file tells `leasectl names serve` and the next instance that queries are diverted.

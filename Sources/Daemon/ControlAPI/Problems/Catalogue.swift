@@ -166,6 +166,10 @@ extension Problem {
         cure: .byHand("restart feltd"))
     package static let forwardDrop = Problem(
         "forward-drop", .report(45, .failure), "has a firewall rule that drops containers' packets", cure: .doctor)
+    package static let connectionsRefused = Problem(
+        "connections-refused", .report(48, .warning),
+        "has a firewall that keeps dropping some of its containers' connections, which may be intended", cure: .doctor,
+        causes: [.forwardDrop], hasCheck: false)
     package static let ruleSkipped = Problem(
         "rule-skipped", .report(46, .warning), "has a rule in iptables' chains that feltd can neither copy nor follow",
         cure: .run("\(.leasectl) status", note: "it names the rule"), hasCheck: false)
@@ -427,7 +431,8 @@ extension Problem {
         .addressLost, .routeMissing, .conntrackFull, .hiddenSubnet, .hiddenByRule, .overlapRoute, .overlapUnused,
         .overlapAddress,
         .rpFilter,
-        .mtuDevice, .forwardDrop, .ruleSkipped, .forwardLost, .checksumErrors, .ipv6Unusable, .ipv6Forward, .ipv6Bridge,
+        .mtuDevice, .forwardDrop, .connectionsRefused, .ruleSkipped, .forwardLost, .checksumErrors, .ipv6Unusable,
+        .ipv6Forward, .ipv6Bridge,
         .ipv6AcceptRA, .ipv6ForwardDrop, .ipv6Lost, .noPath, .publicIPMissing, .pathNAT, .pathDiverted, .peerSkipped,
         .vxlanBlocked,
         .vxlanClosed, .wireGuardBlocked, .wireGuardClosed, .wireGuardSilent, .oneWay, .testPacketLost, .packetLoss,

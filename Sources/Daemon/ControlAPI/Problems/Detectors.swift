@@ -49,9 +49,8 @@ package enum Detectors {
         banned, departed, refused, alone, trustsRemoved, store, unenforced, dataplane, noSubnet, notReady, forwarding,
         ipv6Unusable, addressLost, routeMissing, conntrackFull, containersStale, overlapRoute, hiddenSubnet,
         guestAddressTaken, containersCut, ipv6Forward, ipv6Bridge, namesWatcherDown, namesNoDnsmasq, namesUnanswered,
-        namesNoNameserver, seedsSilent, forwardDrop, ruleSkipped, noPath, publicIPMissing, accessWaiting, split,
-        gossipVersion,
-        notSparing, overBudget,
+        namesNoNameserver, seedsSilent, forwardDrop, connectionsRefused, ruleSkipped, noPath, publicIPMissing,
+        accessWaiting, split, gossipVersion, notSparing, overBudget,
         guestsUnserved, guestSuspended, clientOutdated, deviceMoved, deviceUnforwarded, deviceSilent, namesNotDiverted,
         namesSkipped, names,
     ]
@@ -142,7 +141,9 @@ package enum Detectors {
     package static let routeMissing = Detector(.routeMissing, all: { $0.unroutedPeers })
     package static let conntrackFull = Detector(.conntrackFull, one: fullTable)
     package static let noPath = Detector(.noPath, all: { $0.status?.paths?.faults })
-    package static let forwardDrop = Detector(.forwardDrop, if: { $0.dropsConnections })
+    package static let forwardDrop = Detector(.forwardDrop, if: { $0.firewallProblems.contains(.forwardDrop) })
+    package static let connectionsRefused = Detector(
+        .connectionsRefused, if: { $0.firewallProblems.contains(.connectionsRefused) })
     package static let ruleSkipped = Detector(.ruleSkipped, one: { $0.notes.first { $0.subject == .iptables } })
     package static let containersStale = Detector(.containersStale, all: { $0.strandedContainers })
     package static let containersCut = Detector(.containersCut, all: cuts)
@@ -213,7 +214,8 @@ package enum Detectors {
     package static let names = Detector(.names, all: { skippedNames($0, isAtFault: false) })
 
     private static func diversionProblem(_ facts: MachineFacts) -> String? {
-        facts.status?.names?.diversionProblem ?? (facts.dropsQueries ? "a firewall drops them" : nil)
+        facts.status?.names?.diversionProblem
+            ?? (facts.firewallProblems.contains(.namesNotDiverted) ? "a firewall drops them" : nil)
     }
 
     private static func skippedNames(_ facts: MachineFacts, isAtFault: Bool) -> [String]? {

@@ -74,10 +74,8 @@ package struct MachineFacts: Sendable {
 
     // MARK: Other firewalls
 
-    /// Whether feltd's counters and test packets show that none of the containers' connections pass.
-    package var dropsConnections = false
-    /// The same for their queries for names.
-    package var dropsQueries = false
+    /// What feltd's counters and test packets show about the containers' connections and queries.
+    package var firewallProblems: Set<Problem> = []
 
     // MARK: Containers
 

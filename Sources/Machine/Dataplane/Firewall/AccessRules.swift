@@ -1,6 +1,6 @@
 package import Addressing
 internal import DataPath
-internal import LeaseLedger
+package import LeaseLedger
 
 /// The packets by which `leasectl ping`, doctor and feltd test the way to a container. They pass without an allow rule,
 /// since their contents are fixed.
@@ -74,11 +74,19 @@ package struct AccessRules: Hashable, Sendable {
         let containers = atBoot ? [] : plan.inbound(to: named)
         let judging =
             [Direction.from, .to].flatMap { chains($0, inbound, containers) + [exceptions($0)] } + answers(outbound)
+        let counting = counters?.chains(.denied) ?? []
         return TableContents(
-            network: identity, counters: ["denied"] + (counters?.names(.denied) ?? []),
-            chains: [arriving, untunnelled(interfaces), answering] + routed(interfaces) + judging
-                + (counters?.chains(.denied) ?? [])
+            network: identity, counters: ["denied"] + ConnectionCounters.names(in: counting),
+            chains: [arriving, untunnelled(interfaces), answering] + routed(interfaces) + judging + counting
                 + (atBoot ? [] : senders(interfaces)), family: "inet")
+    }
+
+    /// Whether a peer's containers may connect to this port.
+    package func allows(_ listener: Listener, from peer: NodeID) -> Bool {
+        let names = named.filter { $0.value.contains(.v4(listener.address)) }.keys
+        let rules = plan.policy.rules(from: peer, to: plan.own, container: Set(names))
+        guard case .only(let tcp, let udp, _) = Grant(rules) else { return true }
+        return (listener.isTCP ? tcp : udp).contains(Int(listener.port))
     }
 
     /// Leads from the address of a VXLAN packet's sender to a chain with the sources that the sender may use.

@@ -6,6 +6,8 @@ struct AccessTableKeeper {
     private let instance: Instance
     /// What was last put or found in place.
     private var kept: TableContents?
+    /// Whether the kernel has taken the table only without its counters.
+    private(set) var lacksCounters = false
     /// The table, if it counts the connections that it denies.
     private(set) var countingTable: FirewallTable?
     /// For felt-guard.service.
@@ -15,8 +17,14 @@ struct AccessTableKeeper {
 
     /// - Returns: whether anything was changed.
     mutating func keep(_ rules: AccessRules, on interfaces: Interfaces) throws(FirewallError) -> Bool {
-        let (table, contents) = (Self.table(of: instance, rules.identity), rules.contents(on: interfaces))
-        bootScript = rules.contents(on: interfaces, atBoot: true).script(for: table)
+        let table = Self.table(of: instance, rules.identity)
+        var uncounted = rules
+        uncounted.counters = nil
+        func bare(atBoot: Bool = false) -> TableContents {
+            uncounted.contents(on: interfaces, atBoot: atBoot).leavingOut([.counters])
+        }
+        var contents = lacksCounters ? bare() : rules.contents(on: interfaces)
+        bootScript = bare(atBoot: true).script(for: table)
         if !rules.plan.restricts { try open(rules.identity) }
         let isChanged =
             kept ?? contents != contents || (try? TableListing.read(table, nil)).map(contents.matches) != true
@@ -25,7 +33,10 @@ struct AccessTableKeeper {
         } catch {
             // Rules that have been lifted must not stay.
             if !rules.plan.restricts { _ = try? Self.remove { $0 == table } }
-            throw error
+            guard error.isRefusal, bare() != contents else { throw error }
+            contents = bare()
+            try contents.load(as: table)
+            lacksCounters = true
         }
         kept = contents
         countingTable = rules.plan.restricts ? FirewallTable(family: FirewallTable.bothFamilies, name: table) : nil

@@ -21,12 +21,15 @@ package struct ConnectionCounters: Hashable, Sendable {
         /// Packets to the port of `TestTraffic`.
         case testCalls = "test_calls"
         case testDatagrams = "test_datagrams"
-        /// The calls into which the containers' refusals of test calls are turned.
-        case testCallsOut = "test_calls_out"
         /// The containers' queries for Felt's names, on their way to this machine's dnsmasq.
         case queries
 
-        func counter(_ stage: Stage) -> String { "\(rawValue)_\(stage)" }
+        /// False if both ways share a counter. Telling them apart would slow every datagram.
+        var hasWay: Bool { ![.datagramsIn, .datagramsOut, .queries].contains(self) }
+
+        func counter(_ stage: Stage, _ way: Way = .tunnel) -> String {
+            hasWay ? "\(rawValue)_\(way)_\(stage)" : "\(rawValue)_\(stage)"
+        }
     }
 
     /// Where a packet is counted.
@@ -34,6 +37,13 @@ package struct ConnectionCounters: Hashable, Sendable {
         case tried, passed
         /// By the allow rules.
         case denied
+    }
+
+    /// How a peer's packets travel. A firewall sees other interfaces for each.
+    package enum Way: CaseIterable, Sendable {
+        case tunnel, plain
+
+        package var other: Way { self == .tunnel ? .plain : .tunnel }
     }
 
     /// Before iptables' table raw, and behind all usual filters but before sources are translated.
@@ -46,11 +56,16 @@ package struct ConnectionCounters: Hashable, Sendable {
     private let subnet: IPv4Block
     /// The parts of the subnet that no container has.
     private let excluded: [String]
+    /// The way of all packets but those on `otherDevices`, which are tunnels.
+    private let usualWay: Way
+    private let otherDevices: [String]
 
-    init(network: IPv4Block, subnet: IPv4Block, guests: GuestPlan?) {
+    init(network: IPv4Block, subnet: IPv4Block, ingress: Ingress, guests: GuestPlan?) {
         self.network = network
         self.subnet = subnet
         excluded = ["\(subnet.trialAddress)"] + (guests.map { ["\($0.block)"] } ?? [])
+        usualWay = ingress.acceptsPlainRoutes ? .plain : .tunnel
+        otherDevices = ingress.acceptsPlainRoutes ? ingress.devices : []
     }
 
     /// These two flags of TCP. As raw bytes they can be tested before the protocol, which costs the kernel more.
@@ -61,35 +76,20 @@ package struct ConnectionCounters: Hashable, Sendable {
     private static let isAnswer = "tcp flags & (syn | ack) == syn | ack"
     private static let isDatagram = "meta l4proto 17"
 
-    /// Each packet counts for the first condition that it meets. Nil leaves it uncounted.
-    private typealias Sorting = [(condition: String, flow: Flow?)]
+    /// Each packet counts for the first condition that it meets.
+    private typealias Sorting = [(condition: String, flow: Flow)]
 
     private static let incoming: Sorting = [
-        ("udp dport \(TestTraffic.port)", .testDatagrams), (isDatagram, .datagramsIn),
+        ("udp dport != \(TestTraffic.port)", .datagramsIn), (isDatagram, .testDatagrams),
         ("\(isCall) tcp dport \(TestTraffic.port)", .testCalls), (isCall, .callsIn), (isAnswer, .answersIn),
     ]
-    private static let starting: Sorting = [("udp dport \(TestTraffic.port)", nil), (isDatagram, .newDatagramsIn)]
+    private static let starting: Sorting = [(isDatagram, .newDatagramsIn)]
+    /// A container refuses a test call with a reset, which counts as an answer.
     private static let outgoing: Sorting = [
-        ("udp dport \(TestTraffic.port)", nil), (isDatagram, .datagramsOut), ("tcp dport \(TestTraffic.port)", nil),
-        (isCall, .callsOut), (isAnswer, .answersOut),
+        ("udp dport != \(TestTraffic.port)", .datagramsOut),
+        ("\(isCall) tcp dport != \(TestTraffic.port)", .callsOut), (isAnswer, .answersOut),
+        ("tcp sport \(TestTraffic.port)", .answersOut),
     ]
-
-    /// Tests the way out. feltd cannot send from a container, so it turns the container's refusal of a test call into a
-    /// call from the next port, and drops that once it has passed the other firewalls.
-    ///
-    /// The refusal has the sequence number 0, the flags RST and ACK, and no window (RFC 9293 §3.10.7.1). The call has
-    /// SYN, and a window that keeps the checksum right: 0x5014 = 0x5002 + 0x11 + 1. The kernel refuses to write
-    /// the byte before the flags, and nft would save either field alone as a statement that changes the checksum.
-    private static func testOfWayOut(_ stage: Stage) -> [String] {
-        let (port, next) = (TestTraffic.port, TestTraffic.port + 1)
-        let count = "counter name \"\(Flow.testCallsOut.counter(stage))\""
-        let isRefusal = "tcp sport \(port) @th,32,32 0 @th,96,32 0x50140000"
-        return switch stage {
-        case .tried: ["\(isRefusal) @th,104,24 set 0x020011 @th,8,8 set \(next & 0xFF) \(count) return"]
-        case .passed: ["tcp sport \(next) @th,96,32 0x50020011 \(count) drop"]
-        case .denied: []
-        }
-    }
 
     /// The rules for a base chain. They accept nothing, and an established TCP connection meets no others.
     func entries(_ stage: Stage) -> [String] {
@@ -101,41 +101,59 @@ package struct ConnectionCounters: Hashable, Sendable {
 
     /// The chains to which `entries` lead. Those of `tried` come too early to count new datagrams.
     func chains(_ stage: Stage) -> [TableContents.Chain] {
-        let ways = [
-            "ip daddr \(subnet) \(isFromPeer) goto \(stage)_in",
-            "ip saddr \(subnet) ip daddr \(network) ip daddr != \(subnet) goto \(stage)_out",
-        ]
-        let counting = [
-            chain("in", stage, Self.incoming, ownSide: "daddr"),
-            chain("out", stage, Self.outgoing, ownSide: "saddr", tests: Self.testOfWayOut(stage)),
-        ]
-        guard stage != .tried else { return [.init(name: "\(stage)", rules: ways)] + counting }
+        var rules = ["ip daddr \(subnet) \(isFromPeer) goto \(stage)_in"]
+        var counting = chains("in", stage, Self.incoming, ownSide: "daddr", device: "iifname")
+        if stage != .denied {
+            rules.append("ip saddr \(subnet) ip daddr \(network) ip daddr != \(subnet) goto \(stage)_out")
+            let device = stage == .tried ? "fib daddr oifname" : "oifname"
+            counting += chains("out", stage, Self.outgoing, ownSide: "saddr", device: device)
+        }
+        guard stage != .tried else { return [.init(name: "\(stage)", rules: rules)] + counting }
         let new = newDatagrams(stage)
-        return [.init(name: "\(stage)", rules: [new.entry] + ways), new.chain] + counting
+        return [.init(name: "\(stage)", rules: [new.entry] + rules)] + new.chains + counting
     }
 
-    /// The counters that `chains` use.
-    func names(_ stage: Stage) -> [String] {
-        let others: [Flow] = stage == .tried ? [.queries, .newDatagramsIn] : [.queries]
-        return Flow.allCases.filter { !others.contains($0) }.map { $0.counter(stage) }
-    }
-
-    /// The chain that counts `newDatagramsIn`, and the rule that leads there.
-    func newDatagrams(_ stage: Stage) -> (entry: String, chain: TableContents.Chain) {
+    /// The chains that count `newDatagramsIn`, and the rule that leads there. A test datagram for a port that is in use
+    /// ends here once it has passed, so that no application gets it.
+    func newDatagrams(_ stage: Stage) -> (entry: String, chains: [TableContents.Chain]) {
         let isNew = "ip daddr \(AnyIPBlock(subnet).quickMatch()) \(Self.isDatagram) ct state new"
-        return ("\(isNew) \(isFromPeer) jump \(stage)_new", chain("new", stage, Self.starting, ownSide: "daddr"))
+        let entry = "\(isNew) udp dport != \(TestTraffic.port) \(isFromPeer) jump \(stage)_new"
+        let text = TestTraffic.datagramText
+        let isTest = "@th,32,16 \(8 + text.count) @th,64,64 0x\(text.prefix(8).map(\.hexadecimal).joined())"
+        let held = stage == .passed ? isTest : nil
+        return (entry, chains("new", stage, Self.starting, ownSide: "daddr", device: "iifname", dropping: held))
+    }
+
+    /// The counters that some of these chains use.
+    static func names(in chains: [TableContents.Chain]) -> [String] {
+        let names = chains.flatMap(\.rules).compactMap { rule -> String? in
+            guard let start = rule.firstRange(of: "counter name \"")?.upperBound else { return nil }
+            return String(rule[start...].prefix { $0 != "\"" })
+        }
+        return Set(names).sorted()
     }
 
     private var isFromPeer: String { "ip saddr \(network) ip saddr != \(subnet)" }
 
-    private func chain(
-        _ name: String, _ stage: Stage, _ sorting: Sorting, ownSide side: String, tests: [String] = []
-    ) -> TableContents.Chain {
-        let skips = excluded.map { "ip \(side) \($0) return" } + ["fib \(side) type local return"]
-        let counts = sorting.map { condition, flow in
-            flow.map { "\(condition) counter name \"\($0.counter(stage))\" return" } ?? "\(condition) return"
+    /// - Parameters:
+    ///   - device: the expression for the interface towards the peer.
+    ///   - held: the condition for the packets that are dropped after they are counted.
+    private func chains(
+        _ direction: String, _ stage: Stage, _ sorting: Sorting, ownSide side: String, device: String,
+        dropping held: String? = nil
+    ) -> [TableContents.Chain] {
+        func counts(_ sorting: Sorting, _ way: Way) -> [String] {
+            sorting.flatMap { condition, flow in
+                let count = "counter name \"\(flow.counter(stage, way))\""
+                return (held.map { ["\(condition) \($0) \(count) drop"] } ?? []) + ["\(condition) \(count) return"]
+            }
         }
-        return .init(name: "\(stage)_\(name)", rules: skips + tests + counts)
+        let (name, apart) = ("\(stage)_\(direction)", sorting.filter(\.flow.hasWay))
+        var rules = excluded.map { "ip \(side) \($0) return" } + ["fib \(side) type local return"]
+        rules += counts(sorting.filter { !$0.flow.hasWay }, usualWay)
+        rules += otherDevices.map { "\(device) \($0.asInterface) goto \(name)_tunnel" }
+        let first = TableContents.Chain(name: name, rules: rules + counts(apart, usualWay))
+        return otherDevices.isEmpty ? [first] : [first, .init(name: "\(name)_tunnel", rules: counts(apart, .tunnel))]
     }
 }
 
@@ -152,9 +170,11 @@ package struct ConnectionCounts: Hashable, Sendable {
         }
     }
 
-    package subscript(flow: ConnectionCounters.Flow, stage: ConnectionCounters.Stage) -> UInt64 {
-        get { packets[flow.counter(stage)] ?? 0 }
-        set { packets[flow.counter(stage)] = newValue }
+    package subscript(flow: ConnectionCounters.Flow, stage: ConnectionCounters.Stage, way: ConnectionCounters.Way)
+        -> UInt64
+    {
+        get { packets[flow.counter(stage, way)] ?? 0 }
+        set { packets[flow.counter(stage, way)] = newValue }
     }
 
     /// A counter that has fallen began again with a new table.

@@ -25,7 +25,11 @@ package struct FirewallKeeper {
     /// Names a rule of the owner's that Felt's rules cannot stand behind, and the cure.
     package private(set) var skippedRule: String?
     /// The tables in which the last check has left `ConnectionCounters`.
-    package var countingTables: [FirewallTable] { [tables.ipv4Table, access.countingTable].compactMap(\.self) }
+    /// Empty if the kernel has refused some of them.
+    package var countingTables: [FirewallTable] {
+        guard let own = tables.countingTable, !access.lacksCounters else { return [] }
+        return [own, access.countingTable].compactMap(\.self)
+    }
     /// The guests for which the last check has found or written rules.
     package private(set) var guardedGuests: GuestPlan?
     /// The rules that a check leaves to the caller. Nil if it puts them into the network's own tables.
@@ -74,9 +78,10 @@ package struct FirewallKeeper {
         let wasUnpaired = unpaired
         for family in IPFamily.allCases { members[family].forgetList() }
         (vouching, unpaired) = ([], [])
-        var results = [Result { () throws(FirewallError) in try keepFamily(of: plan) }]
+        var ipv4: FirewallSnapshot?
+        var results = [Result { () throws(FirewallError) in try keepFamily(of: plan, &ipv4) }]
         if let ipv6 = plan.forIPv6 {
-            results.append(Result { () throws(FirewallError) in try keepFamily(of: ipv6) })
+            results.append(Result { () throws(FirewallError) in try keepFamily(of: ipv6, &ipv4) })
         } else if checked[.v6] != nil || !swept.contains(.v6) {
             results.append(Result { () throws(FirewallError) in try withdrawIPv6(of: plan) })
         }
@@ -130,10 +135,27 @@ package struct FirewallKeeper {
         return !removed.isEmpty
     }
 
-    private mutating func keepFamily(of plan: FirewallPlan) throws(FirewallError) -> Bool {
-        let family = plan.network.family
+    /// Reads the other firewalls, derives the rules from that, and then writes.
+    /// - Parameter ipv4: what the check of IPv4 has read.
+    private mutating func keepFamily(of plan: FirewallPlan, _ ipv4: inout FirewallSnapshot?) throws(FirewallError)
+        -> Bool
+    {
+        let (family, interfaces) = (plan.network.family, try self.interfaces(for: plan))
+        checked[family] = (plan, interfaces)
+        let timeout = RulesTable.names(family).isEmpty ? TrafficTableKeeper.timeout : nil
+        let others = FirewallSnapshot(for: plan, on: interfaces, timeout: timeout)
+        if family == .v4 { ipv4 = others }
+
+        var rules = plan.trafficRules(beside: others, on: interfaces)
+        if untracking != nil {
+            rules.countsTries = false
+            if let address = rules.untracked.take() { untracking?.add(plan.filter?.vxlan ?? [], at: address) }
+        }
+        // VXLAN over IPv4 also carries IPv6, whose sources are then left to this table.
+        if !unpaired.isEmpty { rules.filter?.pairsSenders = false }
+
         var isChanged = false
-        var problem: FirewallError?
+        var problem = others.problem
         /// A problem with one step must not keep the others from working.
         @discardableResult func attempt(_ step: () throws -> Bool) -> Bool {
             do {
@@ -144,30 +166,6 @@ package struct FirewallKeeper {
                 return false
             }
         }
-        let (others, interfaces) = (OtherFirewalls(family), try self.interfaces(for: plan))
-        checked[family] = (plan, interfaces)
-        var rules = TrafficRules(
-            identity: plan.runtimes.identity, network: plan.network, ownSubnet: plan.runtimes.ownSubnet,
-            masquerades: plan.masquerades,
-            guardedInterface: plan.keepsRuntimes && others.hasFirewalld ? plan.runtimes.underlay : nil,
-            sharedPort: plan.sharedPort, filter: plan.filter, interfaces: interfaces)
-        if family == .v6 { rules.published = plan.runtimes.pathAddresses }
-        if family == .v4 { rules.movedFlows = plan.movedFlows }
-        rules.guests = plan.guests
-        rules.counters = plan.counters
-        rules.countsTries = untracking == nil
-        attempt {
-            rules.keepsSources = try plan.keepsRuntimes && others.masquerade()
-            return false
-        }
-        if let packets = plan.filter?.vxlan, !packets.isEmpty, let address = plan.untracked, address.family == family {
-            let timeout = RulesTable.names(family).isEmpty ? TrafficTableKeeper.timeout : nil
-            if others.passUntrackedPackets(timeout: timeout) {
-                if untracking == nil { rules.untracked = address } else { untracking?.add(packets, at: address) }
-            }
-        }
-        // VXLAN over IPv4 also carries IPv6, whose sources are then left to this table.
-        if !unpaired.isEmpty { rules.filter?.pairsSenders = false }
         // Forwarding ends before the chain that guards it, and begins after it.
         let needsGuard = interfaces.guardsAll
         if !needsGuard { attempt { try checked[family]?.interfaces.ipv6Forwarding?.apply() == true } }
@@ -190,22 +188,28 @@ package struct FirewallKeeper {
             }
         }
         if plan.keepsRuntimes {
-            if others.usesTables {
-                attempt { [members = members[family]] in
-                    let kept = try plan.runtimes.keepTables(
-                        behind: isGuarded ? rules : nil, on: interfaces, members: members)
-                    skippedRule = skippedRule ?? kept.skipped?.skipping(in: family)
-                    return kept.isChanged
-                }
+            if let current = others.tables, ipv4?.problem == nil {
+                let wanted = plan.runtimes.wanted(
+                    in: current, ipv4: family == .v6 ? ipv4?.tables : nil, behind: isGuarded ? rules : nil,
+                    on: interfaces, members: members[family].listAddresses)
+                attempt { try current.replace(by: wanted) }
+                skippedRule = skippedRule ?? wanted.skipped.first?.skipping(in: family)
             }
-            if others.hasFirewalld {
+            if others.hidesFilter { problem = problem ?? Self.hiddenFilter(family) }
+            if others.present.hasFirewalld {
                 attempt { try firewalld[family, default: FirewalldKeeper()].keep(plan.runtimes, on: interfaces) }
             }
-        } else if !swept.contains(family), attempt({ try !plan.runtimes.remove(among: others).isEmpty }) {
+        } else if !swept.contains(family), attempt({ try !plan.runtimes.remove(among: others.present).isEmpty }) {
             swept.insert(family)
         }
         if let problem { throw problem }
         return isChanged
+    }
+
+    private static func hiddenFilter(_ family: IPFamily) -> FirewallError {
+        .failed(
+            "iptables cannot read the table \(family.keyword) filter, which may drop peers' packets; move the rules "
+                + "that nft added there to another table, or accept peers by hand and use --no-runtime-rules")
     }
 
     private func interfaces(for plan: FirewallPlan) throws(FirewallError) -> Interfaces {

@@ -50,8 +50,8 @@ package struct FirewallPlan: Hashable, Sendable {
 
     /// Nil without a subnet or tunnels, and for IPv6.
     package var counters: ConnectionCounters? {
-        guard filter != nil, let subnet = runtimes.ownSubnet?.v4 else { return nil }
-        return ConnectionCounters(network: runtimes.identity, subnet: subnet, guests: guests)
+        guard let filter, let subnet = runtimes.ownSubnet?.v4 else { return nil }
+        return ConnectionCounters(network: runtimes.identity, subnet: subnet, ingress: filter.ingress, guests: guests)
     }
 
     /// Whether the rules have to be tried before the devices and routes. WireGuard's first packet opens this site's
@@ -95,6 +95,27 @@ package struct FirewallPlan: Hashable, Sendable {
         runtimes.pathPorts.append(guests.gateway.port)
         runtimes.clientPort = guests.gateway.port
     }
+
+    /// The contents of Felt's own table for the plan's family.
+    func trafficRules(beside others: FirewallSnapshot, on interfaces: Interfaces) -> TrafficRules {
+        var rules = TrafficRules(
+            identity: runtimes.identity, network: network, ownSubnet: runtimes.ownSubnet, masquerades: masquerades,
+            guardedInterface: keepsRuntimes && others.present.hasFirewalld ? runtimes.underlay : nil,
+            sharedPort: sharedPort, filter: filter, interfaces: interfaces)
+        if network.family == .v6 { rules.published = runtimes.pathAddresses }
+        if network.family == .v4 { rules.movedFlows = movedFlows }
+        rules.guests = guests
+        rules.counters = counters
+        rules.keepsSources = keepsRuntimes && others.masquerades
+        if mayUntrack, others.passesUntrackedPackets { rules.untracked = untracked }
+        if rules.keepsSources, !rules.masqueradesAllNetworks {
+            rules.masqueradedNetworks = others.masqueraded(among: interfaces.otherBridgeNetworks, toward: network)
+        }
+        return rules
+    }
+
+    /// Whether this family has VXLAN packets that could stay out of connection tracking.
+    var mayUntrack: Bool { filter?.vxlan.isEmpty == false && untracked?.family == network.family }
 
     func interfacesOfBothFamilies() throws(FirewallError) -> Interfaces {
         do {

@@ -7,6 +7,7 @@ struct IPTables {
     private(set) var chains: [String: [String: String]] = [:]
     private(set) var rules: [Rule] = []
 
+    private(set) var isLegacy = false
     private var warnsOfFilter = false
 
     let family: IPFamily
@@ -35,10 +36,12 @@ struct IPTables {
         }
     }
 
-    static func read(_ family: IPFamily = .v4) throws(FirewallError) -> IPTables {
-        let text = try FirewallCommand.run(["\(family.keyword)tables-save"])
+    /// - Parameter timeout: see `FirewallCommand.run`.
+    static func read(_ family: IPFamily = .v4, timeout: Duration? = nil) throws(FirewallError) -> IPTables {
+        let text = try FirewallCommand.run(["\(family.keyword)tables-save"], timeout: timeout)
         var tables = IPTables(saved: text, family)
         let legacy = text.contains("(nf_tables)") ? [] : OtherFirewalls.legacyTables(family)
+        tables.isLegacy = !legacy.isEmpty && !text.isEmpty
         for name in ["filter", "raw"] where tables.chains[name] != nil && !legacy.contains(name) {
             let table = FirewallTable(family: UInt8(family.number), name: name)
             do { tables.markIncompleteRules(of: name, by: try table.outlines()) } catch { throw .failed("\(error)") }

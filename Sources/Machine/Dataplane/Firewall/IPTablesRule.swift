@@ -30,6 +30,7 @@ extension IPTables {
         var isGoto: Bool { value(of: "-g") != nil }
         var isIncomplete: Bool { incompleteHandle != nil }
         var isUnconditional: Bool { conditions.isEmpty && !isIncomplete }
+        var isOnLoopback: Bool { required("-i") == "lo" }
         var isFelts: Bool { text.contains(IPTables.mark) || IPTables.isFelts(chain: chain) }
         var comment: Substring? { value(of: "--comment")?.drop { $0 == "\"" } }
 

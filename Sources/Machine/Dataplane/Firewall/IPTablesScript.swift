@@ -33,6 +33,15 @@ extension IPTables {
             }
         }
 
+        /// Leaves so many rules of other programs above those for incoming packets, as far as their positions allow.
+        mutating func keep(behind count: Int, in chain: String) {
+            for index in rules.indices where rules[index].rule.chain == chain && !rules[index].rule.isOnLoopback {
+                let positions = rules[index].positions
+                rules[index].positions =
+                    min(max(count, positions.lowerBound), positions.upperBound)...positions.upperBound
+            }
+        }
+
         /// Defines a chain. It is created only if a rule leads to it.
         /// - Returns: its name.
         mutating func chain(_ rules: [String], of table: String) -> String {
@@ -86,11 +95,11 @@ extension IPTables {
         return script.isEmpty ? nil : script
     }
 
-    /// How many rules of other programs precede a network's first rule in a chain. 0 if it has none there.
+    /// How many rules of other programs precede a network's first rule for incoming packets. 0 if it has none.
     func position(of wanted: Wanted, in chain: String) -> Int {
         let rules = rules.filter { $0.table == "filter" && $0.chain == chain }
-        guard let first = rules.firstIndex(where: { $0.text.contains(wanted.mark) }) else { return 0 }
-        return rules[..<first].count { !$0.isFelts }
+        let first = rules.firstIndex { $0.text.contains(wanted.mark) && !$0.isOnLoopback }
+        return rules.prefix(first ?? 0).count { !$0.isFelts }
     }
 
     /// The chains that a network has now.

@@ -1,16 +1,9 @@
 internal import Addressing
 
-extension OtherFirewalls {
+extension FirewallSnapshot {
     /// Those of these networks that iptables masquerades on their way to the cluster. None if in doubt.
-    /// - Parameter timeout: see `FirewallCommand.run`.
-    func masqueraded(among networks: [AnyIPBlock], toward cluster: AnyIPBlock, timeout: Duration?) -> [AnyIPBlock] {
-        let variants = [(hasIPTables, "nft"), (Self.legacyTables(family).contains("nat"), "legacy")]
-        var rules: [IPTables.Rule] = []
-        for case (true, let variant) in variants {
-            let command = ["\(family.keyword)tables-\(variant)-save", "-t", "nat"]
-            guard let saved = try? FirewallCommand.run(command, timeout: timeout) else { return [] }
-            rules += IPTables(saved: saved, family).rules.filter { ["POSTROUTING", "LIBVIRT_PRT"].contains($0.chain) }
-        }
+    func masqueraded(among networks: [AnyIPBlock], toward cluster: AnyIPBlock) -> [AnyIPBlock] {
+        let rules = (allRules ?? []).filter { $0.table == "nat" && ["POSTROUTING", "LIBVIRT_PRT"].contains($0.chain) }
         return networks.filter { network in
             rules.contains { $0.masquerades(network) } && !rules.contains { $0.treatsSpecially(network, cluster) }
         }

@@ -136,10 +136,8 @@ package struct NameDiversion: Hashable, Sendable {
             Self.chain("reverse", diverting: reverse),
             Self.chain("suffix", diverting: QueryPattern.all(ofSuffix: suffix)),
         ]
-        let queries = counts ? [.tried, .passed].map(ConnectionCounters.Flow.queries.counter) : []
-        return TableContents(
-            network: network, counters: queries + (tries?.names(.tried) ?? []),
-            chains: chains + (tries?.chains(.tried) ?? []), family: "inet")
+        let all = chains + (tries?.chains(.tried) ?? [])
+        return TableContents(network: network, counters: ConnectionCounters.names(in: all), chains: all, family: "inet")
     }
 
     /// The rules that count the queries of this network's containers.

@@ -157,7 +157,7 @@ struct RuleAuthors {
         }
     }
 
-    private static func isGenerated(chain: Substring) -> Bool {
+    fileprivate static func isGenerated(chain: Substring) -> Bool {
         isRuntimes(chain: chain) || kubernetesChains.contains { chain.hasPrefix($0) }
     }
 
@@ -179,4 +179,19 @@ extension IPTables.Rule {
     var leavesChain: Bool { target == "RETURN" || isGoto }
 
     var callsWinningChain: Bool { RuleAuthors.winningChains.contains(target ?? "") }
+}
+
+/// What doctor needs to know of the rules that container runtimes generate.
+package enum RuntimeChains {
+    package static func contain(_ name: String) -> Bool { RuleAuthors.isGenerated(chain: name[...]) }
+
+    /// Leaves out the ports that Docker accepts because they are published. Runs iptables-save.
+    package static func unpublished(_ listeners: [Listener]) -> [Listener] {
+        let rules = OtherFirewalls().usesTables ? (try? IPTables.read())?.others(in: "DOCKER") ?? [] : []
+        return listeners.filter { listener in
+            !rules.contains {
+                $0.value(of: "-d") == "\(listener.address)/32" && $0.value(of: "--dport") == "\(listener.port)"
+            }
+        }
+    }
 }

@@ -52,28 +52,21 @@ package struct RuntimeRules: Hashable, Sendable {
         self.bridge = bridge
     }
 
-    /// Adds the rules that are missing in iptables.
-    /// - Parameter own: what our own table has. Nil if it is not in place.
-    /// - Returns: whether anything was changed, and a rule of the owner's that Felt's do not stand behind.
-    func keepTables(behind own: TrafficRules?, on interfaces: Interfaces, members: MemberSets) throws(FirewallError)
-        -> (isChanged: Bool, skipped: IPTables.Rule?)
-    {
-        let tables = try IPTables.read(network.family)
-        var restricted = ports.filter { tables.admitsChosenHosts(to: $0, of: ports) }
-        // A port that the administrator has restricted for IPv4 must not be open to everyone over IPv6.
-        if network.family == .v6, OtherFirewalls(.v4).usesTables {
-            let ipv4 = try IPTables.read(.v4)
-            restricted += ports.filter { ipv4.restricts($0, of: ports) }
+    /// The rules that iptables should have.
+    /// - Parameters:
+    ///   - ipv4: the rules for IPv4, if these are for IPv6. A port that is restricted there must not be open to all here.
+    ///   - own: what our own table has. Nil if it is not in place.
+    ///   - members: the members' own addresses. It is called only if the owner's rules make them matter.
+    func wanted(
+        in tables: IPTables, ipv4: IPTables?, behind own: TrafficRules?, on interfaces: Interfaces,
+        members: () -> [AnyIPAddress]
+    ) -> IPTables.Wanted {
+        let restricted = ports.filter {
+            tables.admitsChosenHosts(to: $0, of: ports) || ipv4?.restricts($0, of: ports) == true
         }
-        var wanted = forwarding(tables, own, interfaces, members: members.listAddresses)
-        addLocalRules(to: &wanted, tables, interfaces, restricted: restricted, members: members.listAddresses)
-        let isChanged = try tables.replace(by: wanted)
-        guard tables.lacksFilter, OtherFirewalls.guardsForwarding(network.family) else {
-            return (isChanged, wanted.skipped.first)
-        }
-        throw .failed(
-            "iptables cannot read the table \(network.family.keyword) filter, which may drop peers' packets; move the rules "
-                + "that nft added there to another table, or accept peers by hand and use --no-runtime-rules")
+        var wanted = forwarding(tables, own, interfaces, members: members)
+        addLocalRules(to: &wanted, tables, interfaces, restricted: restricted, members: members)
+        return wanted
     }
 
     /// Removes our rules from iptables and our settings from firewalld.
@@ -203,6 +196,7 @@ package struct RuntimeRules: Hashable, Sendable {
     ) {
         let udp = "-p udp -m udp"
         let queries = namePort.map { ["\(udp) --dport \($0) -m conntrack --ctstate DNAT"] } ?? []
+        let answers = namePort.map { ["\(udp) --sport 53 -m conntrack --ctstate DNAT --ctreplsrcport \($0)"] } ?? []
         // Between the ends of a path, for feltd's probes, `leasectl ping` and doctor.
         let pings =
             network.family == .v4
@@ -242,8 +236,17 @@ package struct RuntimeRules: Hashable, Sendable {
         let others = portsOfOtherInterfaces(interfaces.alternatives).flatMap { openings($0.ports, on: $0.name) }
         let numbers = ports + [namePort].compactMap(\.self)
         var owner = OwnerRules(of: "INPUT", in: "filter", tables, network: network) { $0.names(numbers) }
-        owner.admit(first, from: tables.position(of: wanted, in: "INPUT"), into: &wanted)
         let end = tables.others(in: "INPUT").count
+        // The answer to this machine's own query arrives on lo, in the name of a distant server. It looks forged.
+        let authors = RuleAuthors(of: "filter", tables)
+        let sourceFilter = authors["INPUT"].firstIndex { rule in
+            authors.reached(from: [rule]) { $0.mayMatch(.init(input: "lo", output: "")) }
+                .contains { $0.refuses && $0.required("-s") != nil }
+        }
+        wanted.add(answers.map { "-i lo \($0)" }, in: "INPUT", at: 0...(sourceFilter ?? end))
+        let current = tables.position(of: wanted, in: "INPUT")
+        owner.admit(first, from: current, into: &wanted)
+        wanted.keep(behind: current, in: "INPUT")
         for (condition, target) in others { wanted.add([condition], to: target, in: "INPUT", at: end...end) }
     }
 

@@ -17,7 +17,7 @@ package struct TrafficRules: Hashable, Sendable {
     /// bridge. The first chain that sets a connection's source address decides, and this one sets the address that it
     /// already has.
     package var keepsSources = false
-    /// The machine's other networks that a runtime masquerades. Read only if `steadySource` needs them.
+    /// The machine's other networks that a runtime masquerades, if `steadySource` needs them.
     var masqueradedNetworks: [AnyIPBlock] = []
     /// An interface from which packets in the name of this machine's containers are dropped. firewalld trusts the
     /// containers by their addresses, which others could forge.
@@ -57,6 +57,7 @@ package struct TrafficRules: Hashable, Sendable {
     var isPublic: Bool { network.base.v6?.isPrivate == false }
 
     var contents: TableContents {
+        let counting = counting
         let chains = [
             translation, sharing, moving, untracking, besideFirewalld, transit, filter?.chains(on: interfaces) ?? [],
             guests.map { GuestRules(guests: $0, network: network, interfaces: interfaces).chains } ?? [],
@@ -64,19 +65,12 @@ package struct TrafficRules: Hashable, Sendable {
         ].flatMap(\.self)
         return TableContents(
             network: identity,
-            counters: PacketFilter.Drop.allCases.map(\.rawValue) + counterNames,
+            counters: PacketFilter.Drop.allCases.map(\.rawValue) + ConnectionCounters.names(in: counting),
             sets: filter?.sets ?? [],
             chains: chains.merging("forged", into: "untracked_prerouting").merging("redirects", into: "outer")
                 .merging("untracked_output", into: "wireguard_out").merging("early", into: "untracked_prerouting")
                 .merging("late", into: "strays").merging("late", into: "leaving")
                 .merging("tracked", into: "arriving"), family: ip)
-    }
-
-    private var stages: [ConnectionCounters.Stage] { countsTries ? [.tried, .passed] : [.passed] }
-
-    private var counterNames: [String] {
-        guard let counters else { return [] }
-        return [ConnectionCounters.Flow.newDatagramsIn.counter(.tried)] + stages.flatMap(counters.names)
     }
 
     private var counting: [Chain] {
@@ -85,7 +79,8 @@ package struct TrafficRules: Hashable, Sendable {
         let late = Chain(name: "late", hook: ConnectionCounters.lateHook, rules: counters.entries(.passed))
         let new = counters.newDatagrams(.tried)
         let tracked = Chain(name: "tracked", hook: ConnectionCounters.trackedHook, rules: [new.entry])
-        return (countsTries ? [early] : []) + [tracked, new.chain, late] + stages.flatMap(counters.chains)
+        let tries = countsTries ? [early] + counters.chains(.tried) : []
+        return tries + [tracked, late] + new.chains + counters.chains(.passed)
     }
 
     /// Without a subnet the kernel may send from a temporary address, by which no peer knows this machine.

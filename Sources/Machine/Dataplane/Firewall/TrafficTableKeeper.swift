@@ -5,7 +5,8 @@ internal import Synchronization
 /// Keeps the table of `TrafficRules` in place, whatever nft does.
 ///
 /// nft loads the table as planned. If nft is old or missing, crashes, hangs or refuses a rule, feltd writes a fallback
-/// over netlink: the same rules without `PacketFilter.pairsSenders`, and without what the kernel lacks.
+/// over netlink: the same rules without `PacketFilter.pairsSenders`. That also shows which parts the kernel refuses. If
+/// the filter can do without them, they are left out, and nft tries again.
 struct TrafficTableKeeper {
     struct Outcome {
         var isChanged = false
@@ -21,15 +22,15 @@ struct TrafficTableKeeper {
 
     private let instance: Instance
     private let members: MemberSets
-    /// The parts of the fallback that this kernel has refused.
+    /// The parts that this kernel has refused.
     private var unsupported: Set<TableDraft.Part> = []
     /// The rules as the kernel listed them after the last check. Comments alone would hide an edit.
     private var placed: [IPFamily: [FirewallTable.Rule]] = [:]
     /// The guests' block at the last change of the table.
     private var guestBlock: IPv4Block?
     let rescue: TableRescue
-    /// Nil until it has been written.
-    private(set) var ipv4Table: FirewallTable?
+    /// The table for IPv4. Nil unless it has all of its `ConnectionCounters`.
+    private(set) var countingTable: FirewallTable?
     /// For felt-guard.service.
     private(set) var bootScripts: [IPFamily: String] = [:]
 
@@ -42,7 +43,6 @@ struct TrafficTableKeeper {
     /// - Throws: if the kernel has neither the table nor its fallback.
     mutating func keep(_ rules: TrafficRules) throws(FirewallError) -> Outcome {
         let family = rules.network.family
-        let rules = rules.withMasqueradedNetworks()
         var table = try RulesTable.own(of: instance, in: rules.identity, family)
         let hadDevices = table.listing?.hasDevices == true
         if let previous = placed.removeValue(forKey: family), previous != table.listing?.rules { table.listing = nil }
@@ -66,9 +66,11 @@ struct TrafficTableKeeper {
         }
         if family == .v4 {
             guestBlock = rules.guests?.block
-            ipv4Table = FirewallTable(family: FirewallTable.ipv4, name: table.name)
+            let countsAll = unsupported.allSatisfy(\.rewritesPackets)
+            countingTable = countsAll ? FirewallTable(family: FirewallTable.ipv4, name: table.name) : nil
         }
-        bootScripts[family] = rules.contentsAtBoot?.script(for: table.name) ?? ""
+        outcome.problem = outcome.problem ?? loss(in: rules)
+        bootScripts[family] = rules.contentsAtBoot?.leavingOut(unsupported).script(for: table.name) ?? ""
         return outcome
     }
 
@@ -86,7 +88,8 @@ struct TrafficTableKeeper {
     }
 
     private mutating func place(_ rules: TrafficRules, in table: RulesTable) throws(FirewallError) -> Outcome {
-        let (planned, members, rescue) = (rules.contents, members[rules.network.family], rescue)
+        let (members, rescue) = (members[rules.network.family], rescue)
+        var planned = rules.contents.leavingOut(unsupported)
         func keepSets(of contents: TableContents) throws(FirewallError) {
             do { try members.keep(contents.sets, in: table.name) } catch { throw .failed("\(error)") }
         }
@@ -115,7 +118,11 @@ struct TrafficTableKeeper {
                 throw .unfiltered(.failed("\(cause); \(error)"))
             }
             try relyOnFallback(fallback(for: rules))
-            if case .hung = cause, fallback(for: rules) != planned { failure = load(timeout: nil) }
+            let refused = planned
+            planned = planned.leavingOut(unsupported)
+            if cause == .hung("nft") && fallback(for: rules) != planned || planned != refused {
+                failure = load(timeout: nil)
+            }
         }
         guard let failure else {
             try keepSets(of: planned)
@@ -135,9 +142,11 @@ struct TrafficTableKeeper {
             do {
                 return try contents.write(as: table) { members.elements(of: $0, replacing: table).flatMap(\.self) }
             } catch {
-                guard error.isUnsupported, let part = error.part, contents.canSpare(part),
-                    unsupported.insert(part).inserted
-                else { throw error }
+                guard var part = error.part else { throw error }
+                if case .rule(let rule) = part, rule.contains("counter name") { part = .counters }
+                let isSpared =
+                    part == .counters || part.rewritesPackets || error.isUnsupported && contents.canSpare(part)
+                guard isSpared, unsupported.insert(part).inserted else { throw error }
             }
         }
     }
@@ -145,17 +154,33 @@ struct TrafficTableKeeper {
     private func outcomeOfFallback(
         for rules: TrafficRules, as table: String, because cause: FirewallError, isNew: Bool
     ) -> Outcome {
-        let (whole, written) = (rules.unpaired.contents, fallback(for: rules))
         var outcome = Outcome(isChanged: isNew, lacksPairs: rules.contents.sets.contains(where: \.hasPairs))
         // The table of the allow rules has pairs of its own.
-        var losses = outcome.lacksPairs && rules.filter?.vouchesForSources == false ? [Self.lossOfPairs] : []
-        if written != whole {
-            losses.append("the kernel lacks a module for \(whole.differences(from: written).joined(separator: ", "))")
-        } else if losses.isEmpty || cause.isRefusal && FirewallCommand.accepts(whole.script(for: table)) {
-            return outcome
-        }
-        outcome.problem = .weakened(cause, losses: losses)
+        guard outcome.lacksPairs, rules.filter?.vouchesForSources == false else { return outcome }
+        let isOnlyOld = cause.isRefusal && FirewallCommand.accepts(fallback(for: rules).script(for: table))
+        if !isOnlyOld { outcome.problem = .weakened(cause, losses: [Self.lossOfPairs]) }
         return outcome
+    }
+
+    /// What does not work without the parts that the kernel has refused. The machine can do without counters, moved
+    /// flows and clamped segments.
+    private func loss(in rules: TrafficRules) -> FirewallError? {
+        guard !unsupported.isEmpty else { return nil }
+        var needed = rules
+        needed.counters = nil
+        needed.movedFlows = []
+        needed.filter?.clampsSegments = false
+        let (whole, written) = (needed.contents, needed.contents.leavingOut(unsupported.subtracting([.counters])))
+        let incomplete = whole.chains.filter { !written.chains.contains($0) }.map(\.name)
+        guard !incomplete.isEmpty else { return nil }
+        guard incomplete.allSatisfy({ $0.hasPrefix("wireguard_") }) else {
+            return .failed(
+                "strangers stay out, but the kernel lacks a module for the chains \(incomplete.joined(separator: ", "))"
+            )
+        }
+        return .failed(
+            "this kernel does not let feltd rewrite packets, as in an unprivileged container, so WireGuard cannot share "
+                + "gossip's port; give feltd --wireguard-port 51820")
     }
 }
 
@@ -191,15 +216,6 @@ final class TableRescue: Sendable {
 }
 
 extension TrafficRules {
-    /// Runs iptables-save, but only with auto, and on a machine with other container networks.
-    fileprivate func withMasqueradedNetworks() -> TrafficRules {
-        guard keepsSources, !masqueradesAllNetworks, !interfaces.otherBridgeNetworks.isEmpty else { return self }
-        var rules = self
-        rules.masqueradedNetworks = OtherFirewalls(network.family).masqueraded(
-            among: interfaces.otherBridgeNetworks, toward: network, timeout: TrafficTableKeeper.timeout)
-        return rules
-    }
-
     fileprivate var unpaired: TrafficRules {
         var rules = self
         rules.filter?.pairsSenders = false
@@ -246,14 +262,11 @@ extension TableContents {
         if parts.contains(.counters) { contents.counters = [] }
         return contents
     }
+}
 
-    /// Names the parts that a reduced form of the table lacks.
-    fileprivate func differences(from reduced: TableContents) -> [String] {
-        let incomplete = chains.filter { chain in
-            reduced.chains.first { $0.name == chain.name }?.rules.count != chain.rules.count
-        }
-        return (reduced.counters == counters ? [] : ["counters"]) + incomplete.map { "rules of the chain \($0.name)" }
-    }
+extension TableDraft.Part {
+    /// Since Linux 7.1, a user namespace may load no such rule.
+    fileprivate var rewritesPackets: Bool { if case .rule(let rule) = self { rule.contains(" set ") } else { false } }
 }
 
 /// The nftables table of one network.

@@ -22,28 +22,18 @@ package struct Untracking: Hashable, Sendable {
 
 /// Each VXLAN packet counts as new, because no answer comes from its port. So the tunnel can stay out of connection
 /// tracking unless another firewall treats new and untracked UDP packets differently, or may translate them.
-extension OtherFirewalls {
-    /// False if in doubt.
-    /// - Parameter timeout: see `FirewallCommand.run`.
-    func passUntrackedPackets(timeout: Duration?) -> Bool {
-        // `iptables` is one of two variants, and the other one may have rules too.
-        let variants = [(hasIPTables, "nft"), (!Self.legacyTables(family).isEmpty, "legacy")]
-        for case (true, let variant) in variants {
-            let command = ["\(family.keyword)tables-\(variant)-save"]
-            guard let saved = try? FirewallCommand.run(command, timeout: timeout),
-                !IPTables(saved: saved).rules.contains(where: \.needsTracking)
-            else { return false }
-        }
-        guard hasTables else { return true }
+extension FirewallSnapshot {
+    /// Runs nft. True if in doubt.
+    static func rulesetNeedsTracking(_ family: IPFamily, timeout: Duration?) -> Bool {
         guard let text = try? FirewallCommand.run(["nft", "--json", "--terse", "list", "ruleset"], timeout: timeout),
             let ruleset = try? JSONDecoder().decode(Ruleset.self, from: Data(text.utf8))
-        else { return false }
-        return !ruleset.needsTracking(besides: family == .v4 ? .v6 : .v4)
+        else { return true }
+        return ruleset.needsTracking(besides: family == .v4 ? .v6 : .v4)
     }
 }
 
 extension IPTables.Rule {
-    fileprivate var needsTracking: Bool {
+    var needsTracking: Bool {
         // ufw's own rules for new packets only repeat its policy, or log.
         let isHarmless = chain == "FORWARD" || chain.hasPrefix("ufw-track-") || target == "LOG"
         guard !isFelts, !isHarmless, text.contains("! -p ") || [nil, "udp"].contains(value(of: "-p")) else {

@@ -17,8 +17,8 @@ package struct TableDraft {
         /// Nil if no single part is at fault.
         package var part: Part?
 
-        /// Whether the kernel lacks a module, or was built without it.
-        package var isUnsupported: Bool { [ENOENT, EOPNOTSUPP].contains(cause.code) }
+        /// Whether the kernel lacks a module, was built without it, or does not allow it in a user namespace.
+        package var isUnsupported: Bool { [ENOENT, EOPNOTSUPP, EPERM].contains(cause.code) }
         package var description: String { cause.description }
     }
 

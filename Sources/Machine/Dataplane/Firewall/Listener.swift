@@ -1,0 +1,51 @@
+package import Addressing
+internal import Glibc
+internal import POSIX
+
+/// A port on which a container accepts connections or datagrams.
+package struct Listener: Hashable, Sendable {
+    package let address: IPv4Address
+    package let port: UInt16
+    package let isTCP: Bool
+
+    package init(address: IPv4Address, port: UInt16, isTCP: Bool) {
+        self.address = address
+        self.port = port
+        self.isTCP = isTCP
+    }
+
+    /// False for a UDP socket in Linux's range for clients, which may only wait for an answer.
+    package var isService: Bool { isTCP || port < 32_768 }
+
+    /// Reads the sockets of each network namespace through one of its processes (proc_net(5)). That needs no privilege.
+    package static func all(of containers: [IPv4Address]) -> [Listener] {
+        var seen: Set = [Files.place(of: "/proc/thread-self/net/tcp")]
+        var found: Set<Listener> = []
+        for process in Files.entries(of: "/proc") where Int32(process) != nil {
+            guard seen.insert(Files.place(of: "/proc/\(process)/net/tcp")).inserted else { continue }
+            func text(_ name: String) -> String {
+                let bytes = try? Descriptor(opening: "/proc/\(process)/net/\(name)", flags: O_RDONLY).read(
+                    limit: 64 << 10)
+                return String(decoding: bytes ?? [], as: UTF8.self)
+            }
+            let routes = text("fib_trie").split(separator: "\n")
+            let local = zip(routes, routes.dropFirst()).filter { $1.hasSuffix("/32 host LOCAL") }.map(\.0)
+            for address in containers where local.contains(where: { $0.hasSuffix(" \(address)") }) {
+                found.formUnion(all(in: text("tcp") + text("tcp6"), at: address, isTCP: true))
+                found.formUnion(all(in: text("udp") + text("udp6"), at: address, isTCP: false))
+            }
+        }
+        return found.sorted { ($0.port, $0.address) < ($1.port, $1.address) }
+    }
+
+    /// Parses lines such as `0: 00000000:0050 00000000:0000 0A`. An IPv6 address ends with the IPv4 one that it maps.
+    static func all(in sockets: String, at address: IPv4Address, isTCP: Bool) -> [Listener] {
+        sockets.split(separator: "\n").compactMap { line in
+            let words = line.split { $0 == " " || $0 == ":" }
+            guard words.count > 5, words[5] == (isTCP ? "0A" : "07"), let port = UInt16(words[2], radix: 16),
+                let bound = UInt32(words[1].suffix(8), radix: 16), [0, address.bits].contains(UInt32(bigEndian: bound))
+            else { return nil }
+            return Listener(address: address, port: port, isTCP: isTCP)
+        }
+    }
+}

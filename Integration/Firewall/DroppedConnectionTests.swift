@@ -9,58 +9,101 @@ extension Integration {
             "nft 'table inet mine { chain c { type filter hook \(hook); \(body); }; }'"
         }
 
-        /// The commands that build a wall, and whether it cuts all containers off.
-        private static let walls: [(commands: String, cuts: Bool)] = [
-            (chain("forward priority 0", "policy drop; ct state established accept"), true),
-            ("iptables -t mangle -A PREROUTING -i flannel.1 -p tcp -j DROP", true),
-            (chain("prerouting priority raw", "iifname cni0 meta l4proto tcp drop"), true),
-            ("iptables-legacy -t mangle -A FORWARD -p udp -j DROP", true),
-            ("iptables -t mangle -A FORWARD -i cni0 -m conntrack --ctstate NEW -j DROP", true),
-            (chain("forward priority 0", "ct state invalid drop; th dport { 7000, 7001 } drop"), false),
-            (chain("forward priority 0", "policy drop; ct state established accept; th dport 7001 accept"), true),
+        private static let stateful = "policy drop; ct state established accept"
+
+        /// The commands that build a firewall, and what `status` says. Containers listen on TCP's ports 7000 and 7002.
+        private static let walls: [(commands: String, problems: [Problem])] = [
+            (chain("forward priority 0", stateful), [.forwardDrop]),
+            ("iptables -t mangle -A PREROUTING -i flannel.1 -p tcp -j DROP", [.forwardDrop]),
+            (chain("prerouting priority raw", "iifname cni0 meta l4proto tcp drop"), [.forwardDrop]),
+            (chain("forward priority 0", "\(stateful); iifname cni0 accept"), [.forwardDrop]),
+            ("iptables-legacy -t mangle -A FORWARD -p udp -j DROP", [.forwardDrop]),
+            ("iptables -t mangle -A FORWARD -i cni0 -m conntrack --ctstate NEW -j DROP", [.connectionsRefused]),
+            (chain("forward priority 0", "ct state invalid drop; oifname cni0 th dport { 7000, 7001, 7002 } drop"), []),
+            (chain("forward priority 0", "\(stateful); iifname cni0 accept; th dport { 7001, 7002 } accept"), []),
         ]
 
-        @Test func `a wall fails the fleet once connections are tried, and a narrower rule does not`() async throws {
+        @Test func `a wall fails the fleet once connections are tried, and a list of ports does not`() async throws {
             let lab = try await Lab.cluster(nodes: Self.walls.count + 2)
             let (hq, idle, shops) = (lab.nodes[0], lab.nodes[1], Array(lab.nodes.dropFirst(2)))
             let pods = try lab.nodes.map { try $0.addPod() }
             let listeners = try pods.map { try $0.answerCallers(log: "\(lab.folder)/callers") }
-            defer { withExtendedLifetime(listeners) {} }
+            let (accepted, received) = ("\(lab.folder)/accepted", "\(lab.folder)/received")
+            let idleServices = try pods.flatMap { pod in
+                try [
+                    ["socat", "TCP-LISTEN:7002,fork", "SYSTEM:touch \(accepted)"],
+                    ["socat", "-u", "UDP-RECV:7001", "OPEN:\(received),creat,append"],
+                ].map { try BackgroundProcess(pod.namespace.inside($0), log: "\(lab.folder)/callers") }
+            }
+            defer { withExtendedLifetime(listeners + idleServices) {} }
             for pod in pods.dropFirst() { try await waitUntil("it answers", pods[0].call(pod)) { !$0.lines.isEmpty } }
             try await hq.waitForHealthyFleet(of: lab.nodes.count)
 
             try idle.namespace.run("sh", "-euc", Self.walls[0].commands)
             for (shop, wall) in zip(shops, Self.walls) { try shop.namespace.run("sh", "-euc", wall.commands) }
-            let cut = Set(zip(shops, Self.walls).filter(\.1.cuts).map(\.0.name))
-            func failing() throws -> Set<String> {
-                Set(try hq.reports().filter { $0.value.ownProblems == [.forwardDrop] }.keys)
-            }
+            let start = ContinuousClock.now
             try await waitUntil("the walls show", within: .seconds(120)) {
                 for shop in shops {
                     for (caller, callee) in [(pods[0], shop.pods[0]), (shop.pods[0], pods[0])] {
                         let target = "TCP:\(callee.address):7000,connect-timeout=0.1"
                         _ = try caller.namespace.attempt(["socat", "-u", "/dev/null", target])
                     }
-                    try pods[0].namespace.letter("x", to: shop.pods[0].address).send()
+                    let port = shop === shops.last ? 7003 : 7001
+                    try pods[0].namespace.shell("echo x | socat -u - UDP:\(shop.pods[0].address):\(port)")
                 }
-                let found = try failing()
-                #expect(found.isSubset(of: cut))
-                return found == cut ? nil : "\(cut.subtracting(found))"
+                let reports = try hq.reports()
+                let found = shops.map { reports[$0.name]?.ownProblems }
+                for (problems, wall) in zip(found, Self.walls) where wall.problems != [.forwardDrop] {
+                    #expect(problems?.contains(.forwardDrop) != true, "\(wall.commands)")
+                }
+                #expect(reports[idle.name]?.ownProblems?.contains(.forwardDrop) != true)
+                return found == Self.walls.map(\.problems) && .now - start > .seconds(35) ? nil : "\(found)"
             }
             #expect(try hq.leasectl.run("status", "--all").status == .exited(5))
             #expect(try pods[0].call(shops[0].pods[0]).lines.isEmpty)
 
+            // doctor only notes what a list closes, and no application has noticed a test.
+            let listed = shops[Self.walls.count - 1]
+            #expect(try listed.doctor().ids == [])
+            #expect(try listed.leasectl.must("doctor").output.contains("closes tcp/7000 and other ports"))
+            #expect(try pods[0].call(listed.pods[0]).lines.isEmpty)
+            try hq.namespace.shell("test ! -e \(accepted) && ! grep -q felt \(received)")
+
             // doctor names a rule for TCP alone. Its own test then ends the problem.
             let finding = try lab.administrator.find("forward-drop", of: "ip mangle PREROUTING", on: shops[1])
+            #expect(finding.fix.contains("opens every TCP port"))
             try await lab.administrator.carryOut(finding.fix, on: shops[1])
             #expect(try shops[1].doctor().ids == [])
             #expect(try !pods[0].call(shops[1].pods[0]).lines.isEmpty)
-            // feltd's next test ends it too, although nobody calls.
+            // feltd's next test ends a failure too, although nobody calls.
             for shop in shops + [idle] {
                 try shop.namespace.shell(
                     "nft delete table inet mine; iptables-legacy -t mangle -F; iptables -t mangle -F")
             }
             try await waitUntil("the fleet is well", hq.leasectl.run("status", "--all")) { $0.succeeded }
+        }
+    }
+
+    @Suite(.serialized) struct DroppedWayTests {
+        @Test func `calls through a tunnel do not hide that those on plain routes are dropped`() async throws {
+            let lab = try Lab(nodes: 3)
+            let (node, neighbour, distant) = (lab.nodes[0], lab.nodes[1], lab.nodes[2])
+            distant.options.extra += ["--no-plain-routes"]
+            try await lab.joinByToken(.auto)
+            try await waitRouted(node, neighbour, over: "eth0")
+            try await waitRouted(node, distant, over: "flannel.1")
+            let listener = try node.pods[0].answerCallers(log: "\(lab.folder)/callers")
+            defer { withExtendedLifetime(listener) {} }
+
+            try node.namespace.shell("iptables -t mangle -A FORWARD -i eth0 -m conntrack --ctstate NEW -j DROP")
+            try await waitUntil("the wall shows", within: .seconds(120)) {
+                _ = try [neighbour, distant].map { try $0.pods[0].call(node.pods[0]) }
+                let problems = try node.reports()[node.name]?.ownProblems
+                return problems == [.forwardDrop] ? nil : "\(problems ?? [])"
+            }
+            #expect(try !distant.pods[0].call(node.pods[0]).lines.isEmpty)
+            #expect(try neighbour.pods[0].call(node.pods[0]).lines.isEmpty)
+            #expect(try node.reports()[node.name]?.ownProblems == [.forwardDrop])
         }
     }
 
@@ -73,6 +116,8 @@ extension Integration {
             let servers = [try lab.startDNS(), try hq.serveNames(), try shop.serveNames()]
             defer { withExtendedLifetime(servers) {} }
             let (db, resolvers) = (try shop.publish("db"), try Resolvers(in: lab))
+            let listener = try shop.pods[0].answerCallers(log: "\(lab.folder)/callers")
+            defer { withExtendedLifetime(listener) {} }
             for node in [hq, shop] { try await resolvers.expect("db.felt.internal", [db], in: node.pods[0].namespace) }
             #expect(try shop.doctor().ids == [])
 
@@ -96,6 +141,24 @@ extension Integration {
             try await resolvers.expect("db.felt.internal", [db], in: hq.pods[0].namespace)
             try shop.namespace.run("nft", "delete table inet mine")
             try await quiet.expectProblems([], on: hq)
+        }
+
+        @Test func `a filter of forged sources that comes later spares the answers, and keeps its place`() async throws
+        {
+            let lab = try await Lab.cluster(nodes: 1)
+            let node = lab.nodes[0]
+            let server = try node.serveNames()
+            defer { withExtendedLifetime(server) {} }
+            func input() throws -> [String] { try node.namespace.run("iptables", "-S", "INPUT").lines.map { "\($0)" } }
+            try node.namespace.shell(
+                "ip route replace 100.100.100.100 dev eth0 && iptables -A INPUT -p tcp --dport 23 -j DROP")
+            try await waitUntil("Felt has its rules", input()) { $0.count > 2 }
+            try node.namespace.shell(
+                "iptables -N vpn && iptables -A vpn -s 100.64.0.0/10 ! -i vpn0 -j DROP && iptables -I INPUT -j vpn")
+            let query =
+                #"printf '\0\1\1\0\0\1\0\0\0\0\0\0\2n1\4felt\10internal\0\0\1\0\1' | socat - UDP:100.100.100.100:53 | wc -c"#
+            try await waitUntil("a name resolves", node.namespace.shell(query)) { $0.output != "0\n" }
+            #expect(try input().firstIndex(of: "-A INPUT -j vpn") == 2)
         }
     }
 }

@@ -550,6 +550,7 @@ package struct Collector {
         let probe = containerProbe(&facts)
         traceIPv6(&facts)
         traceLostPackets(&facts, probe, progress)
+        if let probe { traceListeners(&facts, probe) }
         if probe == nil, !facts.drops.contains(where: \.traffic.isForwarded) { traceWayToPeers(&facts) }
         if let own = facts.ownSubnet, let network = facts.network,
             let container = Container.all(in: own, besides: facts.closedNetworks + facts.containersAtGuestAddresses)
@@ -600,6 +601,23 @@ package struct Collector {
         } catch {
             facts.unknown.append(.init(what: Facts.Unknown.droppingRules, reason: "\(error)"))
         }
+    }
+
+    /// Every list of ports drops the test packets. Only the ports that are in use tell it from a wall.
+    private func traceListeners(_ facts: inout Facts, _ probe: ContainerProbe) {
+        guard let own = facts.ownSubnet, facts.drops.contains(where: \.traffic.isForwarded) else { return }
+        var listeners = Listener.all(of: facts.containers.map(\.address))
+        // A published port passes by Docker's rule before it meets the chain's policy.
+        if facts.drops.allSatisfy({ $0.rule == nil }) { listeners = RuntimeChains.unpublished(listeners) }
+        guard let first = listeners.first else { return }
+        let arbitrary = [true, false].map { Listener(address: first.address, port: TestPacket.port, isTCP: $0) }
+        let targets = Array((arbitrary + listeners).prefix(64))
+        guard let trace = try? probe.trace(calling: targets, delay: facts.members.answerDelay),
+            let list = PortList(listeners, trace: trace, in: own, drops: facts.drops)
+        else { return }
+        facts.portList = list
+        facts.drops = list.faults(among: facts.drops)
+        facts.lost.subtract(list.drops.map(\.traffic))
     }
 
     /// Without a permit, no packet may cross a metered uplink. This machine's own firewall can be tested all the same.
@@ -706,9 +724,11 @@ package struct Collector {
             try ContainerProbe(
                 subnet: own, besides: closed, spare: spare, peer: peer.nodeID, peerSubnet: peer.subnet
             ) {
-                node, addresses, isTCP in
-                var request = TestPacketRequest(node: "\(node)", addresses: addresses.map(\.description))
-                if isTCP { request.ports = addresses.map { _ in "tcp/\(TestPacket.port)" } }
+                node, targets in
+                var request = TestPacketRequest(node: "\(node)", addresses: targets.map(\.address.description))
+                if targets.contains(where: { $0.isTCP || $0.port != TestPacket.port }) {
+                    request.ports = targets.map { "\($0.isTCP ? "tcp" : "udp")/\($0.port)" }
+                }
                 return (try? connect().call(ControlMethods.testPackets, request))?.sent ?? 0
             }
         }
@@ -730,8 +750,16 @@ package struct Collector {
                 }
             }
             guard let partner = reached.first else { throw DoctorFailure("no peer's test packet came") }
-            let probe = partner.subnet == first.subnet ? watcher : try makeProbe(with: partner)
+            var probe = partner.subnet == first.subnet ? watcher : try makeProbe(with: partner)
             facts.lost = probe.lost(delay: facts.members.answerDelay(of: partner.nodeID))
+            // A firewall may treat tunnels and plain routes differently.
+            let plain = Set(facts.paths.filter(\.usesPlainRoute).map(\.nodeID))
+            if facts.lost.isEmpty, plain.contains(partner.nodeID),
+                let other = reached.first(where: { !plain.contains($0.nodeID) })
+            {
+                probe = try makeProbe(with: other)
+                facts.lost = probe.lost(delay: facts.members.answerDelay(of: other.nodeID))
+            }
             if !facts.lost.isEmpty, let run = try? ChildProcess.run(["ip", "rule"], limit: .seconds(5)),
                 run.end == .exited(status: 0)
             {

@@ -1,6 +1,7 @@
 internal import Addressing
 internal import CLinux
 internal import ControlAPI
+internal import Dataplane
 internal import Glibc
 internal import Inspection
 internal import Netlink
@@ -13,7 +14,7 @@ internal import POSIX
 /// so both take the way of real packets.
 final class ContainerProbe {
     /// Asks a peer, by its nodeID, to send a packet to each address. Returns how many it says it has sent.
-    typealias Request = (_ peer: NodeIdentifier, _ targets: [IPv4Address], _ isTCP: Bool) -> Int
+    typealias Request = (_ peer: NodeIdentifier, _ targets: [Listener]) -> Int
 
     /// What became of the packets that a peer was asked for.
     enum Arrival {
@@ -31,6 +32,7 @@ final class ContainerProbe {
 
     private let subnet: IPv4Block
     private let peer: NodeIdentifier
+    private let peerSubnet: IPv4Block
     private let request: Request
     private let watch: Descriptor
     /// The addresses to which the peer sends.
@@ -59,6 +61,7 @@ final class ContainerProbe {
         request: @escaping Request
     ) throws(DoctorFailure) {
         (self.subnet, self.peer, self.request) = (subnet, peer, request)
+        self.peerSubnet = peerSubnet
         let containers = Container.all(in: subnet, besides: closed).prefix(32)
         isSpare = containers.isEmpty
         if isSpare {
@@ -94,7 +97,7 @@ final class ContainerProbe {
         sources = []
         var hasArrived: Bool { sources.contains { source in !others.contains { $0.contains(source) } } }
         for _ in 0..<Self.tries {
-            let isSent = request(peer, [targets[0]], false) > 0
+            let isSent = request(peer, [Listener(address: targets[0], port: TestPacket.port, isTCP: false)]) > 0
             let end = ContinuousClock.now + .milliseconds(300) + delay / Self.tries
             while !hasArrived, .now < end { readPackets(until: end) }
             if hasArrived { return .arrived }
@@ -142,7 +145,31 @@ final class ContainerProbe {
         for (container, target) in senders {
             _ = container.enter { _ in TestPacket.call(TestPacket.port, isTCP: isTCP, of: target) }
         }
-        _ = request(peer, targets, isTCP)
+        _ = request(peer, targets.map { Listener(address: $0, port: TestPacket.port, isTCP: isTCP) })
+    }
+
+    /// Has the peer call these ports, and one container call the same ports of the peer. No packet gets further than to
+    /// this machine's last chain.
+    /// - Returns: the packets as each chain has seen them.
+    func trace(calling listeners: [Listener], delay: Duration) throws -> [TracedPacket] {
+        let text = TestPacket.text.prefix(8).map(\.hexadecimal).joined()
+        let far = peerSubnet.last.advanced(by: .max)
+        let ends = [
+            "ip saddr \(peerSubnet.base.advanced(by: 1)) ip daddr \(subnet)", "ip saddr \(subnet) ip daddr \(far)",
+        ]
+        let conditions = ends.flatMap {
+            ["\($0) tcp flags & (syn | ack) == syn", "\($0) meta l4proto 17 @th,64,64 0x\(text)"]
+        }
+        return try FirewallTrace.tracing(conditions, holdsBack: true) { _, monitor in
+            for _ in 0..<2 {
+                _ = senders.first?.container.enter { _ in
+                    listeners.map { TestPacket.call($0.port, isTCP: $0.isTCP, of: far) }
+                }
+                _ = request(peer, listeners)
+                _ = monitor.wait(until: .now + .milliseconds(400) + delay / 2)
+            }
+            return TracedPacket.all(in: monitor.text)
+        }
     }
 
     private var isComplete: Bool { forwarded.isSuperset(of: targets + senders.map(\.target)) }

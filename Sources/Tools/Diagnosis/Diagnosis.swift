@@ -230,7 +230,7 @@ package struct Facts: Sendable {
         let notes = status?.dataplane.notes ?? []
         return notes.filter { $0.subject == .filter }.map { "the filter \($0.message)" }
             + notes.filter { $0.subject == .publicIP }.map { "--public-ip: \($0.message)" }
-            + notes.filter { $0.subject == .iptables }.map(\.message) + [wayOut].compactMap(\.self)
+            + notes.filter { $0.subject == .iptables }.map(\.message) + [portList?.note, wayOut].compactMap(\.self)
     }
 
     var backend: BackendName?
@@ -298,6 +298,8 @@ package struct Facts: Sendable {
     var routingRules: [String] = []
     /// The rules that drop test packets, gossip or VXLAN packets.
     var drops: [FirewallDrop] = []
+    /// The rules that drop test packets by the owner's choice. They are not among `drops`.
+    var portList: PortList?
     /// The rules that drop the containers' queries for Felt's names.
     var queryDrops: [FirewallDrop] = []
     /// Another VXLAN device with the VNI and the port of Felt's.

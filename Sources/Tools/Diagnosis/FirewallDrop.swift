@@ -23,6 +23,8 @@ struct FirewallDrop: Equatable {
     var output: String?
     /// Where the rules of the cure go.
     var position = RulePosition.top
+    /// The protocol to which the cure is limited, because the owner's list of ports serves the other.
+    var onlyTransport: String?
 
     /// The rule for people.
     var words: String { rule.map { "the rule `\($0)`" } ?? "its policy, and no rule accepts them" }
@@ -51,7 +53,12 @@ struct FirewallDrop: Equatable {
                 groups[index].commands.append(command)
             }
         }
-        return .run("\(groups.map(script).joined(separator: "; "))", note: reminder)
+        let forwarded = drops.filter(\.traffic.isForwarded)
+        let transports = Set(forwarded.map { $0.transport?.uppercased() })
+        let ports = transports.count == 1 ? transports.first?.map { "\($0) port" } : nil
+        let opening = "opens every \(ports ?? "port") between this machine's containers and all members; "
+        let script = groups.map(script).joined(separator: "; ")
+        return .run("\(script)", note: "\(forwarded.isEmpty ? "" : opening)\(reminder)")
     }
 
     /// Changes nothing if the search finds no rule.
@@ -101,7 +108,7 @@ struct FirewallDrop: Equatable {
     /// The only protocol of containers' packets that the rule drops. Nil if it may drop several. A cure names it too,
     /// because the packets that it accepts skip the owner's later rules.
     var transport: String? {
-        guard traffic.isForwarded, let rule else { return nil }
+        guard traffic.isForwarded, let rule, onlyTransport == nil else { return onlyTransport }
         let words = rule.split(separator: " ").prefix { $0 != "comment" && $0 != "log" }
         let conditions = " \(words.joined(separator: " ")) "
         return ["tcp", "udp"].first { name in
@@ -167,6 +174,9 @@ struct FirewallDrop: Equatable {
 
     /// Nil if the table is not Felt's.
     var ownTable: OwnTable? { FirewallTable(familyName: family, name: table).flatMap { OwnTable($0) } }
+
+    /// Whether a container runtime has written the rule.
+    var isGenerated: Bool { guardsOneContainer || isIPTables && RuntimeChains.contain(name) }
 
     private var isFirewalld: Bool { table == "firewalld" }
     private var isUFW: Bool { table == "filter" && name.hasPrefix("ufw") }

@@ -35,12 +35,15 @@ enum NameChecks {
         }
         guard let (name, failure) = names.unresolved, failure == .notDiverted else { return nil }
         return Finding(
-            .namesNotDiverted, subject: name, what: "a query for \(name) does not reach dnsmasq", why: why,
+            .namesNotDiverted, subject: name,
+            what: "a query for \(name) does not reach dnsmasq, or its answer is dropped",
+            why: why,
             cure: .run(
                 "nft list ruleset",
                 note: """
-                    begin each chain that drops the query or its answer with: meta l4proto udp ct status dnat \
-                    ct reply proto-src \(names.status.port) accept
+                    begin each chain that drops them with a rule of its own program. For iptables: -p udp -m conntrack \
+                    --ctstate DNAT --ctreplsrcport \(names.status.port) -j ACCEPT. For nft: meta l4proto udp ct status \
+                    dnat ct reply proto-src \(names.status.port) accept
                     """))
     }
 

@@ -1,0 +1,59 @@
+internal import Addressing
+internal import ControlAPI
+internal import Dataplane
+internal import Inspection
+
+/// An owner's rules that drop the test packets, but let some of the ports pass on which containers listen.
+struct PortList {
+    /// The rules that drop the other ports.
+    private(set) var drops: [FirewallDrop] = []
+    private let open: Set<String>
+    private let closed: Set<String>
+    /// A protocol with services that are all closed, although the other has a list.
+    private let cutTransport: String?
+
+    /// Nil unless a port passes in a direction in which the port of the test packets does not.
+    /// - Parameters:
+    ///   - trace: of calls to the listeners, to the port of the test packets, and to the same ports of a peer.
+    ///   - drops: all rules that drop the test packets.
+    init?(_ listeners: [Listener], trace: [TracedPacket], in subnet: IPv4Block, drops: [FirewallDrop]) {
+        func services(_ packets: [TracedPacket]) -> Set<String> {
+            Set(packets.map { "\($0.transport.rawValue)/\($0.destinationPort)" })
+        }
+        let passed = trace.filter { $0.droppingChain?.hasPrefix(FirewallTrace.tableName) == true }
+        func open(isIncoming: Bool) -> Set<String> {
+            let passing = services(passed.filter { subnet.contains($0.destination) == isIncoming })
+            return passing.filter { !passing.contains("\($0.prefix(3))/\(TestPacket.port)") }
+        }
+        let incoming = open(isIncoming: true)
+        let outgoing = open(isIncoming: false)
+        self.drops = drops.filter { drop in
+            guard drop.traffic.isForwarded, drop.ownTable == nil, !drop.isGenerated else { return false }
+            return !incoming.isEmpty || drop.traffic == .fromContainers && !outgoing.isEmpty
+        }
+        if self.drops.isEmpty { return nil }
+        self.open = incoming.isEmpty ? outgoing : incoming
+        let offered = Set(listeners.filter(\.isService).map { "\($0.isTCP ? "tcp" : "udp")/\($0.port)" })
+        closed = offered.subtracting(services(passed))
+        cutTransport = ["tcp", "udp"].first { name in
+            offered.contains { $0.hasPrefix(name) } && !passed.contains { $0.transport.rawValue == name }
+        }
+    }
+
+    /// The drops that cut containers off all the same.
+    func faults(among all: [FirewallDrop]) -> [FirewallDrop] {
+        all.compactMap { drop in
+            guard drops.contains(drop) else { return drop }
+            guard let cutTransport, [nil, cutTransport].contains(drop.transport) else { return nil }
+            var narrowed = drop
+            narrowed.onlyTransport = cutTransport
+            return narrowed
+        }
+    }
+
+    var note: String {
+        let others = closed.isEmpty ? "other ports" : "\(closed.sorted().listed(8)) and other ports"
+        return "your firewall lets \(open.sorted().listed(8)) pass between containers; "
+            + "\(drops[0].chain) closes \(others): \(drops[0].words)"
+    }
+}

@@ -1,8 +1,8 @@
 """What `leasectl status --all` must say about the packets that pass and those that do not.
 
-It must fail if all TCP or all UDP from other members to the machine's containers is dropped, or all TCP from those to
-other members, also to an arbitrary port. It must not fail if calls pass in both directions, or an arbitrary port is open.
-The reference promises neither result for a firewall in between. feltd counts only IPv4.
+It must fail if all TCP or all UDP from other members to the machine's containers is dropped. It must not fail if calls
+pass in both directions, or if other members reach one port on which a container listens. The reference promises neither
+result for a firewall in between. feltd counts only IPv4.
 """
 
 from dataclasses import dataclass, field, replace
@@ -13,6 +13,7 @@ from differences import Case, drops_queries, expect
 from flows import Flow, Kind
 
 DROPS, NO_NAMES, SKIPS_RULE = "forward-drop", "names-not-diverted", "rule-skipped"
+REFUSES = "connections-refused"
 
 
 @dataclass
@@ -51,10 +52,9 @@ def is_closed(calls: list[Case]) -> bool:
 
 
 def is_open(calls: list[Case], results: dict[Flow, str]) -> bool:
-    """Whether one of the machine's containers has an arbitrary port open with both the peer and its container."""
-    passed = [case.flow for case in calls if not is_watched(case.flow) and results[case.flow] not in STOPPED]
-    containers = [flow.server if is_incoming(flow) else flow.client for flow in passed]
-    return any(containers.count(container) == 2 for container in containers)
+    """Whether both the peer and its container reach one port of one of the machine's containers."""
+    ports = [(case.flow.server, case.flow.port) for case in calls if results[case.flow] not in STOPPED]
+    return any(ports.count(port) == 2 for port in ports)
 
 
 def is_closed_for_incomplete_rule(case: Case) -> bool:
@@ -74,16 +74,14 @@ def expect_alarms(cases: list[Case], results: dict[Flow, str]) -> Alarms:
         calls = [case for case in ipv4 if case.flow.kind is Kind.BETWEEN_MEMBERS and case.flow.protocol == protocol]
         passed = [case.flow for case in calls if results[case.flow] not in STOPPED]
         directions = {is_incoming(flow) for flow in passed if is_watched(flow) and flow.client.space != "peer"}
-        if len(directions) == 2:
+        if len(directions) == 2 and not ipv4[0].setup.lists_ports:
             continue
         alarms.are_in_doubt = True
+        alarms.tolerated.add(REFUSES)
         incoming = [case for case in calls if is_incoming(case.flow)]
-        outgoing = [case for case in calls if not is_incoming(case.flow)]
-        # feltd tests the way out only for TCP, and only with a container that its test has reached.
-        tested = [incoming, outgoing] if protocol == "tcp" and is_open(incoming, results) else [incoming]
-        if any(is_closed(way) for way in tested):
+        if is_closed(incoming):
             alarms.required.add(DROPS)
-        elif not all(is_open(way, results) for way in tested):
+        elif not is_open(incoming, results):
             alarms.tolerated.add(DROPS)
     if drops_queries(ipv4[0].setup, ipv4[0].firewalls):
         alarms.required.add(NO_NAMES)

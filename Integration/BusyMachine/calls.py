@@ -4,9 +4,10 @@ import contextlib
 import itertools
 import selectors
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 
+import addresses as a
 from flows import Flow
 from shell import Shell
 
@@ -28,8 +29,23 @@ def open_socket(shell: Shell, space: str, flow: Flow, address: str, port: int) -
     with shell.inside(space):
         made = socket.socket(family, kind | socket.SOCK_NONBLOCK)
     made.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    made.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
     made.bind((address, port))
     return made
+
+
+@contextlib.contextmanager
+def keep_listening(shell: Shell, flows: list[Flow]) -> Iterator[None]:
+    """Keeps the containers' services open between the calls, with a process through which Felt can see them."""
+    with contextlib.ExitStack() as running:
+        for space in ("web", "db"):
+            running.callback(shell.stop, shell.start(space, shell.folder / "sleep.log", "sleep", "3600"))
+            for protocol, port in a.SERVICES:
+                like = next(flow for flow in flows if flow.family == 4 and flow.protocol == protocol)
+                server = running.enter_context(open_socket(shell, space, like, "0.0.0.0", port))
+                if protocol == "tcp":
+                    server.listen()
+        yield
 
 
 def try_flows(shell: Shell, flows: list[Flow]) -> dict[Flow, str]:

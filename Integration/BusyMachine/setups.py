@@ -67,6 +67,11 @@ class Setup:
     rules: dict[int, OwnersRules] = field(default_factory=dict)
 
     @property
+    def lists_ports(self) -> bool:
+        """Whether the owner lets only some ports pass between containers, and callers keep trying the others."""
+        return self.seed % 11 == 10
+
+    @property
     def bridge(self) -> str:
         return BRIDGES[self.attachment]
 
@@ -145,6 +150,8 @@ def draw(seed: int, backends: list[str]) -> Setup:
             lines[place:place] = [a.spell(line, family) for line in edit]
         rules.second = [a.spell(line, family) for line in draw_second_firewall(dice, setup, family)]
         rules.idle = [a.spell(draw_idle_rule(dice, setup, family), family) for _ in range(dice.randint(3, 8))]
+    if setup.lists_ports:
+        setup.rules[4].late += draw_list_of_ports(dice)
     return setup
 
 
@@ -262,6 +269,13 @@ def draw_rules_with_sets(dice: random.Random, setup: Setup, family: int) -> list
         allowed = [ANSWERS, f"-m set --match-set offices{family} src"]
         edits.append(["-I DOCKER-USER -j DROP", *(f"-I DOCKER-USER {condition} -j RETURN" for condition in allowed)])
     return edits
+
+
+def draw_list_of_ports(dice: random.Random) -> list[str]:
+    allowed = [ANSWERS, f"-p tcp --dport {dice.choice([80, 443])}", "-p udp --dport 500"]
+    rules = [f"-A OWNER-PORTS {condition} -j RETURN" for condition in allowed]
+    refusal = f"-A OWNER-PORTS -j {dice.choice(['DROP', 'REJECT'])}"
+    return ["-N OWNER-PORTS", *rules, refusal, f"-I FORWARD -s {a.NETWORK} -d {a.NETWORK} -j OWNER-PORTS"]
 
 
 def draw_second_firewall(dice: random.Random, setup: Setup, family: int) -> list[str]:

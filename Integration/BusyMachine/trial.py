@@ -1,6 +1,7 @@
 """One seed: tries the same flows and look-ups before feltd, with it, and after `leasectl cleanup`.
 
-With feltd, it also adds rules that match no flow, and compares `status` with the packets.
+With feltd, it also adds rules that match no flow, and compares `status` with the packets. In the end it follows
+doctor's commands.
 """
 
 import json
@@ -12,11 +13,11 @@ from typing import TypeVar
 import addresses as a
 import premises
 import runtimes
-from alarms import NO_NAMES, expect_alarms, is_watched
-from calls import STOPPED, try_flows
+from alarms import DROPS, NO_NAMES, expect_alarms, is_watched
+from calls import STOPPED, keep_listening, try_flows
 from cluster import Cluster, wait_for
 from differences import Case, Results, expect, expect_lookup, passes_without_felt
-from flows import Flow, list_flows
+from flows import Flow, Kind, list_flows
 from lookups import FELTS_NAME, NO_ADDRESS, Lookup, list_lookups, serve_site, try_lookups
 from netfilter import Firewalls
 from owner import Owner
@@ -74,7 +75,7 @@ class Trial:
         cluster.peer.start()
         runtimes.start(shell, self.setup)
         self.owners = {family: Owner(shell, self.setup, family) for family in (4, 6)}
-        with serve_site(shell, self.setup):
+        with serve_site(shell, self.setup), keep_listening(shell, self.flows):
             shell.note("Before feltd: try the flows and look-ups.")
             before = self.settle(self.is_predicted)
             if wrong := [f"{p}: {result}" for p, result in before.items() if not self.is_predicted(p, result)]:
@@ -101,6 +102,8 @@ class Trial:
                 owner.remove_idle_rules()
             shell.note("After cleanup: try them again.")
             after = self.settle(lambda probe, result: is_restored(probe, before[probe], result))
+            state_after = self.state()
+            failures += self.follow_doctor(cases, latest)
 
         for probe, (allowed, reason) in expected.items():
             if with_felt[probe] not in allowed:
@@ -110,7 +113,7 @@ class Trial:
             else:
                 continue
             failures.append(Failure(str(probe), before[probe], with_felt[probe], after[probe], reason))
-        for name, left in self.state().items():
+        for name, left in state_after.items():
             if left != state[name]:
                 failures.append(Failure(name, state[name], NOT_COMPARED, left, "cleanup must restore it."))
         return failures
@@ -163,6 +166,8 @@ class Trial:
         earliest = time.monotonic() + (QUIET_SECONDS if is_patient and not alarms.required else 0)
         latest = earliest + (ALARM_SECONDS if alarms.required else SETTLING_SECONDS)
         flows = [flow for flow in self.flows if is_watched(flow)]
+        if self.setup.lists_ports:
+            flows = [flow for flow in flows if results[flow] in STOPPED]
         queries = [lookup for lookup in self.lookups if lookup.flow.client.space == "web"]
         wrong_since = None
         while True:
@@ -180,6 +185,29 @@ class Trial:
                 seen = f"exit status {exit_status}, problems: {', '.join(sorted(codes)) or 'none'}"
                 return [Failure("leasectl status --all", NOT_COMPARED, seen, NOT_COMPARED, complaint)]
             time.sleep(2)
+
+    def follow_doctor(self, cases: list[Case], results: dict[Flow, str]) -> list[Failure]:
+        """What the owner has closed must stay closed. Only a wall between members may be opened."""
+        alarms, machine = expect_alarms(cases, results), self.cluster.machine
+        if not alarms.are_in_doubt:
+            return []
+        self.shell.note("Start feltd again, and follow doctor's commands.")
+        for member in (self.cluster.peer, machine):
+            member.start()
+        self.cluster.wait_until_connected()
+        machine.wait_until_idle()
+        before = try_flows(self.shell, self.flows)
+        report = self.shell.attempt("machine", *machine.leasectl, "doctor", "--output", "json").stdout
+        fixes = [finding["fix"] for finding in json.loads(report)["findings"] if finding["id"] == DROPS]
+        for fix in fixes:
+            self.shell.attempt("machine", "sh", "-c", fix)
+        self.wait_until_followed()
+        after = try_flows(self.shell, self.flows)
+        is_list = self.setup.lists_ports and DROPS not in alarms.required | alarms.tolerated
+        guarded = [flow for flow in self.flows if is_list or flow.kind is not Kind.BETWEEN_MEMBERS]
+        opened = [flow for flow in guarded if {results[flow], before[flow]} <= STOPPED and after[flow] not in STOPPED]
+        reason = f"it must stay closed after: {'; '.join(fixes)}"
+        return [Failure(str(flow), NOT_COMPARED, after[flow], NOT_COMPARED, reason) for flow in opened]
 
     def state(self) -> dict[str, str]:
         state = {}

@@ -112,7 +112,7 @@ struct FirewallDrop: Equatable {
         let words = rule.split(separator: " ").prefix { $0 != "comment" && $0 != "log" }
         let conditions = " \(words.joined(separator: " ")) "
         return ["tcp", "udp"].first { name in
-            if isLegacy { return conditions.contains(" -p \(name) ") && !conditions.contains(" ! -p ") }
+            if isLegacy { return IPTables.Rule(table: table, text: rule).required("-p") == name[...] }
             // nft leaves the protocol out if a field of its header implies it.
             return ["l4proto", "protocol", "nexthdr"].contains { conditions.contains(" \($0) \(name) ") }
                 || ["sport", "dport", "flags"].contains { conditions.contains(" \(name) \($0) ") }
@@ -204,7 +204,8 @@ struct FirewallDrop: Equatable {
         // A trace has the words of nft, also for the rules of iptables.
         let listed =
             isIPTables
-            ? ChainListing.iptablesRules(in: ChainListing.output(of: iptablesProgram + ["-w", "-S", cureChain]))
+            ? IPTables(saved: ChainListing.output(of: iptablesProgram + ["-w", "-S", cureChain])).rules.map(
+                \.specification)
             : nftRules("-as")
         return RulePosition(
             ahead: cureChain == name ? rule : nil, among: isLegacy ? listed : nftRules("-a"), listed: listed)

@@ -257,26 +257,14 @@ enum LegacyCounters {
             let run = try? ChildProcess.run(["iptables-legacy-save", "-c"], limit: .seconds(5)),
             run.end == .exited(status: 0)
         else { return [:] }
-        return parse(run.output)
+        return counts(in: IPTables(saved: run.output))
     }
 
-    /// Parses `*TABLE`, `:CHAIN POLICY [PACKETS:BYTES]` and `[PACKETS:BYTES] -A CHAIN RULE`.
-    static func parse(_ text: String) -> [Place: UInt64] {
+    static func counts(in tables: IPTables) -> [Place: UInt64] {
         var counts: [Place: UInt64] = [:]
-        var table = ""
-        for line in text.split(separator: "\n") {
-            let words = line.split(separator: " ")
-            func count(_ word: Substring) -> UInt64 { UInt64(word.dropFirst().prefix { $0 != ":" }) ?? 0 }
-            if line.hasPrefix("*") {
-                table = String(line.dropFirst())
-            } else if line.hasPrefix(":"), words.count == 3, words[1] == "DROP" {
-                counts[Place(chain: "ip \(table) \(words[0].dropFirst())")] = count(words[2])
-            } else if line.hasPrefix("["), words.count > 3, let jump = words.lastIndex(of: "-j"),
-                ["DROP", "REJECT"].contains(words.dropFirst(jump + 1).first)
-            {
-                let rule = words[3...].joined(separator: " ")
-                counts[Place(chain: "ip \(table) \(words[2])", rule: rule)] = count(words[0])
-            }
+        for policy in tables.policyDrops { counts[Place(chain: "ip \(policy.table) \(policy.chain)")] = policy.packets }
+        for rule in tables.rules where rule.target == "DROP" || rule.target == "REJECT" {
+            counts[Place(chain: "ip \(rule.table) \(rule.chain)", rule: rule.specification), default: 0] += rule.packets
         }
         return counts
     }

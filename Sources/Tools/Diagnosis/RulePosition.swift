@@ -38,13 +38,6 @@ enum ChainListing {
         return run.output
     }
 
-    /// Parses `-A CHAIN RULE`.
-    static func iptablesRules(in text: String) -> [String] {
-        text.split(separator: "\n").filter { $0.hasPrefix("-A ") }.map {
-            $0.split(separator: " ", maxSplits: 2).dropFirst(2).joined()
-        }
-    }
-
     /// Parses `RULE # handle N` after two tabs. Lines with more belong to a chain that is written inside a rule.
     static func nftRules(in text: String) -> [String] {
         text.split(separator: "\n").compactMap { line in

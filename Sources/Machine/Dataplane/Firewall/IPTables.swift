@@ -1,27 +1,37 @@
-internal import Addressing
+package import Addressing
 internal import Netlink
 
 /// The output of iptables-save.
-struct IPTables {
+package struct IPTables {
     /// The policy of each chain, by table. User-defined chains have "-".
     private(set) var chains: [String: [String: String]] = [:]
-    private(set) var rules: [Rule] = []
+    package private(set) var rules: [Rule] = []
+    /// The built-in chains that have the policy DROP, and how many packets it has dropped.
+    package private(set) var policyDrops: [(table: String, chain: String, packets: UInt64)] = []
 
     private(set) var isLegacy = false
     private var warnsOfFilter = false
 
     let family: IPFamily
 
-    init(saved text: String, _ family: IPFamily = .v4) {
+    /// Also reads the output of `iptables-save -c`, and the rules in that of `iptables -S`.
+    package init(saved text: String, _ family: IPFamily = .v4) {
         self.family = family
         var table = ""
         var lines = text.split(separator: "\n")[...]
-        while let line = lines.popFirst() {
+        /// Parses `[PACKETS:BYTES]`.
+        func packets(in counter: Substring) -> UInt64 { UInt64(counter.dropFirst().prefix { $0 != ":" }) ?? 0 }
+        while var line = lines.popFirst() {
+            let counter = line.hasPrefix("[") ? line.prefix { $0 != " " } : ""
+            if !counter.isEmpty { line = line[counter.endIndex...].dropFirst() }
             if line.hasPrefix("*") {
                 table = String(line.dropFirst())
             } else if line.hasPrefix(":") {
                 let words = line.dropFirst().split(separator: " ")
                 if words.count >= 2 { chains[table, default: [:]][String(words[0])] = String(words[1]) }
+                if words.count == 3, words[1] == "DROP" {
+                    policyDrops.append((table, String(words[0]), packets(in: words[2])))
+                }
             } else if line.hasPrefix("# Table `filter' ") {
                 warnsOfFilter = true
             } else if line.hasPrefix("-A ") {
@@ -31,7 +41,7 @@ struct IPTables {
                     guard Rule.split(text).isOpen, let next = lines.popFirst() else { break }
                     text += " " + next
                 }
-                rules.append(Rule(table: table, text: text))
+                rules.append(Rule(table: table, text: text, packets: packets(in: counter)))
             }
         }
     }

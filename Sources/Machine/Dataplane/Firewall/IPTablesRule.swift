@@ -8,24 +8,29 @@ extension IPTables {
     }
 
     /// One rule, as iptables-save prints it.
-    struct Rule: Hashable {
-        let table: String
+    package struct Rule: Hashable {
+        package let table: String
         /// The chain, conditions and target.
         let text: String
         /// The words of `text`. Quoted text is one word.
         let words: [Substring]
+        /// How many packets have matched. Zero unless the counters were read.
+        package let packets: UInt64
         /// Nil unless nft has added the rule, and `text` lacks a part of it. Then nft knows it by this number.
         var incompleteHandle: UInt64?
 
-        init(table: String, text: String) {
+        package init(table: String, text: String, packets: UInt64 = 0) {
             self.table = table
             self.text = text
+            self.packets = packets
             words = Self.split(text).words
         }
 
-        var chain: Substring { words.first ?? "" }
+        package var chain: Substring { words.first ?? "" }
+        /// The text without the chain.
+        package var specification: String { words.dropFirst().joined(separator: " ") }
         /// The chain or verdict to which it leads.
-        var target: Substring? { value(of: "-j") ?? value(of: "-g") }
+        package var target: Substring? { value(of: "-j") ?? value(of: "-g") }
         /// Whether the packet does not come back from the target.
         var isGoto: Bool { value(of: "-g") != nil }
         var isIncomplete: Bool { incompleteHandle != nil }
@@ -49,7 +54,9 @@ extension IPTables {
         func value(of option: Substring) -> Substring? { words.drop { $0 != option }.dropFirst().first }
 
         /// Nil if the rule lacks the option, or negates it.
-        func required(_ option: Substring) -> Substring? { text.contains("! \(option) ") ? nil : value(of: option) }
+        package func required(_ option: Substring) -> Substring? {
+            text.contains("! \(option) ") ? nil : value(of: option)
+        }
 
         func required(block option: Substring) -> AnyIPBlock? {
             required(option).flatMap { try? AnyIPBlock(parsing: $0) }

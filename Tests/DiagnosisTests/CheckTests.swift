@@ -177,8 +177,10 @@ import Testing
         facts.machines = (0..<3).map { .init(node: hostile, nodeID: "\($0)", fingerprint: 1) }
         var path = try Self.path(.alive, answers: true)
         path.node = hostile
-        (path.answersLarge, path.answersTunnel, path.heardSeconds) = (false, false, 1_000)
-        facts.paths = [path]
+        facts.paths = [path, path, path]
+        facts.paths[0].answersLarge = false
+        facts.paths[1].answersTunnel = false
+        facts.paths[2].heardSeconds = 1_000
         facts.addresses = [
             .init(block: try IPv4Block(parsing: "10.244.1.0/24"), device: hostile, text: "10.244.1.1/24")
         ]

@@ -30,6 +30,28 @@ import Testing
         #expect(ids(facts) == ["packet-loss"])
     }
 
+    /// Each test result by which a peer can fail, the one that explains most first.
+    private static let symptoms: [(id: String, cause: @Sendable (inout PingResults) -> Void)] = [
+        ("peer-daemon-down", { $0.gossip = .closed }), ("packet-loss", { $0.loss = .init(sent: 25, lost: 12) }),
+        ("gossip-blocked", { $0.liveness = .suspect }), ("vxlan-blocked", { $0.answersTunnel = false }),
+        ("mtu-path", { $0.answersLarge = false }), ("wireguard-silent", { $0.silentWireGuard = "203.0.113.2:8473" }),
+        ("one-way", { $0.heardSeconds = 1_000 }),
+    ]
+
+    @Test func `a peer has one finding whatever its symptoms, and none while this machine has no address`() throws {
+        for choice in 1..<1 << Self.symptoms.count {
+            let symptoms = Self.symptoms.indices.filter { choice >> $0 & 1 == 1 }.map { Self.symptoms[$0] }
+            var facts = try facts { path in
+                path.isBeyondLAN = false
+                for symptom in symptoms { symptom.cause(&path) }
+            }
+            #expect(ids(facts) == [symptoms[0].id])
+            facts.underlay = .init(name: "eth0", mtu: 1_500)
+            facts.machine.lostAddress = "192.0.2.1"
+            #expect(ids(facts) == ["address-lost"])
+        }
+    }
+
     @Test func `a limit on the rate of pings is no loss, and no success either`() throws {
         let facts = try facts { $0.loss = .init(sent: 25, lost: 20, isConfirmed: false) }
         #expect(ids(facts).isEmpty)
@@ -53,7 +75,7 @@ import Testing
                 peers: .init(), pool: .init(total: 255, used: 2), dataplane: .init(inSync: true, desired: 0),
                 store: .init(path: "", writes: 0))
             if isManaged { facts.status?.access = AccessStatus(admin: "b", version: 1, refusal: nil) }
-            let finding = try #require(PeerChecks.unreachable(facts).first)
+            let finding = try #require(PeerChecks.peers(facts).first)
             #expect(finding.fix.hasPrefix("# switch beta on"))
             #expect(!finding.fix.contains("leasectl"))
             let mention = isManaged ? "`leasectl node remove 2` on the admin" : "`leasectl node forget 2`"

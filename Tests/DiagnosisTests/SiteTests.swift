@@ -126,7 +126,14 @@ import Testing
         report.silentWireGuard = "192.168.1.2:8473"
         report.locate(in: facts.site)
         #expect(report.isIndirect)
+        // A peer has only one finding, so each copy lacks one more symptom.
         facts.paths = [report]
+        report.verdict = nil
+        facts.paths.append(report)
+        report.nodeID = "3"
+        facts.paths.append(report)
+        report.silentWireGuard = nil
+        facts.paths.append(report)
         facts.missingTestPackets = ["2"]
         let findings = Diagnosis.findings(of: facts)
         #expect(findings.count >= (liveness == .alive ? 8 : 3), "\(findings.map(\.id))")

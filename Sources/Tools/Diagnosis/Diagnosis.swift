@@ -16,7 +16,7 @@ package enum Diagnosis {
     /// In the order in which a person should read the findings: the ones that explain most come first.
     private static let checks: [Check] = [
         one(DaemonChecks.down), one(DaemonChecks.notReady), one(DaemonChecks.separated), DaemonChecks.waiting,
-        one(PeerChecks.udp), one(DaemonChecks.alone),
+        one(PeerChecks.ownAddress), one(PeerChecks.udp), one(DaemonChecks.alone),
         one(MachineChecks.clock), ProgramChecks.versions, ProgramChecks.cni,
         one(StoreChecks.unreadable), one(StoreChecks.damaged), one(StoreChecks.unwritable), one(StoreChecks.slow),
         one(StoreChecks.busy), one(DaemonChecks.unenforced), DaemonChecks.undoneRemovals,
@@ -35,10 +35,7 @@ package enum Diagnosis {
         DaemonChecks.settings,
         one(ManagerChecks.udev), one(ManagerChecks.networkd), one(ManagerChecks.networkdRoutes),
         one(ManagerChecks.networkManager), one(ManagerChecks.dhcpcd),
-        one(PeerChecks.ownAddress), one(PeerChecks.publicAddress), PeerChecks.loss, PeerChecks.unreachable,
-        PeerChecks.gossip, PeerChecks.stopped,
-        PeerChecks.vxlan, PeerChecks.wireGuard, PeerChecks.oneWay, PeerChecks.failed, PeerChecks.testPackets,
-        PeerChecks.pathMTU,
+        one(PeerChecks.publicAddress), PeerChecks.peers,
         one(NameChecks.answers), NameChecks.droppedQueries, NameChecks.publishing, ContainerChecks.resolvers,
         ContainerChecks.shadowedServices,
         one(MachineChecks.checksums), one(ClusterChecks.fullPool), one(ClusterChecks.versions),

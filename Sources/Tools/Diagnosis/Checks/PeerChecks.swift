@@ -34,9 +34,6 @@ extension PingResults {
 
     var isLossy: Bool { loss?.isConfirmed == true }
 
-    /// Whether only the tunnel shows that the machine is up, while no gossip comes from it.
-    var answersOnlyInTunnel: Bool { isIndirect && isExpected && !isLive && answersTunnel == true && !isLossy }
-
     /// Whether feltd runs here and misses the peer's answers.
     var isInDoubt: Bool { verdict.map { !isIndirect && (!isLive || $0.cause == .testing) } ?? false }
 
@@ -88,16 +85,80 @@ extension Facts {
     }
 }
 
-/// The ways to the peers. Tells faults of the machine, gossip port, VXLAN port and MTU apart.
+/// The one thing that is wrong with a peer. Anything else about it may be an effect, and shows once this is fixed.
+private enum PeerVerdict {
+    case daemonDown, gossipBlocked, daemonHung, unreachable
+    case loss(PingResults.Loss)
+    case tunnelClosed, tunnelBlocked, noPath, testPacketLost, narrowPath, oneWay
+    case wireGuardSilent(Endpoint)
+
+    /// Examines a peer from the bottom up: the machine and its feltd, the containers' path, and the path's quality.
+    /// - Returns: nil if all is well, or if a finding about this machine or the cluster explains the fault.
+    static func of(_ path: PingResults, _ facts: Facts) -> PeerVerdict? {
+        guard path.isExpected, !facts.evidence(of: Detectors.trustsRemoved).contains(path.nodeID) else { return nil }
+        if facts.isRunning {
+            let isRejected = path.rejectsPings || !path.isLive && facts.dropsGossip(of: path)
+            if isRejected || path.lacksGossip && path.gossip == .forbidden { return .gossipBlocked }
+            if path.gossip == .closed { return .daemonDown }
+        }
+        // Loss makes every later test unreliable.
+        if let loss = path.loss, loss.isConfirmed { return .loss(loss) }
+        if !path.isLive, facts.isRunning { return ofUnheard(path, facts) }
+        // Without feltd, only the probes show whether a machine is up.
+        let isSilent = !path.isIndirect && !path.answers && !path.rejectsPings && path.gossip != .closed
+        if !path.isLive, isSilent { return .unreachable }
+        if path.isBlocked { return ofBlocked(path, facts) }
+        if path.verdict?.fault == true { return .noPath }
+        if facts.missingTestPackets.contains(path.nodeID) { return .testPacketLost }
+        if path.answers, path.answersLarge == false { return .narrowPath }
+        if path.isLive, let endpoint = path.silentWireGuard { return .wireGuardSilent(endpoint) }
+        return path.isOneWay(members: facts.members.count) ? .oneWay : nil
+    }
+
+    private static func ofUnheard(_ path: PingResults, _ facts: Facts) -> PeerVerdict? {
+        if facts.evidence(of: Detectors.gossipVersion).contains(where: { $0.address == path.gossipAddress }) {
+            return nil
+        }
+        if path.answers { return .gossipBlocked }
+        return path.isIndirect && path.answersTunnel == true ? .daemonHung : .unreachable
+    }
+
+    private static func ofBlocked(_ path: PingResults, _ facts: Facts) -> PeerVerdict? {
+        let lacksOwnTunnel = !facts.isRunning && facts.differences.contains { $0.actual == nil }
+        if lacksOwnTunnel { return nil }
+        if path.lacksTunnel, path.vxlan == .closed, !path.rejectsPings { return .tunnelClosed }
+        if facts.drops.contains(where: \.traffic.isForwarded) { return nil }
+        return path.lacksTunnel ? .tunnelBlocked : .noPath
+    }
+}
+
+/// The paths to the peers. Tells faults of the machine, gossip port, VXLAN port and MTU apart.
 enum PeerChecks {
     /// An absence that is no longer an outage, in seconds.
     private static let longAbsence = 3.0 * 86_400
-    private static let separated = "The two feltd hear each other, but the containers do not reach each other."
+    private static let separated = "The two daemons reach each other, but their containers do not."
+    /// One rule may cause these for many peers, and its fix must be pasted only once.
+    private static let sharedProblems: [Problem] = [.gossipBlocked, .vxlanBlocked, .wireGuardBlocked, .pathDiverted]
 
-    /// Keeps one finding of each remedy: one rule may affect many peers.
-    private static func distinct(_ findings: [Finding]) -> [Finding] {
+    /// At most one finding for each peer.
+    static func peers(_ facts: Facts) -> [Finding] {
+        // No peer is to blame while this machine has no address.
+        guard ownAddress(facts) == nil else { return [] }
+        var silent: [PingResults] = []
+        var findings: [Finding] = []
+        for path in facts.paths {
+            guard let verdict = PeerVerdict.of(path, facts) else { continue }
+            if case .unreachable = verdict { silent.append(path) }
+            if let finding = finding(verdict, path, facts) { findings.append(finding) }
+        }
+        let probed = Set(facts.paths.map(\.nodeID))
+        findings += facts.members.filter { !probed.contains($0.nodeID) }.compactMap { failedPath(to: $0, facts) }
+        if !findings.contains(where: { $0.problem == .gossipBlocked }), let finding = droppedGossip(facts) {
+            findings.append(finding)
+        }
         var cures: Set<Cure> = []
-        return findings.filter { cures.insert($0.cure).inserted }
+        return unreachable(silent, facts)
+            + findings.filter { !sharedProblems.contains($0.problem) || cures.insert($0.cure).inserted }
     }
 
     /// This machine has lost the address at which the others reach it.
@@ -137,11 +198,9 @@ enum PeerChecks {
         )
     }
 
-    static func unreachable(_ facts: Facts) -> [Finding] {
-        let lacksUDP = udp(facts) != nil
-        let silent = facts.paths.filter { $0.isExpected && !$0.isLive && !$0.answers && $0.gossip != .closed }
-            .filter { !$0.isIndirect || facts.isRunning && $0.answersTunnel != true }
-            .filter { !$0.isLossy && !($0.isIndirect && lacksUDP) && !facts.dropsGossip(of: $0) && !$0.rejectsPings }
+    /// The peers that answer nothing. They may have one cause in common.
+    private static func unreachable(_ peers: [PingResults], _ facts: Facts) -> [Finding] {
+        let silent = udp(facts) == nil ? peers : peers.filter { !$0.isIndirect }
         let unrouted = facts.evidence(of: Detectors.routeMissing)
         if let path = silent.first(where: { unrouted.contains($0.address) }) {
             return [
@@ -213,116 +272,51 @@ enum PeerChecks {
             " It was last heard \(shortAge(seconds)) ago. Only if it is gone for good, `\(command)`\(place) frees its subnet."
     }
 
-    static func gossip(_ facts: Facts) -> [Finding] {
-        // Nobody knows who is alive while our own daemon is down.
-        guard facts.isRunning else { return [] }
+    /// Nil for an unreachable peer: those are reported together.
+    private static func finding(_ verdict: PeerVerdict, _ path: PingResults, _ facts: Facts) -> Finding? {
         let advice = PathAdvice(facts)
-        let incompatible = facts.evidence(of: Detectors.gossipVersion).map(\.address)
-        let isDropped = facts.drops.contains { $0.traffic == .gossip }
-        // A machine that should have stayed removed has a finding of its own.
-        let restored = facts.evidence(of: Detectors.trustsRemoved)
-        let findings = facts.paths.filter { $0.isExpected && !restored.contains($0.nodeID) }.compactMap {
-            path -> Finding? in
-            let isDroppedHere = !path.isLive && facts.dropsGossip(of: path)
-            let isRejected = isDroppedHere || path.rejectsPings
-            if path.gossip == .closed, !isRejected {
-                return Finding(
-                    .peerDaemonDown, subject: path.node,
-                    what: "\(path.words) is up, but nobody listens on its UDP port \(path.gossipPort)",
-                    why:
-                        "feltd does not run there, or a firewall there rejects that port. Its routes stay as they are.",
-                    cure: Cure.run("\(.systemctl) start \(.unit)").on(facts.login(to: path)))
-            }
-            guard path.lacksGossip || isRejected, !incompatible.contains(path.gossipAddress),
-                !path.isLossy || path.gossip != .silent || isDropped
-            else { return nil }
-            let isRefused = path.gossip == .forbidden || path.rejectsPings
+        let interface = facts.underlay?.name.asShellWord ?? "eth0"
+        switch verdict {
+        case .unreachable: return nil
+        case .noPath: return facts.members.first { $0.nodeID == path.nodeID }.flatMap { failedPath(to: $0, facts) }
+        case .gossipBlocked: return blockedGossip(path, facts)
+        case .daemonDown:
             return Finding(
-                .gossipBlocked, subject: path.node,
-                what:
-                    "\(path.words)\(path.answers ? " is up, but its feltd" : "") is not heard on UDP port \(path.gossipPort)"
-                    + (isRefused && !isDroppedHere ? " (a firewall refuses our packets)" : "")
-                    + advice.place(.gossip, path),
-                why: "The two machines miss each other's changes: "
-                    + (isRefused || isDroppedHere
-                        ? "a firewall blocks UDP in one or both directions."
-                        : "feltd hangs there, or a firewall blocks UDP. Both look the same from here, and doctor there tells which."),
-                cure: advice.remedy(.gossip, path))
-        }
-        // The drop may concern a machine of --from, which is no member.
-        guard findings.isEmpty, facts.silentSeeds.isEmpty,
-            let drop = facts.drops.first(where: { $0.traffic == .gossip })
-        else { return distinct(findings) }
-        return [
-            Finding(
-                .gossipBlocked, subject: drop.chain,
-                what: "\(drop.chain) drops feltd's packets to UDP port \(drop.port): \(drop.words)",
-                why: "The machines whose packets it drops cannot join.", cure: FirewallDrop.remedy(for: [drop], facts))
-        ]
-    }
-
-    /// The peers behind NAT whose kernel still answers.
-    static func stopped(_ facts: Facts) -> [Finding] {
-        guard facts.isRunning else { return [] }
-        return facts.paths.filter { $0.answersOnlyInTunnel && !facts.dropsGossip(of: $0) }.map { path in
-            Finding(
+                .peerDaemonDown, subject: path.node,
+                what: "\(path.words) is up, but nobody listens on its UDP port \(path.gossipPort)",
+                why: "feltd does not run there, or a firewall there rejects that port. Its routes stay as they are.",
+                cure: Cure.run("\(.systemctl) start \(.unit)").on(facts.login(to: path)))
+        case .daemonHung:
+            return Finding(
                 .peerDaemonDown, subject: path.node,
                 what: "\(path.words) answers through \(path.tunnelTitle), but its feltd is not heard",
-                why: "feltd probably hangs or does not run there; its routes stay as they are.",
+                why: "feltd probably hangs or does not run there. Its routes stay as they are.",
                 cure: Cure.run(.restart).on(facts.login(to: path)))
-        }
-    }
-
-    static func vxlan(_ facts: Facts) -> [Finding] {
-        // A rule here that drops what comes out of the tunnel has a finding of its own.
-        let isExplained = facts.drops.contains(where: \.traffic.isForwarded)
-        // No peer is to blame for a tunnel that this machine lacks.
-        guard facts.isRunning || !facts.differences.contains(where: { $0.actual == nil }) else { return [] }
-        let advice = PathAdvice(facts)
-        let blocked = facts.paths.filter { $0.lacksTunnel && ($0.vxlan == .closed || !isExplained) }
-        let findings = blocked.map { path in
-            let (isVXLAN, tunnel) = (path.tunnelKind == .vxlan, path.tunnelTitle)
-            if path.vxlan == .closed, !path.rejectsPings {
-                return Finding(
-                    isVXLAN ? .vxlanClosed : .wireGuardClosed, subject: path.node,
-                    what: "\(path.words) has no \(tunnel) device on UDP port \(path.vxlanPort)",
-                    why: "Packets for its containers are refused.",
-                    cure: Cure.run(.restart).on(facts.login(to: path)))
-            }
+        case .loss(let loss):
+            let tunnel = loss.isInTunnel ? " through \(path.tunnelTitle)" : ""
+            let search = path.host.map { "mtr \($0) shows where" } ?? "test the uplinks of both sites"
+            return Finding(
+                .packetLoss, subject: path.node,
+                what: "\(loss.lost) of \(loss.sent) small pings\(tunnel) to \(path.words) got no answer",
+                why: "Connections are slow or stall. A link is faulty or overloaded, or a provider throttles it.",
+                cure: .run(
+                    "ip -s link show dev \(interface)", needsRoot: false,
+                    note: "if it counts no errors or drops, \(search)"))
+        case .tunnelClosed:
+            return Finding(
+                path.tunnelKind == .vxlan ? .vxlanClosed : .wireGuardClosed, subject: path.node,
+                what: "\(path.words) has no \(path.tunnelTitle) device on UDP port \(path.vxlanPort)",
+                why: "Packets for its containers are refused.", cure: Cure.run(.restart).on(facts.login(to: path)))
+        case .tunnelBlocked:
             let target = path.tunnelAddress.map { "\($0)" } ?? "its device"
+            let refusal = path.vxlan == .forbidden ? " (a firewall refuses it)" : ""
             let loss = path.verdict.flatMap { $0.cause == .blocked ? $0.message : nil }.map { "; \($0)" } ?? ""
             return Finding(
-                isVXLAN ? .vxlanBlocked : .wireGuardBlocked, subject: path.node,
-                what: "\(path.words) is up, but \(target) does not answer through \(tunnel), "
-                    + "UDP port \(path.vxlanPort)" + (path.vxlan == .forbidden ? " (a firewall refuses it)" : "")
-                    + loss + advice.place(.vxlan, path),
+                path.tunnelKind == .vxlan ? .vxlanBlocked : .wireGuardBlocked, subject: path.node,
+                what: "\(path.words) is up, but \(target) does not answer through \(path.tunnelTitle), "
+                    + "UDP port \(path.vxlanPort)\(refusal)\(loss)\(advice.place(.vxlan, path))",
                 why: separated, cure: advice.remedy(.vxlan, path))
-        }
-        return distinct(findings)
-    }
-
-    /// The paths that feltd reports as failed, unless another check says more about them.
-    static func failed(_ facts: Facts) -> [Finding] {
-        let isDropped = facts.drops.contains(where: \.traffic.isForwarded)
-        let explained = Set(facts.paths.filter { $0.lacksTunnel || $0.isBlocked && isDropped }.map(\.nodeID))
-        let findings = facts.members.compactMap { member -> Finding? in
-            guard let path = member.path, path.fault, path.cause != .skipped, !explained.contains(member.nodeID) else {
-                return nil
-            }
-            return Finding(
-                path.cause == .nat ? .pathNAT : path.cause == .diverted ? .pathDiverted : .noPath,
-                subject: member.node, what: "no path to \(member.node): \(path.message ?? "")",
-                why: separated, cure: PathAdvice(facts).remedy(for: path, to: member))
-        }
-        // One routing rule takes the packets to all peers, and its cure fails if it is pasted twice.
-        var cures: Set<Cure> = []
-        return findings.filter { $0.problem != .pathDiverted || cures.insert($0.cure).inserted }
-    }
-
-    /// The peers whose packets to the containers never came, although feltd sees no fault in the path.
-    static func testPackets(_ facts: Facts) -> [Finding] {
-        let advice = PathAdvice(facts)
-        return facts.paths.filter { facts.missingTestPackets.contains($0.nodeID) && !$0.isLossy }.map { path in
+        case .testPacketLost:
             let way = path.usesPlainRoute ? "over a plain route" : "through \(path.tunnelTitle)"
             let cause =
                 path.usesPlainRoute
@@ -333,7 +327,67 @@ enum PeerChecks {
                 what: "\(path.words) sent test packets to the containers here \(way), and none arrived",
                 why: "Packets of its containers do not reach this machine. \(cause)",
                 cure: path.usesPlainRoute ? .byHand(advice.openPlainRoute(to: path.node)) : advice.remedy(.vxlan, path))
+        case .narrowPath:
+            let found = path.largestBytes.map { "; \($0) come through" } ?? ""
+            return Finding(
+                .mtuPath, subject: path.node,
+                what: "packets of \(path.largeBytes) bytes do not reach \(path.words)\(found)",
+                why: "Small packets pass and large ones are lost, so connections open and then hang.",
+                cure: .run(
+                    "ip link set \(interface) mtu \(path.largestBytes ?? 1_280)",
+                    note: "on both machines, and in their network's settings; feltd follows"))
+        case .wireGuardSilent(let endpoint):
+            let offer = path.host == nil ? ", but does not answer" : " at \(endpoint), but does not answer there"
+            return Finding(
+                .wireGuardSilent, subject: path.node,
+                what: "\(path.node) offers WireGuard\(offer)" + advice.place(.vxlan, path),
+                why: "Packets to its containers are not encrypted: a firewall blocks the UDP port.",
+                cure: advice.remedy(.vxlan, path))
+        case .oneWay:
+            let silence =
+                path.verdict?.gossipVia.map { "hears it only through \($0)" }
+                ?? "has not heard it for \(Int(path.heardSeconds ?? 0)) s"
+            return Finding(
+                .oneWay, subject: path.node,
+                what: "others hear \(path.node), but this machine \(silence)" + advice.place(.gossip, path),
+                why: "Packets from or to \(path.words) are lost, so the two machines depend on a third.",
+                cure: advice.remedy(.gossip, path))
         }
+    }
+
+    private static func blockedGossip(_ path: PingResults, _ facts: Facts) -> Finding {
+        let advice = PathAdvice(facts)
+        let isDroppedHere = !path.isLive && facts.dropsGossip(of: path)
+        let isRefused = path.gossip == .forbidden || path.rejectsPings
+        let subject = path.answers ? "\(path.words) is up, but its feltd" : path.words
+        let refusal = isRefused && !isDroppedHere ? " (a firewall refuses our packets)" : ""
+        let cause =
+            isRefused || isDroppedHere
+            ? "a firewall blocks UDP in one or both directions."
+            : "feltd hangs there, or a firewall blocks UDP. Both look the same from here, and doctor there tells which."
+        return Finding(
+            .gossipBlocked, subject: path.node,
+            what: "\(subject) is not heard on UDP port \(path.gossipPort)\(refusal)\(advice.place(.gossip, path))",
+            why: "The two machines miss each other's changes: \(cause)", cure: advice.remedy(.gossip, path))
+    }
+
+    /// A rule that drops gossip, for example that of the machine of --from, which need not be a member.
+    private static func droppedGossip(_ facts: Facts) -> Finding? {
+        guard facts.isRunning, facts.silentSeeds.isEmpty, let drop = facts.drops.first(where: { $0.traffic == .gossip })
+        else { return nil }
+        return Finding(
+            .gossipBlocked, subject: drop.chain,
+            what: "\(drop.chain) drops feltd's packets to UDP port \(drop.port): \(drop.words)",
+            why: "The machines whose packets it drops cannot join.", cure: FirewallDrop.remedy(for: [drop], facts))
+    }
+
+    /// A path that feltd reports as failed.
+    private static func failedPath(to member: MemberInfo, _ facts: Facts) -> Finding? {
+        guard let path = member.path, path.fault, path.cause != .skipped else { return nil }
+        return Finding(
+            path.cause == .nat ? .pathNAT : path.cause == .diverted ? .pathDiverted : .noPath,
+            subject: member.node, what: "no path to \(member.node): \(path.message ?? "")",
+            why: separated, cure: PathAdvice(facts).remedy(for: path, to: member))
     }
 
     /// The paths that neither feltd's probes nor a ping have proven.
@@ -349,64 +403,6 @@ enum PeerChecks {
                 reason: "fast pings are lost, and slow ones do not confirm it; a firewall may limit their rate")
         }
         return untested + hidden + limited
-    }
-
-    /// Peers that offer WireGuard, and that are reached without it.
-    static func wireGuard(_ facts: Facts) -> [Finding] {
-        let advice = PathAdvice(facts)
-        let silent = facts.paths.filter(\.isLive).compactMap { path in path.silentWireGuard.map { (path, $0) } }
-        return silent.map { path, endpoint in
-            let offer = path.host == nil ? ", but does not answer" : " at \(endpoint), but does not answer there"
-            return Finding(
-                .wireGuardSilent, subject: path.node,
-                what: "\(path.node) offers WireGuard\(offer)" + advice.place(.vxlan, path),
-                why: "Packets to its containers are not encrypted: a firewall blocks the UDP port.",
-                cure: advice.remedy(.vxlan, path))
-        }
-    }
-
-    static func oneWay(_ facts: Facts) -> [Finding] {
-        let advice = PathAdvice(facts)
-        return facts.paths.filter { $0.isOneWay(members: facts.members.count) }.map { path in
-            let silence =
-                path.verdict?.gossipVia.map { "hears it only through \($0)" }
-                ?? "has not heard it for \(Int(path.heardSeconds ?? 0)) s"
-            return Finding(
-                .oneWay, subject: path.node,
-                what: "others hear \(path.node), but this machine \(silence)" + advice.place(.gossip, path),
-                why: "Packets from or to \(path.words) are lost, so the two machines depend on a third.",
-                cure: advice.remedy(.gossip, path))
-        }
-    }
-
-    static func loss(_ facts: Facts) -> [Finding] {
-        let interface = facts.underlay?.name.asShellWord ?? "eth0"
-        return facts.paths.filter(\.isLossy).compactMap { path in
-            guard let loss = path.loss else { return nil }
-            let tunnel = loss.isInTunnel ? " through \(path.tunnelTitle)" : ""
-            let search = path.host.map { "mtr \($0) shows where" } ?? "test the uplinks of both sites"
-            return Finding(
-                .packetLoss, subject: path.node,
-                what: "\(loss.lost) of \(loss.sent) small pings\(tunnel) to \(path.words) got no answer",
-                why: "Connections are slow or stall. A link is faulty or overloaded, or a provider throttles it.",
-                cure: .run(
-                    "ip -s link show dev \(interface)", needsRoot: false,
-                    note: "if it counts no errors or drops, \(search)"))
-        }
-    }
-
-    static func pathMTU(_ facts: Facts) -> [Finding] {
-        facts.paths.filter { $0.answers && $0.answersLarge == false && !$0.isLossy }.map { path in
-            let found = path.largestBytes.map { "; \($0) come through" } ?? ""
-            let interface = facts.underlay?.name.asShellWord ?? "eth0"
-            return Finding(
-                .mtuPath, subject: path.node,
-                what: "packets of \(path.largeBytes) bytes do not reach \(path.words)\(found)",
-                why: "Small packets pass and large ones vanish: connections open, then hang.",
-                cure: .run(
-                    "ip link set \(interface) mtu \(path.largestBytes ?? 1_280)",
-                    note: "on both machines, and in their network's settings; feltd follows"))
-        }
     }
 }
 

@@ -53,6 +53,25 @@ extension Integration {
             try await lab.administrator.cure("node-left", isAlone: true, on: node)
         }
 
+        @Test func `a machine that has left sends no probes, so no port counts as blocked`() async throws {
+            let lab = try await Lab.cluster(nodes: 2)
+            let (first, leaver) = (lab.nodes[0], lab.nodes[1])
+            try leaver.leasectl.must("leave", "--wait")
+            try await waitUntil("it has left", first.leasectl.list()) { $0.count == 1 }
+            // A daemon that starts tests all of its paths.
+            try leaver.stop()
+            try first.namespace.run(
+                "nft", "table ip watch { chain i { type filter hook input priority -100; udp dport 8472 counter; }; }")
+            try leaver.start()
+            try await waitUntil("it runs again", first.leasectl.status().peers.alive) { $0 == 1 }
+            try await Task.sleep(for: .seconds(10))
+            #expect(try first.namespace.run("nft", "list table ip watch").output.contains("packets 0 "))
+            let status = try first.leasectl.must("status", "--all", "--strict").output
+            #expect(!status.contains("8472"), "\(status)")
+            let doctor = try first.leasectl.run("doctor").output
+            #expect(!doctor.contains("--no-tunnel-filter"), "\(doctor)")
+        }
+
         @Test(arguments: [false, true])
         func `nobody is told to start a machine that has left`(isKilled: Bool) async throws {
             let lab = try await Lab.cluster(nodes: 2)

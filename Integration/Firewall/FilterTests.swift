@@ -41,7 +41,9 @@ extension Integration {
                 Set(["machine", "container"] + (hasPairs ? [] : ["another's source"])), of: letters, at: boxes)
             #expect(try node.leasectl.must("status").output.contains("another member's addresses") == !hasPairs)
             let doctor = try node.leasectl.run("doctor").output
-            #expect(doctor.contains("--allow-from") && doctor.contains("--no-tunnel-filter"))
+            #expect(doctor.contains("from non-members or with a spoofed source address."))
+            #expect(doctor.contains("--allow-from CIDR, which opens"))
+            #expect(doctor.contains("--no-tunnel-filter, which opens"))
 
             node.options.extra = ["--no-tunnel-filter"]
             try await node.restart()

@@ -186,8 +186,9 @@ struct PeerPath {
 
     // MARK: For the probes
 
-    /// The subnet at which the peer answers probes. Nil if its release answers none.
-    private var probedSubnet: IPv4Block? { peer.provesPaths ? planned?.subnet : nil }
+    /// The subnet at which the peer answers probes. Nil if its release answers none, or if this machine has left the
+    /// cluster: then the peer's filter drops them.
+    private var probedSubnet: IPv4Block? { peer.provesPaths && own.role != .departed ? planned?.subnet : nil }
 
     /// - Parameter uplink: the address at which peers see this node, if a router translates it.
     func probeTarget(in plan: NetworkPlan, uplink: AnyIPAddress? = nil) -> Prober.Target? {

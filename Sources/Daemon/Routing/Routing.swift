@@ -242,7 +242,8 @@ package struct Routing: Sendable {
     /// - Returns: no verdict until the kernel has a plan and gossip has a path.
     func examinePath(to node: NodeID, _ gossip: Gossip, at now: Instant) -> (PathFinding, PathVerdict?)? {
         guard node != gossip.nodeID, let ledger = gossip.ledger, var path = peerPath(to: node, gossip, at: now),
-            gossip.settings?.backend.carriesPackets != false, path.peer.backend.kind.carriesPackets
+            gossip.settings?.backend.carriesPackets != false, path.peer.backend.kind.carriesPackets,
+            path.own.role != .departed, path.peer.role != .departed
         else { return nil }
         let subnet = ledger.table.standingClaim(of: node)?.claim.subnet
         guard subnet != nil || ledger.heldClaim != nil else { return nil }

@@ -11,30 +11,46 @@ package struct DroppedPackets: Encodable, Sendable {
     package let what: String
     package let fix: String
 
+    package var sentence: String {
+        let isTunnelled = [.strangers, .misdirected].contains(PacketFilter.Drop(rawValue: id))
+        return "Dropped \(packets) \(isTunnelled ? "tunnel " : "")\(packets == 1 ? "packet" : "packets") \(what)."
+    }
+
     static func all(in network: IPv4Block, for shell: OperatorShell, isManaged: Bool) -> [DroppedPackets] {
         let counts = (try? FirewallKeeper.drops(in: network, of: shell.instance)) ?? [:]
         return PacketFilter.Drop.allCases.compactMap { reason in
             guard let packets = counts[reason], packets > 0 else { return nil }
-            let flags = "start feltd with --allow-from CIDR, or with --no-tunnel-filter"
+            let allowing = "start feltd with --allow-from CIDR, which opens all containers here to those addresses"
             let (what, fix) =
                 switch reason {
-                case .strangers: ("that a machine tunnels here without being a member, or with another's source", flags)
-                case .misdirected: ("that members route through this machine", "start feltd with --no-tunnel-filter")
-                case .outsiders: ("that hosts outside the cluster send to containers", flags)
+                case .strangers:
+                    (
+                        "from non-members or with a spoofed source address",
+                        "join the sender to the cluster; or \(allowing)"
+                    )
+                case .misdirected:
+                    (
+                        "that members sent to addresses outside this machine's subnet",
+                        "start feltd with --no-tunnel-filter, which opens this machine's containers and LAN to "
+                            + "every host that can reach it"
+                    )
+                case .outsiders: ("that hosts outside the cluster sent to containers", allowing)
                 case .cleartext:
-                    ("that would travel unencrypted", "start the other node with --require-encryption, too")
+                    ("that would have travelled unencrypted", "start the other machine with --require-encryption, too")
                 case .transit:
                     (
-                        "that other hosts route through this machine",
-                        Cure.run("sysctl -w net.ipv4.ip_forward=1", note: "for IPv6, start feltd with --ip-forward")
-                            .text(for: shell)
+                        "that other hosts tried to route through this machine",
+                        Cure.run(
+                            "sysctl -w net.ipv4.ip_forward=1",
+                            note: "the machine then routes for other hosts; for IPv6, start feltd with --ip-forward"
+                        ).text(for: shell)
                     )
                 }
             // Allow rules depend on the filter.
             let liftsFilter = isManaged && [.strangers, .misdirected, .outsiders].contains(reason)
             let instead =
                 "on the admin, make both ends members with `leasectl invite`, and add a rule with `leasectl allow`"
-                + (reason == .outsiders ? "; or admit a host without any rule by --allow-from CIDR" : "")
+                + (reason == .outsiders ? "; or \(allowing), whatever the rules say" : "")
             return DroppedPackets(id: reason.rawValue, packets: packets, what: what, fix: liftsFilter ? instead : fix)
         }
     }

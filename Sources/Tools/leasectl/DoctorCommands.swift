@@ -127,8 +127,8 @@ struct Doctor: ParsableCommand {
         }
         for note in report.notes { text += "\(Tone.faint.applied(to: "NOTE"))   \(note.shown)\n" }
         for drop in report.dropped {
-            text += "\(Tone.faint.applied(to: "NOTE"))   Felt has dropped \(drop.packets) of the packets \(drop.what)\n"
-            text += "       to let them pass: \(drop.fix)\n"
+            text += "\(Tone.faint.applied(to: "NOTE"))   \(drop.sentence)\n"
+            text += "       only if they should pass: \(drop.fix)\n"
         }
         let wrong = report.findings.count { $0.fixed != true }
         let calm = report.unknown.isEmpty ? "nothing is wrong" : "no fault found, but not everything could be checked"

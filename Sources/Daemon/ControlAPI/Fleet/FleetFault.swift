@@ -58,7 +58,9 @@ struct MissingPaths {
     /// The machines with a problem from which their missing paths follow.
     private let explained: Set<NodeIdentifier>
 
-    init(among rows: [MachineRow]) {
+    init(among all: [MachineRow]) {
+        // A machine that has left needs no path. Up to 0.4.0, it reports its paths as blocked.
+        let rows = all.filter { $0.member?.role != .departed }
         names = Dictionary(rows.map { ($0.nodeID, $0.label) }) { first, _ in first }
         explained = Set(rows.filter { Problem.noPath.follows(from: $0.report?.ownProblems ?? []) }.map(\.nodeID))
         for row in rows {

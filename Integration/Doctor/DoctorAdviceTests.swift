@@ -90,6 +90,47 @@ extension Integration {
             #expect(try !first.leasectl.run("doctor").output.contains("n2"))
         }
 
+        @Test func `doctor explains whatever fails the strict status, and its own exit code stays`() async throws {
+            let lab = try await Lab.cluster(nodes: 2)
+            let (first, other) = (lab.nodes[0], lab.nodes[1])
+            try await lab.enableRoster()
+            for node in lab.nodes { try node.addPod() }
+            func waitStrict(passes: Bool) async throws {
+                try await waitUntil("the strict status changes", first.leasectl.run("status", "--all", "--strict")) {
+                    $0.succeeded == passes
+                }
+            }
+            func followWarning(_ words: String) async throws {
+                try await waitStrict(passes: false)
+                let report = try first.doctor()
+                #expect(report.ok, "\(report)")
+                let text = try first.leasectl.must("doctor", "--root", "\(first.folder)/root").output
+                #expect(text.contains(words), "\(text)")
+                #expect(text.contains("the warnings above fail `status --all --strict`"), "\(text)")
+                try await lab.administrator.carryOut(#require(report.warnings?.first).fix)
+            }
+            try await waitStrict(passes: true)
+            #expect(try first.doctor().warnings?.isEmpty == true)
+
+            try other.stop()
+            try await followWarning("n2 is stopped")
+            try await waitStrict(passes: true)
+
+            let route = "\(try other.subnetEnv().subnet) via 192.168.50.9 dev eth0"
+            try other.namespace.ip("route prepend \(route)")
+            try await waitUntil("doctor passes n2's report on", first.doctor()) { report in
+                report.warnings?.contains { $0.code == "hidden-subnet" && $0.fix.hasPrefix("ssh ") } == true
+            }
+            try other.namespace.ip("route del \(route)")
+
+            try other.stop()
+            try await waitUntil("it is forgotten", first.leasectl.run("node", "forget", "n2", "--force")) {
+                $0.succeeded
+            }
+            try await followWarning("is still a member")
+            try await waitStrict(passes: true)
+        }
+
         @Test func `a machine that was banned by mistake joins as a new one`() async throws {
             let lab = try await Lab.cluster(nodes: 2)
             let (first, node) = (lab.nodes[0], lab.nodes[1])

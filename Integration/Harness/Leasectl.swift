@@ -164,9 +164,17 @@ struct DoctorReport: Decodable {
         var reason: String
     }
 
+    struct Warning: Decodable {
+        var code: String
+        var what: String
+        var fix: String
+    }
+
     var ok: Bool
     var findings: [Finding]
     var unknown: [Unknown]
+    /// Nil up to 0.4.0.
+    var warnings: [Warning]?
 
     /// Sorted, without duplicates.
     var ids: [String] { Set(findings.map(\.id)).sorted() }

@@ -307,6 +307,7 @@ package struct Facts: Sendable {
     var packetCounters: [String: UInt64] = [:]
     package internal(set) var dropped: [DroppedPackets] = []
     package internal(set) var unknown: [Unknown] = []
+    package internal(set) var warnings: [Warning] = []
 
     private var ownPlace: Endpoint? { members.first { $0.nodeID == status?.nodeID }?.address }
 

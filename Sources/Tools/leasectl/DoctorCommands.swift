@@ -63,6 +63,7 @@ struct Doctor: ParsableCommand {
         var unknown: [Facts.Unknown]
         var dropped: [DroppedPackets]
         var notes: [String]
+        var warnings: [Warning]
     }
 
     func run() throws {
@@ -71,14 +72,16 @@ struct Doctor: ParsableCommand {
             database: options.database, shell: options.shell, files: files, suspect: try suspect(),
             nameFiles: options.nameFiles, connect: options.connect)
         let progress = Progress()
-        let facts = try collector.facts { progress.show($0) }
+        var facts = try collector.facts { progress.show($0) }
         progress.clear()
         var findings = Diagnosis.findings(of: facts)
+        facts.addWarnings(besides: findings) { try FleetStatus(options: options, node: nil).survey().fleet }
         if fix { findings = findings.map(\.withRemedyAsFix) }
         if fix, !dryRun { findings = findings.map { fixed($0, files) } }
         let isOK = findings.allSatisfy { $0.fixed == true }
         let report = Report(
-            ok: isOK, findings: findings, unknown: facts.unknown, dropped: facts.dropped, notes: facts.weaknesses)
+            ok: isOK, findings: findings, unknown: facts.unknown, dropped: facts.dropped, notes: facts.weaknesses,
+            warnings: facts.warnings)
         try options.print(report, lines: findings, names: findings.map(\.id)) { _ in text(report) }
         if !isOK { throw ExitCode(Status.unhealthy) }
     }
@@ -119,6 +122,12 @@ struct Doctor: ParsableCommand {
         for (id, count) in counts.sorted(by: <) where count > Self.maxShown {
             text += "       … and \(count - Self.maxShown) more of \(id); -o json lists all\n"
         }
+        for warning in report.warnings.prefix(Self.maxShown) {
+            text += "\(Tone.doubtful.applied(to: "WARN"))   \(warning.what.shown)\n       do: \(warning.fix.shown)\n"
+        }
+        if case let omitted = report.warnings.count - Self.maxShown, omitted > 0 {
+            text += "       … and \(omitted) more warnings; -o json lists all\n"
+        }
         for unknown in report.unknown.prefix(Self.maxUnknown) {
             text += "\(Tone.faint.applied(to: "?"))      \(unknown.what.shown): \(unknown.reason.shown)\n"
         }
@@ -131,7 +140,10 @@ struct Doctor: ParsableCommand {
             text += "       only if they should pass: \(drop.fix)\n"
         }
         let wrong = report.findings.count { $0.fixed != true }
-        let calm = report.unknown.isEmpty ? "nothing is wrong" : "no fault found, but not everything could be checked"
+        var calm = report.unknown.isEmpty ? "nothing is wrong" : "no fault found, but not everything could be checked"
+        if !report.warnings.isEmpty {
+            calm = "no fault found here, but the warnings above fail `status --all --strict`"
+        }
         let sum = wrong == 0 ? calm : wrong == 1 ? "1 thing is wrong" : "\(wrong) things are wrong"
         let others = command("status --all")
         return text

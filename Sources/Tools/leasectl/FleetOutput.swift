@@ -79,7 +79,8 @@ struct FleetStatus {
 
     private static let maxFaults = 20
 
-    func run() throws {
+    /// Asks the machines for their reports.
+    func survey() throws -> (fleet: Fleet, reports: [MachineReport], status: StatusInfo) {
         var options = options
         if options.givenTimeout == nil {
             // On a slow link, the default leaves no time to repeat a lost question.
@@ -95,6 +96,11 @@ struct FleetStatus {
             status: status, leases: try client.call(ControlMethods.list),
             members: try client.call(ControlMethods.members),
             access: status.access == nil ? nil : try client.call(ControlMethods.access), reports: reports)
+        return (fleet, reports, status)
+    }
+
+    func run() throws {
+        let (fleet, reports, status) = try survey()
         try options.print(reports, lines: reports, names: reports.map(\.node)) { text(fleet, status, isWide: $0) }
         let lacking = isStrict ? fleet.shortcomings : []
         if !lacking.isEmpty { Console.note("--strict: \(lacking.listed(8))") }

@@ -6,8 +6,8 @@ package struct Fleet: Sendable {
     package private(set) var rows: [MachineRow]
     /// The missing paths first, then the machines' own problems.
     package private(set) var faults: [FleetFault] = []
-    /// The names of the listed machines that have been gone for so long that their records have expired.
-    private var forgotten: [String] = []
+    /// The listed machines whose records have expired or were forgotten, by name.
+    package private(set) var forgotten: [AccessInfo.Machine] = []
 
     /// - Parameters:
     ///   - status: nil while feltd is down.
@@ -47,17 +47,21 @@ package struct Fleet: Sendable {
         }
         faults = missing.faults() + FleetFault.ownProblems(of: rows)
         let known = Set(rows.map(\.nodeID))
-        forgotten = listed.values.filter { $0.state == .listed && !known.contains($0.nodeID) }.map(\.node).sorted()
+        forgotten = listed.values.filter { $0.state == .listed && !known.contains($0.nodeID) }.sorted {
+            ($0.node, $0.nodeID) < ($1.node, $1.nodeID)
+        }
     }
+
+    /// The machines that are expected to work: all but those that have left or are banned.
+    package var members: [MachineRow] { rows.filter { $0.liveness != .banned && !$0.has(.departed) } }
 
     /// A phrase for each machine that is down or stopped, or has any problem. A machine that has left for good has none.
     package var shortcomings: [String] {
-        let members = rows.filter { $0.liveness != .banned && !$0.has(.departed) }
         let phrases = members.compactMap { row -> String? in
             if row.health == .stopped { return "\(row.label) is stopped" }
             return row.problems.first.map { "\(row.label) \($0.words)" }
         }
-        return phrases + forgotten.map { "\($0) is listed, but not heard" }
+        return phrases + forgotten.map { "\($0.node) is listed, but not heard" }
     }
 
     /// The faults of one machine, without the other machines that have the same.

@@ -1,0 +1,53 @@
+internal import Addressing
+package import ControlAPI
+
+/// A reason why `leasectl status --all --strict` fails, where no finding gives it. It does not change doctor's exit
+/// code. The keys are those of `leasectl doctor -o json`.
+package struct Warning: Encodable, Sendable {
+    package let code: String
+    /// The machine.
+    package let subject: String
+    package let what: String
+    package let fix: String
+}
+
+extension Facts {
+    /// Asks all machines for their reports, and keeps the problems that the findings do not explain.
+    package mutating func addWarnings(besides findings: [Finding], survey: () throws -> Fleet) {
+        // In each of these cases, a finding or an entry of `unknown` says why the machines are not asked.
+        guard isRunning, DaemonChecks.outside(self) == nil, !members.contains(where: { $0.path?.spared == true })
+        else { return }
+        do {
+            let fleet = try survey()
+            warnings = fleet.members.flatMap { warnings(of: $0, besides: findings) } + fleet.forgotten.map(warning)
+        } catch {
+            unknown.append(Unknown(what: "the other machines' reports", reason: "\(error)"))
+        }
+    }
+
+    private func warnings(of row: MachineRow, besides findings: [Finding]) -> [Warning] {
+        func warning(_ problem: Problem, _ words: String, _ cure: Cure) -> Warning {
+            Warning(code: problem.code, subject: row.node, what: "\(row.label) \(words)", fix: cure.text(for: shell))
+        }
+        let peer = row.isSelf ? nil : login(to: row.node, nodeID: row.nodeID)
+        if row.health == .stopped {
+            return [warning(.down, "is stopped", Cure.run("\(.systemctl) start \(.unit)").on(peer))]
+        }
+        let related = findings.filter { row.isSelf || $0.subject == row.node }
+        return row.problems.filter { fault in !related.contains { $0.problem.code == fault.id.code } }.map { fault in
+            // Only a machine's own doctor can examine what that machine reports.
+            let needsItsDoctor = fault.id.number != nil || fault.id.cure == .doctor
+            if let peer, needsItsDoctor { return warning(fault.id, fault.words, Cure.doctor.on(peer)) }
+            return warning(fault.id, fault.words, fault.id.cure == .doctor ? .readLog : fault.id.cure)
+        }
+    }
+
+    private func warning(ofForgotten machine: AccessInfo.Machine) -> Warning {
+        let cure = withAuthority(
+            "\(.leasectl) node remove \(machine.nodeID)", note: "only if it is gone for good; otherwise switch it on")
+        return Warning(
+            code: Problem.down.code, subject: machine.node,
+            what: "\(machine.node) (\(machine.nodeID.short)) does not answer, but is still a member and can return",
+            fix: cure.text(for: shell))
+    }
+}

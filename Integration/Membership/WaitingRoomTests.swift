@@ -60,6 +60,49 @@ extension Integration {
                 try !admin.leasectl.changeRoster("node", "approve", waiting.nodeID.rawValue, "--replace", "n3").changed)
         }
 
+        @Test func `a card that is flashed again is approved as printed, and the old card is locked out`() async throws
+        {
+            let (lab, _) = try await Lab.chain(nodes: 2)
+            let (admin, shop) = (lab.nodes[0], lab.nodes[1])
+            let old = try shop.leasectl.status().nodeID
+            let token = try #require(try admin.leasectl.changeRoster("invite", "--needs-approval").token)
+            try await shop.waitStored()
+            try shop.stop(SIGKILL)
+            try Command.mustRun(["cp", "-a", shop.stateFolder, "\(lab.folder)/old-card"])
+            try shop.wipe()
+            let oldOptions = shop.options
+            shop.options = DaemonOptions(network: nil, backend: nil, join: [token])
+            try shop.start()
+            let new = try await admin.waitForKnock(of: "n2").nodeID
+            let note = "--replace \(old.prefix(8)) removes the absent member of that name, and hands its subnet"
+            try await waitUntil("the admin is told before the approval", admin.leasectl.must("access").output) {
+                $0.contains(note) && $0.contains("Any machine can claim any name")
+            }
+            let approval = try lab.administrator.find("machine-waiting").fix
+            #expect(approval.hasPrefix("leasectl node approve \(new)   #"))
+            #expect(approval.contains(note))
+            try await lab.administrator.carryOut(approval)
+            try await shop.waitReady()
+            // The flashing would have removed the old containers.
+            try shop.namespace.ip("link del cni0")
+
+            try await lab.administrator.cure("clone-name", of: "n2") { fix, _ in
+                #expect(fix.hasPrefix("leasectl node remove \(old)"))
+            }
+            try await waitUntil("all is well", admin.leasectl.run("status", "--all", "--strict")) { $0.succeeded }
+            try writeText("allow n2 n1\n", to: "\(lab.folder)/rules")
+            try admin.leasectl.must("access", "apply", "\(lab.folder)/rules", "--dry-run")
+            try admin.leasectl.must("node", "approve", new.rawValue, "--replace", String(old.prefix(8)))
+            #expect(try admin.leasectl.roster().machines.first { $0.nodeID == new }?.groups == ["shops"])
+
+            try shop.stop()
+            try shop.wipe()
+            try Command.mustRun(["cp", "-a", "\(lab.folder)/old-card", shop.stateFolder])
+            shop.options = oldOptions
+            try shop.start()
+            try await shop.waitRefused("removed")
+        }
+
         @Test func `a spare whose invitation was closed long ago is approved, and moves to its predecessor's subnet`()
             async throws
         {

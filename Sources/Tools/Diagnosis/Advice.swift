@@ -28,6 +28,9 @@ extension Facts {
         return (command.text(for: OperatorShell(instance: instance, usesSudo: shell.usesSudo)), " on the admin")
     }
 
+    /// The subcommand of `leasectl node` that gives a machine up. In a managed cluster, a forgotten one stays a member.
+    var removalVerb: String { status?.access == nil ? "forget" : "remove" }
+
     /// A command for this machine within a sentence.
     func mention(_ command: Wording) -> String { "`\(command.text(for: shell))`" }
 

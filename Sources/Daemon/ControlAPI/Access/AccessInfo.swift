@@ -267,3 +267,11 @@ package struct RuleRequest: Codable, Hashable, Sendable {
         (self.from, self.to, self.services, self.remove, self.dryRun) = (from, to, services, remove, dryRun)
     }
 }
+
+extension AccessInfo {
+    /// What the admin should know before approving a machine that claims the name of an absent member.
+    package static func note(onReplacing member: NodeIdentifier) -> String {
+        "--replace \(member.short) removes the absent member of that name, and hands its subnet, groups and rules to "
+            + "the new machine. Any machine can claim any name"
+    }
+}

@@ -16,7 +16,7 @@ enum ClusterChecks {
     private static func makeRoom(_ facts: Facts) -> Cure {
         let absent = facts.leases.filter { $0.liveness == .unreachable }
         guard absent.isEmpty else {
-            let (forget, place) = facts.authorityText("node forget NODE")
+            let (forget, place) = facts.authorityText("node \(facts.removalVerb) NODE")
             return .run(
                 "\(.leasectl) list",
                 note: "machines that do not answer: \(absent.count); if one is gone for good, run\(place): \(forget)")
@@ -100,10 +100,17 @@ enum ClusterChecks {
             }
             guard !replaced.isEmpty else {
                 return .run(
-                    "\(.leasectl) members -o wide", note: "rename a node, or forget the one that will never return")
+                    "\(.leasectl) members -o wide",
+                    note: "rename a machine, or \(facts.removalVerb) the one that will never return")
             }
-            let commands = replaced.map { member -> Wording in "\(.leasectl) node forget \(member.nodeID)" }
-            return facts.withAuthority(commands.dropFirst().reduce(commands[0]) { "\($0); \($1)" })
+            let commands = replaced.map { member -> Wording in "\(.leasectl) node \(facts.removalVerb) \(member.nodeID)"
+            }
+            let cure = facts.withAuthority(commands.dropFirst().reduce(commands[0]) { "\($0); \($1)" })
+            guard facts.status?.access != nil else { return cure }
+            let (succession, place) = facts.authorityText(
+                "node approve \(live[0].nodeID) --replace \(replaced[0].nodeID.short)")
+            return cure.noting(
+                "to give its subnet, groups and rules to the new machine, also run\(place): \(succession)")
         }
         let other = "\(name)-\(last.nodeID.rawValue.prefix(4))".asShellWord
         let rename = Cure.run("hostnamectl set-hostname \(other) && \(.restart)", note: "or change its --name")

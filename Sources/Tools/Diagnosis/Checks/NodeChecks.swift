@@ -147,13 +147,14 @@ enum DaemonChecks {
         (facts.status?.access?.waiting ?? []).compactMap { machine in
             guard let knock = machine.knock else { return nil }
             let previous = knock.claimsToHaveBeen
-            // Earlier releases make no claim, but a moved disk keeps its name.
+            // A machine that was installed again makes no claim, but keeps its name.
             let predecessor = facts.members.first { member in
                 member.liveness.isLive != true
                     && (previous.map { $0.nodeID == member.nodeID } ?? (member.node == machine.node))
             }
             let claim = previous.map { ", and claims to have been \($0.node)" } ?? ""
-            let replacing = predecessor.map { " --replace \($0.nodeID.short)" } ?? ""
+            let replacing = previous == nil ? "" : predecessor.map { " --replace \($0.nodeID.short)" } ?? ""
+            let effect = predecessor.map { "; \(AccessInfo.note(onReplacing: $0.nodeID))" } ?? ""
             return Finding(
                 .machineWaiting, subject: "\(machine.nodeID)",
                 what:
@@ -162,7 +163,7 @@ enum DaemonChecks {
                     "It is no member (\(knock.reason)). It may be a machine of yours on a new disk or board, or a thief's.",
                 cure: .run(
                     "\(.leasectl) node approve \(machine.nodeID)\(replacing)",
-                    note: "only if you have a machine at that address"))
+                    note: "only if you have a machine at that address\(effect)"))
         }
     }
 

@@ -266,8 +266,7 @@ enum PeerChecks {
     /// How to give up a machine, which cannot be undone. Nil unless feltd has missed it for days.
     private static func farewell(to path: PingResults, _ facts: Facts) -> String? {
         guard let seconds = path.heardSeconds, seconds >= longAbsence else { return nil }
-        let (command, place) = facts.authorityText(
-            "node \(facts.status?.access == nil ? "forget" : "remove") \(path.nodeID)")
+        let (command, place) = facts.authorityText("node \(facts.removalVerb) \(path.nodeID)")
         return
             " It was last heard \(shortAge(seconds)) ago. Only if it is gone for good, `\(command)`\(place) frees its subnet."
     }

@@ -91,7 +91,13 @@ extension GlobalOptions {
             ],
             rows: rows)
         let more = info.moreWaiting == true ? "More machines wait than these. They appear as you approve others.\n" : ""
+        let claimed = Set(info.machines.filter { $0.knock != nil && $0.state != .removed }.map(\.node))
+        let absent = info.machines.filter { $0.state == .listed && $0.liveness?.isLive != true }
+        let notes = absent.filter { claimed.contains($0.node) }.map {
+            "For \(quoted($0.node)): \(AccessInfo.note(onReplacing: $0.nodeID)).\n"
+        }
         return text(table) + more + "To let one in: leasectl node approve ID [--replace NODE | --undo-removal]\n"
+            + notes.joined()
     }
 
     func text(_ info: AccessInfo, isWide: Bool) -> String {

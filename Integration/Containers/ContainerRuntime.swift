@@ -234,7 +234,9 @@ final class ContainerRuntime {
     ) async throws -> Command {
         let found = try doctor().findings.first { $0.id == id && (subject == nil || $0.subject == subject) }
         let finding = try #require(found, "doctor does not find \(id)")
+        let closed = try await ClosedPaths(in: machine.node.lab)
         let command = try machine.mustRun(["sh", "-euc", finding.fix], environment: environment)
+        try await closed.checkStillClosed(after: finding.fix)
         try await byHand(finding.fix)
         #expect(try !doctor().findings.contains { $0.id == id && $0.subject == finding.subject })
         try await machine.node.lab.checkPackets(packets)

@@ -349,6 +349,25 @@ extension Integration {
             #expect(try node.doctor().ids.isEmpty)
         }
 
+        @Test(arguments: [
+            "nft insert rule inet mine i accept", "nft insert rule inet mine i ip saddr 192.168.50.2 accept",
+            "nft insert rule inet mine f accept",
+        ])
+        func `the tests notice a fix that opens too much`(fix: String) async throws {
+            let lab = try await Lab.cluster(nodes: 2)
+            let node = lab.nodes[0]
+            try node.namespace.run(
+                "nft",
+                """
+                table inet mine { chain i { type filter hook input priority 0; udp dport 7999 drop; }; \
+                chain f { type filter hook forward priority 0; drop; }; }
+                """)
+            let closed = try await ClosedPaths(in: lab)
+            try await closed.checkStillClosed(after: "nothing")
+            try node.namespace.shell(fix)
+            await #expect(throws: LabError.self) { try await closed.checkStillClosed(after: fix) }
+        }
+
         @Test func `every finding is cured in a test, or listed with the reason why it is not`() throws {
             let folder = DocumentationPage.packageFolder
             /// The identifiers in the first column of the table below a heading.

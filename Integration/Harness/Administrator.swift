@@ -45,7 +45,8 @@ final class Administrator {
     }
 
     /// Expects a finding, follows doctor's instructions, waits until the finding is gone, and checks by packets that
-    /// containers reach each other and strangers reach none. The first parameters are those of `find`.
+    /// containers reach each other and strangers reach none. What was closed before the commands ran must stay closed.
+    /// The first parameters are those of `find`.
     /// - Parameters:
     ///   - packets: what packets must show afterwards.
     ///   - byHand: does what the remedy's comment says. It gets the remedy and the output of its commands.
@@ -56,7 +57,10 @@ final class Administrator {
     ) async throws {
         let node = node ?? lab.nodes[0]
         let finding = try find(id, of: subject, saying: words, isAlone: isAlone, on: node)
-        try await byHand(finding.fix, carryOut(finding.fix, on: node).output)
+        let closed = try await ClosedPaths(in: lab)
+        let output = try await carryOut(finding.fix, on: node).output
+        try await closed.checkStillClosed(after: finding.fix)
+        try await byHand(finding.fix, output)
         try await waitUntil("\(id) is cured by: \(finding.fix)", examine(node)) {
             !$0.findings.contains { $0.id == id && $0.subject == finding.subject }
         }

@@ -17,7 +17,7 @@ final class Stranger {
     private let port: Int32
     private let nodeMAC: [UInt8]
     /// Nil in a LAN without IPv4.
-    private let nodeAddress: IPv4Address?
+    let nodeAddress: IPv4Address?
     private static let ownMAC: [UInt8] = [2, 0, 0, 0, 0, 222]
 
     init(beside node: Node) throws {
@@ -33,15 +33,21 @@ final class Stranger {
         nodeAddress = try addresses.firstMatch(of: /inet ([\d.]+)/).map { try IPv4Address(parsing: $0.1) }
     }
 
+    var address: IPv4Address { IPv4Address(bits: (nodeAddress?.bits ?? 0xC0A8_3200) & ~255 | 222) }
+
+    /// Hands a datagram to the node, whatever its addresses are.
+    func send(_ text: String, from source: IPv4Address, to target: IPv4Address, port: Int) throws {
+        try write(Self.frame(Self.datagram(Array(text.utf8), from: source, to: target, port: port), to: nodeMAC))
+    }
+
     /// Sends one datagram by each method that applies. Its text is the method's name.
     /// - Parameter borrowed: the address of a container on another machine.
     /// - Returns: the methods used.
     func send(to container: IPv4Address, as borrowed: IPv4Address) throws -> [Method] {
-        let own = IPv4Address(bits: (nodeAddress?.bits ?? 0xC0A8_3200) & ~255 | 222)
         func datagram(_ method: Method, from source: IPv4Address) -> [UInt8] {
             Self.datagram(Array("\(method.rawValue).".utf8), from: source, to: container, port: Mailbox.port)
         }
-        var packets = [Method.routed: datagram(.routed, from: own)]
+        var packets = [Method.routed: datagram(.routed, from: address)]
         // Over plain routes, nothing tells such a packet from a member's.
         if [.vxlan, .wireGuard].contains(node.options.backend), !node.options.extra.contains("--direct-routing") {
             packets[.routedAsContainer] = datagram(.routedAsContainer, from: borrowed)
@@ -54,7 +60,7 @@ final class Stranger {
             // RFC 7348 §5.
             let header = [8, 0, 0, 0] + IPv4Address(bits: vni << 8).networkBytes
             let inner = Self.frame(datagram(.vxlan, from: borrowed), to: Self.bytes(ofMAC: device.1))
-            packets[.vxlan] = Self.datagram(header + inner, from: own, to: nodeAddress, port: port)
+            packets[.vxlan] = Self.datagram(header + inner, from: address, to: nodeAddress, port: port)
         }
         for packet in packets.values { try write(Self.frame(packet, to: nodeMAC)) }
         return Method.allCases.filter { packets[$0] != nil }

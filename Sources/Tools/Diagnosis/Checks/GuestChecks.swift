@@ -47,7 +47,11 @@ enum GuestChecks {
                 why: "The kernel drops the answers of the devices there. With forwarding on, this machine also routes "
                     + "for the other hosts of that LAN, unless your firewall prevents it.",
                 cure: .run(
-                    "sysctl -w \(setting)", note: "and in the network manager or sysctl.d file that turns it off"))
+                    "sysctl -w \(setting)",
+                    note: """
+                        the machine then routes for other hosts on that interface; also change the network manager \
+                        or sysctl.d file that turns it off
+                        """))
         }
     }
 

@@ -26,7 +26,11 @@ enum KernelChecks {
                 .forwarding, subject: interface, what: "forwarding is off on \(interface)",
                 why: "The kernel drops the containers' packets that arrive there.",
                 cure: .run(
-                    "sysctl -w \(setting)=1", note: "and in the network manager or sysctl.d file that turns it off"))
+                    "sysctl -w \(setting)=1",
+                    note: """
+                        the machine then routes for other hosts on that interface; also change the network manager \
+                        or sysctl.d file that turns it off
+                        """))
         }
     }
 
@@ -55,7 +59,9 @@ enum KernelChecks {
         return facts.reversePath.filter { $0.value == 1 }.keys.sorted().map { device in
             Finding(
                 .rpFilter, subject: device, what: "rp_filter is strict (1) on \(device)",
-                why: "Packets are dropped if replies take another path, as with --direct-routing on one side.",
+                why:
+                    "Packets are dropped if replies take another path, as with --direct-routing on one side. The fix makes "
+                    + "the filter loose, so the interface accepts any source address to which the machine has a route.",
                 by: .setting(path: "net/ipv4/conf/\(device)/rp_filter", value: "2"))
         }
     }

@@ -41,7 +41,7 @@ extension Integration {
             try await lab.nodes.bringUp()
             try hub.namespace.goPublic(as: 2)
             try await waitUntil("doctor names the address", hub.leasectl.run("doctor").output) {
-                $0.contains("no machine behind NAT calls this one at 203.0.113.2")
+                $0.contains("no machine behind NAT connects to this one at 203.0.113.2")
                     && $0.contains("feltd up --join 203.0.113.2")
             }
             for shop in shops {

@@ -363,7 +363,7 @@ package struct Collector {
         let spared = facts.members.filter { $0.path?.spared == true }
         if !spared.isEmpty {
             let reason = "a metered uplink's budget allows no more tests for now; `leasectl ping` works at any time"
-            facts.unknown.append(.init(what: "the way to \(spared.map(\.node).listed(3))", reason: reason))
+            facts.unknown.append(.init(what: "the path to \(spared.map(\.node).listed(3))", reason: reason))
         }
         let reports = reports(wanted, facts).filter { report in !spared.contains { $0.nodeID == report.nodeID } }
         guard !reports.isEmpty else { return }
@@ -371,7 +371,7 @@ package struct Collector {
         do {
             facts.paths = try PeerPinger.run(reports, delay: facts.members.answerDelay).map(\.withVerdict)
         } catch {
-            facts.unknown.append(.init(what: "the ways to the peers", reason: "\(error); run leasectl as root"))
+            facts.unknown.append(.init(what: "the paths to the peers", reason: "\(error); run leasectl as root"))
         }
         if let own = facts.underlayAddress {
             let silent = facts.paths.filter(\.isUnheard).map(\.address)
@@ -386,7 +386,7 @@ package struct Collector {
     /// Probes the machines of --join if none has ever answered. A private address among them may be another site's.
     private func probeSeeds(_ facts: inout Facts, _ progress: (String) -> Void) {
         guard !facts.silentSeeds.isEmpty else { return }
-        progress("probing the machines of --join")
+        progress("probing the --join addresses")
         let reports = facts.silentSeeds.prefix(8).compactMap { seed -> PingResults? in
             guard let address = Self.resolve(seed.host), !address.isPrivate else { return nil }
             var report = PingResults(
@@ -400,7 +400,7 @@ package struct Collector {
         do {
             facts.seedPaths = try PeerPinger.run(reports, delay: facts.members.answerDelay)
         } catch {
-            facts.unknown.append(.init(what: "the machines of --join", reason: "\(error); run leasectl as root"))
+            facts.unknown.append(.init(what: "the --join addresses", reason: "\(error); run leasectl as root"))
         }
     }
 

@@ -33,7 +33,7 @@ struct PathAdvice {
             let report = facts.paths.first { $0.nodeID == member.nodeID && !$0.usesPlainRoute && $0.vxlanPort != 0 }
             let cure = report.map(openTunnel) ?? openPlainRoute(to: member.node)
             return search(on: peer, at: host, isTraced: facts.isTraced, otherwise: cure)
-        case .noRoute? where path.side == .here: return .run(.restart, note: "it sets its routes anew")
+        case .noRoute? where path.side == .here: return .run(.restart, note: "feltd then recreates its routes")
         case .noRoute?:
             let unit = Instance(ofPeer: peer.instance).unit
             return search(on: peer, at: host, isTraced: false, otherwise: "run there: \(.systemctl) restart \(unit)")

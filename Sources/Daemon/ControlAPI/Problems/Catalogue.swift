@@ -38,7 +38,7 @@ extension Problem {
             "wait until a member is within reach; or run `leasectl invite` on the admin, and paste its line here"),
         causes: [.refused])
     package static let seedsSilent = Problem(
-        "seeds-silent", .report(18, .warning), "has never heard a machine of its --join",
+        "seeds-silent", .report(18, .warning), "has had no answer from any of its --join addresses",
         cure: .byHand("open the port here, there, or in the network between"), causes: [.refused])
     package static let gossipVersion = Problem(
         "gossip-version", .report(19, .warning), "hears a release whose gossip it cannot read",

@@ -8,7 +8,7 @@ enum ClusterChecks {
         return Finding(
             pool.free == 0 ? .poolFull : .poolLow,
             what: "\(pool.used) of \(pool.total) subnets are used, \(pool.free) free",
-            why: "A node that finds none free gets no lease, and its containers no network.",
+            why: "If no subnet is free, a new machine gets none, and its containers have no network.",
             cure: makeRoom(facts))
     }
 
@@ -30,7 +30,7 @@ enum ClusterChecks {
                 "\(.leasectl) list", note: "release what is not needed, or start a new cluster with a larger --network")
         }
         return facts.withAuthority(
-            "\(.leasectl) release \(unused.nodeID)", note: "if it will run no containers; it never has")
+            "\(.leasectl) release \(unused.nodeID)", note: "only if it will not run containers; so far it has run none")
     }
 
     static func versions(_ facts: Facts) -> Finding? {
@@ -83,7 +83,8 @@ enum ClusterChecks {
             }.sorted()
             return Finding(
                 .cloneName, subject: name, what: "\(members.count) nodes are called \(name): \(places.listed(4))",
-                why: "A command that names it cannot know which one is meant; one may be a copy of the other.",
+                why:
+                    "The name is ambiguous in commands and rules. One machine may be a copy or a reinstallation of the other.",
                 cure: remedy(named: name, members, facts))
         }
     }
@@ -137,7 +138,7 @@ enum ClusterChecks {
             return Finding(
                 .cloneFingerprint, subject: nodes[0],
                 what: "\(nodes.count) nodes have one machine identity: \(nodes.listed(4))",
-                why: "They are copies of one image. Felt notices a copied state directory by this identity alone.",
+                why: "They are copies of one image. Felt needs distinct identities to detect a copied state directory.",
                 cure: facts.cure(renew, on: machines.dropFirst().compactMap { live[$0.nodeID] }))
         }
     }
@@ -150,7 +151,7 @@ enum ClusterChecks {
         guard let count = facts.counted["datagramsUnknownKey"], count > 0 else { return nil }
         return Finding(
             .keyUnknown, what: "\(count) packets arrived that are encrypted with a key that this node lacks",
-            why: "An unknown machine tries to join, or a node with another key or a removed one.",
+            why: "The sender is an unknown machine that tries to join, or a member with a different or removed key.",
             cure: .run(
                 "journalctl -u \(.unit) -g datagrams-rejected",
                 note: "names the sender; if it is yours, join it with `\(.leasectl) token`")
@@ -164,7 +165,8 @@ enum ClusterChecks {
         return Finding(
             .membersFull,
             what: "\(facts.members.count) members are known, more than \(pool.total) subnets can need",
-            why: "Somebody with the cluster's key invents them. They stay listed until real nodes replace them.",
+            why:
+                "Someone who has the cluster's key is creating fake members. They stay listed until real nodes replace them.",
             cure: .run(
                 "\(.leasectl) events",
                 note: "shows who; then run\(place) \(ban), and \(.leasectl) key add --generate for a new key"))

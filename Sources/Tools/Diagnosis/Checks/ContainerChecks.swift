@@ -46,7 +46,9 @@ enum ContainerChecks {
                 .containerRPFilter, subject: container.name,
                 what: "other machines do not reach \(container.title) at \(filtered.map { "\($0.address)" }.listed(4))",
                 why: "It has several networks and answers through one of them, which a strict rp_filter forbids.",
-                cure: .run("\(script)", note: "until it restarts; for good, make its other networks internal"))
+                cure: .run(
+                    "\(script)",
+                    note: "lasts until it restarts; to fix it permanently, make its other networks internal"))
         }
     }
 
@@ -72,7 +74,7 @@ enum ContainerChecks {
         let again = facts.hasNameServer ? "" : "other names need another restart once the site's server is back; "
         return .run(
             "\(server)docker restart \(docker.name.asShellWord)",
-            note: "\(again)for good, give it --dns ADDRESS, in Compose `dns:`")
+            note: "\(again)to fix it permanently, give it --dns ADDRESS, in Compose `dns:`")
     }
 
     /// A service of a Compose project whose bare name leads to a container outside the project.

@@ -28,7 +28,7 @@ enum FlannelChecks {
                 .flannelDevice, subject: address.device,
                 what: "\(address.device) also has \(address.text), so another network such as flannel's uses it",
                 why:
-                    "The machine calls flannel's pods on other nodes from Felt's address, and gets no answer. If flannel "
+                    "The machine connects to flannel's pods on other nodes from Felt's address, and gets no answer. If flannel "
                     + "starts first after a boot, feltd does not start.",
                 cure: .run(
                     "ip address del \(address.text) dev \(address.device.asShellWord)",

@@ -19,7 +19,8 @@ enum GuestChecks {
             Finding(
                 .deviceMoved, subject: device.name,
                 what: "\(device.title) is no longer on the LAN of \(device.currentInterface.shown)",
-                why: "Its packets take no other way, where the address may be a stranger's.",
+                why:
+                    "Felt does not send its packets through another interface, where the address may belong to another host.",
                 cure: facts.devices[device.name] == .moved(isReachable: true)
                     ? .run(device.addition, note: "if that is still the same device")
                     : .byHand("bring that LAN back, or put its new address into: \(device.addition)"))
@@ -83,7 +84,7 @@ enum GuestChecks {
                 why: "This machine has another subnet, identity or --client-port than when the client was added.",
                 cure: .run(
                     "\(.leasectl) client remove \(name) && \(.leasectl) client add \(name)",
-                    note: "with its former options; import the printed configuration in its app"))
+                    note: "with its previous options; import the printed configuration in its app"))
         }
     }
 

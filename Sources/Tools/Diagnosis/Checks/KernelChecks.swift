@@ -82,7 +82,7 @@ enum KernelChecks {
                 "A full packet and its \(overhead) bytes of \(tunnel.title) do not fit: large transfers hang or are split.",
             cure: .run(
                 .restart,
-                note: "it follows the interface, unless --mtu is set; doctor on each peer then measures its path anew")
+                note: "it follows the interface, unless --mtu is set; doctor on each peer then measures its path again")
         )
     }
 
@@ -122,7 +122,7 @@ enum BridgeChecks {
             .containersCut, subject: bridge,
             what: "the kernel has no route to the containers of this machine: "
                 + facts.cutContainers.map(\.description).listed(4),
-            why: "Their bridge is down, or has lost its address. Nobody reaches them, and they reach nobody.",
+            why: "Their bridge is down or has lost its address, so they can neither send nor receive packets.",
             cure: bridge.map {
                 Cure.run(restoring($0, with: "ip address replace \(gateway) dev \($0.asShellWord)", facts))
             }
@@ -141,7 +141,8 @@ enum BridgeChecks {
                 Finding(
                     .containersCut, subject: gateway.bridge,
                     what: "\(gateway.bridge) lacks \(gateway.address), the IPv6 gateway of its containers",
-                    why: "A bridge loses it when it goes down. Over IPv6 nobody reaches them, and they reach nobody.",
+                    why:
+                        "A bridge loses this address when it goes down. Its containers can neither send nor receive IPv6 packets.",
                     cure: .run("\(command(adding: gateway))"))
             }
         }
@@ -158,7 +159,7 @@ enum BridgeChecks {
         return Finding(
             .containersCut, subject: device,
             what: "no route leads to the containers on \(device): \(addresses.map(\.description).listed(4))",
-            why: "Their bridge or its route is gone, or another bridge has the same subnet. Nobody reaches them.",
+            why: "Their bridge or its route is gone, or another bridge has the same subnet. They are unreachable.",
             cure: cure)
     }
 
@@ -197,9 +198,9 @@ enum BridgeChecks {
             return Finding(
                 .containersStale, subject: device,
                 what: "containers on \(device) have addresses outside this machine's subnet: " + addresses.listed(4),
-                why: "Their gateway is gone. Nobody reaches them, and they reach nobody.",
+                why: "Their gateway is gone, so they can neither send nor receive packets.",
                 cure: .byHand(
-                    "recreate these containers in their runtime, so that they get addresses of the present subnet"))
+                    "recreate these containers in their runtime, so that they get addresses in the current subnet"))
         }
     }
 }
@@ -227,8 +228,9 @@ enum ManagerChecks {
     static func networkdRoutes(_ facts: Facts) -> Finding? {
         guard facts.carriesPackets, let source = facts.managers.networkdRoutes else { return nil }
         return Finding(
-            .networkdRoutes, what: "systemd-networkd removes routes of others (\(source))",
-            why: "When it restarts, the routes to all peers go; feltd puts them back, but packets are lost.",
+            .networkdRoutes, what: "systemd-networkd removes routes that other programs added (\(source))",
+            why:
+                "When it restarts, it deletes the routes to all peers. feltd restores them, but packets are lost meanwhile.",
             by: DropIn.networkd, reload: "systemctl try-restart systemd-networkd")
     }
 
@@ -246,7 +248,8 @@ enum ManagerChecks {
         return Finding(
             .dhcpcdDevice, subject: managed.device,
             what: "dhcpcd configures \(managed.device) too (\(managed.source))",
-            why: "It asks for an address there, and gives it a link-local one and a route when nobody answers.",
+            why:
+                "It requests a DHCP address on the device, gets no answer, and then adds a link-local address and a route.",
             by: DropIn.dhcpcd(managed.device), reload: "systemctl try-restart dhcpcd")
     }
 }

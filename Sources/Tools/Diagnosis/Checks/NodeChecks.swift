@@ -25,7 +25,7 @@ enum DaemonChecks {
                 "to join a cluster, put its token into this instance's settings as `join` (man feltd), and start feltd"
             return Finding(
                 .daemonDown, what: "\(problem), and this machine belongs to no cluster yet",
-                why: "Started without a token, feltd founds a new cluster.",
+                why: "Without a token, feltd creates a new cluster when it starts.",
                 cure: .byHand(
                     facts.instance != .unnamed
                         ? byHand : "to join a cluster, \(joining); \(founding)"
@@ -68,7 +68,8 @@ enum DaemonChecks {
     static func reported(_ facts: Facts) -> [Finding] {
         facts.reported.filter(\.failsStatus).map { problem in
             Finding(
-                problem, what: "this machine \(problem.text)", why: "feltd reports it, and no check finds a cause.",
+                problem, what: "this machine \(problem.text)",
+                why: "feltd reports this problem, but none of doctor's checks found its cause.",
                 cure: problem.cure == .doctor ? .readLog : nil)
         }
     }
@@ -97,7 +98,7 @@ enum DaemonChecks {
         let unreported = lines.map { line in
             Finding(
                 .settingTolerated, subject: line.place, what: "\(line.place): \(line.message)",
-                why: "The line does not do what it seems to, and a new machine does not start with it.",
+                why: "The line does not have the intended effect, and a new machine would refuse to start with it.",
                 cure: .byHand("correct \(line.place)\(restart)"))
         }
         return unreported
@@ -105,7 +106,7 @@ enum DaemonChecks {
                 Finding(
                     .settingTolerated, subject: "\(note.subject)", what: "\(note.subject): \(note.message)",
                     why: note.isFatal
-                        ? "feltd runs with its former settings until the next restart or power cut."
+                        ? "feltd runs with its previous settings until the next restart or power cut."
                         : "feltd runs as it did before, but a new machine cannot join with this setting.",
                     cure: .byHand("correct \(note.subject), then run: \(.restart)"))
             }
@@ -118,7 +119,7 @@ enum DaemonChecks {
         let drop = facts.drops.first { $0.traffic == .gossip }
         return Finding(
             .seedsSilent,
-            what: "no machine of --join has ever answered: \(seeds.map(\.description).listed(3))",
+            what: "none of the --join addresses has answered: \(seeds.map(\.description).listed(3))",
             why: (facts.status?.state == .joining
                 ? "This node waits for its cluster: " : "This node is a cluster of its own: ")
                 + (drop.map { "\($0.chain) drops their packets, \($0.words)." }
@@ -139,7 +140,7 @@ enum DaemonChecks {
         guard facts.has(Detectors.accessWaiting) else { return nil }
         return Finding(
             .accessWaiting, what: "this node has not received the list of members (the roster)",
-            why: "No member is on or within reach, or they do not know the key in its key file."
+            why: "No member is running and reachable, or the members do not know the key in this machine's key file."
         )
     }
 
@@ -160,7 +161,7 @@ enum DaemonChecks {
                 what:
                     "a refused machine at \(machine.address?.description ?? "?") calls itself \(quoted(machine.node))\(claim)",
                 why:
-                    "It is no member (\(knock.reason)). It may be a machine of yours on a new disk or board, or a thief's.",
+                    "It is not a member (\(knock.reason)). It may be a machine of yours on a new disk or board, or a thief's.",
                 cure: .run(
                     "\(.leasectl) node approve \(machine.nodeID)\(replacing)",
                     note: "only if you have a machine at that address\(effect)"))
@@ -190,7 +191,7 @@ enum DaemonChecks {
             let name = facts.members.first { $0.nodeID == node }?.node ?? "\(node)"
             return Finding(
                 .trustsRemoved, subject: name, what: "\(name) was removed, but a recovery has listed it again",
-                why: "The new admin had not heard of the removal, so the machine has the key and its routes again.",
+                why: "The removal had not reached the new admin, so the machine has the key and its routes again.",
                 cure: facts.withAuthority(
                     "\(.leasectl) node remove \(node) --force",
                     note: "if the machine should stay, restart feltd here instead")
@@ -231,7 +232,7 @@ enum DaemonChecks {
             let other = note.subject == .dataplane ? facts.rivalTunnel : nil
             return Finding(
                 .dataplane, subject: "\(note.subject)", what: "the kernel refused \(note.subject): \(note.message)",
-                why: "The subnet behind it cannot be reached from here.",
+                why: "Containers in that subnet cannot be reached from this machine.",
                 cure: other.map { Cure.run("ip link del \($0.asShellWord)", note: "if nothing uses it") } ?? .readLog)
         }
     }
@@ -317,8 +318,9 @@ enum StoreChecks {
             ? "for end in '' -wal -shm; do [ ! -e \(path)$end ] || mv \(path)$end \(path).old$end; done; " : ""
         return Finding(
             .storeUnreadable, subject: store.path, what: store.failure ?? "\(store.path) does not exist",
-            why: "Without it a restart knows neither its lease nor its peers, until it has joined again.",
-            cure: .run("\(move)\(.restart)", note: "it learns its peers anew"))
+            why:
+                "Without the database, a restarted feltd does not know its subnet or its peers until it has joined again.",
+            cure: .run("\(move)\(.restart)", note: "feltd then learns its peers again"))
     }
 
     static func damaged(_ facts: Facts) -> Finding? {
@@ -353,7 +355,8 @@ enum StoreChecks {
         return Finding(
             .storeSlow, subject: facts.store.path,
             what: "the disk has not finished a write for \(Int(seconds)) s",
-            why: "The node goes on routing; a new lease or key waits for the disk. Worn-out flash does this.",
+            why:
+                "Routing continues, but a new lease or key has to wait for the disk. Worn-out flash storage is a common cause.",
             cure: .run("dmesg --level=err,warn | tail", note: "is the disk failing?"))
     }
 
@@ -365,6 +368,8 @@ enum StoreChecks {
         return Finding(
             .storeBusy, subject: store.path,
             what: "\(store.writes) writes to the database in \(Int(store.seconds.rounded(.up))) s",
-            why: "An idle cluster writes nothing: something changes all the time, and flash wears out.")
+            why:
+                "An idle cluster writes nothing, so something keeps changing it. Constant writes wear out flash storage."
+        )
     }
 }

@@ -170,7 +170,7 @@ enum PeerChecks {
         let device = interface.asShellWord
         return Finding(
             .addressLost, subject: interface, what: "\(interface) has lost the address \(address)",
-            why: "This machine reaches no other one, and neither do its containers.",
+            why: "Neither this machine nor its containers can reach any other machine.",
             cure: .run(
                 "ip link set dev \(device) up && ip address add \(address) dev \(device)",
                 note: "and find out what removed it"))
@@ -189,7 +189,7 @@ enum PeerChecks {
             .udpBlocked,
             what: "pings pass between this site and \(pinged.map(\.node).listed(3)), but no UDP does",
             why: "Felt has no other transport. This site's network blocks UDP, as guest and office networks do, or a "
-                + "firewall before each of those machines does.",
+                + "firewall in front of each of those machines does.",
             cure: .byHand(
                 """
                 let UDP to \(ports.joined(separator: " and ")), and the answers, pass those firewalls, or \
@@ -243,13 +243,13 @@ enum PeerChecks {
         else { return nil }
         return Finding(
             .down, subject: silent[0].node,
-            what: "no machine behind NAT calls this one at \(address): \(silent.map(\.node).listed(4))",
+            what: "no machine behind NAT connects to this one at \(address): \(silent.map(\.node).listed(4))",
             why:
-                "This machine cannot call them, and they know only the address that it had when they last heard it. "
-                + "Either that has changed, or a firewall before it drops their packets, or all of them are off.",
+                "Only they can open a connection, and they know only the address at which they last reached this machine. "
+                + "Either that address has changed, a firewall drops their packets, or all of them are off.",
             cure: .byHand(
                 """
-                if the address is new, take the previous one back until they have called, and then run here: \
+                if the address is new, take the previous one back until they have connected, and then run here: \
                 \(.up) --public-ip NAME; or run on each of them: feltd up --join \(address)
                 """))
     }
@@ -257,8 +257,9 @@ enum PeerChecks {
     static func publicAddress(_ facts: Facts) -> Finding? {
         facts.evidence(of: Detectors.publicIPMissing).first.map { address in
             Finding(
-                .publicIPMissing, what: "other sites call this machine at \(address), which it does not publish",
-                why: "It counts as a machine behind NAT. So tokens do not lead here, and idle sites use more data.",
+                .publicIPMissing, what: "other sites connect to this machine at \(address), which it does not publish",
+                why:
+                    "Felt treats it as a machine behind NAT, so join tokens lack its address, and idle sites use more data.",
                 cure: .run("\(.up) --public-ip \(address)", note: "or give a DNS name that follows the address"))
         }
     }
@@ -282,7 +283,7 @@ enum PeerChecks {
         case .daemonDown:
             return Finding(
                 .peerDaemonDown, subject: path.node,
-                what: "\(path.words) is up, but nobody listens on its UDP port \(path.gossipPort)",
+                what: "\(path.words) is up, but nothing listens on its UDP port \(path.gossipPort)",
                 why: "feltd does not run there, or a firewall there rejects that port. Its routes stay as they are.",
                 cure: Cure.run("\(.systemctl) start \(.unit)").on(facts.login(to: path)))
         case .daemonHung:
@@ -363,7 +364,7 @@ enum PeerChecks {
         let cause =
             isRefused || isDroppedHere
             ? "a firewall blocks UDP in one or both directions."
-            : "feltd hangs there, or a firewall blocks UDP. Both look the same from here, and doctor there tells which."
+            : "feltd hangs there, or a firewall blocks UDP. Run doctor there to find out which."
         return Finding(
             .gossipBlocked, subject: path.node,
             what: "\(subject) is not heard on UDP port \(path.gossipPort)\(refusal)\(advice.place(.gossip, path))",

@@ -99,7 +99,8 @@ private enum PeerVerdict {
         if facts.isRunning {
             let isRejected = path.rejectsPings || !path.isLive && facts.dropsGossip(of: path)
             if isRejected || path.lacksGossip && path.gossip == .forbidden { return .gossipBlocked }
-            if path.gossip == .closed { return .daemonDown }
+            // A stopped feltd leaves its tunnel working, so a missing one is the greater fault.
+            if path.gossip == .closed { return path.lacksTunnel && path.vxlan == .closed ? .tunnelClosed : .daemonDown }
         }
         // Loss makes every later test unreliable.
         if let loss = path.loss, loss.isConfirmed { return .loss(loss) }
@@ -306,7 +307,8 @@ enum PeerChecks {
             return Finding(
                 path.tunnelKind == .vxlan ? .vxlanClosed : .wireGuardClosed, subject: path.node,
                 what: "\(path.words) has no \(path.tunnelTitle) device on UDP port \(path.vxlanPort)",
-                why: "Packets for its containers are refused.", cure: Cure.run(.restart).on(facts.login(to: path)))
+                why: "Packets for its containers are refused. Usually feltd does not run there.",
+                cure: Cure.run(.restart).on(facts.login(to: path)))
         case .tunnelBlocked:
             let target = path.tunnelAddress.map { "\($0)" } ?? "its device"
             let refusal = path.vxlan == .forbidden ? " (a firewall refuses it)" : ""

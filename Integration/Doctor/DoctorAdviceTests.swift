@@ -124,7 +124,7 @@ extension Integration {
             try other.namespace.ip("route del \(route)")
 
             try other.stop()
-            try await waitUntil("it is forgotten", first.leasectl.run("node", "forget", "n2", "--force")) {
+            try await waitUntil("it is forgotten", first.leasectl.run("node", "forget", "n2")) {
                 $0.succeeded
             }
             try await followWarning("is still a member")

@@ -62,8 +62,10 @@ extension Integration {
 
         @Test func `a card that is flashed again is approved as printed, and the old card is locked out`() async throws
         {
-            let (lab, _) = try await Lab.chain(nodes: 2)
+            let lab = try await Lab.cluster(nodes: 2)
             let (admin, shop) = (lab.nodes[0], lab.nodes[1])
+            try await lab.enableRoster()
+            try admin.leasectl.must("node", "groups", "n2", "shops", "--wait", "--timeout", "30")
             let old = try shop.leasectl.status().nodeID
             let token = try #require(try admin.leasectl.changeRoster("invite", "--needs-approval").token)
             try await shop.waitStored()
@@ -83,8 +85,6 @@ extension Integration {
             #expect(approval.contains(note))
             try await lab.administrator.carryOut(approval)
             try await shop.waitReady()
-            // The flashing would have removed the old containers.
-            try shop.namespace.ip("link del cni0")
 
             try await lab.administrator.cure("clone-name", of: "n2") { fix, _ in
                 #expect(fix.hasPrefix("leasectl node remove \(old)"))

@@ -106,10 +106,10 @@ struct VXLANTunnel: Tunnel {
             let own = configuration.ownSubnet
         else { return }
         // The kernel answers a neighbour's `KernelProbe` only if it has a route, and there may be no bridge yet.
+        // The route has global scope, because Docker gives no Compose project a network that holds an on-link route.
         var route = Route(
             to: AnyIPBlock(only: .v4(own.trialAddress)), via: nil, interfaceIndex: device,
             routeProtocol: DesiredState.routeProtocol)
-        route.scope = Route.linkScope
         route.typeOfService = Lane.plain.typeOfService
         state.routes.append(route)
         guard let trial = plan.ipv6Trial else { return }

@@ -64,6 +64,7 @@ extension Integration {
 
                 let old = try node.subnetEnv().subnet
                 let move = try node.leasectl.run(["move", "--force", "--wait", "--timeout", "60"])
+                #expect(move.output.contains("run `leasectl network RUNTIME` there"), "\(move.report)")
                 #expect(move.succeeded, "\(move.report)")
                 try await waitUntil("subnet.env names another subnet") {
                     try node.subnetEnv().subnet == old ? "\(old)" : nil

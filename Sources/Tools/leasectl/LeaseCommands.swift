@@ -31,7 +31,7 @@ struct OperationOptions: ParsableArguments {
             let prefix = change.dryRun ? "would: " : change.state == .waiting ? "waiting: " : ""
             var lines = [prefix + change.message]
             lines += GlobalOptions.section("changes", change.effects)
-            lines += (change.notes ?? []).map { "note: \($0)" }
+            lines += (change.notes ?? []).map { "note: \(options.instance.qualified(sentence: $0))" }
             return lines.map { $0.shown + "\n" }.joined()
         }
     }
@@ -145,8 +145,11 @@ struct Move: ParsableCommand {
         commandName: "move",
         abstract: "Move a machine to another subnet.",
         discussion: """
-            The new subnet is confirmed before the old one is given back. Running containers keep their old addresses, and \
-            lose their network until they are restarted: then it needs --force. Example: leasectl move shop3 --wait
+            The new subnet is confirmed before the old one is released. Running containers lose their network, so the \
+            command needs --force if there are any. Afterwards, `leasectl network` on that machine reconnects the \
+            containers of Docker, podman, Incus and LXD. Recreate other containers.
+
+            Example: leasectl move shop3 --wait
             """)
     @OptionGroup var operation: OperationOptions
     @OptionGroup var consent: ForceOption

@@ -22,6 +22,7 @@ import Testing
             try LeaseOperations(view: $0).carryOut(.move, LeaseRequest(node: name, dryRun: true))
         }
         #expect(forecast.loss != nil)
+        #expect(forecast.notes?.last?.contains("`leasectl network RUNTIME`") == true)
         #expect(cluster.effects.isEmpty)
 
         let change = try cluster.run {

@@ -11,6 +11,10 @@ internal import Routing
 struct LeaseOperations: Sendable {
     let view: ClusterView
 
+    private static let reconnecting =
+        "once the machine has its new subnet, run `leasectl network RUNTIME` there to reconnect the containers of docker, "
+        + "podman, incus or lxd; recreate other containers"
+
     func reserve(_ request: LeaseRequest) throws -> Decision<LeaseChange> {
         guard let text = request.subnet else {
             throw ControlError(.badRequest, "name the subnet to reserve, or any")
@@ -50,7 +54,10 @@ struct LeaseOperations: Sendable {
                 formerSubnet: previous?.subnet, formerEpoch: previous?.epoch, dryRun: dryRun, message: "")
             try view.describe(outcome, of: command, in: &change)
             change.loss = loss
-            if let loss { change.message += "; \(loss)" }
+            if let loss {
+                change.message += "; \(loss)"
+                if command != .leave, command != .release { change.notes = (change.notes ?? []) + [Self.reconnecting] }
+            }
             return change
         }
     }
@@ -86,12 +93,13 @@ struct LeaseOperations: Sendable {
         try Consent(request).check(loss)
         let dryRun = request.dryRun ?? false
         let isLive = view.gossip.isLive(nodeID)
-        let change = LeaseChange(
+        var change = LeaseChange(
             operation: "revoke", node: view.name(of: nodeID), nodeID: nodeID.identifier, state: .done,
             formerSubnet: claim.subnet, formerEpoch: claim.epoch, dryRun: dryRun,
             message: "takes \(claim.subnet) back from \(view.label(of: nodeID)), which "
                 + (isLive ? "claims another and whose containers keep the old addresses" : "finds out when it is back")
                 + (loss.map { "; \($0)" } ?? (isLive ? "" : "; containers that still run there lose their network")))
+        if loss != nil { change.notes = [Self.reconnecting] }
         return Decision(change, effects: dryRun ? [] : [.ledger(.revoke(nodeID, forget: false))])
     }
 
@@ -214,12 +222,12 @@ extension ClusterView {
         case .unknown(let wasLive):
             // The claim shows whether a container was ever attached.
             guard wasLive || evenIfAbsent, claim.claimClass >= .used else { return nil }
-            return "containers on \(label(of: node)) may use \(claim.subnet), and lose their network until restarted"
+            return "containers on \(label(of: node)) may use \(claim.subnet), and would lose their network"
         case .counted(let count):
             guard count > 0 else { return nil }
             let containers = count == 1 ? "1 running container loses its" : "\(count) running containers lose their"
             let machine = node == nodeID ? "" : " on \(label(of: node))"
-            return "\(containers) network until restarted: \(claim.subnet)\(machine) is in use"
+            return "\(containers) network: \(claim.subnet)\(machine) is in use"
         }
     }
 

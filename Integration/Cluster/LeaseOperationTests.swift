@@ -1,4 +1,5 @@
 internal import Addressing
+internal import ControlAPI
 internal import Glibc
 import Testing
 
@@ -137,6 +138,28 @@ extension Integration {
             #expect(events.errors.contains("not running"), "\(events)")
             for word in ["claimed", "confirmed", "moved", "released"] {
                 #expect(events.output.contains(word), "\(word) is not in \(events.output)")
+            }
+        }
+
+        @Test func `events shows a machine's outages and returns, also across a restart`() async throws {
+            let lab = try await cluster(nodes: 2)
+            let (one, two) = (lab.nodes[0], lab.nodes[1])
+            func history() throws -> [EventKind] {
+                let events: [EventInfo] = try one.leasectl.decode(["events"])
+                return events.filter { $0.node == "n2" && $0.kind.rawValue.hasPrefix("member") }.map(\.kind)
+            }
+            try two.namespace.mustRun([
+                "nft", "add table inet cut { chain in { type filter hook input priority 0; policy drop; }; }",
+            ])
+            try await waitUntil("n2 is down", history()) { $0 == [.memberUnreachable] }
+            try two.namespace.mustRun(["nft", "delete table inet cut"])
+            try await waitUntil("n2 is back", history()) { $0 == [.memberUnreachable, .memberAlive] }
+            try two.stop()
+            try await waitUntil("n2 has stopped", history()) { $0.last == .memberLeft }
+            try await one.restart()
+            try await two.bringUp()
+            try await waitUntil("n2 is back again", history()) {
+                $0 == [.memberUnreachable, .memberAlive, .memberLeft, .memberAlive]
             }
         }
 

@@ -105,6 +105,18 @@ import Testing
         #expect(try store.events(newest: 3).map(\.number) == [1248, 1249, 1250])
     }
 
+    @Test(arguments: ["memberUnreachable", "memberLeft", "memberAlive", "pathLost", "pathRegained"])
+    func `outages do not displace the history of the leases`(kind: String) throws {
+        let store = try LeaseStore(stateDirectory: directory.path)
+        try store.append(events: Array(repeating: JournalEvent(kind: "moved", json: "{}", bootSeconds: 1), count: 500))
+        for _ in 0..<3 {
+            try store.append(events: Array(repeating: JournalEvent(kind: kind, json: "{}", bootSeconds: 2), count: 600))
+        }
+        let entries = try store.events()
+        #expect(entries.count { $0.event.kind == "moved" } == 500)
+        #expect(entries.last?.number == 2_300)
+    }
+
     @Test func `of an event that is too long only the size is kept`() throws {
         let store = try LeaseStore(stateDirectory: directory.path)
         try store.append(events: [JournalEvent(kind: "x", json: String(repeating: "a", count: 5_000), bootSeconds: 1)])

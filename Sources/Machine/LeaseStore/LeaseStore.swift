@@ -43,6 +43,8 @@ package final class LeaseStore {
 
     /// The journal's length. The oldest events are removed.
     package static let journalLength = 1_000
+    /// How many of these may be outages and returns of peers and paths, which must not displace the leases' history.
+    private static let maxOutageEvents = 500
 
     /// Opens or creates the store. Sets a damaged database aside.
     /// - Throws: `.directory`, `.inUse`, `.notADatabase`, `.otherApplication`, `.newerSchema`, and system errors.
@@ -314,7 +316,14 @@ package final class LeaseStore {
                 ])
             }
             try connection.execute(
-                "DELETE FROM events WHERE number <= (SELECT max(number) FROM events) - \(Self.journalLength)")
+                """
+                DELETE FROM events WHERE number IN (
+                    SELECT number FROM events
+                    WHERE kind IN ('memberUnreachable', 'memberLeft', 'memberAlive', 'pathLost', 'pathRegained')
+                    ORDER BY number DESC LIMIT -1 OFFSET \(Self.maxOutageEvents));
+                DELETE FROM events WHERE number IN (
+                    SELECT number FROM events ORDER BY number DESC LIMIT -1 OFFSET \(Self.journalLength))
+                """)
         }
     }
 

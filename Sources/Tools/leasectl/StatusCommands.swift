@@ -256,16 +256,17 @@ struct ShowStatus: ParsableCommand {
 struct Events: ParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "events",
-        abstract: "Show what happened to leases and paths, oldest first.",
+        abstract: "Show what happened to leases, machines and paths, oldest first.",
         discussion: """
-            The last thousand events are kept. They have an age and no date, since a machine may not know the date. Events \
-            from before the last boot have no age. Example: leasectl events --since 2h --follow
+            Felt keeps a thousand events, including when other machines went down and came back. Events show an age \
+            instead of a date, because a machine's clock may be wrong. Events from before the last boot have no age. \
+            Example: leasectl events --since 2h --follow
             """)
     @OptionGroup(visibility: .hidden) var options: GlobalOptions
-    @Flag(name: .shortAndLong, help: "Then show what happens from now on, also to members.")
+    @Flag(name: .shortAndLong, help: "Keep showing new events as they happen.")
     var follow = false
     @Option(
-        help: ArgumentHelp("Only events that are no older, such as 90s, 15m, 2h or 3d.", valueName: "age"),
+        help: ArgumentHelp("Only events up to this age, such as 90s, 15m, 2h or 3d.", valueName: "age"),
         transform: seconds(in:))
     var since: Double?
 

@@ -64,6 +64,25 @@ import Testing
         JournalEvent(kind: "claimed", json: "\(number)", bootSeconds: UInt64(number))
     }
 
+    @Test func `a flapping peer gets six entries an hour and then its last state, and hides no other outage`() {
+        var bench = Bench()
+        let (flapping, other) = (NodeID(bits: 2), NodeID(bits: 3))
+        bench.give(.audit(absent: [], time: .zero))
+        // A new member has had no outage.
+        bench.give(.liveness(Self.event(0), peer: flapping, isDown: false))
+        for change in 1...101 {
+            bench.give(.liveness(Self.event(change), peer: flapping, isDown: change % 2 == 1))
+            bench.run(for: .seconds(30))
+        }
+        bench.give(.liveness(Self.event(200), peer: other, isDown: true))
+        bench.run(for: .seconds(600))
+        #expect(bench.batches.count == 7)
+        bench.give(.audit(absent: [flapping, other], time: .zero))
+        bench.give(.liveness(Self.event(300), peer: flapping, isDown: false))
+        bench.run(for: .seconds(2))
+        #expect(bench.batches.flatMap(\.events).map(\.bootSeconds) == [1, 2, 3, 4, 5, 6, 200, 101, 300])
+    }
+
     private static func revocation(of node: UInt64) -> SignedRevocation {
         SignedRevocation(
             Revocation(banning: NodeID(bits: UInt128(node))), issuerKey: Array(repeating: 0, count: 32),

@@ -68,9 +68,10 @@ extension Daemon {
             case .unreachable: (.memberUnreachable, "\(node) is unreachable; its routes stay")
             case .left: (.memberLeft, "\(node) has stopped; its lease stays")
             }
-        record(
-            EventInfo(kind: kind, node: node, nodeID: nodeID.identifier, message: message),
-            level: liveness == .unreachable ? .warning : .info, isLeaseHistory: false)
+        let info = EventInfo(kind: kind, node: node, nodeID: nodeID.identifier, message: message)
+        record(info, level: liveness == .unreachable ? .warning : .info, isLeaseHistory: false)
+        guard liveness != .suspect else { return }
+        feedStoreKeeper(.liveness(journalEvent(info), peer: nodeID, isDown: liveness != .alive))
     }
 
     private func notify(_ event: LeaseEvent) {
@@ -90,11 +91,13 @@ extension Daemon {
     /// Publishes an event, and adds it to the journal.
     func store(_ info: EventInfo) {
         context.publish(info)
-        feedStoreKeeper(
-            .event(
-                JournalEvent(
-                    kind: info.kind.rawValue, json: String(decoding: info.json, as: UTF8.self),
-                    bootSeconds: UInt64(max(clock.now.nanoseconds, 0) / 1_000_000_000))))
+        feedStoreKeeper(.event(journalEvent(info)))
+    }
+
+    private func journalEvent(_ info: EventInfo) -> JournalEvent {
+        JournalEvent(
+            kind: info.kind.rawValue, json: String(decoding: info.json, as: UTF8.self),
+            bootSeconds: UInt64(max(clock.now.nanoseconds, 0) / 1_000_000_000))
     }
 
     func publish(_ kind: EventKind, message: String) {

@@ -25,6 +25,8 @@ struct StoreKeeper: Sendable {
         case peersChanged([NodeID])
         case revocationsChanged([Revocation: SignedRevocation])
         case event(JournalEvent)
+        /// A peer has gone down, or is alive.
+        case liveness(JournalEvent, peer: NodeID, isDown: Bool)
         /// Periodic check. `absent`: the peers that this node knows to be absent.
         case audit(absent: [NodeID], time: ClusterTime)
         /// `absent`: the peers in the batch that are absent. `provesDisk`: something was written.
@@ -73,6 +75,7 @@ struct StoreKeeper: Sendable {
     private var changedPeers: Set<NodeID> = []
     /// Events that are not on the disk yet, except for those that are being written. Oldest first.
     private(set) var events: [JournalEvent] = []
+    private var outages: OutageLog
     /// Nil until the ledger has read the stored ones.
     private var revocations: [Revocation: SignedRevocation]?
     private var storedRevocations: Set<Revocation>
@@ -94,6 +97,7 @@ struct StoreKeeper: Sendable {
         self.own = own
         storedRevocations = revocations
         storedAbsences = absent
+        outages = OutageLog(down: absent)
     }
 
     /// When `handle(.tick)` is due. Nil if nothing is pending.
@@ -154,10 +158,9 @@ struct StoreKeeper: Sendable {
         case .revocationsChanged(let standing):
             revocations = standing
             plan(now)
-        case .event(let event):
-            events.append(event)
-            if events.count > LeaseStore.journalLength { events.removeFirst() }
-            plan(now + Self.batchTime)
+        case .event(let event): append(event, now)
+        case .liveness(let event, let peer, let isDown):
+            if outages.admit(event, of: peer, isDown: isDown) { append(event, now) }
         case .audit(let absent, let time): audit(absent, time, now)
         case .written(let batch, let absent, let provesDisk): written(batch, absent, provesDisk: provesDisk)
         case .notWritten(let batch, let problem):
@@ -192,6 +195,12 @@ struct StoreKeeper: Sendable {
 
     private mutating func plan(_ due: Instant) { writesAt = min(writesAt ?? due, due) }
 
+    private mutating func append(_ event: JournalEvent, _ now: Instant) {
+        events.append(event)
+        if events.count > LeaseStore.journalLength { events.removeFirst() }
+        plan(now + Self.batchTime)
+    }
+
     /// An empty batch is written as well if the store fails: the `StoreWriter` then repeats what it failed to write.
     private mutating func write() {
         guard !isWriting else { return }
@@ -218,6 +227,7 @@ struct StoreKeeper: Sendable {
             own.clusterTime = time
             changeOwn()
         }
+        for event in outages.advance(to: now, absent: absent) { append(event, now) }
         let unsaved = absent.filter { !storedAbsences.contains($0) }
         guard !unsaved.isEmpty else { return }
         changedPeers.formUnion(unsaved)

@@ -243,6 +243,25 @@ extension Integration {
             }
         }
 
+        @Test func `the command that ends the output of network starts a container with the promised name`()
+            async throws
+        {
+            let lab = try await Lab.cluster(nodes: 2)
+            let docker = try await ContainerRuntime(.docker, on: lab.nodes[0])
+            try await docker.start()
+            try docker.install()
+            let advice = try docker.fitNetwork().errors
+            let watcher = try docker.watchNames()
+            let command = try #require(advice.split(separator: "\n").last).split(separator: " ").map(String.init)
+            #expect(command.starts(with: ["sudo", "docker", "run"]))
+            // The lab has no registry.
+            try docker.mustRun(command.dropFirst(2).dropLast() + ["busybox", "sleep", "3600"])
+            try await waitUntil("the other machine knows the name", lab.nodes[1].names()) { names in
+                names.contains { advice.contains(" as \($0.name).felt.internal,") }
+            }
+            #expect(try docker.fitNetwork().errors == "", "\(watcher.log)")
+        }
+
         @Test func `a network for Docker takes no other bridge, and leaves none if Docker fails`() async throws {
             try await Lab.with(nodes: 1) { lab in
                 let node = lab.nodes[0]

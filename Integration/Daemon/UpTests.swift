@@ -108,6 +108,7 @@ extension Integration {
             }
             let first = try await greeting("feltd up --name shop1")
             #expect(first.contains("echo felt"))
+            #expect(first.split(whereSeparator: \.isNewline).last?.hasPrefix("  sudo leasectl network ") == true)
             #expect(first.contains("It has only private addresses."))
             let changed = try await greeting("feltd up --name shop2")
             #expect(!changed.contains("echo felt") && changed.contains("run here:"), "\(changed)")

@@ -2,6 +2,7 @@ internal import Addressing
 internal import Agent
 internal import ControlAPI
 internal import Glibc
+internal import Inspection
 internal import POSIX
 
 /// This machine, until its containers can reach those of the other machines.
@@ -183,12 +184,22 @@ struct Newcomer {
         if hasRecoveryLine {
             given = "\nIt was given the recovery line, which is no invitation, and was a member already."
         }
-        let joining = invitation.text(hidingToken: hidesToken).map { $0 + "\n" }
+        let nextSteps = [invitation.text(hidingToken: hidesToken), containerStep(status)].compactMap(\.self)
         return """
             \(status.node) has the subnet \(lease)\(reach.clause).\(reach.exceptions)\(given ?? "")\(encryption)\
-            \(warnings)\(notes)\(dnsmasq ?? "")
-
-            \(joining ?? "")To connect containers, see `leasectl network --help`.
+            \(warnings)\(notes)\(dnsmasq ?? "")\(nextSteps.map { "\n\n" + $0 }.joined())
             """
+    }
+
+    /// The command that connects this machine's containers. Nil if they have a network already, or need none.
+    private func containerStep(_ status: StatusInfo) -> String? {
+        let made = MadeNetwork(beside: settings.stateDirectory + "/felt.db")
+        guard status.lease != nil, settings.cniConfiguration == nil, made == nil else { return nil }
+        // `docker` may be podman's wrapper, and Docker's snap has no `dockerd` in the PATH.
+        let program = ["dockerd", "podman", "docker", "incus", "lxd"].first { Requirement.path(of: $0) != nil }
+        let runtime = program.flatMap { $0 == "dockerd" ? nil : $0 } ?? "docker"
+        let instance = settings.instance.name.map { " --instance \($0)" } ?? ""
+        let action = program == nil ? "install Docker and run" : "run"
+        return "To connect containers, \(action) here:\n  sudo leasectl\(instance) network \(runtime)"
     }
 }

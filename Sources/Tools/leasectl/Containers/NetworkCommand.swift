@@ -132,6 +132,33 @@ struct NetworkCommand: ParsableCommand {
                     + "recreate containers that need their --mac-address")
         }
         if !containers.isEmpty || !result.toRecreate.isEmpty { throw ExitCode(Status.unhealthy) }
+        guard [.table, .wide].contains(options.output), !Self.isUnattended else { return }
+        let nextSteps = [unitStep, result.state == .made ? containerStep(on: network.name) : nil]
+        for step in nextSteps.compactMap(\.self) { Console.complain("\n\(step)\n") }
+    }
+
+    /// How to enable the unit that repeats this command. Nil if there is no need, or the unit has other options.
+    private var unitStep: String? {
+        let unit = "felt-network@\(runtime.rawValue)"
+        guard options.socket == Instance.unnamed.socket, name == nil, subnetFile == nil,
+            systemctl("is-enabled", unit).first == "disabled"
+        else { return nil }
+        return
+            "To update the network whenever this machine's subnet changes, run:\n  sudo systemctl enable --now \(unit)"
+    }
+
+    /// How to start a first container, and its DNS name.
+    private func containerStep(on network: String) -> String {
+        let command =
+            switch runtime {
+            case .docker: "docker run -d --network \(network) --name web nginx"
+            case .podman: "podman run -d --network \(network) --name web docker.io/library/nginx"
+            case .incus: "incus launch images:debian/12 web --network \(network)"
+            case .lxd: "lxc launch ubuntu:24.04 web --network \(network)"
+            }
+        let names = (try? options.connect().call(ControlMethods.status))?.names
+        let naming = names.map { " that all machines reach as web.\($0.suffix.shown)" } ?? " on this network"
+        return "To start a container\(naming), run:\n  sudo \(command)"
     }
 
     /// Whether felt-network@ or another unit runs this. Then only a change of the lease justifies a new network.

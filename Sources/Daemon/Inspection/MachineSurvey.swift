@@ -168,9 +168,11 @@ package struct MachineSurvey: Sendable {
         let (port, suffix) = (names.status.divertedPort, names.status.suffix)
         let wanted = port == nil || !names.areDue ? nil : MadeNetwork(beside: database)
         facts.deadWatchers = names.files.deadWatchers(of: instance, wanted: wanted)
-        // A dnsmasq that has run also answers for the machines' own names. Otherwise only containers' names are missed.
+        // A dnsmasq that has run also answers for the machines' own names. Otherwise it is missed once a container has a
+        // name, or as soon as `leasectl network` has run if it is not even installed.
         let hasNames = names.status.total > 0
-        let mustAnswer = port == nil ? hasNames && names.areDue : hasNames || names.areDue
+        let isMissed = hasNames || Dnsmasq.absence != nil && MadeNetwork(beside: database) != nil
+        let mustAnswer = port == nil ? isMissed && names.areDue : hasNames || names.areDue
         guard mustAnswer else { return }
         guard let port, NameQuery(.text, of: suffix, to: "127.0.0.1", port: port)?.answer() != nil else {
             facts.unansweredName = suffix
